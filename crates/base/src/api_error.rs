@@ -35,6 +35,9 @@ pub enum ErrorKind {
     LeaderUnreachable,
     /// No leader is available. The request had no effect and can be repeated.
     NoLeader,
+    /// This HSM daemon is not the active one, and the request had no effect. The `Location` header names the
+    /// active daemon, if its API address is known.
+    Standby,
     /// The server is shutting down.
     Stopping,
     /// The maximum number of event streams is open.
@@ -43,7 +46,7 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     /// All kinds, ordered by HTTP status.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::NotLeader,
         Self::InvalidRequest,
         Self::Forbidden,
@@ -59,6 +62,7 @@ impl ErrorKind {
         Self::Internal,
         Self::LeaderUnreachable,
         Self::NoLeader,
+        Self::Standby,
         Self::Stopping,
         Self::TooManyStreams,
     ];
@@ -81,6 +85,7 @@ impl ErrorKind {
             Self::Internal => "internal",
             Self::LeaderUnreachable => "leader_unreachable",
             Self::NoLeader => "no_leader",
+            Self::Standby => "standby",
             Self::Stopping => "stopping",
             Self::TooManyStreams => "too_many_streams",
         }
@@ -105,7 +110,7 @@ impl ErrorKind {
             Self::InvalidBody | Self::InvalidConfiguration => 422,
             Self::Internal => 500,
             Self::LeaderUnreachable => 502,
-            Self::NoLeader | Self::Stopping | Self::TooManyStreams => 503,
+            Self::NoLeader | Self::Standby | Self::Stopping | Self::TooManyStreams => 503,
         }
     }
 }

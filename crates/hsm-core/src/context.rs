@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_hsm_protocol::failover::Leadership;
 use coordinatool_hsm_protocol::message::Lock;
 
 use super::config::HsmConfig;
@@ -24,6 +25,10 @@ pub(super) struct Context {
     pub now: Now,
     pub lock: Lock,
     pub store_full: bool,
+    /// The term, if `failover` is on.
+    pub leadership: Option<Leadership>,
+    /// Remove requests must stay queued, because another term may have dispatched them.
+    pub removes_held: bool,
     pub table: Table,
     pub counts: Counters,
     /// Set while sliced work needs another tick.
@@ -41,6 +46,8 @@ impl Context {
             now,
             lock: Lock::Unlocked,
             store_full: false,
+            leadership: None,
+            removes_held: false,
             table: Table::default(),
             next_slice: None,
             counts: Counters::default(),

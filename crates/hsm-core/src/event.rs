@@ -101,6 +101,8 @@ pub enum Event {
     RequestTimeout(std::time::Duration),
     /// The store became full (`true`) or has free space again (`false`).
     StoreFull(bool),
+    /// The election allows (`true`) or forbids dispatching remove requests. See [`crate::failover`].
+    AllowRemoves(bool),
     /// The configuration was reloaded.
     Reconfigured(Box<HsmConfig>),
     /// The time returned by [`super::Coordinator::next_deadline`] has arrived. A tick is harmless at any

@@ -36,6 +36,7 @@ mod dispatch;
 pub mod effect;
 mod errno;
 pub mod event;
+pub mod failover;
 mod ids;
 mod lookup;
 mod mdt;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::{Coordinator, OperatorReply, Order};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::shell::Shell;
 
@@ -25,18 +25,33 @@ pub struct Loop {
     calls: mpsc::Sender<Call>,
 }
 
+/// The receiving end of a [`Loop`]. Each term runs the closures while it lasts.
+#[derive(Debug, Clone)]
+pub(crate) struct Calls(Rc<Mutex<mpsc::Receiver<Call>>>);
+
+impl Calls {
+    /// Runs the closures until all handles are dropped.
+    pub(crate) async fn run(self, shell: Rc<Shell>) {
+        let mut received = self.0.lock().await;
+        while let Some(call) = received.recv().await {
+            call(&shell);
+            // Let mover connections run between two closures.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Drops the next closure, so that its sender gets [`Stopping`]. A standby has no coordinator to run it on.
+    pub(crate) async fn reject(&self) {
+        if self.0.lock().await.recv().await.is_none() {
+            std::future::pending().await
+        }
+    }
+}
+
 impl Loop {
-    /// Spawns a task on this thread that runs the closures until all handles are dropped.
-    pub(super) fn start(shell: Rc<Shell>) -> Self {
-        let (calls, mut received) = mpsc::channel::<Call>(MAX_QUEUED_CALLS);
-        tokio::task::spawn_local(async move {
-            while let Some(call) = received.recv().await {
-                call(&shell);
-                // Let mover connections run between two closures.
-                tokio::task::yield_now().await;
-            }
-        });
-        Self { calls }
+    pub(crate) fn new() -> (Self, Calls) {
+        let (calls, received) = mpsc::channel(MAX_QUEUED_CALLS);
+        (Self { calls }, Calls(Rc::new(Mutex::new(received))))
     }
 
     /// Runs a short closure in the main loop and returns its result.

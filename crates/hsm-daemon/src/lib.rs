@@ -17,6 +17,7 @@ pub mod committer;
 pub mod config;
 pub mod connection;
 pub mod daemon;
+pub mod failover;
 pub mod files;
 pub mod ha_child;
 pub mod handle;

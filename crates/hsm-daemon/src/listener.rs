@@ -5,12 +5,13 @@ use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use coordinatool_base::config;
 use coordinatool_hsm_core::ConnId;
 use coordinatool_system::rate_limited_log::RateLimitedLog;
 use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, getaddrinfo};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::mpsc::Receiver;
@@ -27,6 +28,8 @@ use crate::connection;
 use crate::handover::Inherited;
 
 const BACKLOG: i32 = 1024;
+/// A failover term accepts the connections that have waited in the listen queue within this time.
+const BACKLOG_DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the comma-separated hosts to listen on. If the default host name does not resolve, it is replaced
 /// with the loopback address.
@@ -219,6 +222,13 @@ pub async fn accept(
     }
 }
 
+/// Returns whether the peer has already closed a connection that has waited in the listen queue. Its `ehlo`
+/// must be ignored: the mover may have received more requests from another daemon since it sent its claims.
+pub(crate) fn is_abandoned(stream: &TcpStream) -> bool {
+    let mut fds = [PollFd::new(stream, PollFlags::RDHUP)];
+    poll(&mut fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+}
+
 fn is_out_of_files(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
@@ -233,6 +243,7 @@ pub struct Acceptor {
     credentials: Credentials,
     inputs: Rc<Inputs>,
     last_id: Cell<u64>,
+    started: Instant,
 }
 
 impl Acceptor {
@@ -244,7 +255,16 @@ impl Acceptor {
         credentials: Credentials,
     ) -> Self {
         let inputs = Rc::new(Inputs::new(limits.inputs));
-        Self { shell, names, limits, max_connections, credentials, inputs, last_id: Cell::new(0) }
+        Self {
+            shell,
+            names,
+            limits,
+            max_connections,
+            credentials,
+            inputs,
+            last_id: Cell::new(0),
+            started: Instant::now(),
+        }
     }
 
     /// Starts serving a connection from the plain TCP port.
@@ -252,6 +272,12 @@ impl Acceptor {
     /// # Errors
     /// Returns the reason if the peer is rejected.
     pub fn plain(&self, stream: TcpStream, address: SocketAddr) -> Result<(), String> {
+        if self.shell.tenure().is_some()
+            && self.started.elapsed() < BACKLOG_DRAIN_TIME
+            && is_abandoned(&stream)
+        {
+            return Ok(());
+        }
         self.begin(Transport::plain(stream), Principal::Plain, Address::Inet(address))
     }
 
@@ -290,7 +316,8 @@ impl Acceptor {
         self.last_id.set(id.0);
         let label = address.to_string();
         let identity = PeerIdentity::new(principal, access, policy);
-        let connection = Rc::new(Connection::new(id, transport, label.clone(), identity));
+        let connection = Connection::new(id, transport, label.clone(), identity);
+        let connection = Rc::new(connection.with_tenure(self.shell.tenure().cloned()));
         self.shell.connected(Rc::clone(&connection), label);
         let Limits { message_bytes, depth, handshake, .. } = self.limits;
         let wire = coordinatool_hsm_protocol::wire::Limits { message_bytes, depth };

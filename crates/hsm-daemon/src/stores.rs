@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 
 use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_store::redis::spill::Spill;
 use coordinatool_hsm_store::redis::{
     Access, Address, ConnectError, Endpoint, Login, RedisStore, SentinelSettings,
 };
-use coordinatool_hsm_store::{EmbeddedStore, PART, Recovered, Store, StoreError};
+use coordinatool_hsm_store::{EmbeddedStore, PART, Recovered, Store, StoreError, Tenure};
 
 use super::config::{Redis, Settings, StoreKind};
 use crate::config;
@@ -87,18 +88,20 @@ pub fn open(settings: &Settings, fsname: &str) -> Result<Option<Opened>, OpenErr
     match (settings.store, settings.redis) {
         (StoreKind::None, _) => Ok(None),
         (StoreKind::Embedded, _) | (StoreKind::Auto, Redis::Disabled) => embedded(),
-        (StoreKind::Redis, _) | (StoreKind::Auto, Redis::Configured) => {
-            open_redis(settings, fsname, &state)?.map(Some).map_err(|error| {
-                let advice = match error {
-                    ConnectError::Io(_) => {
-                        "start redis, or set `redis_host` to an empty value to store requests in a local journal"
-                    }
-                    _ => SEE_MANUAL,
-                };
-                refused(settings, &error, advice)
-            })
-        }
-        (StoreKind::Auto, Redis::Unset) => match open_redis(settings, fsname, &state)? {
+        (StoreKind::Redis, _) | (StoreKind::Auto, Redis::Configured) => open_redis(
+            settings, fsname, &state, None,
+        )?
+        .map(Some)
+        .map_err(|error| {
+            let advice = match error {
+                ConnectError::Io(_) => {
+                    "start redis, or set `redis_host` to an empty value to store requests in a local journal"
+                }
+                _ => SEE_MANUAL,
+            };
+            refused(settings, &error, advice)
+        }),
+        (StoreKind::Auto, Redis::Unset) => match open_redis(settings, fsname, &state, None)? {
             Ok(opened) => Ok(Some(opened)),
             Err(error) if !error.nobody_listens() => {
                 let advice = "to run without redis, set `redis_host` to an empty value";
@@ -119,6 +122,23 @@ pub fn open(settings: &Settings, fsname: &str) -> Result<Option<Opened>, OpenErr
                 embedded()
             }
         },
+    }
+}
+
+/// Opens the redis store for a failover term.
+pub(crate) fn open_for_term(settings: &Settings, fsname: &str, tenure: Tenure) -> Result<Opened, OpenError> {
+    open_redis(settings, fsname, &state_dir(settings, fsname), Some(tenure))?
+        .map_err(|error| refused(settings, &error, SEE_MANUAL))
+}
+
+/// Deletes the changes that an earlier term or run saved on the local disk, because another daemon has
+/// continued without them.
+pub(crate) fn discard_spill(settings: &Settings, fsname: &str) {
+    let path = state_dir(settings, fsname).join(SPILL_DIR);
+    match Spill::open(&path, 0) {
+        Ok(mut spill) => spill.discard_as_outdated(),
+        // The next term discards them, when it finds that another daemon has written to redis.
+        Err(error) => tracing::debug!("cannot open {}: {error}", path.display()),
     }
 }
 
@@ -173,6 +193,7 @@ fn open_redis(
     settings: &Settings,
     fsname: &str,
     state: &Path,
+    tenure: Option<Tenure>,
 ) -> Result<Result<Opened, ConnectError>, OpenError> {
     let endpoint = redis_endpoint(settings)?;
     let shown = endpoint.to_string();
@@ -187,7 +208,7 @@ fn open_redis(
         if let Err(error) = std::fs::write(spill.join(USED_MARKER_FILE), format!("{shown}\n")) {
             tracing::debug!("cannot record the redis server in {}: {error}", spill.display());
         }
-        Opened { store: Box::new(store), embedded: Some(state.to_owned()) }
+        Opened { store: Box::new(store.with_tenure(tenure)), embedded: Some(state.to_owned()) }
     }))
 }
 

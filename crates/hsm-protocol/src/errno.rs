@@ -26,3 +26,5 @@ const EINPROGRESS: i32 = 115;
 /// archived file dirty (Lustre `hsm_cdt_request_completed`, since LU-19829; before that change, no error
 /// does).
 pub const EALREADY: i32 = 114;
+/// A standby rejects a mover's `ehlo` with this error.
+pub const EREMOTE: i32 = 66;

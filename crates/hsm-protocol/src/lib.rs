@@ -9,6 +9,7 @@
 
 pub mod action;
 pub mod errno;
+pub mod failover;
 pub mod index;
 pub mod lustre_call;
 pub mod message;

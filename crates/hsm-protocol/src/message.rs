@@ -3,6 +3,7 @@
 use lustreapi_sys::Fid;
 
 use super::action::{ActionItem, RequestKey};
+use super::failover::{Epoch, Leadership};
 
 /// A well-formed message from a peer (a mover or the command line) to the daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +66,10 @@ pub struct Features {
     /// The peer holds a lease and stops its work when the lease expires. It also supports `refused` in the
     /// `ehlo` reply.
     pub lease: bool,
+    /// The peer knows other hosts, so a standby rejects its `ehlo` with EREMOTE instead of forwarding it.
+    pub other_hosts: bool,
+    /// The highest epoch that the peer has seen. A daemon with a lower one has been replaced.
+    pub highest_epoch: Option<Epoch>,
 }
 
 /// A mover's request for work. The `max_*` counts limit the requests that it runs concurrently, not the size
@@ -173,6 +178,8 @@ pub struct EhloReply {
     /// Requests in the mover's `hai_list` that have completed or now belong to another mover. The mover must
     /// stop them without reporting to the MDT.
     pub refused: Vec<RequestKey>,
+    /// The daemon's term, if it runs with `failover on` and the peer supports leases.
+    pub leadership: Option<Leadership>,
 }
 
 /// Identifies a `status` reply that is being streamed.

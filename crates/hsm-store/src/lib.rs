@@ -17,6 +17,7 @@ pub mod record;
 pub mod redis;
 pub mod samples;
 pub mod segments;
+mod tenure;
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -27,6 +28,7 @@ use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::StoreOp;
 pub use embedded::EmbeddedStore;
 pub use none::NoStore;
+pub use tenure::Tenure;
 
 /// A request recovered from a previous run, and the mover that it is assigned to.
 pub type Recovered = (ActionItem, Option<String>);

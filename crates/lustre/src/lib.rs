@@ -33,6 +33,7 @@ mod released;
 #[allow(unsafe_code, reason = "ioctls require unsafe code")]
 mod sys;
 pub mod tunables;
+pub mod witness;
 
 /// The directory in the file system's root where running daemons store their claim files.
 pub const GUARD_DIRECTORY: &str = ".coordinatool";

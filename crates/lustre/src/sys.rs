@@ -1,4 +1,4 @@
-//! Wrappers for Lustre's ioctls. This is the only module of the crate with unsafe code.
+//! Wrappers for Lustre's ioctls and for byte-range locks. This is the only module of the crate with unsafe code.
 //!
 //! They deliberately call libc's `ioctl`, because the embedded Lustre interposes that function.
 
@@ -68,6 +68,41 @@ fn kernelcomm(write_end: u32, flags: u32, archive_ids: &[u32]) -> io::Result<Vec
     let mut words = vec![write_end, abi::LK_NOFD, std::process::id(), abi::KUC_GRP_HSM, count, flags];
     words.extend_from_slice(archive_ids);
     Ok(words)
+}
+
+/// Places a shared lock on one byte. The lock belongs to the open file, not to the process.
+pub(super) fn lock_byte(file: BorrowedFd<'_>, offset: u64) -> io::Result<()> {
+    range_lock(file, libc::F_OFD_SETLK, libc::F_RDLCK, offset, 1).map(|_| ())
+}
+
+pub(super) fn unlock_byte(file: BorrowedFd<'_>, offset: u64) -> io::Result<()> {
+    range_lock(file, libc::F_OFD_SETLK, libc::F_UNLCK, offset, 1).map(|_| ())
+}
+
+/// Returns the start of some lock of another owner that extends to `offset` or beyond.
+pub(super) fn find_lock_from(file: BorrowedFd<'_>, offset: u64) -> io::Result<Option<u64>> {
+    // A length of 0 extends the range to the highest offset.
+    let found = range_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK, offset, 0)?;
+    Ok(u64::try_from(found.l_start).ok().filter(|_| i32::from(found.l_type) != libc::F_UNLCK))
+}
+
+fn range_lock(
+    file: BorrowedFd<'_>,
+    command: i32,
+    kind: i32,
+    offset: u64,
+    length: i64,
+) -> io::Result<libc::flock> {
+    let mut lock = libc::flock {
+        l_type: kind as i16,
+        l_whence: libc::SEEK_SET as i16,
+        l_start: i64::try_from(offset).map_err(|_| io::Error::from_raw_os_error(libc::EOVERFLOW))?,
+        l_len: length,
+        l_pid: 0,
+    };
+    // SAFETY: `file` stays open during the call, and the lock commands read and write one `struct flock`.
+    let result = unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) };
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(lock) }
 }
 
 /// Reports the completion of a request.

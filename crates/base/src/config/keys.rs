@@ -65,7 +65,7 @@ pub const KEYS: &[Key] = &[
     key("redis_tls_ca", Owner::Server, None),
     key("redis_tls_cert", Owner::Server, None),
     key("redis_tls_key", Owner::Server, None),
-    key("failover", Owner::Both, None),
+    key("failover", Owner::Server, None),
     key("failover_timeout_ms", Owner::Server, None),
     key("state_dir", Owner::Server, Some("COORDINATOOL_STATE_DIR")),
     key("api_socket", Owner::Both, Some("COORDINATOOL_API_SOCKET")),

@@ -105,6 +105,10 @@ impl Coordinator {
         if self.mdt.hold_if_bound(&mut self.cx, handle) {
             return;
         }
+        // After a takeover, a request from an MDT's listing may be one whose record and assignment were lost.
+        if self.cx.leadership.is_some() && self.cx.config.ask_lustre && self.must_hold_for_claims(handle) {
+            return self.cx.table.hold_for_claims(handle);
+        }
         let request = self.cx.table.at(handle);
         // Set a blocked request aside now, so that movers do not have to skip it at the head of the queue.
         if self.cx.table.is_blocked_by_file(request.fid, request.kind) {

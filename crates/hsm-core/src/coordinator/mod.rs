@@ -18,6 +18,7 @@ mod recovery;
 mod serving;
 mod sessions;
 mod startup;
+mod takeover;
 mod timers;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use bulk_cancel::BulkCancel;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_hsm_protocol::message::{Message, Reply};
 use startup::StoreRecovery;
+use takeover::ListedMovers;
 use timers::CoordinatorTimer;
 
 use crate::collections::Deadlines;
@@ -49,6 +51,7 @@ pub struct Coordinator {
     timers: Deadlines<CoordinatorTimer>,
     /// Set while the store is still being read.
     store_recovery: Option<Box<StoreRecovery>>,
+    listed_movers: ListedMovers,
     /// Operators' cancel commands that are in progress.
     bulk_cancels: BTreeMap<AskId, BulkCancel>,
     /// A mover became available or unavailable in this step.
@@ -68,6 +71,7 @@ impl Coordinator {
             views: Views::default(),
             timers: Deadlines::default(),
             store_recovery: None,
+            listed_movers: ListedMovers::default(),
             bulk_cancels: BTreeMap::new(),
             availability_changed: false,
             terminated: false,
@@ -106,6 +110,7 @@ impl Coordinator {
             Event::Reconcile { ask, step } => self.mdt.reconcile(&self.cx, ask, step, effects),
             Event::RequestTimeout(timeout) => self.mdt.set_lustre_timeout(&mut self.cx, timeout),
             Event::StoreFull(full) => self.set_store_full(full),
+            Event::AllowRemoves(allowed) => self.allow_removes(allowed),
             Event::LookedUp(found) => self.looked_up(found, effects),
             Event::Located(found) => self.located(found, effects),
             Event::SpaceUsed(percent) => self.dispatch.space_used(&self.cx, percent),
@@ -152,7 +157,10 @@ impl Coordinator {
             }
             Message::EhloBadArchiveId => self.dispatch.movers.ehlo_bad_archive_id(peer, effects),
             Message::Recv(recv) => {
-                self.availability_changed |= self.dispatch.recv(&mut self.cx, peer, recv, effects);
+                if self.dispatch.recv(&mut self.cx, peer, recv, effects) {
+                    self.availability_changed = true;
+                    self.list_mover(peer.mover, effects);
+                }
             }
             Message::Done(done) => self.done(peer, done, false, effects),
             Message::Unheard(done) => self.done(peer, done, true, effects),

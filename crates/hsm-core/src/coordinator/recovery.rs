@@ -25,9 +25,8 @@ impl Coordinator {
         // The requests got no keepalives while the daemon was down.
         self.mdt.keep_alive_soon(&self.cx);
         let suspect = suspect && !self.cx.config.settle.is_zero();
-        if suspect && !requests.is_empty() && !self.timers.is_set(&CoordinatorTimer::Settle) {
-            self.timers.set(CoordinatorTimer::Settle, self.cx.now.mono + self.cx.config.settle);
-            effects.record(SETTLING.to_owned(), Some("1".to_owned()));
+        if suspect && !requests.is_empty() {
+            self.start_settling(effects);
         }
         for (mut item, mover) in requests {
             let key = item.key();
@@ -54,6 +53,14 @@ impl Coordinator {
                 None if suspect => self.cx.table.hold_for_claims(handle),
                 None => self.queue_again(handle, At::Back, effects),
             }
+        }
+    }
+
+    /// Starts the period in which movers can claim recovered requests, unless it is running or disabled.
+    pub(super) fn start_settling(&mut self, effects: &mut Effects) {
+        if !self.cx.config.settle.is_zero() && !self.timers.is_set(&CoordinatorTimer::Settle) {
+            self.timers.set(CoordinatorTimer::Settle, self.cx.now.mono + self.cx.config.settle);
+            effects.record(SETTLING.to_owned(), Some("1".to_owned()));
         }
     }
 
@@ -106,6 +113,7 @@ impl Coordinator {
                 );
                 self.cx.lock = Lock::Locked;
             } else if name != SETTLING
+                && !self.listed_movers.recover(&name)
                 && !self.mdt.recover(&self.cx, &name, &value)
                 && !self.dispatch.movers.recover(&self.cx, &name, &value)
             {

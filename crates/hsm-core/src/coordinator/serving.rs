@@ -1,6 +1,6 @@
 //! Sends work to movers that are waiting in `recv`.
 
-use coordinatool_hsm_protocol::action::{ActionItem, KINDS};
+use coordinatool_hsm_protocol::action::{ActionItem, KINDS, Kind};
 use coordinatool_hsm_protocol::message::{Lock, WorkList};
 
 use super::Coordinator;
@@ -14,10 +14,12 @@ use crate::table::Request;
 use crate::views::Line;
 use crate::views::feed::RequestChange;
 
-/// Returns a predicate for requests that must stay queued: they need a pre-dispatch check, and no further
-/// check can start now.
+/// Returns a predicate for requests that must stay queued: remove requests while they are held, and requests
+/// that need a pre-dispatch check while no further check can start.
 fn blocked(mdt: &Mdt) -> impl Blocked {
-    |cx: &Context, handle| mdt.is_blocked(cx, handle)
+    |cx: &Context, handle| {
+        (cx.removes_held && cx.table.at(handle).kind == Kind::Remove) || mdt.is_blocked(cx, handle)
+    }
 }
 
 impl Coordinator {

@@ -34,6 +34,7 @@ impl Coordinator {
         self.dispatch.movers.welcome(&self.cx, hello, before, effects);
         if named {
             self.dispatch.place_mover(&mut self.cx, mover);
+            self.mover_has_claimed(mover, effects);
         }
     }
 
@@ -172,6 +173,7 @@ impl Coordinator {
         let host = self.dispatch.movers.at(mover).host;
         if host.is_some() {
             self.views.mover_changed(&self.cx, &self.dispatch.movers.at(mover).id, MoverChange::Gone);
+            self.listed_movers.forget(&self.dispatch.movers.at(mover).id, effects);
         }
         let has_worked = self.dispatch.movers.at(mover).recv.is_some();
         self.dispatch.forget_mover(mover, effects);

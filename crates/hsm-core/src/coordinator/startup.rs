@@ -110,10 +110,12 @@ impl Coordinator {
             }
             Event::Message { conn, message } => self.early_message(conn, message, effects),
             Event::StoreFull(full) => self.set_store_full(full),
+            Event::AllowRemoves(allowed) => self.allow_removes(allowed),
             Event::RequestTimeout(timeout) => self.mdt.set_lustre_timeout(&mut self.cx, timeout),
             Event::Reconfigured(config) => self.reconfigure(*config),
             Event::Tick => {}
             Event::RecoveryEnded => {
+                self.await_listed_movers(effects);
                 self.process_deferred_messages(effects);
                 return Some(Event::RecoveryEnded);
             }

@@ -19,6 +19,8 @@ const MAX_TIMERS_PER_EVENT: usize = 4096;
 pub(super) enum CoordinatorTimer {
     /// Movers have had enough time to claim recovered requests.
     Settle,
+    /// The movers of the previous failover term have had enough time to reconnect.
+    ListedMovers,
 }
 
 /// A timer of any part.
@@ -43,19 +45,20 @@ impl Timer {
             Self::Movers(MoverTimer::Probe(_)) => 2,
             Self::Dispatch(DispatchTimer::Slot(..)) => 3,
             Self::Coordinator(CoordinatorTimer::Settle) => 4,
-            Self::Views(ViewTimer::Report) => 5,
-            Self::Mdt(MdtTimer::PendingEnd) => 6,
-            Self::Mdt(MdtTimer::Checks) => 7,
-            Self::Mdt(MdtTimer::Bound) => 8,
-            Self::Mdt(MdtTimer::KeepAlive) => 9,
-            Self::Mdt(MdtTimer::LostRequest) => 10,
-            Self::Dispatch(DispatchTimer::NoEligibleMover) => 11,
-            Self::Mdt(MdtTimer::Retry) => 12,
-            Self::Movers(MoverTimer::Policy) => 13,
-            Self::Dispatch(DispatchTimer::Limits) => 14,
-            Self::Movers(MoverTimer::Archives) => 15,
-            Self::Dispatch(DispatchTimer::Tape(_)) => 16,
-            Self::Dispatch(DispatchTimer::Locations) => 17,
+            Self::Coordinator(CoordinatorTimer::ListedMovers) => 5,
+            Self::Views(ViewTimer::Report) => 6,
+            Self::Mdt(MdtTimer::PendingEnd) => 7,
+            Self::Mdt(MdtTimer::Checks) => 8,
+            Self::Mdt(MdtTimer::Bound) => 9,
+            Self::Mdt(MdtTimer::KeepAlive) => 10,
+            Self::Mdt(MdtTimer::LostRequest) => 11,
+            Self::Dispatch(DispatchTimer::NoEligibleMover) => 12,
+            Self::Mdt(MdtTimer::Retry) => 13,
+            Self::Movers(MoverTimer::Policy) => 14,
+            Self::Dispatch(DispatchTimer::Limits) => 15,
+            Self::Movers(MoverTimer::Archives) => 16,
+            Self::Dispatch(DispatchTimer::Tape(_)) => 17,
+            Self::Dispatch(DispatchTimer::Locations) => 18,
         }
     }
 }
@@ -97,6 +100,10 @@ impl Coordinator {
                 Timer::Coordinator(timer @ CoordinatorTimer::Settle) => {
                     self.timers.clear(&timer);
                     self.settle(effects);
+                }
+                Timer::Coordinator(timer @ CoordinatorTimer::ListedMovers) => {
+                    self.timers.clear(&timer);
+                    self.listed_movers.forget_awaited(effects);
                 }
                 Timer::Movers(timer) => {
                     self.dispatch.movers.disarm(timer);

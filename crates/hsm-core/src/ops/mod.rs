@@ -4,6 +4,7 @@
 
 mod alerts;
 mod event;
+mod failover;
 mod flow;
 pub mod record;
 mod request;
@@ -13,6 +14,7 @@ mod text;
 
 pub use alerts::{Alert, Facts, Severity, alerts, store_alerts, unconfirmed_copies_alert};
 pub use event::{Event, Kind as EventKind};
+pub use failover::{Daemon, DaemonRole, Failover, SwitchedOver, Switchover};
 pub use flow::{
     ByteCount, CancelReport, ClassLoad, DeadLetter, ErrorCount, Load, MdtLoad, Mover, NamedLoad, OwnerLoad,
     PausedArchive, Stranded, TagLoad, Top,

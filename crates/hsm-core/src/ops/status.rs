@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::alerts::Alert;
+use super::failover::Failover;
 use super::flow::{CancelReport, Mover, PausedArchive, Stranded, Top};
 use crate::Counters;
 
@@ -104,6 +105,9 @@ pub struct Status {
     pub movers: Vec<Mover>,
     /// The current load.
     pub top: Top,
+    /// The active daemon and its standbys, if `failover` is on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failover: Option<Failover>,
 }
 
 /// The size of the history of completed requests. The history is kept in memory and does not survive a

@@ -268,6 +268,7 @@ impl World {
             world.recv(mover, Recv { max_bytes: 1 << 16, ..ANY });
         };
         match reason {
+            Reason::RemovesHeld => unreachable!("these coordinators have no failover term"),
             Reason::Locked { .. } => self.step(&Step::Lock(false)),
             Reason::NoMover { .. } => {
                 // The connected movers serve other archives.

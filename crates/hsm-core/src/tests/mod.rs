@@ -33,6 +33,7 @@ mod restart_checks;
 mod second_archives;
 mod startup;
 mod status;
+mod takeover;
 mod tapes;
 mod top;
 mod unacknowledged_ends;

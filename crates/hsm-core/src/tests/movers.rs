@@ -3,7 +3,7 @@
 use super::*;
 
 fn leased(id: &str, items: Vec<ActionItem>) -> Ehlo {
-    let features = Features { binary_data: true, lease: true };
+    let features = Features { binary_data: true, lease: true, ..Features::default() };
     Ehlo { id: Some(id.into()), hai_list: Some(items), features, ..Ehlo::default() }
 }
 
@@ -157,7 +157,7 @@ fn a_claim_to_the_request_of_another_mover_is_refused() {
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     let reply = ehlo_reply(&s.join(2, leased("m1", vec![archive(1, ""), archive(2, "")])), 2).unwrap();
-    assert_eq!(reply, EhloReply { lease_ms: 60_000, refused: vec![key(1)] });
+    assert_eq!(reply, EhloReply { lease_ms: 60_000, refused: vec![key(1)], leadership: None });
     assert_eq!(s.core.counters().running[2], 2, "the claim to the queued request must succeed");
     // A C mover cannot be notified of the refusal, so its `done` is ignored.
     let effects = s.mover_with(3, "m2", vec![archive(1, "")]);

@@ -340,7 +340,7 @@ fn archive_zero_is_for_movers_of_all_archives_if_there_are_any() {
 fn data_that_is_not_utf8_goes_to_our_movers_first() {
     let mut s = Session::new(config());
     s.mover(1, "theirs");
-    let features = Features { binary_data: true, lease: false };
+    let features = Features { binary_data: true, lease: false, ..Features::default() };
     s.join(2, Ehlo { id: Some("ours".into()), features, ..Ehlo::default() });
     s.recv(1, limits(1, 1, 1));
     s.recv(2, limits(1, 1, 1));

@@ -101,6 +101,9 @@ impl Inspector<'_> {
         if self.cx.lock != Lock::Unlocked {
             reasons.push(Reason::Locked { quitting: self.cx.lock == Lock::LockedQuit });
         }
+        if self.cx.removes_held && kind == Kind::Remove {
+            reasons.push(Reason::RemovesHeld);
+        }
         if state == State::Settling {
             let until = self.wall_time(self.settle_until).unwrap_or(self.cx.now.wall);
             return reasons.push(Reason::Settling { until });

@@ -83,6 +83,8 @@ pub enum Reason {
         /// The end of the period for claims.
         until: Wall,
     },
+    /// Remove requests are held, because another failover peer may have dispatched them.
+    RemovesHeld,
     /// The MDT may have forgotten the request, and this is being investigated.
     Doubtful,
     /// The request is waiting for its pre-dispatch check with the MDT.
@@ -214,6 +216,7 @@ impl Reason {
             Self::FileBusy { .. } => "file_busy",
             Self::FileTurn { .. } => "file_turn",
             Self::Settling { .. } => "settling",
+            Self::RemovesHeld => "removes_held",
             Self::Doubtful => "doubtful",
             Self::Asking => "asking",
             Self::Bound => "bound",
@@ -373,6 +376,10 @@ impl fmt::Display for Text<'_> {
                 "the request was recovered after a daemon restart and is held for another {}, in \
                      case a mover is already running it",
                 self.left(*until)
+            ),
+            Reason::RemovesHeld => f.write_str(
+                "remove requests are held until no other daemon can have dispatched them: for about \
+                 lease_ms after a start or after redis may have lost writes, and while MDT 0 is unreachable",
             ),
             Reason::Doubtful => f.write_str(
                 "the MDT may have lost the request (after a restart, purge or timeout); the \

@@ -250,7 +250,7 @@ impl World {
             id: name(mover),
             archive_ids: if mover == 1 && !self.draining { vec![1, 2] } else { Vec::new() },
             hai_list,
-            features: Features { binary_data: false, lease: mover == 2 },
+            features: Features { binary_data: false, lease: mover == 2, ..Features::default() },
             ..Ehlo::default()
         };
         self.message(mover, Message::Ehlo(ehlo));

@@ -39,7 +39,7 @@ pub async fn watch_alerts(context: Context) {
     loop {
         tokio::time::sleep(ALERT_POLL_INTERVAL).await;
         if context.follow.alerts.receiver_count() > 0 {
-            let Ok(now) = status::gather(&context).await else { return };
+            let Ok(now) = status::gather(&context).await else { continue };
             context.follow.alerts.send_replace((now.now, now.alerts));
         }
     }

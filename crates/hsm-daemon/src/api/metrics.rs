@@ -48,20 +48,28 @@ fn snapshot(shell: &Shell) -> Snapshot {
 
 /// `GET /metrics`
 pub async fn metrics(State(context): State<Context>) -> Answer {
-    let walk = context.walk(0).await?;
-    let snapshot = context.core.with(snapshot).await?;
-    let text = render(&context.fsname, &walk, &snapshot);
-    Ok(([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], text).into_response())
-}
-
-fn render(fsname: &str, walk: &TopWalk, snapshot: &Snapshot) -> String {
     let mut page = Page::default();
     page.family(
         "lustre_hsm_coordinator_info",
         Kind::Gauge,
         "File system name and version of the coordinator. The value is always 1.",
     );
-    page.value(&[("fsname", fsname), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
+    page.value(&[("fsname", &context.fsname), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
+    let view = context.failover.as_ref().map(|handle| handle.view.borrow().clone());
+    if let Some(view) = &view {
+        super::failover::metrics(&mut page, &view.status);
+    }
+    // A standby has no queue, and zeros would hide that from a dashboard.
+    let text = if view.is_none_or(|view| view.serves_here()) {
+        let walk = context.walk(0).await?;
+        render(page, &walk, &context.core.with(snapshot).await?)
+    } else {
+        page.finish()
+    };
+    Ok(([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], text).into_response())
+}
+
+fn render(mut page: Page, walk: &TopWalk, snapshot: &Snapshot) -> String {
     state(&mut page, snapshot);
     requests(&mut page, &walk.top);
     flows(&mut page, &snapshot.flows);

@@ -6,6 +6,7 @@
 
 mod commands;
 pub mod events;
+mod failover;
 mod lustre_alerts;
 mod mdts;
 mod metrics;
@@ -45,6 +46,8 @@ pub struct Context {
     pub started: i64,
     /// Subscribers of the event stream.
     pub follow: Arc<events::Follow>,
+    /// The election, if `failover` is on.
+    pub failover: Option<crate::failover::Handle>,
 }
 
 type Operator = coordinatool_http::caller::Operator<Context>;
@@ -91,6 +94,8 @@ pub(crate) fn router(context: Context) -> Router {
         .route("/hsm/movers", get(queries::movers))
         .route("/hsm/dead-letters", get(queries::dead_letters))
         .route("/hsm/events", get(events::events))
+        .route("/hsm/failover", get(failover::status))
+        .route("/hsm/switchover", post(failover::switchover))
         .route("/hsm/lock", post(commands::lock))
         .route("/hsm/cancel", post(commands::cancel))
         .route("/hsm/movers/{id}/{verb}", post(commands::mover))
@@ -106,7 +111,8 @@ pub(crate) fn router(context: Context) -> Router {
         .route("/metrics", get(metrics::metrics))
         .fallback(envelope::no_such_path)
         .method_not_allowed_fallback(envelope::no_such_method);
-    serve::with_whole_bodies(all).merge(streamed).with_state(context)
+    let require_active = axum::middleware::from_fn_with_state(context.clone(), failover::require_active);
+    serve::with_whole_bodies(all).merge(streamed).layer(require_active).with_state(context)
 }
 
 /// Serves the API and the metrics for as long as the daemon runs.

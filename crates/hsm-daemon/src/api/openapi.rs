@@ -114,6 +114,12 @@ const OPERATIONS: &[Operation] = &[
              request is running)",
         &[("lock", "unlocked locked quit")],
     ),
+    read("/api/v1/hsm/failover", "Get the active daemon and the standbys; a standby also answers this", &[]),
+    act(
+        "/api/v1/hsm/switchover",
+        "Hand over to the standby `to`, or to any healthy standby, and wait until it is serving",
+        &[("to", "string")],
+    ),
     read("/metrics", "Get metrics in the Prometheus text format", &[]),
     read("/api/v1/openapi.json", "Get this OpenAPI document", &[]),
 ];

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use coordinatool_base::time::Wall;
 use coordinatool_http::caller::Groups;
 use coordinatool_http::local_socket;
 use coordinatool_http::local_socket::{Place, group, usual_socket};
@@ -16,6 +17,7 @@ use tokio::net::UnixListener;
 
 use super::rules::DaemonRules;
 use crate::api;
+use crate::failover::Handle;
 use crate::handle::Loop;
 use crate::reconcile::Intake;
 use crate::security::Credentials;
@@ -112,6 +114,24 @@ impl Api {
     /// # Errors
     /// Fails if the thread or its runtime cannot be created.
     pub fn serve(&mut self, shell: &Rc<Shell>, parts: Parts) -> io::Result<()> {
+        let (core, calls) = Loop::new();
+        tokio::task::spawn_local(calls.run(Rc::clone(shell)));
+        self.serve_through(core, parts, shell.look(|_, now| now.wall), None)
+    }
+
+    /// Returns the address of `api_listen`. Call this before the API is served.
+    pub(crate) fn remote_address(&self) -> Option<std::net::SocketAddr> {
+        self.remote.as_ref()?.0.address()
+    }
+
+    /// Like [`Api::serve`], for a daemon whose coordinator is replaced in each term.
+    pub(crate) fn serve_through(
+        &mut self,
+        core: Loop,
+        parts: Parts,
+        started: Wall,
+        failover: Option<Handle>,
+    ) -> io::Result<()> {
         let socket = self.socket.take();
         let metrics = self.metrics.take();
         let groups = self.groups;
@@ -120,11 +140,12 @@ impl Api {
             return Ok(());
         }
         let context = api::Context {
-            core: Loop::start(Rc::clone(shell)),
+            core,
+            failover,
             intake: parts.intake,
             fsname: Arc::from(parts.fsname),
             store: Arc::from(parts.store),
-            started: shell.look(|_, now| now.wall.0),
+            started: started.0,
             follow: Arc::default(),
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -150,6 +150,8 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
     status.alerts.extend(unconfirmed_copies_alert(unconfirmed.count, &unconfirmed.files));
     status.alerts.extend(lustre_alerts(&context.intake.health(), &context.fsname, std::time::Instant::now()));
     status.alerts.extend(reconcile_alerts(&context.intake.condition(), &context.fsname));
+    status.failover = context.failover.as_ref().map(|handle| handle.view.borrow().status.clone());
+    status.alerts.extend(status.failover.iter().flat_map(|failover| failover.alerts()));
     status.alerts.sort_by_key(|alert| alert.severity);
     Ok(status)
 }

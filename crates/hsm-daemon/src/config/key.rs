@@ -30,6 +30,8 @@ impl Loader {
             "port" => settings.port = parse_port(value)?,
             "verbose" => settings.verbose = value.parse()?,
             _ if key.starts_with("redis_") => self.redis.set(key, value, settings)?,
+            "failover" => settings.failover.enabled = parse_switch(value)?,
+            "failover_timeout_ms" => settings.failover.timeout = millis(1000, 600_000)?,
             "client_grace_ms" => settings.hsm.client_grace = millis(0, INT_MAX)?,
             "archive_id" => {
                 for id in value.split(',') {

@@ -1,6 +1,7 @@
 //! Builds the daemon's settings from the command line, the environment, the configuration file and the
 //! defaults.
 
+mod failover;
 mod key;
 mod lints;
 #[cfg(test)]
@@ -319,6 +320,12 @@ impl Loader {
             self.settings.hsm.count_bytes = true;
             self.settings.record = Some(self.record);
         }
+        let (errors, warnings) = failover::check(&self.settings);
+        for text in errors {
+            let place = self.places.get("failover").map_or("failover", String::as_str);
+            self.problems.push(Problem::at(place, format!("failover: {text}")));
+        }
+        self.notes.extend(warnings.into_iter().map(|text| Note::Warn(format!("failover: {text}"))));
         if !self.problems.is_empty() {
             let warnings = self.notes[..parse_note_count].iter().filter_map(|note| match note {
                 Note::Warn(text) => Some(text.split_once(": ").unwrap_or(("configuration", text))),

@@ -12,7 +12,7 @@ use coordinatool_http::local_socket;
 use super::RedisAccess;
 use crate::locator::settings::LocatorSettings;
 use crate::security::settings::SecuritySettings;
-use crate::{reconcile, record, restore_ahead};
+use crate::{failover, reconcile, record, restore_ahead};
 
 /// The daemon's complete configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +34,7 @@ pub struct Settings {
     pub redis: Redis,
     pub redis_server: RedisServer,
     pub redis_access: RedisAccess,
+    pub failover: failover::Settings,
     /// Directory of the reporting files, relative to the mount point.
     pub reporting_dir: Option<String>,
     /// Settings of the request record, if it is enabled.
@@ -160,6 +161,7 @@ impl Default for Settings {
             redis: Redis::Unset,
             redis_server: RedisServer::default(),
             redis_access: RedisAccess::default(),
+            failover: failover::Settings::default(),
             reporting_dir: None,
             record: None,
             restore_ahead: restore_ahead::Settings::default(),

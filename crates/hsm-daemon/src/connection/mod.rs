@@ -11,6 +11,7 @@ use std::time::Duration;
 use coordinatool_hsm_core::ConnId;
 use coordinatool_hsm_protocol::message::Message;
 use coordinatool_hsm_protocol::wire::outbox::{Next, Outbox};
+use coordinatool_hsm_store::Tenure;
 use coordinatool_http::access::Access;
 use tokio::sync::Notify;
 
@@ -80,6 +81,8 @@ pub struct Connection {
     half_closed: Cell<bool>,
     close_reason: Cell<Option<&'static str>>,
     probe: Cell<bool>,
+    /// The time limit of a failover term. It is checked before each write.
+    tenure: Option<Tenure>,
 }
 
 impl Connection {
@@ -95,6 +98,7 @@ impl Connection {
             half_closed: Cell::new(false),
             close_reason: Cell::new(None),
             probe: Cell::new(false),
+            tenure: None,
         };
         if let Err(error) =
             connection.transport.tune(DEAD_AFTER, Duration::from_secs(30), Duration::from_secs(10))
@@ -102,6 +106,14 @@ impl Connection {
             tracing::debug!("Clients: {}: cannot set socket options: {error}", connection.label.borrow());
         }
         connection
+    }
+
+    pub(crate) fn with_tenure(self, tenure: Option<Tenure>) -> Self {
+        Self { tenure, ..self }
+    }
+
+    fn may_send(&self) -> bool {
+        self.tenure.as_ref().is_none_or(Tenure::is_valid)
     }
 
     /// Applies a new access policy. Disconnects the peer if the policy gives it no access.
@@ -155,6 +167,7 @@ impl Connection {
             *at_once -= 1;
             let mut outbox = self.outbox.borrow_mut();
             while let Next::Write(bytes) = outbox.next(durable)
+                && self.may_send()
                 // Errors are ignored here, because the connection's task will get the same error.
                 && let Ok(written) = self.transport.try_write(bytes)
             {

@@ -244,6 +244,9 @@ impl Task {
         let connection = &self.connection;
         let mut slices = 0;
         loop {
+            if !connection.may_send() {
+                return Err(End::Closed("this daemon is no longer active"));
+            }
             let durable = self.shell.durable();
             let mut outbox = connection.outbox.borrow_mut();
             match outbox.next(durable) {
@@ -349,6 +352,12 @@ impl Task {
             return Some(Said::Refused(reply));
         }
         self.connection.remember_id(&message);
+        if let (Message::Ehlo(ehlo), Some(tenure)) = (&message, &self.connection.tenure)
+            && let Some(epoch) = ehlo.features.highest_epoch
+            && self.connection.identity.access.get() != Access::ReadOnly
+        {
+            tenure.mover_has_seen(epoch);
+        }
         Some(Said::Message(message))
     }
 

@@ -55,7 +55,7 @@ impl Daemon<'_> {
         }
     }
 
-    pub(super) fn connect_lustre(
+    pub(super) async fn connect_lustre(
         &mut self,
         mount: Option<CurrentMount>,
         adopted: Option<Copytool>,
@@ -72,7 +72,10 @@ impl Daemon<'_> {
             None => {
                 let ids = self.settings.hsm.archive_ids.clone();
                 let old = std::mem::take(&mut self.old_roots);
-                Copytool::replace(old, mount.clone(), ids, Arc::clone(&tell))?
+                let (mount, tell) = (mount.clone(), Arc::clone(&tell));
+                // This waits for every MDT, and the election must keep running in the meantime.
+                let register = tokio::task::spawn_blocking(move || Copytool::replace(old, mount, ids, tell));
+                register.await.map_err(std::io::Error::other)??
             }
         };
         let files = self.start_files(Some(mount.clone()), inputs)?;

@@ -1,5 +1,6 @@
 //! The daemon's life cycle: startup, serving and shutdown.
 
+mod failover;
 mod inputs;
 mod lustre;
 mod recovery;
@@ -7,6 +8,7 @@ mod reload;
 mod signals;
 mod sole_daemon;
 mod stop;
+mod term;
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,40 +16,34 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinatool_base::time::Wall;
-use coordinatool_hsm_core::{Coordinator, HsmConfig};
+use coordinatool_hsm_store::redis::{LeaseClient, LeaseError};
 use coordinatool_lustre::guard::Claim;
 use coordinatool_lustre::mount::{Mount, MountError};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::logging::{Logging, NOTICE};
 use coordinatool_system::supervisor;
-use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use self::inputs::{feed, timers};
 pub use self::lustre::end_registrations;
-use self::recovery::{read_store, recover};
 use self::signals::Signals;
 use self::sole_daemon::SoleDaemon;
-use self::stop::stop;
-use super::config::{Limits, Loaded, Lustre, Note, Settings};
+use self::term::{LustreLink, Outputs, Resources};
+use super::config::{Loaded, Lustre, Note, Settings};
 use super::ha_child::HaChild;
-use super::listener::Acceptor;
 use super::names::Names;
 use super::options::Options;
 use super::reconcile::Intake;
-use super::reconcile::periodic::Periodic;
-use super::record::Record;
-use super::reporting::Reporting;
-use super::restore_ahead::RestoreAhead;
 use super::security::Credentials;
 use super::security::listeners::{ListenError, Listeners};
 use super::shell::Shell;
 use super::stores::OpenError;
-use crate::api::sockets::Api;
+use crate::api::sockets::{Api, Parts};
+use crate::failover::Handle;
+use crate::failover::elector::Elector;
+use crate::handle::Loop;
 use crate::handover::Inherited;
-use crate::{reconcile, stores};
+use crate::{handover, reconcile, stores};
 
 /// An error that stops the daemon or prevents its start.
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +91,12 @@ pub enum DaemonError {
         /// The daemon that has taken over.
         other: Claim,
     },
+    /// The failover lease in redis cannot be used.
+    #[error("cannot use {server} for failover: {source}")]
+    Lease { server: String, source: LeaseError },
+    /// A failover term ended before it could serve.
+    #[error("the lease was lost, or redis failed, while the queue was being recovered")]
+    TermEnded,
     /// The claims of other daemons could not be read.
     #[error("cannot check for a second daemon in {}: {source}", directory.display())]
     Claim { directory: PathBuf, source: io::Error },
@@ -140,6 +142,7 @@ pub fn run(
     let local = tokio::task::LocalSet::new();
     let daemon = Daemon {
         options,
+        reconcile: watch::Sender::new(settings.reconcile.clone()),
         settings,
         logging,
         ha,
@@ -163,29 +166,6 @@ fn log_notes(notes: &[Note]) {
     }
 }
 
-/// Starts the writer of the reporting files, if `reporting_dir` is set.
-fn start_reporting(settings: &Settings) -> Result<Option<Reporting>, DaemonError> {
-    let Some(dir) = &settings.reporting_dir else { return Ok(None) };
-    let mount = match &settings.lustre {
-        Lustre::Mount(path) => path.clone(),
-        Lustre::None if dir.starts_with('/') => PathBuf::from("/"),
-        Lustre::None => {
-            tracing::warn!(
-                "reporting_dir {dir} is a relative path, but there is no mount point; reporting \
-                     disabled"
-            );
-            return Ok(None);
-        }
-    };
-    let failed = |source| DaemonError::Reporting { dir: dir.clone(), mount: mount.clone(), source };
-    Reporting::start(&mount, dir).map(Some).map_err(failed)
-}
-
-/// Returns the random seed with which the core breaks ties.
-fn seed(clock: &Clock) -> u64 {
-    clock.now().wall.0.unsigned_abs() ^ (u64::from(std::process::id()) << 32)
-}
-
 struct Daemon<'a> {
     options: &'a Options,
     settings: Settings,
@@ -201,143 +181,106 @@ struct Daemon<'a> {
     old_roots: Vec<OwnedFd>,
     /// The credentials and access policy. Set once the listeners are bound.
     credentials: Option<Credentials>,
-    /// The state of reconciliation. Set once the daemon is connected to Lustre.
+    /// The state of reconciliation. Set once the daemon may serve.
     intake: Option<Intake>,
+    /// Publishes the reconciliation settings after a reload.
+    reconcile: watch::Sender<reconcile::Settings>,
+}
+
+/// The part of the startup that depends on `failover`.
+enum Mode {
+    Single(Box<Outputs>),
+    Failover(Box<LeaseClient>),
 }
 
 impl Daemon<'_> {
     async fn serve(mut self) -> Result<(), DaemonError> {
         let mut signals = Signals::new()?;
-        let (inputs, received) = unbounded_channel();
         let clock = Clock::new();
-        let ask_lustre = matches!(self.settings.lustre, Lustre::Mount(_));
-        let hsm = HsmConfig { fsname: self.fsname.clone(), ask_lustre, ..self.settings.hsm.clone() };
-        let mut core = Coordinator::new(hsm, seed(&clock), clock.now());
-
         // Start reading an inherited pipe first, because the kernel blocks while the pipe is full.
-        let (mount, mut adopted) = self.take_over(&inputs)?;
-
-        let store = stores::open(&self.settings, &self.fsname)?;
-        match &store {
-            Some(opened) => tracing::info!("requests are stored in the {}", opened.store.describe()),
-            None => {
-                tracing::warn!("requests are kept in memory only and will be lost if the daemon restarts")
-            }
-        }
-        let kind = store.as_ref().map(|opened| opened.store.describe()).unwrap_or_default();
-        let reporting = start_reporting(&self.settings)?;
-        let record = self.start_record(clock.now().wall)?;
+        let mut link = LustreLink::new();
+        let (mount, adopted) = self.take_over(&link.inputs)?;
+        link.adopted = adopted;
+        let mode = if self.settings.failover.enabled {
+            Mode::Failover(Box::new(self.join_peers()?))
+        } else {
+            Mode::Single(Box::new(self.open_outputs(stores::open(&self.settings, &self.fsname)?, clock)?))
+        };
         let names = Names::start()?;
 
         // Bind the API first, so that it exists as soon as the mover port accepts connections.
         let mut api = self.bind_api()?;
         let listeners = Listeners::bind(&self.settings, &self.fsname, self.files, &mut self.inherited)?;
-        let credentials = listeners.credentials.clone();
-        self.credentials = Some(credentials.clone());
-        api.listen(&self.settings.security, &credentials).map_err(DaemonError::Api)?;
-        let kept = listeners.listeners()?;
-        let addresses = listeners.addresses();
-        let plain_rule = listeners.plain_rule();
+        self.credentials = Some(listeners.credentials.clone());
+        api.listen(&self.settings.security, &listeners.credentials).map_err(DaemonError::Api)?;
         let mut sole = None;
         if let Some(mount) = &mount {
             let archive_ids = &self.settings.hsm.archive_ids;
-            sole = SoleDaemon::acquire(mount, archive_ids, &mut adopted, &mut signals).await?;
+            let group = if let Mode::Failover(lease) = &mode { Some(lease.group()) } else { None };
+            sole = SoleDaemon::acquire(mount, archive_ids, group, &mut link.adopted, &mut signals).await?;
             if sole.is_none() {
                 return Ok(());
             }
         }
         // Read the store only after acquiring the port and the claim: a second daemon must not take over the
         // requests in a shared store.
-        let (committer, found) = match store {
-            None => (None, None),
-            Some(opened) => {
-                core.read_store_first();
-                let (committer, found) = read_store(opened, inputs.clone())?;
-                (Some(committer), Some(found))
-            }
-        };
-        let limits = self.settings.limits;
-        let shell =
-            Rc::new(Shell::new(core, clock, self.fsname.clone(), committer, reporting, limits.client_buffer));
-        if let Some(record) = record {
-            shell.record_to(record);
-        }
-        tokio::task::spawn_local(timers(Rc::clone(&shell)));
-        // Accept movers immediately. They are dispatched requests once recovery has finished.
-        let max = self.max_connections(limits, listeners.handshakes());
-        let open = listeners.open(Acceptor::new(Rc::clone(&shell), names, limits, max, credentials))?;
-        let stop_requested = match found {
-            None => false,
-            Some(found) => recover(&shell, found, &mut signals).await?,
-        };
-
-        // Connect to Lustre after recovery, so that recovered requests are queued before new ones.
-        let mut copytool = self.connect_lustre(mount.clone(), adopted, &shell, &inputs)?;
-        let (reconcile, told) = watch::channel(self.settings.reconcile.clone());
-        let ahead = RestoreAhead::start(&self.settings.restore_ahead, mount.clone())?;
-        let intake = Intake::new(&self.fsname, mount, told);
+        let intake = Intake::new(&self.fsname, mount.clone(), self.reconcile.subscribe());
         intake.configure(&self.settings.security, &self.settings.hsm.archive_ids);
         self.intake = Some(intake.clone());
-        let periodic = Periodic::new(Rc::clone(&shell), intake.clone());
-        tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
-        let closed = tokio::task::spawn_local(feed(Rc::clone(&shell), self.fsname.clone(), ahead, received));
-        let serving = self.serving(&addresses, &kind);
-        let parts = crate::api::sockets::Parts { fsname: self.fsname.clone(), store: kind, intake };
-        api.serve(&shell, parts).map_err(DaemonError::Api)?;
-        tracing::info!(target: NOTICE, "{serving}");
-        if let Some(rule) = plain_rule {
-            tracing::info!(target: NOTICE, "{rule}");
+        let (core, calls) = Loop::new();
+        let mut resources = Resources { clock, signals, names, listeners, mount, sole, intake, core, calls };
+        match mode {
+            Mode::Single(outputs) => self.serve_alone(*outputs, &mut resources, &mut api, link).await,
+            Mode::Failover(lease) => self.serve_with_failover(*lease, &mut resources, &mut api, link).await,
         }
-        tracing::info!(target: NOTICE, "Starting main loop");
+    }
+
+    /// Serves one term until the daemon is stopped.
+    async fn serve_alone(
+        &mut self,
+        outputs: Outputs,
+        resources: &mut Resources,
+        api: &mut Api,
+        link: LustreLink,
+    ) -> Result<(), DaemonError> {
+        let listeners = resources.listeners.for_term(&self.settings, &self.fsname)?;
+        let mut term = self.start_term(resources, listeners, outputs, link, None).await?;
+        self.serve_api(api, resources, term.store.clone(), None)?;
+        self.announce_serving(resources, &term.store);
         supervisor::ready(&format!("serving {}", self.fsname));
 
-        if !stop_requested {
-            let successor = tokio::select! {
-                () = self.until_stopped(&shell, &reconcile, &mut signals) => None,
-                other = sole_daemon::replaced(sole.as_mut()) => Some(other),
-            };
-            if let Some(other) = successor {
-                // Exit as in a crash: nothing more is dispatched, and the store may belong to the successor by now.
-                shell.stop();
-                return Err(DaemonError::Replaced { fsname: self.fsname.clone(), other });
-            }
-        }
-
-        supervisor::stopping();
-        drop(open);
-        let stop = stop(&shell, copytool.as_mut(), closed);
-        tokio::select! {
-            result = stop => {
-                if result.is_ok() {
-                    self.hand_over(&kept, copytool);
+        let Resources { signals, sole, listeners, .. } = resources;
+        if !signals.stop.was_received() {
+            tokio::select! {
+                () = self.until_stopped(Some(&term.shell), None, signals) => {}
+                other = sole_daemon::replaced(sole.as_mut()) => {
+                    // Exit as in a crash: nothing more is dispatched, and the store may belong to the successor by now.
+                    term.shell.stop();
+                    return Err(self.replaced_by(other));
                 }
-                result
-            }
-            name = signals.stop.next() => {
-                tracing::warn!("Got signal {name} again");
-                Err(DaemonError::KilledTwice)
             }
         }
+        supervisor::stopping();
+        term.stop(handover::possible(), signals).await?;
+        self.hand_over(&listeners.listeners()?, term.copytool);
+        Ok(())
     }
 
-    fn start_record(&self, now: Wall) -> Result<Option<Record>, DaemonError> {
-        let Some(settings) = &self.settings.record else { return Ok(None) };
-        let failed = |source| DaemonError::Record { dir: settings.directory.clone(), source };
-        Record::start(settings.clone(), &self.fsname, now).map(Some).map_err(failed)
+    fn replaced_by(&self, other: Claim) -> DaemonError {
+        DaemonError::Replaced { fsname: self.fsname.clone(), other }
     }
 
-    /// Returns the one-line startup summary for the log.
-    fn serving(&self, addresses: &str, store: &str) -> String {
-        let mount = match &self.settings.lustre {
-            Lustre::Mount(path) => format!("mounted on {}", path.display()),
-            Lustre::None => "without Lustre".to_owned(),
-        };
-        let kept = if store.is_empty() { "memory only".to_owned() } else { format!("the {store}") };
-        format!(
-            "coordinatool {} serves {} ({mount}) on {addresses}; requests are kept in {kept}",
-            env!("CARGO_PKG_VERSION"),
-            self.fsname
-        )
+    /// Starts the API thread. `store` describes the store.
+    fn serve_api(
+        &self,
+        api: &mut Api,
+        resources: &Resources,
+        store: String,
+        failover: Option<Handle>,
+    ) -> Result<(), DaemonError> {
+        let parts = Parts { fsname: self.fsname.clone(), store, intake: resources.intake.clone() };
+        let started = resources.clock.now().wall;
+        api.serve_through(resources.core.clone(), parts, started, failover).map_err(DaemonError::Api)
     }
 
     fn bind_api(&self) -> Result<Api, DaemonError> {
@@ -351,19 +294,20 @@ impl Daemon<'_> {
         Api::bind(&wanted).map_err(DaemonError::Api)
     }
 
-    fn max_connections(&self, limits: Limits, handshakes: usize) -> usize {
-        let files = self.files - handshakes;
-        if limits.connections == 0 { files } else { limits.connections.min(files) }
-    }
-
     /// Handles reloads and the watchdog until a stop signal arrives, or until the last running request
-    /// completes after `lock` 2 (lock and quit).
+    /// completes after `lock` 2 (lock and quit). A standby has no `shell`.
     async fn until_stopped(
         &mut self,
-        shell: &Rc<Shell>,
-        reconcile: &watch::Sender<reconcile::Settings>,
+        shell: Option<&Rc<Shell>>,
+        elector: Option<&Elector>,
         signals: &mut Signals,
     ) {
+        let terminate = || async {
+            match shell {
+                Some(shell) => shell.terminate.notified().await,
+                None => std::future::pending().await,
+            }
+        };
         let interval = supervisor::watchdog_interval();
         let mut watchdog = tokio::time::interval(interval.unwrap_or(Duration::from_secs(86400)));
         watchdog.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -373,7 +317,7 @@ impl Daemon<'_> {
                     tracing::info!("Got signal {name}, exiting");
                     return;
                 }
-                () = shell.terminate.notified() => {
+                () = terminate() => {
                     tracing::info!(target: NOTICE, "the daemon was locked with the quit option and no request is running any \
                          more, exiting");
                     return;
@@ -381,7 +325,10 @@ impl Daemon<'_> {
                 _ = signals.hangup.recv() => {
                     self.ha.iter().for_each(|ha| ha.reload());
                     self.reload(shell);
-                    reconcile.send_if_modified(|settings| {
+                    if let Some(elector) = elector {
+                        elector.handle(coordinatool_hsm_core::failover::Event::MoverLease(self.settings.hsm.lease));
+                    }
+                    self.reconcile.send_if_modified(|settings| {
                         let changed = *settings != self.settings.reconcile;
                         settings.clone_from(&self.settings.reconcile);
                         changed

@@ -44,14 +44,15 @@ pub(super) fn read_store(
     Ok((committer, found))
 }
 
-/// Feeds the recovered requests to the core. Returns whether a stop signal arrived in the meantime; recovery
-/// still runs to the end.
+/// Feeds the recovered requests to the core. Returns whether the store may have lost assignments. Recovery runs
+/// to the end even if a stop signal arrives in the meantime.
 pub(super) async fn recover(
     shell: &Rc<Shell>,
     mut found: Receiver<Result<Event, StoreError>>,
     signals: &mut Signals,
 ) -> Result<bool, DaemonError> {
     let mut stop = false;
+    let mut suspect = false;
     loop {
         let part = tokio::select! {
             part = found.recv() => part,
@@ -68,9 +69,12 @@ pub(super) async fn recover(
         match part {
             Some(Ok(Event::RecoveryEnded)) => {
                 shell.recovered();
-                return Ok(stop);
+                return Ok(suspect);
             }
-            Some(Ok(part)) => shell.handle(part),
+            Some(Ok(part)) => {
+                suspect |= matches!(part, Event::Recovered { suspect: true, .. });
+                shell.handle(part);
+            }
             Some(Err(error)) => return Err(OpenError::Store(error).into()),
             None => return Err(io::Error::other("the store thread exited during recovery").into()),
         }

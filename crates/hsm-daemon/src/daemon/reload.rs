@@ -13,7 +13,7 @@ use crate::shell::Shell;
 impl Daemon<'_> {
     /// Applies the settings that can change at run time, and logs those that need a restart. An invalid
     /// configuration changes nothing.
-    pub(super) fn reload(&mut self, shell: &Rc<Shell>) {
+    pub(super) fn reload(&mut self, shell: Option<&Rc<Shell>>) {
         let loaded = match config::load(self.options, &System) {
             Ok(loaded) => loaded,
             Err(Problems(problems)) => {
@@ -39,7 +39,9 @@ impl Daemon<'_> {
             reporting_hint: new.hsm.reporting_hint.clone().filter(|_| self.settings.reporting_dir.is_some()),
             ..new.hsm.clone()
         };
-        shell.handle(Event::Reconfigured(Box::new(hsm.clone())));
+        if let Some(shell) = shell {
+            shell.handle(Event::Reconfigured(Box::new(hsm.clone())));
+        }
         self.settings.hsm = hsm;
         // Opening or closing the TLS port needs a restart, but credentials and roles can be reloaded.
         let mut security = new.security;
@@ -49,7 +51,7 @@ impl Daemon<'_> {
         }
         if let Some(credentials) = &self.credentials {
             match credentials.reconfigure(security.sources(), security.policy) {
-                Ok(()) => shell.apply(&credentials.policy()),
+                Ok(()) => shell.iter().for_each(|shell| shell.apply(&credentials.policy())),
                 Err(error) => tracing::error!(
                     "TLS: reload failed; keeping the previous roles, certificates and keys: {error}"
                 ),
@@ -68,6 +70,7 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
         ("lustre", old.lustre != new.lustre),
         ("fsname", old.fsname != new.fsname),
         ("store", old.store != new.store),
+        ("failover or failover_timeout_ms", old.failover != new.failover),
         ("state_dir", old.state_dir != new.state_dir),
         ("redis_host", old.redis != new.redis),
         (

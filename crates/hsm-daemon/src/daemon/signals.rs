@@ -37,6 +37,11 @@ impl Signals {
 }
 
 impl StopSignals {
+    /// Returns whether [`Self::next`] has returned a signal.
+    pub(super) fn was_received(&self) -> bool {
+        self.last.is_some()
+    }
+
     /// Waits for a stop signal and returns its name. Skips duplicates of the previous signal.
     pub(super) async fn next(&mut self) -> &'static str {
         loop {

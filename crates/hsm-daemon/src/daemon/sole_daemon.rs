@@ -24,16 +24,21 @@ pub(super) struct SoleDaemon {
 impl SoleDaemon {
     /// Waits until this daemon may serve. Returns `None` if a signal stops it first.
     ///
+    /// Daemons of the same failover `group` do not exclude each other.
+    ///
     /// `adopted` is the registration inherited from the previous run. It is ended when the wait gets long, so that the MDTs
     /// do not send requests to a daemon that is not serving.
     pub(super) async fn acquire(
         mount: &CurrentMount,
         archive_ids: &[u32],
+        group: Option<&str>,
         adopted: &mut Option<Copytool>,
         signals: &mut Signals,
     ) -> Result<Option<Self>, DaemonError> {
         let (report, mut verdicts) = unbounded_channel();
-        let guard = Guard::start(mount.clone(), archive_ids, move |verdict| drop(report.send(verdict)))?;
+        let guard = Guard::start_in_group(mount.clone(), archive_ids, group, move |verdict| {
+            drop(report.send(verdict))
+        })?;
         let fsname = mount.get().fsname().to_owned();
         let directory = mount.get().path().join(GUARD_DIRECTORY);
         let mut explained = String::new();

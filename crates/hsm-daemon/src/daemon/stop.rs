@@ -1,15 +1,12 @@
-//! Clean shutdown.
+//! Stops a term without losing requests.
 
-use std::rc::Rc;
 use std::time::Duration;
 
-use coordinatool_lustre::kuc::Copytool;
 use tokio::time::Instant;
 
 use super::DaemonError;
-use super::inputs::Closed;
-use crate::handover;
-use crate::shell::Shell;
+use super::signals::Signals;
+use super::term::Term;
 
 /// How long the shutdown waits for the kernel pipe to be drained.
 const LUSTRE_STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,43 +16,74 @@ const STORE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// the request record.
 const OUTPUT_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Shuts down without losing requests: movers keep their running requests, and every acknowledged request is
-/// stored.
-pub(super) async fn stop(
-    shell: &Rc<Shell>,
-    copytool: Option<&mut Copytool>,
-    closed: tokio::task::JoinHandle<Closed>,
-) -> Result<(), DaemonError> {
-    shell.stop();
-    if let Some(copytool) = copytool {
-        if handover::possible() {
+impl Term {
+    /// Stops serving. Movers keep their running requests, and every acknowledged request is stored. With
+    /// `keep_registration`, the copytool registration stays in place for the next run.
+    ///
+    /// If the tenure of a failover term has ended, the requests are saved on the local disk instead of in redis.
+    pub(super) async fn stop(
+        &mut self,
+        keep_registration: bool,
+        signals: &mut Signals,
+    ) -> Result<(), DaemonError> {
+        self.listeners = None;
+        self.shell.stop();
+        let mut stop = std::pin::pin!(async {
+            self.stop_reading_lustre(keep_registration).await;
+            self.close_outputs().await
+        });
+        loop {
+            let was_stopping = signals.stop.was_received();
+            tokio::select! {
+                result = &mut stop => return result,
+                name = signals.stop.next() => {
+                    if was_stopping {
+                        tracing::warn!("Got signal {name} again");
+                        return Err(DaemonError::KilledTwice);
+                    }
+                    tracing::info!("Got signal {name}, exiting");
+                }
+            }
+        }
+    }
+
+    async fn stop_reading_lustre(&mut self, keep_registration: bool) {
+        let Some(copytool) = &mut self.copytool else { return };
+        if keep_registration {
             copytool.hand_over();
         } else {
             copytool.stop();
         }
-        if tokio::time::timeout(LUSTRE_STOP_TIMEOUT, shell.lustre_stopped.notified()).await.is_err() {
+        if tokio::time::timeout(LUSTRE_STOP_TIMEOUT, self.shell.lustre_stopped.notified()).await.is_err() {
             tracing::warn!(
-                "Lustre is not responding; the copytool registration will end when this process exits"
+                "Lustre is not responding; the copytool registration will end when it responds or when this process exits"
             );
         }
     }
-    wait_for(STORE_STOP_TIMEOUT, || shell.all_stored()).await;
-    wait_for(OUTPUT_FLUSH_TIMEOUT, || shell.all_sent()).await;
-    let (committer, reporting) = shell.take_outputs();
-    let reporting = reporting.and_then(|mut reporting| reporting.finish());
-    let record = shell.take_record().and_then(|mut record| record.finish());
-    for thread in reporting.into_iter().chain(record) {
-        wait_for(OUTPUT_FLUSH_TIMEOUT, || thread.is_finished()).await;
-    }
-    let Some(mut committer) = committer else { return Ok(()) };
-    committer.close();
-    match tokio::time::timeout(STORE_STOP_TIMEOUT, closed).await {
-        Ok(Ok(Some(Err(error)))) => Err(DaemonError::NotClosed(error)),
-        Ok(_) => {
-            committer.join();
-            Ok(())
+
+    async fn close_outputs(&mut self) -> Result<(), DaemonError> {
+        let shell = &self.shell;
+        wait_for(STORE_STOP_TIMEOUT, || {
+            shell.all_stored() && (shell.may_act() || shell.snapshot_is_complete())
+        })
+        .await;
+        wait_for(OUTPUT_FLUSH_TIMEOUT, || shell.all_sent() || !shell.may_act()).await;
+        let (committer, reporting) = shell.take_outputs();
+        let reporting = reporting.and_then(|mut reporting| reporting.finish());
+        let record = shell.take_record().and_then(|mut record| record.finish());
+        for thread in reporting.into_iter().chain(record) {
+            wait_for(OUTPUT_FLUSH_TIMEOUT, || thread.is_finished()).await;
         }
-        Err(_) => Err(DaemonError::NotClosed("timed out waiting for the store".to_owned())),
+        let Some(mut committer) = committer else { return Ok(()) };
+        committer.close();
+        match tokio::time::timeout(STORE_STOP_TIMEOUT, &mut self.closed).await {
+            Ok(Ok(Some(Err(error)))) => Err(DaemonError::NotClosed(error)),
+            Ok(_) => {
+                committer.join();
+                Ok(())
+            }
+            Err(_) => Err(DaemonError::NotClosed("timed out waiting for the store".to_owned())),
+        }
     }
 }
 

@@ -117,26 +117,31 @@ impl Listeners {
         let tls =
             if security.tls { Some(listen(&security.tls_port, "tls_port", "", "for TLS ")?) } else { None };
         listener::close_others(inherited);
-        let local = match security.local.place(fsname) {
-            None => None,
-            Some(path) => match Local::listen(&security.local, &path) {
-                Ok((listener, local)) => {
-                    tracing::info!("Listening on {} for local administrators", path.display());
-                    Some((listener, local))
-                }
-                // The socket was not explicitly configured and is optional, so only warn.
-                Err(error) if security.local == Default::default() => {
-                    tracing::warn!(
-                        "cannot create the local admin socket {}: {error}; continuing without it ({})",
-                        path.display(),
-                        local_socket::advice(&error, fsname, "local_socket", "off")
-                    );
-                    None
-                }
-                Err(source) => return Err(ListenError::Local { path, source }),
-            },
-        };
+        // A standby has no local socket, so that commands on its host use the ports, which lead to the active daemon.
+        let local = if settings.failover.enabled { None } else { bind_local(settings, fsname)? };
         Ok(Self { plain, tls, local, credentials, handshake: settings.limits.handshake, files })
+    }
+
+    /// Returns the listeners for one term. The ports stay bound after it.
+    pub(crate) fn for_term(&mut self, settings: &Settings, fsname: &str) -> io::Result<Self> {
+        let local = if settings.failover.enabled {
+            bind_local(settings, fsname).map_err(io::Error::other)?
+        } else {
+            self.local.take()
+        };
+        Ok(Self {
+            plain: self.plain.as_ref().map(std::net::TcpListener::try_clone).transpose()?,
+            tls: self.tls.as_ref().map(std::net::TcpListener::try_clone).transpose()?,
+            local,
+            credentials: self.credentials.clone(),
+            handshake: self.handshake,
+            files: self.files,
+        })
+    }
+
+    /// Returns the listeners of the plain port and of the TLS port.
+    pub(crate) fn tcp(&self) -> (Option<&std::net::TcpListener>, Option<&std::net::TcpListener>) {
+        (self.plain.as_ref(), self.tls.as_ref())
     }
 
     /// Duplicates the TCP listeners, so that they can be handed over to the next run.
@@ -223,4 +228,31 @@ impl Listeners {
         };
         Ok(Open { tasks, _tls_listener: tls_listener, _local: local })
     }
+}
+
+/// Binds the local admin socket, unless it is disabled.
+fn bind_local(
+    settings: &Settings,
+    fsname: &str,
+) -> Result<Option<(tokio::net::UnixListener, Local)>, ListenError> {
+    let security = &settings.security;
+    Ok(match security.local.place(fsname) {
+        None => None,
+        Some(path) => match Local::listen(&security.local, &path) {
+            Ok((listener, local)) => {
+                tracing::info!("Listening on {} for local administrators", path.display());
+                Some((listener, local))
+            }
+            // The socket was not explicitly configured and is optional, so only warn.
+            Err(error) if security.local == Default::default() => {
+                tracing::warn!(
+                    "cannot create the local admin socket {}: {error}; continuing without it ({})",
+                    path.display(),
+                    local_socket::advice(&error, fsname, "local_socket", "off")
+                );
+                None
+            }
+            Err(source) => return Err(ListenError::Local { path, source }),
+        },
+    })
 }

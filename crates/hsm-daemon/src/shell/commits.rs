@@ -90,6 +90,11 @@ impl Shell {
         self.inner.borrow().store_health.clone()
     }
 
+    /// Returns whether the store has received a whole snapshot. It requests one when its tenure ends.
+    pub(crate) fn snapshot_is_complete(&self) -> bool {
+        self.inner.borrow().snapshot_complete
+    }
+
     /// Sends the next snapshot part to the store. The part reflects all commits sent so far.
     fn send_snapshot_part(&self, number: u64) {
         let mut inner = self.inner.borrow_mut();
@@ -97,6 +102,7 @@ impl Shell {
         let mut requests = Vec::new();
         let next = inner.core.stored_slice(from, SNAPSHOT_PART, &mut requests);
         inner.snapshot = next.map(|next| (number, next));
+        inner.snapshot_complete = next.is_none();
         if let Some(committer) = &inner.committer {
             committer.snapshot(Snapshot { number, requests, last: next.is_none() });
         }
@@ -111,6 +117,9 @@ impl Shell {
             let mounted = inner.mount.is_some();
             let Some(effect) = inner.gate.release(|effect| mounted || !needs_mount(effect)) else { break };
             match effect {
+                // The change is only on the local disk, and the next term may not have it.
+                Effect::Operator { ask, .. } if !self.may_act() => drop(inner.operators.remove(&ask)),
+                _ if !self.may_act() => {}
                 Effect::Operator { ask, reply } => {
                     // The operator may have disconnected in the meantime.
                     if let Some(waiting) = inner.operators.remove(&ask) {

@@ -25,7 +25,7 @@ use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use coordinatool_hsm_protocol::message::{Message, Reply, StatusCursor};
 use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile};
 use coordinatool_hsm_protocol::wire::outbox::SLICE;
-use coordinatool_hsm_store::Health;
+use coordinatool_hsm_store::{Health, Tenure};
 use coordinatool_system::clock::Clock;
 use tokio::sync::{Notify, broadcast, oneshot};
 
@@ -82,6 +82,8 @@ pub struct Shell {
     /// The store has been taken for closing. Events are ignored, because their changes could not be stored.
     closed: Cell<bool>,
     max_client_buffer: usize,
+    /// The time limit of a failover term. After it has ended, no effect reaches a peer or Lustre.
+    tenure: Option<Tenure>,
 }
 
 struct Inner {
@@ -106,6 +108,8 @@ struct Inner {
     record: Option<Record>,
     /// The number of the requested snapshot, and the position of its next part.
     snapshot: Option<(u64, u32)>,
+    /// The last part of a snapshot has been passed to the store.
+    snapshot_complete: bool,
     store_health: Health,
     /// Broadcasts events while there are subscribers.
     followers: Option<broadcast::Sender<Happening>>,
@@ -144,6 +148,7 @@ impl Shell {
             reporting,
             record: None,
             snapshot: None,
+            snapshot_complete: false,
             store_health: Health::default(),
             followers: None,
         };
@@ -157,7 +162,21 @@ impl Shell {
             stopping: Cell::new(false),
             closed: Cell::new(false),
             max_client_buffer,
+            tenure: None,
         }
+    }
+
+    pub(crate) fn with_tenure(self, tenure: Option<Tenure>) -> Self {
+        Self { tenure, ..self }
+    }
+
+    pub(crate) fn tenure(&self) -> Option<&Tenure> {
+        self.tenure.as_ref()
+    }
+
+    /// Returns `false` once the tenure of a failover term has ended.
+    pub(crate) fn may_act(&self) -> bool {
+        self.tenure.as_ref().is_none_or(Tenure::is_valid)
     }
 
     /// Enables calls to Lustre and file lookups, and releases the effects that were waiting for them.

@@ -18,6 +18,8 @@ pub(super) struct Lease {
     granted: Duration,
     /// Time of the next renewal. Set only while connected to a daemon that granted a lease.
     renew_at: Option<Mono>,
+    /// The failover timeout of the daemon, if it has standbys. Renewals then also serve as heartbeats.
+    failover_timeout: Option<Duration>,
     serial: u64,
     /// Serial number and send time of each unconfirmed renewal on this connection, oldest first.
     pending: VecDeque<(u64, Mono)>,
@@ -26,7 +28,8 @@ pub(super) struct Lease {
 impl Lease {
     /// Starts the lease granted in reply to an `ehlo` that was sent at `sent`. A zero duration means no
     /// lease.
-    pub(super) fn granted(&mut self, sent: Mono, granted: Duration) {
+    pub(super) fn granted(&mut self, sent: Mono, granted: Duration, failover_timeout: Option<Duration>) {
+        self.failover_timeout = failover_timeout;
         self.pending.clear();
         self.granted = granted;
         if granted.is_zero() {
@@ -48,7 +51,7 @@ impl Lease {
     }
 
     fn renewal_interval(&self) -> Duration {
-        (self.granted / 3).max(MIN_RENEWAL_INTERVAL)
+        (self.granted.min(self.failover_timeout.unwrap_or(Duration::MAX)) / 3).max(MIN_RENEWAL_INTERVAL)
     }
 
     /// Extends the lease after the daemon confirmed the renewal with this serial number.
@@ -66,6 +69,17 @@ impl Lease {
         self.pending.front().map(|(_, sent)| *sent + self.granted / 3)
     }
 
+    /// Returns whether the daemon has not replied for so long that a standby is probably replacing it.
+    pub(super) fn daemon_is_silent(&self, now: Mono) -> bool {
+        self.silence_deadline().is_some_and(|at| at <= now)
+    }
+
+    /// A third of the failover timeout can pass before a renewal is sent, which leaves two thirds for its reply.
+    fn silence_deadline(&self) -> Option<Mono> {
+        let (_, sent) = self.pending.front()?;
+        Some(*sent + self.failover_timeout? / 3 * 2)
+    }
+
     /// Stops renewals after a disconnect. The lease stays valid until it expires.
     pub(super) fn disconnected(&mut self) {
         self.pending.clear();
@@ -79,6 +93,6 @@ impl Lease {
 
     /// Returns the time of the next renewal or renewal timeout.
     pub(super) fn next_deadline(&self) -> Option<Mono> {
-        earlier(self.renew_at, self.reply_deadline())
+        earlier(self.renew_at, earlier(self.reply_deadline(), self.silence_deadline()))
     }
 }

@@ -14,6 +14,28 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Addresses older than this are resolved again after a failed round.
 const MAX_ADDRESS_AGE: Duration = Duration::from_secs(30);
 
+/// Delay between two rounds if the servers are failover peers. It bounds the delay after a takeover.
+const FAILOVER_BACKOFF: Duration = Duration::from_millis(200);
+/// The initial timeout of an attempt if there are several servers and none has answered yet. One of them may be
+/// silent while another is active.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A shortened timeout grows by its initial value after this many failed rounds, so that a mover eventually
+/// connects to a slow server.
+const ROUNDS_PER_TIMEOUT_STEP: u32 = 4;
+
+/// After this many redirects per server, the active daemon is evidently not among the servers that this mover
+/// reaches, and a standby may forward the connection.
+const MAX_REDIRECTS_PER_SERVER: usize = 4;
+
+/// The kind of server that last accepted a handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ServerKind {
+    Unknown,
+    Single,
+    /// The active one of several failover peers, with this failover timeout.
+    Failover(Duration),
+}
+
 /// State of the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
@@ -33,12 +55,15 @@ pub(super) enum State {
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) state: State,
+    kind: ServerKind,
     servers: usize,
     resolved_at: Mono,
     /// Index of the server for the current or next attempt.
     current: usize,
     /// Number of failed attempts since the last successful one.
     failures: u32,
+    /// Number of those attempts that a standby has rejected.
+    redirects: usize,
     last_conn: u64,
     /// Per-mover extra delay, so that movers that lost the same server do not all reconnect simultaneously.
     jitter: Duration,
@@ -48,10 +73,12 @@ impl Link {
     pub(super) fn new(jitter: Duration) -> Self {
         Self {
             state: State::Idle { retry_at: Mono(0) },
+            kind: ServerKind::Unknown,
             servers: 0,
             resolved_at: Mono(0),
             current: 0,
             failures: 0,
+            redirects: 0,
             last_conn: 0,
             jitter,
         }
@@ -75,8 +102,24 @@ impl Link {
     fn connect(&mut self, now: Mono, timeout: Duration) -> Effect {
         self.last_conn += 1;
         let conn = self.last_conn;
-        self.state = State::Connecting { conn, deadline: now + timeout };
+        self.state = State::Connecting { conn, deadline: now + self.timeout(timeout) };
         Effect::Connect { conn, server: self.current }
+    }
+
+    /// Returns the timeout for connecting and for the handshake. It is shorter than `longest` if another server
+    /// may have taken over.
+    pub(super) fn timeout(&self, longest: Duration) -> Duration {
+        let initial = match self.kind {
+            ServerKind::Failover(timeout) => timeout,
+            ServerKind::Unknown if self.servers > 1 => FIRST_CONTACT_TIMEOUT,
+            ServerKind::Unknown | ServerKind::Single => return longest,
+        };
+        initial.saturating_mul(1 + self.rounds() / ROUNDS_PER_TIMEOUT_STEP).min(longest)
+    }
+
+    /// Returns how often every server has failed since the last successful attempt.
+    fn rounds(&self) -> u32 {
+        self.failures / u32::try_from(self.servers.max(1)).unwrap_or(u32::MAX)
     }
 
     /// Handles a name lookup that returned `servers` addresses.
@@ -103,22 +146,41 @@ impl Link {
     pub(super) fn failed(&mut self, now: Mono) {
         let retry_at = if let State::Ready { since, .. } = self.state {
             self.failures = 0;
+            let (stable_after, delay) = if let ServerKind::Failover(_) = self.kind {
+                // Another server is the more likely to be active now.
+                self.current = (self.current + 1) % self.servers.max(1);
+                (FAILOVER_BACKOFF, Duration::ZERO)
+            } else {
+                (MAX_BACKOFF, self.jitter)
+            };
             // Back off if the connection failed soon after its handshake, because that may happen every time.
-            now + if now.since(since) >= MAX_BACKOFF { self.jitter } else { self.backoff(1) }
+            now + if now.since(since) >= stable_after { delay } else { self.backoff(1) }
         } else {
             self.failures = self.failures.saturating_add(1);
             if self.servers > 1 {
                 self.current = (self.current + 1) % self.servers;
             }
-            let rounds = self.failures / u32::try_from(self.servers.max(1)).unwrap_or(u32::MAX);
             let mid_round = self.servers > 1 && !(self.failures as usize).is_multiple_of(self.servers);
-            if mid_round { now } else { now + self.backoff(rounds) }
+            if mid_round { now } else { now + self.backoff(self.rounds()) }
         };
         self.state = State::Idle { retry_at };
     }
 
+    /// Returns whether a standby should reject this mover, so that it tries its other servers. A direct
+    /// connection to the active daemon does not depend on the standby.
+    pub(super) fn wants_redirect(&self) -> bool {
+        self.servers > 1 && self.redirects < self.servers * MAX_REDIRECTS_PER_SERVER
+    }
+
+    /// Records that a standby has rejected the handshake.
+    pub(super) fn redirected(&mut self) {
+        self.redirects += 1;
+    }
+
     /// Records that the handshake succeeded.
-    pub(super) fn ready(&mut self, now: Mono, conn: u64) {
+    pub(super) fn ready(&mut self, now: Mono, conn: u64, failover_timeout: Option<Duration>) {
+        self.redirects = 0;
+        self.kind = failover_timeout.map_or(ServerKind::Single, ServerKind::Failover);
         self.state = State::Ready { conn, since: now };
     }
 
@@ -150,6 +212,11 @@ impl Link {
     }
 
     fn backoff(&self, rounds: u32) -> Duration {
-        (BACKOFF_STEP * rounds.clamp(1, 5)).min(MAX_BACKOFF) + self.jitter
+        match self.kind {
+            ServerKind::Failover(_) => FAILOVER_BACKOFF + self.jitter / 4,
+            ServerKind::Unknown | ServerKind::Single => {
+                (BACKOFF_STEP * rounds.clamp(1, 5)).min(MAX_BACKOFF) + self.jitter
+            }
+        }
     }
 }

@@ -7,12 +7,13 @@ use coordinatool_base::time::{Mono, earlier};
 use lustreapi_sys::hal::{Item, ListBuilder};
 
 use super::config::ShimConfig;
+use super::epochs::{Epochs, StaleEpoch};
 use super::event::{Effect, Event, Level};
 use super::in_flight::InFlight;
 use super::lease::Lease;
 use super::link::{Link, State};
 use crate::action::{Action, ActionItem, RequestKey};
-use crate::errno::{self, EALREADY, EIO, ENOENT};
+use crate::errno::{self, EALREADY, EIO, ENOENT, EREMOTE};
 use crate::message::{Ehlo, Features};
 use crate::wire::client::{Failure, ReceivedList, ReplyError, ServerMessage};
 use crate::wire::{DecodeError, Decoder, Limits, client};
@@ -24,6 +25,10 @@ enum SessionError {
     Decode(DecodeError),
     #[error(transparent)]
     Reply(ReplyError),
+    #[error(transparent)]
+    StaleEpoch(StaleEpoch),
+    #[error("{STANDBY}")]
+    Standby,
     #[error("the coordinator rejected this mover's handshake: {0}")]
     EhloRefused(Failure),
     #[error("the coordinator rejected the request for work: {0}")]
@@ -49,6 +54,7 @@ pub struct Shim {
     /// Lists received from the daemon that the copytool has not read yet.
     lists: VecDeque<ReceivedList>,
     lease: Lease,
+    epochs: Epochs,
     /// The copytool called `llapi_hsm_copytool_recv` and has not received a list yet.
     work_wanted: bool,
     /// A `recv` on this connection is waiting for its reply.
@@ -62,8 +68,14 @@ pub struct Shim {
     last_failure: String,
 }
 
+/// The cause of a failed attempt that is normal with failover.
+const STANDBY: &str = "this host is a standby";
+
 /// How long to collect abandoned requests before reconnecting to return them.
 const GIVE_BACK_DELAY: Duration = Duration::from_millis(500);
+
+/// A lower limit for the failover timeout that a daemon announces, so that the mover always has time to connect.
+const MIN_FAILOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// If the copytool is idle for this many `begin_timeout` periods, it has dropped the requests that it has not
 /// begun. They cannot be waiting in an internal queue.
@@ -84,6 +96,7 @@ impl Shim {
             in_flight: InFlight::default(),
             lists: VecDeque::new(),
             lease: Lease::default(),
+            epochs: Epochs::default(),
             work_wanted: false,
             recv_pending: false,
             refused: BTreeSet::new(),
@@ -143,7 +156,13 @@ impl Shim {
                     self.end_dropped(&key, gone, effects);
                 }
             }
-            Event::Tick => {}
+            // Check this only on a tick, which the caller sends after it has read the available replies.
+            Event::Tick => {
+                if let Some(conn) = self.link.ready_conn().filter(|_| self.lease.daemon_is_silent(now)) {
+                    effects.push(Effect::Close { conn });
+                    self.drop_connection(now, "no reply within its failover timeout", effects);
+                }
+            }
         }
         self.advance(now, effects);
     }
@@ -221,12 +240,18 @@ impl Shim {
             fsname: Some(self.config.fsname.clone()),
             archive_ids: self.config.archive_ids.clone(),
             hai_list: Some(claims),
-            features: Features { binary_data: true, lease: true },
+            features: Features {
+                binary_data: true,
+                lease: true,
+                other_hosts: self.link.wants_redirect(),
+                highest_epoch: self.epochs.highest(),
+            },
         };
         client::write_ehlo(&ehlo, &mut bytes);
         effects.push(Effect::Send { conn, bytes });
         self.give_back_at = None;
-        self.link.state = State::Handshake { conn, sent: now, deadline: now + self.config.handshake_timeout };
+        let deadline = now + self.link.timeout(self.config.handshake_timeout);
+        self.link.state = State::Handshake { conn, sent: now, deadline };
     }
 
     fn received(&mut self, now: Mono, conn: u64, bytes: &[u8], effects: &mut Vec<Effect>) {
@@ -257,13 +282,21 @@ impl Shim {
     ) -> Result<(), SessionError> {
         match (self.link.state, message) {
             (State::Handshake { conn, sent, .. }, ServerMessage::Ehlo(Ok(reply))) => {
+                self.epochs.accept(reply.leadership).map_err(SessionError::StaleEpoch)?;
+                let failover_timeout = reply.leadership.map(|term| term.timeout.max(MIN_FAILOVER_TIMEOUT));
                 log(effects, Level::Info, "the coordinator accepted the handshake".to_owned());
                 self.last_failure.clear();
-                self.link.ready(now, conn);
-                self.lease.granted(sent, Duration::from_millis(reply.lease_ms));
+                self.link.ready(now, conn, failover_timeout);
+                self.lease.granted(sent, Duration::from_millis(reply.lease_ms), failover_timeout);
                 for key in reply.refused {
                     self.refuse(&key, effects);
                 }
+            }
+            (State::Handshake { .. }, ServerMessage::Ehlo(Err(failure)))
+                if failure.status == i64::from(EREMOTE) =>
+            {
+                self.link.redirected();
+                return Err(SessionError::Standby);
             }
             // The C coordinatool rejects an `ehlo` with invalid archive ids by sending a `done` error.
             (
@@ -404,9 +437,11 @@ impl Shim {
     }
 
     fn log_connect_failure(&mut self, reason: &str, effects: &mut Vec<Effect>) {
-        let level = if self.last_failure == reason { Level::Debug } else { Level::Warn };
+        let level = if self.last_failure == reason || reason == STANDBY { Level::Debug } else { Level::Warn };
         log(effects, level, format!("cannot connect to the coordinator: {reason}; retrying"));
-        reason.clone_into(&mut self.last_failure);
+        if reason != STANDBY {
+            reason.clone_into(&mut self.last_failure);
+        }
     }
 
     /// Returns the latest time at which the caller must send [`Event::Tick`].

@@ -6,6 +6,7 @@
 //! caller (the `preload` crate or the simulator) provides sockets, pipes, clocks and the real liblustreapi.
 
 mod config;
+mod epochs;
 pub mod event;
 mod in_flight;
 mod lease;

@@ -2,6 +2,7 @@
 //! of both servers.
 
 use crate::action::{Action, ActionItem, RequestKey};
+use crate::failover::{Epoch, Leadership};
 use crate::message::{Done, Ehlo, EhloReply, Features, Lock, Message, Recv, Reply, WorkList};
 use crate::wire::client::{
     LeaseReply, QueueWriter, write_done, write_ehlo, write_goes_on, write_lease, write_lock, write_recv,
@@ -91,7 +92,12 @@ fn client_messages_round_trip() {
         fsname: Some("testfs0".into()),
         archive_ids: vec![1, i32::MAX as u32],
         hai_list: Some(vec![item(b"\xff"), ActionItem { action: Action::Cancel, ..item(b"") }]),
-        features: Features { binary_data: true, lease: true },
+        features: Features {
+            binary_data: true,
+            lease: true,
+            other_hosts: true,
+            highest_epoch: Some(Epoch(7)),
+        },
     };
     let dfid = Fid::new(u64::MAX, u32::MAX, 7);
     let cases = [
@@ -121,7 +127,11 @@ fn client_messages_round_trip() {
 #[test]
 fn daemon_replies_round_trip() {
     let refused = vec![RequestKey { cookie: u64::MAX, fid: Fid::new(1, u32::MAX, 0) }];
-    let ehlo = EhloReply { lease_ms: 60_000, refused };
+    let ehlo = EhloReply {
+        lease_ms: 60_000,
+        refused,
+        leadership: Some(Leadership { epoch: Epoch(1 << 51), timeout: std::time::Duration::from_secs(3) }),
+    };
     let failure = |status, error: &str| Failure { status, error: error.into() };
     let cases = [
         (Reply::Ehlo(ehlo.clone()), ServerMessage::Ehlo(Ok(ehlo))),

@@ -110,7 +110,7 @@ fn missing_and_mistyped_members_are_treated_as_in_c() {
 
 #[test]
 fn ehlo_members_are_parsed() {
-    let features = Features { binary_data: true, lease: true };
+    let features = Features { binary_data: true, lease: true, ..Features::default() };
     let cases = [
         (r#"{"command":"ehlo"}"#, Ehlo::default()),
         (r#"{"command":"ehlo","id":"","archive_ids":{},"coordinatool":3}"#, Ehlo::default()),

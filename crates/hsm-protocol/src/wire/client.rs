@@ -1,6 +1,8 @@
 //! The client side of the protocol, used by movers and the command line. It writes the same members in the
 //! same order as the C client, and parses replies from both our server and the C server.
 
+use std::time::Duration;
+
 use coordinatool_base::json::{ObjectWriter, push_array, push_int};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HAL_VERSION;
@@ -10,6 +12,7 @@ use super::EXTENSION_VERSION;
 use super::item::{Accept, ItemError, ItemSeed, ItemStyle, next_fid, write_fid, write_item};
 use super::value::{Any, Each, Integer, Member, Number, Text, next, parse_complete, skip};
 use crate::action::{ActionItem, RequestKey};
+use crate::failover::{Epoch, Leadership};
 use crate::message::{Ehlo, EhloReply, Features, Lock};
 
 /// Appends `ehlo`. Empty names and lists are omitted, as are the extensions if no feature is set.
@@ -28,10 +31,14 @@ pub fn write_ehlo(ehlo: &Ehlo, out: &mut Vec<u8>) {
     if ehlo.features != Features::default() {
         let mut ours = ObjectWriter::new(object.key("coordinatool"), true);
         ours.int("version", EXTENSION_VERSION);
-        for (name, set) in [("binary_data", ehlo.features.binary_data), ("lease", ehlo.features.lease)] {
+        let Features { binary_data, lease, other_hosts, highest_epoch } = ehlo.features;
+        for (name, set) in [("binary_data", binary_data), ("lease", lease), ("other_hosts", other_hosts)] {
             if set {
                 ours.key(name).extend_from_slice(b"true");
             }
+        }
+        if let Some(epoch) = highest_epoch {
+            ours.wide("epoch", epoch.0);
         }
         ours.end();
     }
@@ -338,6 +345,7 @@ impl<'de> Member<'de> for EhloReply {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "lease_ms" => self.lease_ms = count(next(map, Integer)?),
+            "failover" => self.leadership = next(map, TermFields::default())?.map(TermFields::leadership),
             "refused" => {
                 self.refused.clear();
                 let take = |key| {
@@ -350,6 +358,32 @@ impl<'de> Member<'de> for EhloReply {
             _ => skip(map)?,
         }
         Ok(())
+    }
+}
+
+/// Members of `failover` in the `ehlo` reply.
+#[derive(Default)]
+struct TermFields {
+    epoch: u64,
+    timeout_ms: u64,
+}
+
+impl<'de> Member<'de> for TermFields {
+    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+        match key {
+            "epoch" => self.epoch = count(next(map, Integer)?),
+            "timeout_ms" => self.timeout_ms = count(next(map, Integer)?),
+            _ => skip(map)?,
+        }
+        Ok(())
+    }
+}
+
+impl TermFields {
+    /// An invalid epoch becomes 0, which is lower than that of every term.
+    fn leadership(self) -> Leadership {
+        let epoch = Epoch::checked(self.epoch).unwrap_or_default();
+        Leadership { epoch, timeout: Duration::from_millis(self.timeout_ms) }
     }
 }
 

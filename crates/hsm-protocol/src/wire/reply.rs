@@ -55,6 +55,12 @@ fn write_extensions(ehlo: &EhloReply, object: &mut ObjectWriter<'_>) {
     }
     let mut ours = ObjectWriter::new(object.key("coordinatool"), true);
     ours.int("version", EXTENSION_VERSION).wide("lease_ms", ehlo.lease_ms);
+    if let Some(leadership) = ehlo.leadership {
+        let timeout_ms = u64::try_from(leadership.timeout.as_millis()).unwrap_or(u64::MAX);
+        let mut term = ObjectWriter::new(ours.key("failover"), true);
+        term.wide("epoch", leadership.epoch.0).wide("timeout_ms", timeout_ms);
+        term.end();
+    }
     if !ehlo.refused.is_empty() {
         push_array(ours.key("refused"), &ehlo.refused, |key, out| {
             let mut refused = ObjectWriter::new(out, true);

@@ -8,6 +8,7 @@ use super::fast_path;
 use super::item::{Accept, ItemError, ItemSeed, next_fid};
 use super::value::{Any, Each, Flag, Integer, Member, Number, Text, next, parse_complete, skip};
 use crate::action::ActionItem;
+use crate::failover::Epoch;
 use crate::message::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
 
 /// Maximum length of a mover id or file system name. The C server has no limit; host names have at most 64
@@ -97,6 +98,8 @@ impl<'de> Member<'de> for Features {
         match key {
             "binary_data" => self.binary_data = next(map, Flag)?,
             "lease" => self.lease = next(map, Flag)?,
+            "other_hosts" => self.other_hosts = next(map, Flag)?,
+            "epoch" => self.highest_epoch = next(map, Integer)?.wide().and_then(Epoch::checked),
             // Newer versions only add members, so `version` needs no check.
             _ => skip(map)?,
         }

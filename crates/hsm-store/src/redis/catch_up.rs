@@ -101,11 +101,17 @@ impl RedisStore {
     /// Starts writing changes to the spill instead of redis. `lost` means that redis is reachable but does
     /// not have the expected data.
     pub(super) fn fall_behind(&mut self, reason: &str, lost: bool) {
-        tracing::error!(
-            "{}: {reason}; buffering changes in {} until redis is up to date",
-            self.server,
-            self.spill.path().display()
-        );
+        let spill = self.spill.path().display();
+        if let Some(tenure) = &self.tenure {
+            // This must precede the report that the changes in the spill are durable.
+            tenure.end();
+            tracing::error!("{}: {reason}; saving the queue in {spill}", self.server);
+        } else {
+            tracing::error!(
+                "{}: {reason}; buffering changes in {spill} until redis is up to date",
+                self.server
+            );
+        }
         let now = Instant::now();
         if !lost {
             self.link = None;
@@ -115,7 +121,7 @@ impl RedisStore {
             last_logged: now,
             connecting: None,
             next_try: now,
-            rebuild: if lost { Rebuild::Due(now) } else { Rebuild::No },
+            rebuild: if lost || self.tenure.is_some() { Rebuild::Due(now) } else { Rebuild::No },
             checked: lost && self.other_daemon.is_none(),
             replay: None,
             replayed: 0,
@@ -195,6 +201,9 @@ impl RedisStore {
             // Wait for the coordinator to send the snapshot parts.
             Rebuild::Wanted(_) | Rebuild::Running(..) => return Ok(Some(RECONNECT_INTERVAL)),
             Rebuild::Due(_) | Rebuild::No | Rebuild::Done => {}
+        }
+        if self.term_has_ended() {
+            return Ok(Some(RECONNECT_INTERVAL));
         }
         if self.link.is_none() {
             return self.connect_again(behind, now).map(Some);

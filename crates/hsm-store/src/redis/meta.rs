@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use redis::{Pipeline, Value};
+use redis::{Connection, Pipeline, Value};
 
 use super::error::{RedisError, if_allowed, unexpected_reply};
+use super::exchange::run_command;
 use super::link::Link;
 use super::names::{CANARY, Hash, Names};
 use crate::StoreError;
@@ -100,6 +101,14 @@ impl Meta {
             clean_on: fields.get(FIELD_CLEAN_ON).cloned(),
             canary: canary != 0,
         })
+    }
+
+    /// Reads only the fields that [`Meta::check`] needs.
+    pub(super) fn read_owner(connection: &mut Connection, names: &Names) -> Result<Self, RedisError> {
+        let mut read = redis::cmd("HMGET");
+        read.arg(names.meta()).arg(FIELD_VERSION).arg(FIELD_FSNAME);
+        let (version, fsname) = run_command(connection, &read)?;
+        Ok(Self { version, fsname, ..Self::default() })
     }
 
     /// Returns the last stamp, but only if the server also has all earlier commits. A flushed server is
@@ -207,6 +216,11 @@ pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mu
     if let Some(process) = process {
         set.arg(FIELD_CLEAN_ON).arg(process);
     }
+    write_canary(names, stamp, pipe);
+}
+
+/// Adds the command that writes [`CANARY`].
+pub(super) fn write_canary(names: &Names, stamp: Stamp, pipe: &mut Pipeline) {
     let value = format!("coordinatool-{:016x}", stamp.run);
     pipe.cmd("HSET").arg(names.hash(Hash::Assigned)).arg(CANARY).arg(value);
 }

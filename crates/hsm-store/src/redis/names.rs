@@ -11,8 +11,8 @@ use lustreapi_sys::Fid;
 /// The namespace that the C coordinatool uses.
 pub const C_NAMESPACE: &str = "coordinatool";
 
-/// A dummy field that a clean shutdown writes to the shared assignments hash. The C coordinatool removes it
-/// at startup, like any assignment without a request. If it is missing after a clean shutdown, the C version
+/// A dummy field that a clean shutdown and each failover term write to the shared assignments hash. The C coordinatool removes it
+/// at startup, like any assignment without a request. If it is missing afterwards, the C version
 /// has run in between.
 pub const CANARY: &str = "ffffffffffffffffffffffffffffffffffffffffffffffff";
 
@@ -80,6 +80,16 @@ impl Names {
     /// Returns the key of the metadata: the last writer, the file system and the clean shutdown marker.
     pub fn meta(&self) -> String {
         format!("{}_rs_meta", self.namespace)
+    }
+
+    /// Returns the key of the failover lease and of the id of the failover group.
+    pub fn lease(&self) -> String {
+        format!("{}_rs_lease", self.namespace)
+    }
+
+    /// Returns the key of the hash with one member record for each failover daemon.
+    pub fn daemons(&self) -> String {
+        format!("{}_rs_daemons", self.namespace)
     }
 
     /// Returns the key of the hash to which unreadable values are moved.

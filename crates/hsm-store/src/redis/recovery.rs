@@ -39,7 +39,8 @@ impl RedisStore {
             return Ok(recovery);
         }
         let spilled = if let Earlier::Written(generation) = earlier { Some(generation) } else { None };
-        recovery.suspect = !meta.is_clean(process.as_deref()) || spilled.is_some();
+        let intact = meta.is_clean(process.as_deref()) || self.previous_term_is_intact(&meta);
+        recovery.suspect = !intact || spilled.is_some();
         let handed = self.deliver_requests(true, &mut recovery, found);
         handed.map_err(|error| self.error("cannot read the stored requests", error))?;
         self.take_over(&meta, spilled)?;
@@ -64,11 +65,15 @@ impl RedisStore {
     /// catches up later.
     fn take_over(&mut self, meta: &Meta, spilled: Option<u64>) -> Result<(), StoreError> {
         let generation = meta.stamp.map_or(0, |stamp| stamp.generation).max(spilled.unwrap_or(0)) + 1;
+        let generation = generation.max(self.first_generation());
         let stamp = Stamp { generation, sequence: 0, ..self.confirmed };
         let mut pipe = redis::pipe();
         pipe.atomic();
         meta::read_stamp(&self.names, &mut pipe);
         meta::write_all(&self.names, &self.fsname, stamp, &mut pipe);
+        if self.tenure.is_some() {
+            meta::write_canary(&self.names, stamp, &mut pipe);
+        }
         match self.execute(&pipe) {
             Ok(found) => {
                 (self.confirmed, self.attempted) = (stamp, 0);

@@ -109,6 +109,10 @@ impl RedisStore {
             (None, stamp) if about.follows(stamp) => Plan::Changes,
             (None, _) => Plan::Incomplete,
         };
+        if plan == Plan::Merge && self.tenure.is_some() {
+            self.spill.discard_as_outdated();
+            return Ok(Earlier::Nothing);
+        }
         if matches!(plan, Plan::Merge | Plan::Incomplete) {
             tracing::error!(
                 "{}: the data has changed since {} was written; merging the buffered changes into \

@@ -261,6 +261,18 @@ impl Spill {
         synced.is_ok()
     }
 
+    /// Deletes all files, because another failover daemon has served the queue since they were written.
+    pub fn discard_as_outdated(&mut self) {
+        if !self.is_empty() {
+            tracing::warn!(
+                "deleting the outdated queue changes in {}; the active daemon recovers any missing request from \
+                 the MDTs' lists",
+                self.path.display()
+            );
+            self.clear();
+        }
+    }
+
     /// Returns the numbers of the existing files, oldest first.
     pub fn files(&self) -> Vec<u32> {
         self.files.iter().copied().collect()

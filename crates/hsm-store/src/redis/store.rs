@@ -23,7 +23,8 @@ use super::link_threads::SENTINEL_POLL_INTERVAL;
 use super::meta::{self, Stamp};
 use super::names::{Hash, Names};
 use super::spill::{Spill, SpillHead};
-use crate::{Health, PART, Recovered, Recovery, Snapshot, Store, StoreError, UnderWay, record};
+use super::term::{TENURE_CHECK_INTERVAL, TERM_ENDED};
+use crate::{Health, PART, Recovered, Recovery, Snapshot, Store, StoreError, Tenure, UnderWay, record};
 
 /// Size at which a transaction is closed and the next one is started. A single large request can exceed it.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
@@ -74,6 +75,8 @@ pub struct RedisStore {
     pub(super) watched: Option<Instant>,
     /// The stamp of another daemon that has taken over the keys. Only a restart clears this.
     pub(super) other_daemon: Option<Stamp>,
+    /// Set in a failover term. See [`super::term`].
+    pub(super) tenure: Option<Tenure>,
 }
 
 /// How the stamp in redis compares with the expected one.
@@ -151,6 +154,7 @@ impl RedisStore {
             durability: Durability::default(),
             watched: None,
             other_daemon: None,
+            tenure: None,
             server,
         }))
     }
@@ -165,6 +169,9 @@ impl RedisStore {
     }
 
     pub(super) fn linked(&mut self) -> Result<&mut Link, RedisError> {
+        if self.term_has_ended() {
+            return Err(std::io::Error::other(TERM_ENDED).into());
+        }
         self.link.as_mut().ok_or_else(not_connected)
     }
 
@@ -403,10 +410,15 @@ impl Store for RedisStore {
         if !self.in_flight.is_empty() {
             return Some(STAMP_CHECK_INTERVAL);
         }
+        if self.term_has_ended() {
+            self.fall_behind(TERM_ENDED, false);
+            return Some(Duration::ZERO);
+        }
         match self.watch(now) {
             Ok(StampCheck::Intact) => {
                 let next_check = self.watched.unwrap_or(now) + STAMP_CHECK_INTERVAL;
                 let wait = next_check.saturating_duration_since(now);
+                let wait = if self.tenure.is_some() { wait.min(TENURE_CHECK_INTERVAL) } else { wait };
                 Some(if self.server.uses_sentinels() { wait.min(SENTINEL_POLL_INTERVAL) } else { wait })
             }
             Ok(found) => {
@@ -439,6 +451,9 @@ impl Store for RedisStore {
     }
 
     fn close(&mut self) -> Result<(), StoreError> {
+        if self.term_has_ended() {
+            return Ok(());
+        }
         if self.behind.is_some() {
             tracing::warn!(
                 "{} is not up to date; the remaining changes stay in {} until the next start",

@@ -12,7 +12,7 @@ use crate::copytools::MAX_UUID_BYTES;
 
 const NAME_MAX: usize = 255;
 /// Keeps the file name below `NAME_MAX` (255) with a host name of 64 bytes.
-const MAX_ARCHIVES_BYTES: usize = 120;
+const MAX_ARCHIVES_BYTES: usize = 110;
 
 /// One daemon's claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,12 +27,21 @@ pub struct Claim {
     pub(super) machine: String,
     /// The UUID of the daemon's Lustre client mount. The claims of earlier versions do not have it.
     client: Option<String>,
+    /// The id of the daemon's failover group, if `failover` is on.
+    pub(super) group: Option<String>,
 }
 
 impl Claim {
     pub(super) fn new(host: &str, pid: i32, archive_ids: &[u32], machine: String) -> Self {
-        let mut claim =
-            Self { host: sanitize(host), pid, archives: Vec::new(), locked: false, machine, client: None };
+        let mut claim = Self {
+            host: sanitize(host),
+            pid,
+            archives: Vec::new(),
+            locked: false,
+            machine,
+            client: None,
+            group: None,
+        };
         // Lustre treats archive id 0 as "any".
         if !archive_ids.contains(&0) {
             claim.archives = archive_ids.iter().map(|id| *id..=*id).collect();
@@ -56,6 +65,7 @@ impl Claim {
             locked: value("lock") == Some("flock"),
             machine: sanitize(value("machine").unwrap_or_default()),
             client: value("client").filter(|uuid| is_uuid(uuid)).map(str::to_owned),
+            group: value("group").map(sanitize),
         })
     }
 
@@ -84,9 +94,10 @@ impl Claim {
     pub fn file_name(&self) -> String {
         let lock = if self.locked { "flock" } else { "none" };
         let Self { host, pid, machine, .. } = self;
+        let group = self.group.as_ref().map(|group| format!(",group={group}")).unwrap_or_default();
         let client = self.client.as_ref().map(|uuid| format!(",client={uuid}")).unwrap_or_default();
         format!(
-            "host={host},pid={pid},archives={},lock={lock},machine={machine}{client}",
+            "host={host},pid={pid},archives={},lock={lock},machine={machine}{group}{client}",
             self.archives_text()
         )
     }
@@ -98,6 +109,11 @@ impl Claim {
             other.archives.iter().any(|b| a.start() <= b.end() && b.start() <= a.end())
         };
         self.archives.is_empty() || other.archives.is_empty() || self.archives.iter().any(meets)
+    }
+
+    /// Returns whether the two daemons elect one of them through the same redis keys.
+    pub(super) fn is_peer_of(&self, other: &Self) -> bool {
+        self.group.is_some() && self.group == other.group
     }
 
     pub fn host(&self) -> &str {

@@ -125,6 +125,7 @@ impl Claims {
                     unlink(&directory, name)?;
                     self.note_predecessor(&claim);
                 }
+                _ if claim.is_peer_of(&self.own) => {}
                 liveness => {
                     let holds_lock = liveness == Liveness::Locked;
                     snapshot.rivals.push(Rival { claim, holds_lock, file_name: name.to_owned() });
@@ -186,7 +187,7 @@ fn unlink(directory: &OwnedFd, name: &str) -> io::Result<()> {
 
 /// Opens the directory, and creates it if it is missing. A directory that users can write to is rejected: they could stop
 /// the daemon with a forged claim.
-fn open_directory(mount: &Mount) -> io::Result<OwnedFd> {
+pub(crate) fn open_directory(mount: &Mount) -> io::Result<OwnedFd> {
     let directory = match open_existing(mount) {
         Err(Errno::NOENT) => create_on_first_mdt(mount)?,
         result => result?,

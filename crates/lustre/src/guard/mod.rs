@@ -14,6 +14,9 @@
 //!   each other's locks (mount options `noflock` and `localflock`), it deletes the other claim after
 //!   `RESPONSE_TIMEOUT` and serves.
 //! - A serving daemon that finds another claim in place of its own has been replaced, and stops.
+//! - Failover peers have claims with the same group, which do not conflict. Each of them keeps its claim while
+//!   it is a standby too, so a takeover needs no access to the directory. That access could block until Lustre
+//!   has evicted the failed peer.
 
 mod claim;
 mod directory;
@@ -23,6 +26,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 pub use self::claim::Claim;
+pub(crate) use self::directory::open_directory;
 use self::directory::{Claims, Rival};
 use super::GUARD_DIRECTORY;
 use super::link::CurrentMount;
@@ -66,10 +70,21 @@ impl Guard {
         archive_ids: &[u32],
         report: impl Fn(Verdict) + Send + 'static,
     ) -> io::Result<Self> {
+        Self::start_in_group(mount, archive_ids, None, report)
+    }
+
+    /// Like [`Guard::start`], for a daemon that has failover peers. `group` consists of letters and digits.
+    pub fn start_in_group(
+        mount: CurrentMount,
+        archive_ids: &[u32],
+        group: Option<&str>,
+        report: impl Fn(Verdict) + Send + 'static,
+    ) -> io::Result<Self> {
         let (stop, stopped) = channel();
         let (running, ended) = channel();
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let own = Claim::new(&host, rustix::process::getpid().as_raw_pid(), archive_ids, machine_id());
+        let mut own = Claim::new(&host, rustix::process::getpid().as_raw_pid(), archive_ids, machine_id());
+        own.group = group.map(str::to_owned);
         let claim_holder = ClaimHolder { claims: Claims::new(mount.clone(), own), mount, stopped };
         std::thread::Builder::new().name("guard".into()).spawn(move || {
             claim_holder.run(&report);

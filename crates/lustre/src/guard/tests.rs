@@ -108,3 +108,16 @@ fn a_directory_that_users_can_write_is_not_trusted() {
     std::fs::remove_dir_all(&directory).unwrap();
     wait_until(|| running.mount.health().unguarded.is_none());
 }
+
+#[test]
+fn only_claims_of_the_same_failover_group_are_peers() {
+    let others =
+        ["", ",group=", ",group=0000000b", ",group=0000000a"].map(|group| format!("{UNLOCKED_CLAIM}{group}"));
+    let root = root_with(&others.each_ref().map(String::as_str));
+    for (group, rivals) in [(None, 4), (Some("0000000a"), 3)] {
+        let mut own = Claim::new("hsm1", 1, &[], machine_id());
+        own.group = group.map(str::to_owned);
+        let mut claims = Claims::new(CurrentMount::new(Mount::for_tests(root.path())), own);
+        assert_eq!(claims.snapshot().unwrap().rivals.len(), rivals);
+    }
+}

@@ -184,7 +184,8 @@ impl Movers {
         self.retire(mover, before);
         let lease_ms = self.grant_lease(cx, mover);
         let refused = if self.entries.at(mover).features.lease { refused } else { Vec::new() };
-        effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused }));
+        let leadership = cx.leadership.filter(|_| self.entries.at(mover).features.lease);
+        effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused, leadership }));
         if self.entries.at(mover).host.is_some() {
             self.allow_trial_after_reconnect(mover);
         }
@@ -200,7 +201,8 @@ impl Movers {
     ) {
         self.entries.at_mut(mover).features = ehlo.features;
         let lease_ms = self.grant_lease(cx, mover);
-        effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused: Vec::new() }));
+        let leadership = cx.leadership.filter(|_| ehlo.features.lease);
+        effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused: Vec::new(), leadership }));
     }
 
     /// Clears a mover's waiting state and starts its reply. Returns `None` if it is not waiting in `recv`.

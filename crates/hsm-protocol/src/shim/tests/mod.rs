@@ -1,6 +1,7 @@
 //! Tests of the mover state machine against a mock server that uses the daemon's encoder and decoder.
 
 mod completions;
+mod failover;
 mod leases;
 mod properties;
 mod servers;
@@ -145,7 +146,7 @@ impl Fixture {
             _ => None,
         });
         let lease_ms = lease.as_millis() as u64;
-        self.reply(&Reply::Ehlo(EhloReply { lease_ms, refused }));
+        self.reply(&Reply::Ehlo(EhloReply { lease_ms, refused, leadership: None }));
         ehlo.unwrap()
     }
 

@@ -47,7 +47,7 @@ fn a_handshake_timeout_switches_to_the_next_server() {
     fixture.feed(Event::Resolved { servers: 2 });
     let (conn, server) = fixture.connect();
     fixture.take_effects();
-    fixture.wait(Duration::from_secs(29));
+    fixture.wait(Duration::from_secs(2));
     assert_eq!((server, fixture.take_effects()), (0, vec![]));
     fixture.wait(Duration::from_secs(1));
     assert_eq!(

@@ -1,0 +1,60 @@
+//! A daemon's observation of the lease record in redis.
+
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+
+use super::records::{self, Lease};
+
+/// The longest time that is accepted from a record, so that a damaged record cannot block a takeover forever.
+const MAX_RECORDED_TIME: Duration = Duration::from_secs(24 * 3600);
+
+/// The lease record as it was last read.
+#[derive(Debug, Clone)]
+pub(super) struct SeenLease {
+    pub process: String,
+    pub text: Option<String>,
+    /// `None` if the record is missing or cannot be parsed. Such a record still has to time out.
+    pub lease: Option<Lease>,
+    /// When this text was first read from this process. The record was written before then.
+    pub first_seen: Mono,
+    /// The record was written after this time. Unknown for the first record read from a process.
+    pub written_after: Option<Mono>,
+    /// When the latest read was sent.
+    last_read: Mono,
+}
+
+impl SeenLease {
+    /// Combines the previous observation with the result of a read that was sent at `sent`.
+    pub fn update(old: Option<Self>, process: String, text: Option<String>, sent: Mono, now: Mono) -> Self {
+        let old = old.filter(|old| old.process == process);
+        match old {
+            Some(old) if old.text == text => Self { last_read: sent, ..old },
+            old => Self {
+                lease: text.as_deref().and_then(records::parse),
+                written_after: old.map(|old| old.last_read),
+                first_seen: now,
+                last_read: sent,
+                process,
+                text,
+            },
+        }
+    }
+
+    /// Returns the record if its term wrote it to this redis process, so that no later write can be missing.
+    pub fn reliable(&self) -> Option<&Lease> {
+        self.lease.as_ref().filter(|lease| lease.redis_process == self.process)
+    }
+
+    /// Returns the time after which the holder has stopped, unless it has renewed the lease.
+    pub fn expiry(&self, own_timeout: Duration) -> Mono {
+        let holders_timeout =
+            self.lease.as_ref().map_or(Duration::ZERO, |lease| recorded_time(lease.timeout_ms));
+        self.first_seen + own_timeout.max(holders_timeout)
+    }
+}
+
+/// Converts milliseconds from a record.
+pub(super) fn recorded_time(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds).min(MAX_RECORDED_TIME)
+}

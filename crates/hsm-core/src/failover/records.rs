@@ -1,0 +1,79 @@
+//! The JSON records that failover peers keep in redis.
+//!
+//! Fields may be added but never changed. A missing field has the value that permits the least.
+
+use coordinatool_hsm_protocol::failover::Epoch;
+use serde::{Deserialize, Serialize};
+
+/// The lease: the current or last term.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Lease {
+    pub epoch: Epoch,
+    /// The name of the daemon.
+    pub holder: String,
+    /// The random id of its process.
+    pub run: u64,
+    /// See [`Identity::lustre_client`].
+    pub lustre_client: Option<String>,
+    /// Incremented by each renewal, so that standbys see a change.
+    pub serial: u64,
+    /// The redis process to which the term has written. A copy of this record on any other process may be
+    /// outdated.
+    pub redis_process: String,
+    /// The holder's `failover_timeout_ms`. A standby with a shorter timeout must wait this long.
+    pub timeout_ms: u64,
+    /// The longest lease that the holder has granted to a mover.
+    pub mover_lease_ms: u64,
+    /// The term has recovered the queue and is serving.
+    pub serving: bool,
+    /// The redis process has every assignment that a mover has received, or a record that it may not.
+    pub complete: bool,
+    /// No mover runs a remove request that the store does not list as assigned.
+    pub removes_allowed: bool,
+    /// The term has ended, so a standby need not wait for the timeout.
+    pub released: bool,
+    /// The holder deregistered from Lustre and stored all its requests before the release.
+    pub clean: bool,
+    /// The standby that should take a released lease. The others wait for the timeout.
+    pub successor: Option<String>,
+}
+
+/// The facts about a daemon that do not change while it runs.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Identity {
+    pub version: String,
+    /// `HOST:PORT` of the plain port for movers.
+    pub mover_address: Option<String>,
+    /// `HOST:PORT` of the API (`api_listen`).
+    pub api_address: Option<String>,
+    /// The UUID of its Lustre client mount, under which the MDTs list its requests.
+    pub lustre_client: Option<String>,
+}
+
+/// The record with which each daemon reports that it is running.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Member {
+    #[serde(flatten)]
+    pub identity: Identity,
+    /// The random id of its process.
+    pub run: u64,
+    /// Incremented by each update.
+    pub serial: u64,
+    /// The daemon is in a term, so it may be registered with Lustre.
+    pub in_term: bool,
+    /// The reason why the daemon could not serve.
+    pub problem: Option<String>,
+}
+
+/// Returns `None` for a record that is not valid.
+pub fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Option<T> {
+    serde_json::from_str(text).ok()
+}
+
+pub(super) fn to_text(record: &impl Serialize) -> String {
+    // These records contain only strings, numbers and booleans, so serializing them cannot fail.
+    serde_json::to_string(record).unwrap_or_default()
+}

@@ -1,0 +1,127 @@
+//! API types for HSM failover, and the alerts about it.
+
+use coordinatool_hsm_protocol::failover::Epoch;
+use serde::{Deserialize, Serialize};
+
+use super::alerts::{Alert, Severity};
+
+/// Whether a daemon dispatches requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DaemonRole {
+    Active,
+    #[default]
+    #[serde(other)]
+    Standby,
+}
+
+/// One of the daemons that share a queue.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Daemon {
+    /// The host on which it listens for movers, with the port unless that is the default one.
+    pub name: String,
+    pub role: DaemonRole,
+    /// Whether it is running and reaches both redis and Lustre.
+    pub healthy: bool,
+    /// The reason why it is not healthy.
+    pub problem: Option<String>,
+    pub version: String,
+    /// `HOST:PORT` of its API, if `api_listen` is set.
+    pub api_address: Option<String>,
+}
+
+/// The daemons that share a queue, as one of them sees them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Failover {
+    /// The name of the daemon that responded.
+    pub name: String,
+    /// The role of the daemon that responded.
+    pub role: DaemonRole,
+    /// The name of the active daemon, or `None` during a takeover.
+    pub active: Option<String>,
+    /// The epoch of the active daemon.
+    pub epoch: Option<Epoch>,
+    /// Whether the active daemon has recovered the queue.
+    pub serving: bool,
+    /// All daemons, including the one that responded, sorted by name.
+    pub daemons: Vec<Daemon>,
+    /// Whether the daemon that responded is active and is holding remove requests.
+    pub removes_held: bool,
+    /// Whether the daemon that responded can see the epochs of its peers in Lustre.
+    pub witness: bool,
+    /// The error of its last attempt to reach redis.
+    pub redis_error: Option<String>,
+    /// It has just started, so it may not have seen its peers yet.
+    pub starting: bool,
+}
+
+/// The body of `POST /api/v1/hsm/switchover`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Switchover {
+    /// The name of the standby that should become active, or `None` for any healthy standby.
+    pub to: Option<String>,
+}
+
+/// The result of a switchover.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SwitchedOver {
+    /// The daemon that was active before.
+    pub from: String,
+    /// The daemon that is serving now.
+    pub to: String,
+    pub epoch: Epoch,
+    /// The time from the command until the new daemon was serving.
+    pub took_ms: u64,
+}
+
+impl Failover {
+    /// Returns the daemons that are not active.
+    pub fn standbys(&self) -> impl Iterator<Item = &Daemon> {
+        self.daemons.iter().filter(|daemon| daemon.role == DaemonRole::Standby)
+    }
+
+    /// Returns the alerts about failover.
+    pub fn alerts(&self) -> Vec<Alert> {
+        let mut alerts = Vec::new();
+        let mut add = |severity, kind: &str, about: &str, text: String| {
+            alerts.push(Alert {
+                severity,
+                kind: kind.to_owned(),
+                about: about.to_owned(),
+                text,
+                command: None,
+            });
+        };
+        if self.starting {
+            return alerts;
+        }
+        if self.active.is_none() {
+            let text = match &self.redis_error {
+                Some(error) => {
+                    format!("{} cannot find an active daemon or become active: {error}", self.name)
+                }
+                None => {
+                    "no daemon is active, so no request is dispatched; a takeover is in progress".to_owned()
+                }
+            };
+            add(Severity::Critical, "no_active_daemon", "", text);
+            return alerts;
+        }
+        for standby in self.standbys() {
+            if let Some(problem) = &standby.problem {
+                let text = format!("the standby {} could not take over: {problem}", standby.name);
+                add(Severity::Warning, "standby_unhealthy", &standby.name, text);
+            }
+        }
+        if !self.standbys().any(|standby| standby.healthy) {
+            let text = "no healthy standby is left, so HSM stops if the active daemon fails; start the daemon \
+                        on another node";
+            add(Severity::Warning, "no_standby", "", text.to_owned());
+        }
+        alerts
+    }
+}

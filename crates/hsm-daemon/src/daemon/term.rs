@@ -1,0 +1,211 @@
+//! Starts serving the queue: recovers the store, accepts movers and registers with Lustre.
+//!
+//! A daemon without failover serves one term, which lasts as long as the process.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_core::{Coordinator, HsmConfig};
+use coordinatool_hsm_store::Tenure;
+use coordinatool_lustre::kuc::Copytool;
+use coordinatool_lustre::link::CurrentMount;
+use coordinatool_system::clock::Clock;
+use coordinatool_system::logging::NOTICE;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::JoinHandle;
+
+use super::inputs::{Closed, Input, feed, timers};
+use super::recovery::{read_store, recover};
+use super::signals::Signals;
+use super::sole_daemon::SoleDaemon;
+use super::{Daemon, DaemonError};
+use crate::config::{Lustre, Settings};
+use crate::handle::{Calls, Loop};
+use crate::listener::Acceptor;
+use crate::names::Names;
+use crate::reconcile::Intake;
+use crate::reconcile::periodic::Periodic;
+use crate::record::Record;
+use crate::reporting::Reporting;
+use crate::restore_ahead::RestoreAhead;
+use crate::security::listeners::{Listeners, Open};
+use crate::shell::Shell;
+use crate::stores::Opened;
+
+/// The parts of the daemon that last longer than a term.
+pub(super) struct Resources {
+    pub clock: Clock,
+    pub signals: Signals,
+    pub names: Names,
+    pub listeners: Listeners,
+    pub mount: Option<CurrentMount>,
+    pub sole: Option<SoleDaemon>,
+    pub intake: Intake,
+    /// The API's handle to the coordinator of the current term, and the calls that it makes.
+    pub core: Loop,
+    pub calls: Calls,
+}
+
+/// The channel from a term's threads, and a copytool registration that already feeds it.
+pub(super) struct LustreLink {
+    pub inputs: UnboundedSender<Input>,
+    received: UnboundedReceiver<Input>,
+    /// The registration of the previous run.
+    pub adopted: Option<Copytool>,
+}
+
+impl LustreLink {
+    pub(super) fn new() -> Self {
+        let (inputs, received) = unbounded_channel();
+        Self { inputs, received, adopted: None }
+    }
+}
+
+/// An empty coordinator, and the files and the store that its term writes.
+pub(super) struct Outputs {
+    pub core: Coordinator,
+    store: Option<Opened>,
+    reporting: Option<Reporting>,
+    record: Option<Record>,
+}
+
+/// A term that is serving.
+pub(super) struct Term {
+    pub shell: Rc<Shell>,
+    /// `None` once the term is stopping.
+    pub listeners: Option<Open>,
+    pub copytool: Option<Copytool>,
+    /// Completes when the store has been closed.
+    pub closed: JoinHandle<Closed>,
+    /// Description of the store, or empty if there is none.
+    pub store: String,
+    /// Whether the store may have lost assignments.
+    pub suspect: bool,
+}
+
+impl Daemon<'_> {
+    pub(super) fn hsm_config(&self) -> HsmConfig {
+        let ask_lustre = matches!(self.settings.lustre, Lustre::Mount(_));
+        HsmConfig { fsname: self.fsname.clone(), ask_lustre, ..self.settings.hsm.clone() }
+    }
+
+    pub(super) fn open_outputs(&self, store: Option<Opened>, clock: Clock) -> Result<Outputs, DaemonError> {
+        match &store {
+            Some(opened) => tracing::info!("requests are stored in the {}", opened.store.describe()),
+            None => {
+                tracing::warn!("requests are kept in memory only and will be lost if the daemon restarts")
+            }
+        }
+        Ok(Outputs {
+            core: Coordinator::new(self.hsm_config(), seed(&clock), clock.now()),
+            store,
+            reporting: start_reporting(&self.settings)?,
+            record: self.start_record(clock.now().wall)?,
+        })
+    }
+
+    /// Starts a term. Its tasks run in the current `LocalSet`. `tenure` limits a failover term.
+    pub(super) async fn start_term(
+        &mut self,
+        resources: &mut Resources,
+        listeners: Listeners,
+        outputs: Outputs,
+        link: LustreLink,
+        tenure: Option<Tenure>,
+    ) -> Result<Term, DaemonError> {
+        let Outputs { mut core, store, reporting, record } = outputs;
+        let LustreLink { inputs, received, adopted } = link;
+        let description = store.as_ref().map(|opened| opened.store.describe()).unwrap_or_default();
+        if store.is_some() {
+            core.read_store_first();
+        }
+        let (committer, found) = store.map(|opened| read_store(opened, inputs.clone())).transpose()?.unzip();
+        let limits = self.settings.limits;
+        let fsname = self.fsname.clone();
+        let shell =
+            Shell::new(core, resources.clock, fsname.clone(), committer, reporting, limits.client_buffer);
+        let shell = Rc::new(shell.with_tenure(tenure));
+        if let Some(record) = record {
+            shell.record_to(record);
+        }
+        tokio::task::spawn_local(timers(Rc::clone(&shell)));
+        // Accept movers immediately. They are dispatched requests once recovery has finished.
+        let files = self.files - listeners.handshakes();
+        let max = if limits.connections == 0 { files } else { limits.connections.min(files) };
+        let credentials = listeners.credentials.clone();
+        let open = listeners.open(Acceptor::new(
+            Rc::clone(&shell),
+            resources.names.clone(),
+            limits,
+            max,
+            credentials,
+        ))?;
+        let suspect = match found {
+            None => false,
+            Some(found) => recover(&shell, found, &mut resources.signals).await?,
+        };
+        if !shell.may_act() {
+            return Err(DaemonError::TermEnded);
+        }
+
+        // Connect to Lustre after recovery, so that recovered requests are queued before new ones.
+        let mount = resources.mount.clone();
+        let copytool = self.connect_lustre(mount.clone(), adopted, &shell, &inputs).await?;
+        let ahead = RestoreAhead::start(&self.settings.restore_ahead, mount)?;
+        let periodic = Periodic::new(Rc::clone(&shell), resources.intake.clone());
+        tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
+        let closed = tokio::task::spawn_local(feed(Rc::clone(&shell), fsname, ahead, received));
+        tokio::task::spawn_local(resources.calls.clone().run(Rc::clone(&shell)));
+        Ok(Term { shell, listeners: Some(open), copytool, closed, store: description, suspect })
+    }
+
+    /// Logs the addresses, the store and the access rule of a term that has started.
+    pub(super) fn announce_serving(&self, resources: &Resources, store: &str) {
+        let mount = match &self.settings.lustre {
+            Lustre::Mount(path) => format!("mounted on {}", path.display()),
+            Lustre::None => "without Lustre".to_owned(),
+        };
+        let kept = if store.is_empty() { "memory only".to_owned() } else { format!("the {store}") };
+        tracing::info!(
+            target: NOTICE,
+            "coordinatool {} serves {} ({mount}) on {}; requests are kept in {kept}",
+            env!("CARGO_PKG_VERSION"),
+            self.fsname,
+            resources.listeners.addresses()
+        );
+        if let Some(rule) = resources.listeners.plain_rule() {
+            tracing::info!(target: NOTICE, "{rule}");
+        }
+        tracing::info!(target: NOTICE, "Starting main loop");
+    }
+
+    fn start_record(&self, now: Wall) -> Result<Option<Record>, DaemonError> {
+        let Some(settings) = &self.settings.record else { return Ok(None) };
+        let failed = |source| DaemonError::Record { dir: settings.directory.clone(), source };
+        Record::start(settings.clone(), &self.fsname, now).map(Some).map_err(failed)
+    }
+}
+
+/// Starts the writer of the reporting files, if `reporting_dir` is set.
+fn start_reporting(settings: &Settings) -> Result<Option<Reporting>, DaemonError> {
+    let Some(dir) = &settings.reporting_dir else { return Ok(None) };
+    let mount = match &settings.lustre {
+        Lustre::Mount(path) => path.clone(),
+        Lustre::None if dir.starts_with('/') => PathBuf::from("/"),
+        Lustre::None => {
+            tracing::warn!(
+                "reporting_dir {dir} is a relative path, but there is no mount point; reporting \
+                     disabled"
+            );
+            return Ok(None);
+        }
+    };
+    let failed = |source| DaemonError::Reporting { dir: dir.clone(), mount: mount.clone(), source };
+    Reporting::start(&mount, dir).map(Some).map_err(failed)
+}
+
+/// Returns the random seed with which the core breaks ties.
+fn seed(clock: &Clock) -> u64 {
+    clock.now().wall.0.unsigned_abs() ^ (u64::from(std::process::id()) << 32)
+}

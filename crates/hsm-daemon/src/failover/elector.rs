@@ -1,0 +1,204 @@
+//! The shell of the election. It runs on the main thread, so a daemon whose event loop hangs stops renewing
+//! its lease. The calls to redis and to Lustre each have a thread, because they block.
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::io;
+use std::sync::mpsc::{Sender, channel};
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_core::failover::{
+    Config, Effect, Election, Epoch, Event, Interruption, SwitchoverError, Term,
+};
+use coordinatool_hsm_protocol::failover::Exchange;
+use coordinatool_hsm_store::Tenure;
+use coordinatool_hsm_store::redis::LeaseClient;
+use coordinatool_lustre::witness::Witness;
+use coordinatool_system::clock::Clock;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{Notify, watch};
+
+use super::View;
+
+/// How long an exiting daemon waits for redis to confirm its release. Without it, a standby waits for the timeout.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A decision of the election that the daemon must act on.
+#[derive(Debug)]
+pub(crate) enum Decision {
+    Lead(Term, Tenure),
+    AllowRemoves(bool),
+    /// The term's tenure has already ended.
+    Interrupt(Interruption),
+    HandOver(String),
+}
+
+/// The receiving ends of an [`Elector`].
+pub(crate) struct Receivers {
+    /// Pass this to [`Elector::run`].
+    pub results: UnboundedReceiver<Event>,
+    pub decisions: UnboundedReceiver<Decision>,
+}
+
+/// Feeds events to the election and carries out its effects.
+pub(crate) struct Elector {
+    clock: Clock,
+    election: RefCell<Election>,
+    /// The tenure of the current or last term.
+    tenure: RefCell<Option<Tenure>>,
+    exchanges: Sender<Exchange>,
+    witness_checks: Option<Sender<Option<Epoch>>>,
+    decisions: UnboundedSender<Decision>,
+    view: watch::Sender<View>,
+    /// Notified after each event, which may have changed the next deadline.
+    stepped: Notify,
+}
+
+impl Elector {
+    /// Starts the threads. `redis_name` describes the server in error messages.
+    pub(crate) fn start(
+        config: Config,
+        clock: Clock,
+        mut lease: LeaseClient,
+        redis_name: String,
+        witness: Option<Witness>,
+    ) -> io::Result<(Self, Receivers)> {
+        let (report, results) = unbounded_channel();
+        let exchanges = worker("lease", report.clone(), move |exchange| {
+            Event::Exchanged(lease.exchange(&exchange).map_err(|error| format!("{redis_name}: {error}")))
+        })?;
+        let start_witness = |mut witness: Witness| {
+            worker("witness", report, move |epoch| {
+                Event::Witnessed(witness.check(epoch).map_err(|error| error.to_string()))
+            })
+        };
+        let (decide, decisions) = unbounded_channel();
+        let elector = Self {
+            clock,
+            election: RefCell::new(Election::new(config, clock.now().mono)),
+            tenure: RefCell::new(None),
+            exchanges,
+            witness_checks: witness.map(start_witness).transpose()?,
+            decisions: decide,
+            view: watch::Sender::default(),
+            stepped: Notify::new(),
+        };
+        elector.handle(Event::Tick);
+        Ok((elector, Receivers { results, decisions }))
+    }
+
+    /// Delivers the results of the threads and the ticks.
+    pub(crate) async fn run(&self, mut results: UnboundedReceiver<Event>) -> Infallible {
+        loop {
+            let deadline = self.election.borrow().next_deadline();
+            tokio::select! {
+                Some(event) = results.recv() => self.handle(event),
+                () = self.clock.sleep_until(deadline.unwrap_or(Mono::MAX)) => self.handle(Event::Tick),
+                () = self.stepped.notified() => {}
+            }
+        }
+    }
+
+    /// Passes an event to the election and carries out its effects.
+    pub(crate) fn handle(&self, event: Event) {
+        let now = self.clock.now();
+        let mut effects = Vec::new();
+        let mut election = self.election.borrow_mut();
+        election.handle(now, event, &mut effects);
+        effects.into_iter().for_each(|effect| self.carry_out(effect));
+        let new = View { status: election.status(now.mono), other_active: election.other_active(now.mono) };
+        self.view.send_if_modified(|view| {
+            log_changes(view, &new);
+            let changed = *view != new;
+            *view = new;
+            changed
+        });
+        self.stepped.notify_waiters();
+    }
+
+    /// The sends cannot fail: each receiver lives as long as this elector is used.
+    fn carry_out(&self, effect: Effect) {
+        let decision = match effect {
+            Effect::Exchange(exchange) => return drop(self.exchanges.send(exchange)),
+            Effect::CheckWitness(epoch) => {
+                let _ = self.witness_checks.as_ref().map(|checks| checks.send(epoch));
+                return;
+            }
+            Effect::Extend(until) => {
+                return self.tenure.borrow().iter().for_each(|tenure| tenure.extend(until));
+            }
+            Effect::Lead(term) => {
+                let tenure = Tenure::new(term.epoch, term.intact, self.clock, term.valid_until);
+                self.tenure.replace(Some(tenure.clone()));
+                Decision::Lead(term, tenure)
+            }
+            Effect::Interrupt(reason) => {
+                self.tenure.borrow().iter().for_each(Tenure::end);
+                Decision::Interrupt(reason)
+            }
+            Effect::AllowRemoves(allowed) => Decision::AllowRemoves(allowed),
+            Effect::HandOver(standby) => Decision::HandOver(standby),
+        };
+        let _ = self.decisions.send(decision);
+    }
+
+    pub(crate) fn view(&self) -> watch::Receiver<View> {
+        self.view.subscribe()
+    }
+
+    /// See [`Election::successor`].
+    pub(crate) fn successor(&self, wanted: Option<&str>) -> Result<String, SwitchoverError> {
+        self.election.borrow().successor(self.clock.now().mono, wanted)
+    }
+
+    /// Completes the release of the lease and deletes this daemon's member record. [`Self::run`] must be running.
+    pub(crate) async fn leave(&self) {
+        self.handle(Event::Leave);
+        let left = async {
+            while !self.election.borrow().has_left() {
+                self.stepped.notified().await;
+            }
+        };
+        if tokio::time::timeout(LEAVE_TIMEOUT, left).await.is_err() {
+            tracing::warn!(
+                "redis has not confirmed that this daemon is leaving; its peers will notice that later"
+            );
+        }
+    }
+}
+
+/// Starts a thread that reports the result of `work` for each job. It exits when the returned sender is dropped.
+fn worker<Job: Send + 'static>(
+    name: &str,
+    report: UnboundedSender<Event>,
+    mut work: impl FnMut(Job) -> Event + Send + 'static,
+) -> io::Result<Sender<Job>> {
+    let (jobs, queue) = channel();
+    let run = move || queue.into_iter().try_for_each(|job| report.send(work(job)).ok());
+    std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+    Ok(jobs)
+}
+
+/// Logs the changes that an administrator needs to reconstruct an incident.
+fn log_changes(old: &View, new: &View) {
+    match (&old.status.redis_error, &new.status.redis_error) {
+        (None, Some(error)) => tracing::error!("failover: cannot access the lease: {error}"),
+        (Some(_), None) => tracing::warn!("failover: the lease in redis is accessible again"),
+        _ => {}
+    }
+    if new.status.redis_error.is_some() || new.status.starting {
+        return;
+    }
+    for daemon in &new.status.daemons {
+        let before = old.status.daemons.iter().find(|before| before.name == daemon.name);
+        let was_healthy = before.is_none_or(|before| before.healthy);
+        match &daemon.problem {
+            Some(problem) if was_healthy => {
+                tracing::warn!("failover: {} is not healthy: {problem}", daemon.name)
+            }
+            None if !was_healthy => tracing::info!("failover: {} is healthy again", daemon.name),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Serves the mover ports of a standby.
+//!
+//! A mover that knows other hosts is told to try them. Every other peer of the plain port, such as a mover with
+//! the C version's library, is forwarded to the active daemon. TLS connections are closed: their peers always
+//! accept a list of hosts, and the active daemon's certificate would not match this host's name.
+//!
+//! While no daemon is active, connections wait in the listen queue, so that they are served as soon as one is.
+
+use std::convert::Infallible;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coordinatool_hsm_core::failover::Active;
+use coordinatool_hsm_protocol::errno::EREMOTE;
+use coordinatool_hsm_protocol::message::{Message, Reply};
+use coordinatool_hsm_protocol::wire::{Decoder, Limits, parse_message_with, write_reply};
+use coordinatool_system::rate_limited_log::RateLimitedLog;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::View;
+use crate::listener::{accept, is_abandoned};
+
+/// The maximum number of connections that a standby forwards at a time.
+const MAX_CONNECTIONS: usize = 4096;
+/// A peer whose first message is longer than this is forwarded without reading the rest of it first.
+const MAX_FIRST_MESSAGE_BYTES: usize = 1 << 20;
+/// The timeout for a peer's first message, and for connecting to the active daemon.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A forwarded connection is closed if either side does not acknowledge packets for this long. It is short,
+/// because the active daemon cannot check by itself whether a forwarded mover is still alive.
+const DEAD_AFTER: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Serves the ports until it is dropped, which also closes the forwarded connections.
+pub(crate) async fn serve(
+    plain: Option<&std::net::TcpListener>,
+    tls: Option<&std::net::TcpListener>,
+    mut view: watch::Receiver<View>,
+) -> io::Result<Infallible> {
+    let warnings = Rc::new(RateLimitedLog::default());
+    let mut connections = JoinSet::new();
+    let mut forwarded_epoch = None;
+    loop {
+        let other_active = view.borrow_and_update().other_active.clone();
+        let Some(active) = other_active else {
+            view.changed().await.map_err(io::Error::other)?;
+            continue;
+        };
+        // Disconnect the movers of a replaced daemon. The C version's library would not notice a silent one.
+        if forwarded_epoch.replace(active.epoch) != Some(active.epoch) {
+            connections.abort_all();
+        }
+        let admit = |stream: TcpStream, peer| {
+            while connections.try_join_next().is_some() {}
+            if connections.len() >= MAX_CONNECTIONS {
+                return Err(format!("this standby is already forwarding {MAX_CONNECTIONS} connections"));
+            }
+            let (active, warnings) = (active.clone(), Rc::clone(&warnings));
+            connections.spawn_local(async move {
+                if let Err(error) = serve_peer(stream, &active).await {
+                    warnings.log(format_args!("Clients: cannot forward {peer} to {}: {error}", active.name));
+                }
+            });
+            Ok(())
+        };
+        tokio::select! {
+            result = accept_on(plain, admit) => result?,
+            result = accept_on(tls, |_, _| Ok(())) => result?,
+            changed = view.wait_for(|view| view.other_active.as_ref() != Some(&active)) => {
+                changed.map_err(io::Error::other)?;
+            }
+        }
+    }
+}
+
+async fn accept_on(
+    listener: Option<&std::net::TcpListener>,
+    admit: impl FnMut(TcpStream, std::net::SocketAddr) -> Result<(), String>,
+) -> io::Result<()> {
+    let Some(listener) = listener else { return std::future::pending().await };
+    accept(TcpListener::from_std(listener.try_clone()?)?, admit).await;
+    Ok(())
+}
+
+/// Redirects or forwards one peer. Only a failure to reach the active daemon is an error.
+async fn serve_peer(mut peer: TcpStream, active: &Active) -> io::Result<()> {
+    if is_abandoned(&peer) {
+        return Ok(());
+    }
+    let Ok(Ok((received, first))) = timeout(SETUP_TIMEOUT, read_first_message(&mut peer)).await else {
+        return Ok(());
+    };
+    if matches!(first, Some(Message::Ehlo(ehlo)) if ehlo.features.other_hosts) {
+        let mut reply = Vec::new();
+        write_reply(&Reply::Error { command: "ehlo", status: EREMOTE, error: "it is a standby" }, &mut reply);
+        // The mover tries its next host whether or not it gets the reply.
+        let _ = peer.write_all(&reply).await;
+        return Ok(());
+    }
+    let no_port = || io::Error::other("that daemon has no plain port");
+    let address = active.identity.mover_address.as_deref().ok_or_else(no_port)?;
+    let mut daemon = timeout(SETUP_TIMEOUT, TcpStream::connect(address)).await??;
+    if daemon.peer_addr()? == peer.local_addr()? {
+        return Err(io::Error::other(format!(
+            "its address {address} leads back to this daemon; correct `host`"
+        )));
+    }
+    tune(&peer)?;
+    tune(&daemon)?;
+    daemon.write_all(&received).await?;
+    drop(received);
+    if let Err(error) = copy_bidirectional(&mut peer, &mut daemon).await {
+        tracing::debug!("Clients: a connection that was forwarded to {} has failed: {error}", active.name);
+    }
+    Ok(())
+}
+
+/// Returns the bytes received so far, and the first message if it is valid and not too long.
+async fn read_first_message(peer: &mut TcpStream) -> io::Result<(Vec<u8>, Option<Message>)> {
+    let mut decoder = Decoder::new(Limits { message_bytes: MAX_FIRST_MESSAGE_BYTES, ..Limits::default() });
+    let mut received = Vec::new();
+    loop {
+        let start = received.len();
+        if peer.read_buf(&mut received).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        decoder.push(&received[start..]);
+        match decoder.next_object() {
+            Ok(None) => {}
+            Ok(Some(object)) => return Ok((received, parse_message_with(object, |_, _, _| {}).ok())),
+            Err(_) => return Ok((received, None)),
+        }
+    }
+}
+
+fn tune(stream: &TcpStream) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    socket.set_tcp_nodelay(true)?;
+    socket.set_tcp_user_timeout(Some(DEAD_AFTER))?;
+    socket.set_tcp_keepalive(
+        &TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL),
+    )
+}

@@ -1,0 +1,110 @@
+//! The time limit of a failover term, shared by the threads that must respect it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::failover::Epoch;
+use coordinatool_system::clock::Clock;
+
+/// The deadline of a term that has ended.
+const ENDED: u64 = 0;
+
+/// A term's right to write to redis and to send messages. Once it has ended, it never becomes valid again.
+///
+/// It is checked against the clock directly before each write, so that a process that resumes after a pause
+/// does not act before its election has noticed the time.
+#[derive(Debug, Clone)]
+pub struct Tenure(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    epoch: Epoch,
+    intact: bool,
+    clock: Clock,
+    valid_until: AtomicU64,
+    /// The highest later epoch that a mover has reported, or 0.
+    superseded_by: AtomicU64,
+}
+
+impl Tenure {
+    /// `intact` means that redis has every assignment that a mover has received.
+    pub fn new(epoch: Epoch, intact: bool, clock: Clock, valid_until: Mono) -> Self {
+        let valid_until = AtomicU64::new(valid_until.0);
+        Self(Arc::new(Shared { epoch, intact, clock, valid_until, superseded_by: AtomicU64::new(0) }))
+    }
+
+    pub fn epoch(&self) -> Epoch {
+        self.0.epoch
+    }
+
+    pub fn began_intact(&self) -> bool {
+        self.0.intact
+    }
+
+    pub fn is_valid(&self) -> bool {
+        let valid = self.0.clock.now().mono.0 < self.0.valid_until.load(Ordering::SeqCst);
+        if !valid {
+            self.end();
+        }
+        valid
+    }
+
+    /// Moves the deadline, unless the term has ended.
+    pub fn extend(&self, valid_until: Mono) {
+        if self.is_valid() {
+            let extend = |old| (old != ENDED).then_some(valid_until.0);
+            // The update fails only if another thread has just ended the term.
+            let _ = self.0.valid_until.fetch_update(Ordering::SeqCst, Ordering::SeqCst, extend);
+        }
+    }
+
+    pub fn end(&self) {
+        self.0.valid_until.store(ENDED, Ordering::SeqCst);
+    }
+
+    /// Ends the term if a mover has seen a later one.
+    pub fn mover_has_seen(&self, epoch: Epoch) {
+        if self.epoch() < epoch && epoch <= Epoch::MAX_FROM_MOVER {
+            self.0.superseded_by.fetch_max(epoch.0, Ordering::SeqCst);
+            self.end();
+        }
+    }
+
+    /// Returns the later epoch that a mover has reported.
+    pub fn superseded_by(&self) -> Option<Epoch> {
+        Epoch::checked(self.0.superseded_by.load(Ordering::SeqCst))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn tenure(valid_until: Mono) -> Tenure {
+        Tenure::new(Epoch(10), true, Clock::starting(Duration::from_millis(1)), valid_until)
+    }
+
+    #[test]
+    fn an_expired_tenure_cannot_be_extended() {
+        let expired = tenure(Mono(1));
+        expired.extend(Mono::MAX);
+        assert!(!expired.is_valid());
+        let ended = tenure(Mono::MAX);
+        assert!(ended.is_valid());
+        ended.clone().end();
+        ended.extend(Mono::MAX);
+        assert!(!ended.is_valid());
+    }
+
+    #[test]
+    fn only_a_plausible_later_epoch_ends_the_tenure() {
+        for (seen, ends) in [(9, false), (10, false), (11, true), (u64::MAX, false)] {
+            let tenure = tenure(Mono::MAX);
+            tenure.mover_has_seen(Epoch(seen));
+            assert_eq!((tenure.is_valid(), tenure.superseded_by()), (!ends, ends.then_some(Epoch(seen))));
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The witness: a file in Lustre through which failover peers see each other's epochs without redis.
+//!
+//! Each term holds a shared `fcntl` lock on the byte at the offset of its epoch. The file stays empty. File
+//! locks suit this purpose because the MDT grants and tests them without contacting other clients
+//! (`ldlm_process_flock_lock` in ldlm/ldlm_flock.c). Writing a file or a directory would have to wait until
+//! the MDT has evicted a dead peer that caches a lock on it.
+
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+
+use coordinatool_hsm_protocol::failover::Epoch;
+use rustix::fs::{Mode, OFlags};
+
+use crate::guard::open_directory;
+use crate::link::CurrentMount;
+use crate::sys;
+
+/// The name of the file in the directory of the claim files.
+const FILE_NAME: &str = "epochs";
+/// Each peer holds one lock, so this is far more than one check can find.
+const MAX_LOCKS: usize = 1000;
+
+/// This daemon's access to the witness. Every call can block on MDT 0.
+#[derive(Debug)]
+pub struct Witness {
+    mount: CurrentMount,
+    /// Identifies the daemons that share a queue. Daemons for other archive ids have their own file.
+    group: String,
+    file: Option<OwnedFd>,
+    /// The epoch of this daemon's current or last term.
+    own: Option<Epoch>,
+}
+
+impl Witness {
+    /// Returns `None` if locks on this mount are not visible to other clients.
+    pub fn new(mount: CurrentMount, group: &str) -> Option<Self> {
+        mount.get().has_coherent_flock().then(|| Self {
+            mount,
+            group: group.to_owned(),
+            file: None,
+            own: None,
+        })
+    }
+
+    /// Locks `epoch` if there is one, and returns the highest epoch that another daemon has locked.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be opened or locked. The next call opens it again.
+    pub fn check(&mut self, epoch: Option<Epoch>) -> io::Result<Option<Epoch>> {
+        // A purge tool may have deleted the file, and the peers may have created a new one.
+        let is_linked = |file: &OwnedFd| rustix::fs::fstat(file).is_ok_and(|stat| stat.st_nlink > 0);
+        let file = match self.file.take().filter(is_linked) {
+            Some(file) => file,
+            None => self.open()?,
+        };
+        let replaced = epoch.and_then(|epoch| self.own.replace(epoch)).filter(|old| Some(*old) != epoch);
+        // Request the lock at every check, because an eviction silently drops a client's locks.
+        if let Some(own) = self.own {
+            sys::lock_byte(file.as_fd(), own.0)?;
+        }
+        if let Some(old) = replaced {
+            sys::unlock_byte(file.as_fd(), old.0)?;
+        }
+        let mut highest = None;
+        for _ in 0..MAX_LOCKS {
+            let from = highest.map_or(0, |epoch: Epoch| epoch.0 + 1);
+            match sys::find_lock_from(file.as_fd(), from)?.and_then(Epoch::checked) {
+                Some(found) if found.0 >= from => highest = Some(found),
+                Some(_) | None => break,
+            }
+        }
+        self.file = Some(file);
+        Ok(highest)
+    }
+
+    fn open(&self) -> io::Result<OwnedFd> {
+        let directory = open_directory(&self.mount.get())?;
+        let name = format!("{FILE_NAME}-{}", self.group);
+        // Read-only, so that Lustre allocates no OST object. Other users cannot open the file to place a lock.
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
+        match rustix::fs::openat(&directory, &name, flags, Mode::empty()) {
+            // Try without O_CREAT first, because that flag locks the directory for writing.
+            Err(rustix::io::Errno::NOENT) => {
+                Ok(rustix::fs::openat(&directory, &name, flags | OFlags::CREATE, Mode::RUSR)?)
+            }
+            result => Ok(result?),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::GUARD_DIRECTORY;
+    use crate::mount::Mount;
+
+    #[test]
+    fn peers_see_the_highest_epoch_of_the_others() {
+        let root = tempfile::tempdir().unwrap();
+        let witness = |group| Witness::new(CurrentMount::new(Mount::for_tests(root.path())), group).unwrap();
+        let [mut one, mut two, mut three] = [witness("g"), witness("g"), witness("g")];
+        let large = Epoch(1_800_000_000_000_000);
+        assert_eq!(one.check(Some(Epoch(7))).unwrap(), None);
+        assert_eq!(two.check(Some(large)).unwrap(), Some(Epoch(7)));
+        assert_eq!(three.check(None).unwrap(), Some(large));
+        assert_eq!(one.check(None).unwrap(), Some(large));
+        assert_eq!(witness("other").check(None).unwrap(), None);
+
+        drop(two);
+        assert_eq!(one.check(Some(Epoch(5))).unwrap(), None);
+        assert_eq!(three.check(None).unwrap(), Some(Epoch(5)), "the lock of the earlier term is released");
+
+        std::fs::remove_file(root.path().join(GUARD_DIRECTORY).join("epochs-g")).unwrap();
+        assert_eq!(one.check(None).unwrap(), None);
+        assert_eq!(three.check(None).unwrap(), Some(Epoch(5)), "both use the new file");
+    }
+}
