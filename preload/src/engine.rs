@@ -20,8 +20,7 @@ use crate::record::{self, Kind, Record};
 use crate::{attempts, clock, log};
 
 const CLOSED_BY_PEER: &str = "the coordinator closed the connection";
-const CLOSED_DURING_TLS_HANDSHAKE: &str =
-    "the coordinator closed the connection during the TLS handshake; check that this is its TLS port";
+const CLOSED_DURING_TLS_HANDSHAKE: &str = "the coordinator closed the connection during the TLS handshake; either it is a standby, or this is not its TLS port";
 
 /// The current connection.
 #[derive(Debug)]

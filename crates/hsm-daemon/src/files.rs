@@ -21,6 +21,8 @@ pub struct Files {
     lookups: Option<Lookups>,
     locator: Option<Locator>,
     send_event: EventSink,
+    /// The thread that measures the space usage exits after this is dropped.
+    _lifetime: Arc<()>,
 }
 
 impl Files {
@@ -38,15 +40,21 @@ impl Files {
             move |found| send_event(event(found))
         };
         let lookups = mount.clone().map(|mount| Lookups::start(mount, of(Event::LookedUp))).transpose()?;
+        let lifetime = Arc::new(());
         if let Some(mount) = mount.clone().filter(|_| space) {
             let send_event = Arc::clone(&send_event);
-            space::watch(mount, move |percent| send_event(Event::SpaceUsed(percent)))?;
+            let owner = Arc::downgrade(&lifetime);
+            space::watch_while(
+                mount,
+                move || owner.strong_count() > 0,
+                move |percent| send_event(Event::SpaceUsed(percent)),
+            )?;
         }
         let found = Arc::clone(&send_event);
         let locator = locator
             .map(|settings| Locator::start(settings, mount, move |located| found(Event::Located(located))))
             .transpose()?;
-        Ok(Self { lookups, locator, send_event })
+        Ok(Self { lookups, locator, send_event, _lifetime: lifetime })
     }
 }
 

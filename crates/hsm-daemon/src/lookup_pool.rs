@@ -61,7 +61,7 @@ pub struct PoolConfig {
     pub cache: (usize, Duration),
 }
 
-/// Handle to the lookup threads.
+/// Handle to the lookup threads. They exit when it is dropped.
 pub struct Pool<O: Resolver> {
     shared: Arc<Shared<O>>,
 }
@@ -84,6 +84,15 @@ struct State<O: Resolver> {
     /// Deadlines of the batches whose timeout has started.
     due: BTreeSet<(Instant, u64)>,
     known: Recent<Fid, O::Answer>,
+    closed: bool,
+}
+
+impl<O: Resolver> Drop for Pool<O> {
+    fn drop(&mut self) {
+        self.shared.state.lock().closed = true;
+        self.shared.work.notify_all();
+        self.shared.watch.notify_all();
+    }
 }
 
 impl<O: Resolver> Pool<O> {
@@ -103,6 +112,7 @@ impl<O: Resolver> Pool<O> {
             pending: BTreeMap::new(),
             due: BTreeSet::new(),
             known: Recent::new(capacity, lifetime),
+            closed: false,
         };
         let shared = Arc::new(Shared {
             resolver,
@@ -157,7 +167,7 @@ impl<O: Resolver> Pool<O> {
 
 fn work<O: Resolver>(shared: &Shared<O>) {
     let mut state = shared.state.lock();
-    loop {
+    while !state.closed {
         let Some(number) = state.queue.pop_front() else {
             shared.work.wait(&mut state);
             continue;
@@ -183,7 +193,7 @@ fn work<O: Resolver>(shared: &Shared<O>) {
 /// Reports batches that have timed out as unknown.
 fn watch<O: Resolver>(shared: &Shared<O>) {
     let mut state = shared.state.lock();
-    loop {
+    while !state.closed {
         let Some(&(deadline, number)) = state.due.first() else {
             shared.watch.wait(&mut state);
             continue;

@@ -11,8 +11,17 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Starts a thread that periodically passes the used percentage to `on_result`. A separate thread is needed
 /// because `statvfs` blocks while a Lustre target is unavailable.
 pub fn watch(mount: CurrentMount, on_result: impl Fn(u8) + Send + 'static) -> io::Result<()> {
+    watch_while(mount, || true, on_result)
+}
+
+/// Like [`watch`], but the thread exits once `is_needed` returns `false`.
+pub(crate) fn watch_while(
+    mount: CurrentMount,
+    is_needed: impl Fn() -> bool + Send + 'static,
+    on_result: impl Fn(u8) + Send + 'static,
+) -> io::Result<()> {
     let run = move || {
-        loop {
+        while is_needed() {
             match used(&mount.get()) {
                 Ok(percent) => on_result(percent),
                 Err(error) => tracing::warn!("cannot read the file system's space usage: {error}"),

@@ -368,7 +368,11 @@ impl Election {
         if !is_own && self.problem(now).is_some() {
             at += self.config.timeout;
         }
-        at.max(self.hold_off_until).max(self.yield_until.unwrap_or(at))
+        // The hold-off applies to this daemon's own record, not to a later handover back to it.
+        if !is_offered || seen.lease.as_ref().is_some_and(|lease| lease.run == self.config.run) {
+            at = at.max(self.hold_off_until);
+        }
+        at.max(self.yield_until.unwrap_or(at))
     }
 
     /// Prepares a new term if this daemon may take the lease now.

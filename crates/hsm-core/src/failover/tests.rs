@@ -214,6 +214,8 @@ fn a_switchover_goes_to_the_chosen_standby_without_a_timeout() {
     assert!(site.until(|site| site.acts(2)) <= Duration::from_millis(100));
     assert_eq!(site.term(2).predecessors, []);
     assert!(!site.acts(A) && !site.acts(B));
+    site.finish(2, Finish::Clean { successor: Some("a".into()) });
+    assert!(site.until(|site| site.acts(A)) <= Duration::from_millis(100));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use coordinatool_hsm_core::failover::{self, Config, Finish, Predecessor};
 use coordinatool_hsm_protocol::failover::Leadership;
 use coordinatool_hsm_store::Tenure;
 use coordinatool_hsm_store::redis::LeaseClient;
+use coordinatool_lustre::link::CurrentMount;
 use coordinatool_lustre::witness::Witness;
 use coordinatool_system::logging::NOTICE;
 use coordinatool_system::supervisor;
@@ -144,7 +145,7 @@ impl Daemon<'_> {
         resources: &mut Resources,
         link: &mut LustreLink,
     ) -> Result<Option<(failover::Term, Tenure)>, DaemonError> {
-        let Resources { listeners, signals, sole, calls, .. } = resources;
+        let Resources { listeners, signals, sole, calls, mount, intake, .. } = resources;
         let (plain, tls) = listeners.tcp();
         let forwarding = forward::serve(plain, tls, participant.elector.view());
         let mut forwarding = std::pin::pin!(forwarding);
@@ -154,7 +155,7 @@ impl Daemon<'_> {
         loop {
             let active = view.borrow_and_update().other_active.clone().filter(|active| active.serving);
             if let Some(active) = active.filter(|active| announced != Some(active.epoch)) {
-                announced = Some(active.epoch);
+                let is_first = announced.replace(active.epoch).is_none();
                 let text = format!(
                     "standby for {}; {} is active with epoch {}",
                     self.fsname, active.name, active.epoch
@@ -162,6 +163,10 @@ impl Daemon<'_> {
                 tracing::info!(target: NOTICE, "{text}");
                 supervisor::status(&text);
                 self.give_up_leftovers(link);
+                // An active daemon on the same mount shares this daemon's registration.
+                if is_first && active.identity.lustre_client != intake.client_uuid() {
+                    mount.iter().for_each(end_stale_registration);
+                }
             }
             tokio::select! {
                 Some(decision) = participant.decisions.recv() => {
@@ -264,6 +269,20 @@ impl Daemon<'_> {
         self.announce_serving(resources, &term.store);
         Ok(term)
     }
+}
+
+/// Ends a registration that a killed daemon has left on this mount. Up to Lustre 2.17.0, an MDT keeps such a
+/// registration and loses the requests that it sends there.
+fn end_stale_registration(mount: &CurrentMount) {
+    let mount = mount.clone();
+    // This blocks while an MDT is unavailable.
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = mount.get().unregister() {
+            tracing::debug!("cannot end an earlier copytool registration: {error}");
+        }
+        // A term may have registered in the meantime.
+        mount.doubt();
+    });
 }
 
 /// Logs the start of a term, and has the requests of its predecessors adopted.

@@ -154,7 +154,11 @@ pub fn run(
         credentials: None,
         intake: None,
     };
-    runtime.block_on(local.run_until(daemon.serve()))
+    let result = runtime.block_on(local.run_until(daemon.serve()));
+    // Do not wait for calls that are blocked on an MDT.
+    drop(local);
+    runtime.shutdown_background();
+    result
 }
 
 fn log_notes(notes: &[Note]) {

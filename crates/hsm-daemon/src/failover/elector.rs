@@ -1,7 +1,7 @@
 //! The shell of the election. It runs on the main thread, so a daemon whose event loop hangs stops renewing
 //! its lease. The calls to redis and to Lustre each have a thread, because they block.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::io;
 use std::sync::mpsc::{Sender, channel};
@@ -24,6 +24,9 @@ use super::View;
 /// How long an exiting daemon waits for redis to confirm its release. Without it, a standby waits for the timeout.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A longer time between two events means that the process was not running.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
+
 /// A decision of the election that the daemon must act on.
 #[derive(Debug)]
 pub(crate) enum Decision {
@@ -45,6 +48,7 @@ pub(crate) struct Receivers {
 pub(crate) struct Elector {
     clock: Clock,
     election: RefCell<Election>,
+    last_step: Cell<Mono>,
     /// The tenure of the current or last term.
     tenure: RefCell<Option<Tenure>>,
     exchanges: Sender<Exchange>,
@@ -77,6 +81,7 @@ impl Elector {
         let elector = Self {
             clock,
             election: RefCell::new(Election::new(config, clock.now().mono)),
+            last_step: Cell::new(clock.now().mono),
             tenure: RefCell::new(None),
             exchanges,
             witness_checks: witness.map(start_witness).transpose()?,
@@ -104,12 +109,16 @@ impl Elector {
     pub(crate) fn handle(&self, event: Event) {
         let now = self.clock.now();
         let mut effects = Vec::new();
+        // After a pause, the peers and Lustre appear silent only because this daemon has not listened.
+        let was_paused = now.mono.since(self.last_step.replace(now.mono)) >= PAUSE_THRESHOLD;
         let mut election = self.election.borrow_mut();
         election.handle(now, event, &mut effects);
         effects.into_iter().for_each(|effect| self.carry_out(effect));
         let new = View { status: election.status(now.mono), other_active: election.other_active(now.mono) };
         self.view.send_if_modified(|view| {
-            log_changes(view, &new);
+            if !was_paused {
+                log_changes(view, &new);
+            }
             let changed = *view != new;
             *view = new;
             changed

@@ -64,12 +64,15 @@ pub struct Shim {
     /// When to reconnect in order to return abandoned requests. The daemon releases them because the new
     /// `ehlo` does not claim them.
     give_back_at: Option<Mono>,
-    /// Cause of the last failed connection attempt. Repeats of it are logged only at debug level.
-    last_failure: String,
+    /// Causes of the latest failed connection attempts. Repeats of them are logged only at debug level.
+    logged_failures: VecDeque<String>,
 }
 
 /// The cause of a failed attempt that is normal with failover.
 const STANDBY: &str = "this host is a standby";
+
+/// Each server can fail with a different cause in every round.
+const MAX_LOGGED_FAILURES: usize = 8;
 
 /// How long to collect abandoned requests before reconnecting to return them.
 const GIVE_BACK_DELAY: Duration = Duration::from_millis(500);
@@ -101,7 +104,7 @@ impl Shim {
             recv_pending: false,
             refused: BTreeSet::new(),
             give_back_at: None,
-            last_failure: String::new(),
+            logged_failures: VecDeque::new(),
         }
     }
 
@@ -285,7 +288,7 @@ impl Shim {
                 self.epochs.accept(reply.leadership).map_err(SessionError::StaleEpoch)?;
                 let failover_timeout = reply.leadership.map(|term| term.timeout.max(MIN_FAILOVER_TIMEOUT));
                 log(effects, Level::Info, "the coordinator accepted the handshake".to_owned());
-                self.last_failure.clear();
+                self.logged_failures.clear();
                 self.link.ready(now, conn, failover_timeout);
                 self.lease.granted(sent, Duration::from_millis(reply.lease_ms), failover_timeout);
                 for key in reply.refused {
@@ -437,10 +440,12 @@ impl Shim {
     }
 
     fn log_connect_failure(&mut self, reason: &str, effects: &mut Vec<Effect>) {
-        let level = if self.last_failure == reason || reason == STANDBY { Level::Debug } else { Level::Warn };
+        let is_news = reason != STANDBY && !self.logged_failures.iter().any(|logged| logged == reason);
+        let level = if is_news { Level::Warn } else { Level::Debug };
         log(effects, level, format!("cannot connect to the coordinator: {reason}; retrying"));
-        if reason != STANDBY {
-            reason.clone_into(&mut self.last_failure);
+        if is_news {
+            self.logged_failures.truncate(MAX_LOGGED_FAILURES - 1);
+            self.logged_failures.push_front(reason.to_owned());
         }
     }
 
