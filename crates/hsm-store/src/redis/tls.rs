@@ -89,8 +89,9 @@ fn read_key(path: &Path, chain: Vec<CertificateDer<'static>>) -> Result<Vec<u8>,
     }
     let key = PrivateKeyDer::from_pem_slice(&pem)
         .map_err(|_| "the file does not contain an unencrypted private key in PEM format")?;
-    // This is the provider that the `redis` crate gets.
-    let provider = rustls::ClientConfig::builder().crypto_provider().clone();
+    // rustls deprecates ring for its lack of post-quantum key exchange, but all programs use it.
+    #[allow(deprecated)]
+    let provider = rustls::crypto::ring::default_provider();
     CertifiedKey::from_der(chain, key, &provider).map_err(|error| {
         format!("the key does not work with the certificate in `redis_tls_cert`: {error}")
     })?;
