@@ -1,6 +1,7 @@
 //! The whole HSM system as real processes: the embedded Lustre, the daemon, movers and the command line.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod adoption;
 mod alerts;
 mod api;
 mod captured;
@@ -14,6 +15,7 @@ mod handover;
 mod lists;
 mod mdt;
 mod mdt_calls;
+mod observers;
 mod ops;
 mod redis;
 mod registration;
