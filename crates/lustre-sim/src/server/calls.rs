@@ -360,7 +360,7 @@ impl<'a> Server<'a> {
         let pipe = pipe.ok_or(Errno(libc::EBADF as u16))?;
         // First process recently closed descriptors, so that the exit of an earlier copytool is handled
         // before this registration.
-        self.shared.lock().sync();
+        self.shared.lock().sync_briefly();
         let number = self.shared.lock().attach(client, root, receiver, pipe).map_err(errno)?;
         let result = self.call(client, Call::Register { receiver, archives });
         if result.is_err() {

@@ -287,7 +287,7 @@ fn serve(stream: &UnixStream, shared: &Shared, stopping: &AtomicBool) -> io::Res
 fn run_clock(shared: &Shared, stopping: &AtomicBool) {
     while !stopping.load(Ordering::Acquire) {
         let mut state = shared.lock();
-        state.sync();
+        state.sync_briefly();
         state.feed(FsEvent::Tick);
         let pause =
             state.fs.next_deadline().map_or(SYNC_INTERVAL, |at| state.clock.until(at).min(SYNC_INTERVAL));

@@ -22,6 +22,8 @@ use crate::mdt::{
 
 /// The number of calls kept in the history for [`crate::control::Command::Calls`].
 const MAX_CALLS: usize = 200_000;
+/// The number of named files that [`State::sync_briefly`] checks. All calls wait during that check.
+const MAX_FILES_PER_BRIEF_SYNC: usize = 1000;
 
 /// The key that distinguishes a client from other clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +90,8 @@ pub struct State {
     waiting: BTreeMap<CallId, Sender<Result<Answer, Errno>>>,
     next_call: u64,
     next_registration: u32,
+    /// The position among the files at which the next check for changes starts.
+    next_synced_file: usize,
     root_fd: OwnedFd,
     shared: Weak<Shared>,
 }
@@ -122,6 +126,7 @@ impl Shared {
                 waiting: BTreeMap::new(),
                 next_call: 0,
                 next_registration: 0,
+                next_synced_file: 0,
                 root_fd,
                 shared: shared.clone(),
             }),
@@ -428,6 +433,15 @@ impl State {
     /// Polls for changes that are not reported to the server: closed mount roots, written or unlinked files,
     /// and closed volatile files.
     pub fn sync(&mut self) {
+        self.sync_at_most(self.tree.len());
+    }
+
+    /// Like [`Self::sync`], but checks only a part of a large file system. The next call continues with the next part.
+    pub fn sync_briefly(&mut self) {
+        self.sync_at_most(MAX_FILES_PER_BRIEF_SYNC);
+    }
+
+    fn sync_at_most(&mut self, file_count: usize) {
         let mut closed = Vec::new();
         for (id, client) in &mut self.clients {
             let before = client.roots.len();
@@ -443,7 +457,14 @@ impl State {
             );
             self.internal_call(client, Call::Unregister { receiver: 0 });
         }
-        for (fid, volatile) in self.tree.fids() {
+        let mut files = self.tree.fids();
+        let first = self.next_synced_file % files.len().max(1);
+        files.rotate_left(first);
+        self.next_synced_file = if file_count < files.len() { first + file_count } else { 0 };
+        for (position, (fid, volatile)) in files.into_iter().enumerate() {
+            if position >= file_count && !volatile {
+                continue;
+            }
             self.refresh(fid);
             if volatile && self.fs.file(fid).is_some() && !self.tree.is_open(fid) {
                 self.close_volatile(fid);
