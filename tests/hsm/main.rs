@@ -10,6 +10,7 @@ mod data_safety;
 mod defects;
 mod doctor;
 mod events;
+mod failover;
 mod fair;
 mod handover;
 mod lists;

@@ -27,6 +27,9 @@ pub struct Step {
     /// The call's result or the reported errno: zero or positive.
     #[serde(default)]
     pub errno: i32,
+    /// The process that took the step.
+    #[serde(default)]
+    pub pid: u32,
 }
 
 impl Step {

@@ -26,24 +26,7 @@ impl FarNetwork {
 
     /// Like [`Self::start`], for the test with this directory.
     pub fn start_in(directory: &Path, log: &Path) -> Result<Self, String> {
-        if !rustix::process::geteuid().is_root() {
-            return Err("needs root, to make a network namespace".to_owned());
-        }
-        if Command::new("ip").arg("-V").stdout(Stdio::null()).status().is_err() {
-            return Err("needs the command ip (package iproute2)".to_owned());
-        }
-        let mut command = Command::new("unshare");
-        command.args(["--net", "sleep", "infinity"]).env(TEST_VARIABLE, directory);
-        let mut holder = Process::spawn("namespace", command, log);
-        let own = std::fs::read_link("/proc/self/ns/net").map_err(|error| error.to_string())?;
-        let theirs = format!("/proc/{}/ns/net", holder.id());
-        poll(wait_limit(), || {
-            let entered = std::fs::read_link(&theirs).is_ok_and(|link| link != own);
-            (entered || !holder.is_running()).then_some(())
-        });
-        if !holder.is_running() {
-            return Err(format!("cannot create a network namespace: {}", holder.log()));
-        }
+        let holder = create_namespace(directory, log)?;
         // 198.18.0.0/15 is reserved for testing.
         let number = add_link(holder.id())?;
         let first = u32::from(Ipv4Addr::new(198, 18, 0, 0)) + number * 4;
@@ -70,7 +53,7 @@ impl FarNetwork {
 
     /// Returns the command prefix that runs a program in the namespace.
     pub fn prefix(&self) -> Vec<String> {
-        vec!["nsenter".to_owned(), format!("--net=/proc/{}/ns/net", self.holder.id())]
+        enter(&self.holder)
     }
 
     /// Cuts the link, so that packets are lost in both directions.
@@ -100,10 +83,7 @@ impl FarNetwork {
     }
 
     fn run_far(&self, command: &[&str]) -> Result<(), String> {
-        let prefix = self.prefix();
-        let arguments: Vec<&str> =
-            prefix[1..].iter().map(String::as_str).chain(command.iter().copied()).collect();
-        run(&prefix[0], &arguments)
+        run_in(&self.holder, command)
     }
 }
 
@@ -112,6 +92,42 @@ impl Drop for FarNetwork {
         // The interfaces disappear with the namespace, but this machine's end may linger until then.
         let _ = Command::new("ip").args(["link", "delete", &self.interface]).stderr(Stdio::null()).status();
     }
+}
+
+/// Starts a process that keeps a new network namespace alive, or returns the reason why that is not possible.
+pub(crate) fn create_namespace(directory: &Path, log: &Path) -> Result<Process, String> {
+    if !rustix::process::geteuid().is_root() {
+        return Err("needs root, to make a network namespace".to_owned());
+    }
+    if Command::new("ip").arg("-V").stdout(Stdio::null()).status().is_err() {
+        return Err("needs the command ip (package iproute2)".to_owned());
+    }
+    let mut command = Command::new("unshare");
+    command.args(["--net", "sleep", "infinity"]).env(TEST_VARIABLE, directory);
+    let mut holder = Process::spawn("namespace", command, log);
+    let own = std::fs::read_link("/proc/self/ns/net").map_err(|error| error.to_string())?;
+    let theirs = format!("/proc/{}/ns/net", holder.id());
+    poll(wait_limit(), || {
+        let entered = std::fs::read_link(&theirs).is_ok_and(|link| link != own);
+        (entered || !holder.is_running()).then_some(())
+    });
+    if !holder.is_running() {
+        return Err(format!("cannot create a network namespace: {}", holder.log()));
+    }
+    Ok(holder)
+}
+
+/// Returns the command prefix that runs a program in the network namespace of `holder`.
+pub(crate) fn enter(holder: &Process) -> Vec<String> {
+    vec!["nsenter".to_owned(), format!("--net=/proc/{}/ns/net", holder.id())]
+}
+
+/// Runs a command in the network namespace of `holder`.
+pub(crate) fn run_in(holder: &Process, command: &[&str]) -> Result<(), String> {
+    let prefix = enter(holder);
+    let arguments: Vec<&str> =
+        prefix[1..].iter().map(String::as_str).chain(command.iter().copied()).collect();
+    run(&prefix[0], &arguments)
 }
 
 /// Creates the interface `ctNUMBER`, whose peer is in the network namespace of a process, and returns the number.
