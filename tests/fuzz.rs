@@ -159,6 +159,7 @@ targets! {
     wire_reply
     wire_item
     daemon_claim
+    election_records
     kuc_frames
     action_list
     store_record

@@ -9,6 +9,7 @@
 pub mod agent;
 pub mod api;
 pub mod coordinator;
+pub mod election;
 pub mod frames;
 pub mod ha;
 pub mod lustre;
@@ -30,6 +31,7 @@ pub const TARGETS: &[Target] = &[
     ("wire_reply", wire::reply),
     ("wire_item", wire::item),
     ("daemon_claim", lustre::claim),
+    ("election_records", election::records),
     ("kuc_frames", lustre::frames),
     ("action_list", lustre::action_list),
     ("store_record", store::record),

@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use coordinatool_ha_model::state::log;
+use coordinatool_hsm_core::failover::records::{self, Lease, Member};
 use coordinatool_hsm_store::embedded::SEGMENT_BYTES;
 use coordinatool_hsm_store::redis::{Options, RedisStore, Server};
 use coordinatool_hsm_store::{EmbeddedStore, Store};
-use harness::{Redis, TestbedSettings, Value};
+use coordinatool_lustre::guard::Claim;
+use harness::{FailoverGroup, FileSet, MoverSettings, Redis, Request, Settings, TestbedSettings, Value};
 
 fn sample(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/formats").join(name)
@@ -63,15 +65,19 @@ fn journal_1() {
     }
 }
 
+/// Writes the hashes of a sample to redis.
+fn load_hashes(redis: &Redis<'_>, name: &str) {
+    let hashes: BTreeMap<String, BTreeMap<String, String>> = serde_json::from_str(&text(name)).unwrap();
+    for (hash, fields) in &hashes {
+        fields.iter().for_each(|(field, value)| redis.set(hash, field, value.as_bytes()));
+    }
+}
+
 #[test]
 fn redis_hashes() {
     let bed = TestbedSettings::new("stored-redis").mounts(1).start();
     let redis = Redis::start(&bed);
-    let hashes: BTreeMap<String, BTreeMap<String, String>> =
-        serde_json::from_str(&text("redis.json")).unwrap();
-    for (hash, fields) in &hashes {
-        fields.iter().for_each(|(field, value)| redis.set(hash, field, value.as_bytes()));
-    }
+    load_hashes(&redis, "redis.json");
     for run in 1..=2 {
         let server = Server { host: redis.host(), port: 6379, user: None, password: None };
         let options =
@@ -79,6 +85,52 @@ fn redis_hashes() {
         let mut store = RedisStore::open(options, &bed.directory().join("spill")).unwrap().unwrap();
         assert_eq!(listing(&mut store), text("redis.txt"));
     }
+}
+
+#[test]
+fn failover_records_and_claims() {
+    let hashes: Value = serde_json::from_str(&text("redis-failover.json")).unwrap();
+    let lease = hashes["coordinatool_rs_lease"]["lease"].as_str().unwrap();
+    let mut pairs = vec![(lease, serde_json::to_value(records::parse::<Lease>(lease)).unwrap())];
+    let mut clients = Vec::new();
+    for stored in hashes["coordinatool_rs_daemons"].as_object().unwrap().values() {
+        let member: Member = records::parse(stored.as_str().unwrap()).unwrap();
+        pairs.push((stored.as_str().unwrap(), serde_json::to_value(&member).unwrap()));
+        clients.push(member.identity.lustre_client);
+    }
+    // A field that is no longer read would silently get its default value.
+    for (stored, read) in pairs {
+        for (field, value) in serde_json::from_str::<Value>(stored).unwrap().as_object().unwrap() {
+            assert_eq!(read.get(field), Some(value), "{field} of {stored}");
+        }
+    }
+
+    let names = text("claims-failover.txt");
+    let claims: Vec<Claim> = names.lines().filter_map(Claim::parse).collect();
+    assert_eq!(claims.iter().map(|claim| claim.client().map(str::to_owned)).collect::<Vec<_>>(), clients);
+    assert!(claims.iter().all(|claim| names.lines().any(|name| name == claim.file_name())), "{claims:?}");
+}
+
+#[test]
+fn a_daemon_takes_over_the_redis_hashes_of_a_failover_group() {
+    let bed = TestbedSettings::new("stored-failover").mounts(3).first_cookie(1_798_316_338).start();
+    let file = FileSet::create(&bed, 0..1);
+    file.archive(&Request::default());
+    let redis = Redis::start(&bed);
+    load_hashes(&redis, "redis-failover.json");
+    // This request has no assignment, so it is held until the mover that the sample lists has reconnected.
+    redis.ask::<()>(&["DEL", harness::ASSIGNED]);
+    let mut group = FailoverGroup::local(&bed, 1);
+    group.configure(&Settings::new().line(format!("redis_host {}", redis.host())).line("settle_ms 3600000"));
+    group.start();
+    assert!(group.wait_active(0) > 1_798_316_340_861_402);
+    assert_eq!(group.query(0, "failover").unwrap()["daemons"].as_array().unwrap().len(), 3);
+    let witness = text("claims-failover.txt").lines().next().unwrap().to_owned();
+    assert!(bed.mount(0).join(".coordinatool").join(witness).exists());
+    bed.wait("the MDT has sent the stored request again", || file.entries()[0].deliveries > 0);
+    assert_eq!(group.query(0, "status").unwrap()["queued"]["archive"], 1);
+    let _mover = MoverSettings::new(&bed, "mover1", 2).start(&bed);
+    file.wait_archived();
 }
 
 #[test]
