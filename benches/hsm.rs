@@ -16,6 +16,8 @@ mod document;
 mod drain;
 #[path = "hsm/events.rs"]
 mod events;
+#[path = "hsm/failover.rs"]
+mod failover;
 #[path = "hsm/features.rs"]
 mod features;
 #[path = "hsm/latency.rs"]
@@ -69,7 +71,7 @@ struct Options {
     /// Write the main results into this document, between its marker lines
     #[arg(long, value_name = "FILE")]
     document: Option<std::path::PathBuf>,
-    /// Benchmarks to run (default: all)
+    /// Benchmarks to run (default: all except failover)
     names: Vec<String>,
     /// Passed by `cargo bench`; ignored
     #[arg(long, hide = true)]
@@ -100,7 +102,11 @@ const ROWS: &[Row] = &[
     ("requests", scale::requests),
     ("movers", scale::movers),
     ("mdts", events::mdts),
+    ("failover", failover::measure),
 ];
+
+/// These benchmarks need root and wait for timeouts, so they run only when they are named.
+const ONLY_BY_NAME: &[&str] = &["failover"];
 
 /// Raises the limit on open files, because each simulated mover needs a descriptor in this process.
 fn raise_file_limit() {
@@ -142,7 +148,8 @@ fn main() -> ExitCode {
     let mut bench = Bench::new(options.quick, options.runs, options.requests, &options.stores);
     let mut errors = Vec::new();
     for (name, measure) in ROWS {
-        if !options.names.is_empty() && !options.names.iter().any(|one| one == name) {
+        let is_default = options.names.is_empty() && !ONLY_BY_NAME.contains(name);
+        if !is_default && !options.names.iter().any(|one| one == name) {
             continue;
         }
         println!("{name}:");

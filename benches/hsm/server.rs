@@ -65,6 +65,11 @@ impl Core {
         })
     }
 
+    /// Returns the command prefix that runs a program on this role's core.
+    pub fn prefix(self) -> Vec<String> {
+        self.list().map_or_else(Vec::new, |list| ["taskset", "-c", list].map(str::to_owned).into())
+    }
+
     /// Returns a command that runs `program` on this role's core.
     pub fn command(self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         match self.list() {

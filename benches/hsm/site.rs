@@ -41,7 +41,7 @@ impl Site {
     /// # Errors
     /// Fails if the embedded Lustre cannot be built.
     pub fn start(mdts: usize, files: u32, max_requests: u32) -> Result<Self, String> {
-        build()?;
+        build(&["lustre-sim", "lustre-sim-liblustreapi"])?;
         let programs = Programs::find_lustre();
         let directory = TestDirectory::new("bench-lustre");
         directory.subdirectory("logs");
@@ -131,8 +131,8 @@ impl Site {
     }
 }
 
-/// Builds the embedded Lustre with the profile of this benchmark. Cargo has already built the daemon.
-fn build() -> Result<(), String> {
+/// Builds these packages with the profile of this benchmark. Cargo has already built the daemon.
+pub fn build(packages: &[&str]) -> Result<(), String> {
     // CI has built the whole workspace. A smaller selection would compile the dependencies again with other features.
     if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() {
         return Ok(());
@@ -146,8 +146,8 @@ fn build() -> Result<(), String> {
         .ok_or("cannot determine the build profile from the executable's path")?;
     let profile = if directory == "debug" { "dev".as_ref() } else { directory };
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(["build", "--quiet", "-p", "lustre-sim", "-p", "lustre-sim-liblustreapi", "--profile"]);
-    command.arg(profile).current_dir(env!("CARGO_MANIFEST_DIR"));
+    command.args(["build", "--quiet"]).args(packages.iter().flat_map(|package| ["-p", package]));
+    command.arg("--profile").arg(profile).current_dir(env!("CARGO_MANIFEST_DIR"));
     match command.status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("{command:?}: {status}")),
