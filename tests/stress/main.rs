@@ -2,5 +2,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod ha_init;
+mod hsm_failover;
 mod hsm_hostile;
 mod hsm_kill;
