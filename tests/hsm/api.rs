@@ -478,3 +478,38 @@ fn read_group_has_read_only_access() {
     let daemon = Setup::conf("api_group 54321\n").start();
     assert_eq!(std::fs::metadata(socket(&daemon)).unwrap().permissions().mode() & 0o777, 0o660);
 }
+
+#[test]
+fn a_drain_waits_for_running_requests_and_its_hold_expires() {
+    const DRAIN: &str = "/api/v1/hsm/drain";
+    let daemon = Setup::default().start();
+    for (body, code) in [
+        (json!({}), 422),
+        (json!({"name": "a/b"}), 400),
+        (json!({"name": "a", "seconds": 0}), 400),
+        (json!({"name": "a", "reason": "two\nlines"}), 400),
+        (json!({"name": "a", "fsname": "another"}), 404),
+    ] {
+        assert_eq!(post(&daemon, DRAIN, &body).code, code, "{body}");
+    }
+    let status = || get_ok(&daemon, "/api/v1/hsm/status");
+    assert_eq!((&status()["lock"], &status()["holds"]), (&json!("unlocked"), &json!([])));
+
+    let mut mover = daemon.mover("m0");
+    daemon.peer().queue(&[item(20, 1, 1, "")]);
+    assert_eq!(oids(&mover.work("")), [1]);
+    let drain = |body: Value| post(&daemon, DRAIN, &body).json()["response"].take();
+    assert_eq!(drain(json!({"name": "a"}))["running"], 1);
+    assert_eq!((&status()["lock"], &status()["alerts"][0]["kind"]), (&json!("locked"), &json!("held")));
+    std::thread::scope(|scope| {
+        let waiter = scope.spawn(|| drain(json!({"name": "a", "reason": "waiting", "wait": 60})));
+        harness::poll(WAIT_LIMIT, || (status()["holds"][0]["reason"] == "waiting").then_some(())).unwrap();
+        mover.end(1, 1, 0);
+        assert_eq!(waiter.join().unwrap()["running"], 0);
+    });
+
+    daemon.peer().queue(&[item(20, 2, 2, "")]);
+    drain(json!({"name": "a", "seconds": 1}));
+    assert_eq!(oids(&mover.work("")), [2]);
+    assert_eq!(status()["holds"], json!([]));
+}

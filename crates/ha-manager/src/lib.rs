@@ -21,6 +21,7 @@ mod batching;
 mod etcd;
 pub mod fence_agent;
 pub mod handle;
+mod hsm;
 mod journal;
 mod links;
 mod listeners;

@@ -298,6 +298,14 @@ impl Shell {
                     task.abort();
                 }
             }
+            Effect::CallHsm { file_system, daemons, request } => {
+                let events = self.events.clone();
+                let tls = self.endpoint.clone();
+                tokio::task::spawn_local(async move {
+                    let answer = crate::hsm::call(&file_system, daemons, request, tls).await;
+                    let _ = events.send(Event::HsmAnswered { file_system, request, answer }).await;
+                });
+            }
             Effect::Reply { token, answer } => {
                 if let Some(reply) = self.replies.remove(&token) {
                     // The caller may have disconnected. The decision remains valid.

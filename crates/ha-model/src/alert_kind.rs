@@ -106,6 +106,12 @@ alert_kinds! {
     TargetUnreachable = "target_unreachable", Critical;
     /// Configured targets have not been formatted and registered.
     TargetNotInService = "target_not_in_service", Warning;
+    /// The manager holds HSM work for a planned stop of an MDT.
+    HsmHeld = "hsm_held", Warning;
+    /// An MDT was recently stopped without a complete drain of HSM work.
+    HsmNotDrained = "hsm_not_drained", Warning;
+    /// An MDT has started, and no HSM daemon has accepted the request to reconcile.
+    HsmNotReconciled = "hsm_not_reconciled", Warning;
 }
 
 #[cfg(test)]

@@ -81,6 +81,8 @@ pub enum Command {
     },
     /// Pause, resume, cancel or retry a command that has jobs.
     Steer { command: CommandId, steering: Steering },
+    /// Let the MDTs of a file system stop without waiting any longer for running HSM requests.
+    SkipDrain { file_system: String },
 }
 
 /// An action on a host's power.

@@ -10,6 +10,7 @@ pub mod command;
 pub mod config;
 pub mod fencing;
 pub mod file_system;
+pub mod hsm;
 pub mod ids;
 pub mod jobs;
 pub mod notices;

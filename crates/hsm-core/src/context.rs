@@ -22,7 +22,10 @@ pub(super) struct Context {
     /// The value of `active_request_timeout` that was read from Lustre.
     pub lustre_timeout: Option<Duration>,
     pub now: Now,
+    /// The operator's lock. Dispatch depends on [`Self::effective_lock`].
     pub lock: Lock,
+    /// At least one hold is in effect.
+    pub is_held: bool,
     pub store_full: bool,
     pub table: Table,
     pub counts: Counters,
@@ -40,6 +43,7 @@ impl Context {
             lustre_timeout: None,
             now,
             lock: Lock::Unlocked,
+            is_held: false,
             store_full: false,
             table: Table::default(),
             next_slice: None,
@@ -47,6 +51,11 @@ impl Context {
             random_state: seed,
             last_timestamp: 0,
         }
+    }
+
+    /// Returns the operator's lock, or [`Lock::Locked`] if only a hold suspends dispatch.
+    pub fn effective_lock(&self) -> Lock {
+        if self.is_held && self.lock == Lock::Unlocked { Lock::Locked } else { self.lock }
     }
 
     /// Requests an immediate tick, so that sliced work continues.

@@ -1,5 +1,7 @@
 //! Operator commands and their replies.
 
+use std::time::Duration;
+
 use coordinatool_hsm_protocol::reconcile::Reconciled;
 
 use super::selection::{RequestView, Select};
@@ -13,6 +15,20 @@ pub struct AskId(pub u64);
 pub enum Order {
     /// Lock or unlock dispatch, like `lock` in the mover protocol.
     Lock(coordinatool_hsm_protocol::message::Lock),
+    /// Set or renew a hold, which suspends dispatch without changing the lock. Survives restarts.
+    Hold {
+        /// Identifies the hold.
+        name: String,
+        /// The explanation for operators.
+        reason: String,
+        /// The hold ends after this time. `None` keeps it until it is ended.
+        duration: Option<Duration>,
+    },
+    /// End a hold, if it exists.
+    EndHold {
+        /// The name of the hold.
+        name: String,
+    },
     /// Cancel requests: waiting ones immediately, running ones through their movers. The reply,
     /// [`OperatorReply::Cancel`], is sent once all requests that existed when the command arrived have been
     /// scanned. Until then, [`super::Coordinator::orders`] reports the progress.
@@ -100,6 +116,8 @@ pub(crate) enum OrderError {
     LimitAnonymous,
     #[error("cannot drain or limit another mover: the maximum of {0} drained or limited movers is reached")]
     TooManyPolicies(usize),
+    #[error("cannot set another hold: the maximum of {0} holds is reached; `ctool hsm unlock` ends them all")]
+    TooManyHolds(usize),
     #[error("mover {0} is not in quarantine")]
     NotQuarantined(String),
     #[error("archive {0} is not paused")]

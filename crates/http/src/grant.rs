@@ -17,12 +17,19 @@ pub struct Grant {
     permission: Permission,
     /// The name of the cluster or file system that this API serves.
     subject: String,
+    /// If set, the holder may use these paths and no others, regardless of `permission`.
+    paths: Option<&'static [&'static str]>,
 }
 
 impl Grant {
     /// Creates a grant for the API of `subject`, which is the name of the cluster or of the file system.
     pub fn new(permission: Permission, subject: &str) -> Self {
-        Self { permission, subject: subject.to_owned() }
+        Self { permission, subject: subject.to_owned(), paths: None }
+    }
+
+    /// Creates a grant for a service that may use only these paths.
+    pub fn for_paths(paths: &'static [&'static str]) -> Self {
+        Self { permission: Permission::Read, subject: String::new(), paths: Some(paths) }
     }
 
     /// Returns the highest permission that the certificate holder has.
@@ -38,6 +45,12 @@ impl Grant {
         path: &str,
         headers: &HeaderMap,
     ) -> Result<String, String> {
+        if let Some(paths) = self.paths {
+            if !paths.contains(&path) {
+                return Err(format!("the certificate of {peer} allows only {}", paths.join(", ")));
+            }
+            return Ok(format!("{peer} (certificate)"));
+        }
         let parts: Vec<&str> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
         let needed =
             if matches!(*method, Method::GET | Method::HEAD) { Permission::Read } else { needed(&parts) };
@@ -86,6 +99,7 @@ fn needed(path: &[&str]) -> Permission {
         ["ha", "groups", _, "manage" | "unmanage" | "move" | "start" | "stop" | "clear" | "maintenance"]
         | ["ha", "hosts", _, "activate" | "deactivate" | "leave" | "failback" | "clear" | "maintenance"]
         | ["ha", "commands", _, "pause" | "resume"]
+        | ["ha", "file-systems", _, "skip_drain"]
         | ["ha", "start" | "stop" | "clear" | "maintenance"]
         | ["hsm", "movers", _, "drain" | "undrain" | "limit" | "release"]
         | ["hsm", "archives", _, "resume"]
@@ -113,6 +127,14 @@ mod tests {
             refusal.unwrap_err(),
             "this action requires the role operator, but the certificate of p is limited to the role viewer"
         );
+    }
+
+    #[test]
+    fn a_grant_for_paths_allows_nothing_else() {
+        let grant = Grant::for_paths(&["/api/v1/hsm/drain"]);
+        let may = |method, path| grant.admit(&peer(Role::Manager), &method, path, &HeaderMap::new()).is_ok();
+        assert!(may(Method::POST, "/api/v1/hsm/drain"));
+        assert!(!may(Method::POST, "/api/v1/hsm/lock") && !may(Method::GET, "/api/v1/hsm/requests"));
     }
 
     #[test]

@@ -60,6 +60,13 @@ pub enum FsOrder {
         #[command(flatten)]
         stopping: Stopping,
     },
+    /// Let a planned move or stop of an MDT proceed without waiting for running HSM requests
+    SkipDrain {
+        /// Name of the file system
+        name: String,
+        #[command(flatten)]
+        acting: Acting,
+    },
     /// Stop creating objects on an OST, or remove an empty OST
     ///
     /// Without --remove, the command also reports how much data is left on the OST.
@@ -163,6 +170,7 @@ pub async fn run(api: &Api, order: FsOrder) -> Outcome {
         FsOrder::Nids { name, writeconf, stopping } => {
             stop(api, system(&name, "nids").with("writeconf", writeconf), Some(&name), &stopping, true).await
         }
+        FsOrder::SkipDrain { name, acting } => carry_out(api, &[system(&name, "skip_drain")], &acting).await,
         FsOrder::RetireOst { target, remove: false, asking, .. } => {
             carry_out(api, &[on("targets", &target, "retire")], &asking.acting).await
         }
@@ -195,7 +203,7 @@ async fn start(api: &Api, order: Order, name: Option<&str>, hsm: &HsmOptions, ac
 }
 
 /// Prompts for confirmation, drains HSM work and submits a command that stops targets. If the command also
-/// `restarts` them, HSM work resumes afterwards.
+/// `restarts` them, or if it fails, HSM work resumes afterwards.
 async fn stop(api: &Api, order: Order, name: Option<&str>, stopping: &Stopping, restarts: bool) -> Outcome {
     let Stopping { force, hsm, asking } = stopping;
     let order = order.with("force", *force);
@@ -204,14 +212,19 @@ async fn stop(api: &Api, order: Order, name: Option<&str>, stopping: &Stopping, 
         confirmation::require_confirmation(api, &order, asking).await?;
         hsm.drain_for(api, &order, name, acting).await
     };
-    if let Err(outcome) = prepared.await {
-        return outcome;
-    }
+    let held = match prepared.await {
+        Ok(held) => held,
+        Err(outcome) => return outcome,
+    };
     match carry_out(api, &[order], acting).await {
+        outcome @ (Outcome::Failed | Outcome::BadConfiguration) => {
+            held.release(acting).await;
+            outcome
+        }
         outcome if restarts => hsm.resume(api, name, acting, outcome).await,
         Outcome::Done => Outcome::Done,
-        // Keep the lock: some targets may have stopped, or the command may still be running.
-        outcome => hsm.warn_if_locked(api, name, acting, outcome).await,
+        // Keep the hold, because the command is still running.
+        outcome => hsm.warn_if_held(api, name, acting, outcome).await,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Drains HSM work before a file system stops, and resumes it after the start.
 //!
-//! The HSM coordinator is locked, so that running requests can complete and queued requests are not
-//! dispatched only to fail.
+//! The HSM daemon does the drain. Its hold lasts while the file system is stopped, so that queued requests are
+//! not dispatched only to fail.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,9 +14,9 @@ use coordinatool_cli_common::daemons::sockets;
 use coordinatool_cli_common::remote::RemoteOptions;
 use coordinatool_cli_common::text::{duration, span};
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
-use coordinatool_hsm_core::ops::{Lock, Status};
+use coordinatool_hsm_core::ops::{Drain, Status};
 use coordinatool_http_client::address::HSM_PORT;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::act::{Order, submit_dry_run, unless_interrupted};
@@ -26,6 +26,8 @@ use crate::{Outcome, act};
 const HEADING: &str = "HSM";
 const NO_COORDINATOR: &str = "no HSM coordinator was found (use --hsm-server for one on another host)";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the daemon may wait for running requests before it responds.
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The options that select the HSM coordinators to drain, in addition to those on this host.
 #[derive(Debug, Args)]
@@ -39,7 +41,7 @@ pub struct HsmOptions {
     /// How long to wait for running HSM requests; unfinished requests continue after the start
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration, help_heading = HEADING)]
     pub hsm_wait: Duration,
-    /// Do not lock or unlock HSM coordinators
+    /// Do not contact HSM coordinators; the manager still drains those in its own configuration
     #[arg(long, conflicts_with_all = ["hsm_server", "hsm_socket"], help_heading = HEADING)]
     pub no_hsm: bool,
     /// The global `--certificate`, which also applies to `--hsm-server`.
@@ -51,7 +53,7 @@ fn print_notice(acting: &Acting, text: &str) {
     act::print_notice(acting, &format!("{}{text}", if acting.dry_run { "would: " } else { "" }));
 }
 
-/// Returns the command line that starts the targets and unlocks the coordinators, for messages.
+/// Returns the command line that starts the targets and resumes HSM work, for messages.
 fn start_command(name: Option<&str>) -> String {
     let start = name.map_or("site start".to_owned(), |name| format!("fs start {name}"));
     format!("`ctool {start}`")
@@ -63,23 +65,69 @@ async fn status(coordinator: &Api) -> Result<Status, String> {
     coordinator.get("/api/v1/hsm/status").await.map_err(failed)
 }
 
-async fn set_lock(coordinator: &Api, name: &str, lock: Lock) -> Result<(), String> {
-    let answer = coordinator.post::<Value>("/api/v1/hsm/lock", &json!({ "lock": lock })).await;
-    answer.map(drop).map_err(|error| {
-        format!("cannot pause or resume dispatching on the HSM coordinator of {name}: {error}")
-    })
-}
-
-/// Unlocks all coordinators, even if unlocking one of them fails.
-async fn unlock(all: &[(Api, String)], acting: &Acting) -> Outcome {
+/// Ends the hold of a stop on all coordinators, even if that fails for one of them.
+async fn release(all: &[(Api, Status)], acting: &Acting) -> Outcome {
     let mut outcome = Outcome::Done;
-    for (coordinator, name) in all {
-        match if acting.dry_run { Ok(()) } else { set_lock(coordinator, name, Lock::Unlocked).await } {
-            Ok(()) => print_notice(acting, &format!("the HSM coordinator of {name} is unlocked")),
-            Err(why) => outcome = Outcome::failed(format!("{why}; the coordinator may still be locked")),
+    for (coordinator, status) in all {
+        let name = &status.fsname;
+        let answer = match status.release_after_stop() {
+            Some(_) if acting.dry_run => Some(Ok(Value::Null)),
+            Some((path, body)) => Some(coordinator.post::<Value>(path, &body).await),
+            None => None,
+        };
+        match answer {
+            Some(Ok(_)) => print_notice(acting, &format!("the hold on the HSM work of {name} is ended")),
+            Some(Err(error)) => {
+                outcome = Outcome::failed(format!(
+                    "cannot end the hold on the HSM work of {name}: {error}; run `ctool hsm unlock`"
+                ));
+            }
+            None => {}
+        }
+        if status.holds.is_some() && status.alerts.iter().any(|alert| alert.kind == "locked") {
+            print_error(&format!(
+                "the HSM coordinator of {name} stays locked by an operator; to unlock it, run `ctool hsm unlock`"
+            ));
         }
     }
     outcome
+}
+
+/// Holds the HSM work of one coordinator, and waits up to `wait` for its running requests. Returns their number.
+async fn hold(coordinator: &Api, before: &Status, wait: Duration) -> Result<u64, String> {
+    let failed = |error| format!("cannot drain the HSM coordinator of {}: {error}", before.fsname);
+    let (path, mut body) = before.hold_for_stop();
+    if before.holds.is_some() {
+        body["wait"] = wait.as_secs().into();
+        let drain: Drain = coordinator.post_waiting(path, &body, wait).await.map_err(failed)?;
+        return Ok(drain.running);
+    }
+    // The daemon predates holds, so it is locked instead, and cannot wait.
+    if !before.is_held_for_stop() {
+        coordinator.post::<Value>(path, &body).await.map_err(failed)?;
+    }
+    Ok(status(coordinator).await?.running.sum())
+}
+
+/// The coordinators whose HSM work one command has begun to hold.
+#[derive(Debug, Default)]
+pub(super) struct Held(Vec<Api>);
+
+impl Held {
+    /// Ends the holds, after the command has failed.
+    pub(super) async fn release(self, acting: &Acting) {
+        let work = async {
+            for coordinator in self.0 {
+                match status(&coordinator).await {
+                    Ok(status) => drop(release(&[(coordinator, status)], acting).await),
+                    Err(why) => {
+                        print_error(&format!("{why}\nHSM work may still be held; run `ctool hsm unlock`"))
+                    }
+                }
+            }
+        };
+        unless_interrupted(work).await;
+    }
 }
 
 impl HsmOptions {
@@ -120,41 +168,40 @@ impl HsmOptions {
     }
 
     /// Drains HSM work before `order` is submitted. A dry run before and after the drain checks that the
-    /// manager would accept the command. On failure or Ctrl-C, the coordinators that this call locked are
-    /// unlocked again.
+    /// manager would accept the command. On failure or Ctrl-C, the holds that this call set are ended.
     pub(super) async fn drain_for(
         &self,
         manager: &Api,
         order: &Order,
         name: Option<&str>,
         acting: &Acting,
-    ) -> Result<(), Outcome> {
+    ) -> Result<Held, Outcome> {
         submit_dry_run(manager, order, acting).await?;
-        let mut locked = Vec::new();
+        let mut held = Held::default();
         let work = async {
-            self.drain(manager, name, acting, &mut locked).await.map_err(Outcome::failed)?;
-            if locked.is_empty() { Ok(()) } else { submit_dry_run(manager, order, acting).await.map(drop) }
+            self.drain(manager, name, acting, &mut held).await.map_err(Outcome::failed)?;
+            if held.0.is_empty() { Ok(()) } else { submit_dry_run(manager, order, acting).await.map(drop) }
         };
-        let result = unless_interrupted(work).await.unwrap_or(Err(Outcome::Interrupted));
-        if result.is_err() {
-            print_error("aborted; no target was stopped");
-            unless_interrupted(unlock(&locked, acting)).await;
-        }
-        result
+        let Err(outcome) = unless_interrupted(work).await.unwrap_or(Err(Outcome::Interrupted)) else {
+            return Ok(held);
+        };
+        print_error("aborted; no target was stopped");
+        held.release(acting).await;
+        Err(outcome)
     }
 
-    /// Locks the coordinators and waits for their running requests. Appends the coordinators that were not
-    /// already locked to `locked`.
+    /// Holds the work of all coordinators and waits for their running requests. Adds the coordinators that were
+    /// not already held to `held`.
     async fn drain(
         &self,
         manager: &Api,
         name: Option<&str>,
         acting: &Acting,
-        locked: &mut Vec<(Api, String)>,
+        held: &mut Held,
     ) -> Result<(), String> {
         let all = self.coordinators(manager, name).await?;
         if all.is_empty() && !self.no_hsm {
-            print_notice(acting, &format!("HSM work is not drained: {NO_COORDINATOR}"));
+            print_notice(acting, &format!("this client itself drains no HSM work: {NO_COORDINATOR}"));
         }
         for (coordinator, status) in &all {
             let name = &status.fsname;
@@ -163,26 +210,26 @@ impl HsmOptions {
             print_notice(
                 acting,
                 &format!(
-                    "the HSM coordinator of {name} is locked; waiting up to {wait} for {running} \
-                     running requests"
+                    "the HSM work of {name} is held; waiting up to {wait} for {running} running requests"
                 ),
             );
-            if !acting.dry_run && status.lock == Lock::Unlocked {
-                // Record the lock first, because the request may take effect even if its response is lost.
-                locked.push((coordinator.clone(), name.clone()));
-                set_lock(coordinator, name, Lock::Locked).await?;
+            if !acting.dry_run && !status.is_held_for_stop() {
+                // Record the hold first, because the request may take effect even if its response is lost.
+                held.0.push(coordinator.clone());
+                hold(coordinator, status, Duration::ZERO).await?;
             }
         }
         let began = Instant::now();
-        for (coordinator, _) in all.iter().filter(|_| !acting.dry_run) {
+        for (coordinator, status) in all.iter().filter(|_| !acting.dry_run) {
             loop {
-                let Status { fsname, running, .. } = status(coordinator).await?;
-                match running.sum() {
+                let left = self.hsm_wait.saturating_sub(began.elapsed());
+                match hold(coordinator, status, left.min(LONG_POLL_TIMEOUT)).await? {
                     0 => break,
-                    left if began.elapsed() >= self.hsm_wait => {
+                    running if began.elapsed() >= self.hsm_wait => {
+                        let name = &status.fsname;
                         break print_notice(
                             acting,
-                            &format!("{left} HSM requests of {fsname} are still running"),
+                            &format!("{running} HSM requests of {name} are still running"),
                         );
                     }
                     _ => sleep(POLL_INTERVAL).await,
@@ -192,7 +239,7 @@ impl HsmOptions {
         Ok(())
     }
 
-    /// Unlocks the coordinators after a start command, if the command is known to have succeeded.
+    /// Resumes HSM work after a start command, if the command is known to have succeeded.
     pub(super) async fn resume(
         &self,
         manager: &Api,
@@ -201,26 +248,26 @@ impl HsmOptions {
         outcome: Outcome,
     ) -> Outcome {
         if outcome != Outcome::Done || acting.no_wait {
-            return self.warn_if_locked(manager, name, acting, outcome).await;
+            return self.warn_if_held(manager, name, acting, outcome).await;
         }
-        let lock_hint = format!("a locked coordinator stays locked until the next {}", start_command(name));
+        let hint = format!("HSM work that a stop has held stays held until the next {}", start_command(name));
         let work = async {
             match self.coordinators(manager, name).await {
-                Err(why) => Outcome::failed(format!("{why}\nthis does not affect the targets; {lock_hint}")),
-                // A lock survives a restart, and the coordinator may be down because it could not mount the
+                Err(why) => Outcome::failed(format!("{why}\nthis does not affect the targets; {hint}")),
+                // A hold survives a restart, and the coordinator may be down because it could not mount the
                 // file system yet.
                 Ok(all) if all.is_empty() && !self.no_hsm => {
-                    print_notice(acting, &format!("HSM: {NO_COORDINATOR}; {lock_hint}"));
+                    print_notice(acting, &format!("HSM: {NO_COORDINATOR}; {hint}"));
                     Outcome::Done
                 }
-                Ok(all) => unlock(&only_locked(all), acting).await,
+                Ok(all) => release(&all, acting).await,
             }
         };
         unless_interrupted(work).await.unwrap_or(Outcome::Interrupted)
     }
 
-    /// Warns about the coordinators that stay locked, and returns `outcome`.
-    pub(super) async fn warn_if_locked(
+    /// Warns about the coordinators that stay held, and returns `outcome`.
+    pub(super) async fn warn_if_held(
         &self,
         manager: &Api,
         name: Option<&str>,
@@ -230,19 +277,14 @@ impl HsmOptions {
         if !acting.dry_run
             && let Some(Ok(all)) = unless_interrupted(self.coordinators(manager, name)).await
         {
-            for (_, system) in only_locked(all) {
+            for (_, status) in all.iter().filter(|(_, status)| status.release_after_stop().is_some()) {
                 print_error(&format!(
-                    "the HSM coordinator of {system} stays locked; after all running commands have \
-                         completed, unlock it with {}",
+                    "the HSM work of {} stays held; after all running commands have completed, resume it with {}",
+                    status.fsname,
                     start_command(name)
                 ));
             }
         }
         outcome
     }
-}
-
-fn only_locked(all: Vec<(Api, Status)>) -> Vec<(Api, String)> {
-    let locked = all.into_iter().filter(|(_, status)| status.lock == Lock::Locked);
-    locked.map(|(coordinator, status)| (coordinator, status.fsname)).collect()
 }

@@ -143,6 +143,9 @@ pub enum DaemonCommand {
     },
 
     /// Dispatch requests again after `lock`
+    ///
+    /// This also ends all holds, such as that of `ctool fs stop`. An HA manager that is still moving an MDT
+    /// sets its hold again.
     Unlock(Plain),
 
     /// Resume a paused archive now

@@ -76,6 +76,7 @@ pub fn overview(status: &Status, columns: usize) -> String {
     let mut out = String::new();
     let lock = match status.lock {
         Lock::Unlocked => "",
+        Lock::Locked if status.holds.as_ref().is_some_and(|holds| !holds.is_empty()) => ", HELD",
         Lock::Locked => ", LOCKED",
         Lock::Quit => ", LOCKED (exits when no request is running)",
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use coordinatool_ha_model::command::{Accepted, Denied, Request};
 use coordinatool_ha_model::config::{Config, FenceDevice};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::hsm::{HsmAddress, HsmAnswer, HsmError, HsmRequest};
 use coordinatool_ha_model::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken};
 use coordinatool_ha_model::jobs::task::Query;
 use coordinatool_ha_model::protocol::{FromAgent, ToAgent};
@@ -73,6 +74,8 @@ pub enum Event {
         host: HostId,
         query: Box<Query>,
     },
+    /// An [`Effect::CallHsm`] has completed.
+    HsmAnswered { file_system: String, request: HsmRequest, answer: Result<HsmAnswer, HsmError> },
     /// Time has passed, so timers may be due.
     Tick,
 }
@@ -130,6 +133,9 @@ pub enum Effect {
         /// The id from [`Effect::CallDevice`].
         call: CallId,
     },
+    /// Send a request to the active one of a file system's HSM daemons. The caller reports
+    /// [`Event::HsmAnswered`] within a few seconds.
+    CallHsm { file_system: String, daemons: Vec<HsmAddress>, request: HsmRequest },
     /// Reply to an operator's command.
     Reply {
         /// Identifies the client that receives the reply.

@@ -26,6 +26,7 @@ impl Engine {
     }
 
     pub(super) fn set_progress(&mut self, id: CommandId, progress: Progress) {
+        let progress = self.with_drain_outcomes(id, progress);
         let Some(command) = self.state.commands.get(&id) else {
             self.commands.stop_following(id);
             return;
@@ -179,6 +180,9 @@ impl Engine {
                 let part = resource.as_str() != group.as_str();
                 let phase = self.groups.get(group).map(|entry| entry.phase);
                 let doing = match phase {
+                    _ if part && self.hsm.is_stopping(group) && !self.view().waits_of(group).is_empty() => {
+                        self.view().waits_of(group)
+                    }
                     Some(Phase::Starting | Phase::Running | Phase::Partial) if part => {
                         format!("{resource} is stopping")
                     }

@@ -20,7 +20,9 @@ impl Engine {
             self.touch_jobs(now);
         }
         let mut waits = Vec::new();
+        self.hsm.forget_stop(id);
         let phase = self.next_steps(now, &group, &mut waits);
+        self.locate_mdts(now, &group);
         // No event marks this group when one of its many hosts or another group stops blocking it, so poll.
         if group.rules != Default::default() && !waits.is_empty() {
             self.timers

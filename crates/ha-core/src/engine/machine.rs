@@ -13,6 +13,7 @@ use super::parts::eligibility::Eligibility;
 use super::parts::fencing::{Caller, Fencing};
 use super::parts::groups::Groups;
 use super::parts::hosts::Hosts;
+use super::parts::hsm::HsmState;
 use super::parts::jobs::Jobs;
 use super::parts::leadership::Leadership;
 use super::parts::operations::Operations;
@@ -37,6 +38,7 @@ pub struct Engine {
     pub(super) nids: Nids,
     pub(super) commands: Commands,
     pub(super) jobs: Jobs,
+    pub(super) hsm: HsmState,
     pub(super) answers: Answers,
     pub(super) timers: Timers,
     /// The effects of the current event.
@@ -84,6 +86,7 @@ impl Engine {
             nids: Nids::default(),
             commands: Commands::default(),
             jobs: Jobs::default(),
+            hsm: HsmState::default(),
             answers: Answers::default(),
             timers: Timers::default(),
             effects: Vec::new(),
@@ -103,6 +106,7 @@ impl Engine {
             nids: &self.nids,
             commands: &self.commands,
             jobs: &self.jobs,
+            hsm: &self.hsm,
         }
     }
 
@@ -122,6 +126,9 @@ impl Engine {
             Event::Fenced { call, answer } => self.device_answered(now, call, answer),
             Event::Request(request) => self.requested(now, request),
             Event::Query { token, host, query } => self.forward_query(token, &host, &query),
+            Event::HsmAnswered { file_system, request, answer } => {
+                self.hsm_answered(now, &file_system, request, answer);
+            }
             Event::Tick => {}
         }
         while time && let Some(timer) = self.timers.due(now.mono) {
@@ -166,6 +173,7 @@ impl Engine {
             Timer::Succession => self.end_succession(),
             Timer::Jobs => self.follow_jobs(now),
             Timer::ServiceNodes => self.poll_service_nodes(now),
+            Timer::Hsm => self.hsm_timer_fired(now),
             Timer::Clock => self.record_clock_if_needed(now),
             Timer::Maintenance => self.end_maintenance(now),
         }
@@ -196,6 +204,7 @@ impl Engine {
         self.stop_retired_processes(now);
         self.release_hosts(now);
         self.power_on_fenced(now);
+        self.follow_hsm(now);
         self.follow_goals(now);
         self.follow_interrupted_moves(now);
     }

@@ -33,6 +33,7 @@ mod floating;
 mod goals;
 mod groups;
 mod hosts;
+mod hsm;
 mod interrupted_moves;
 mod jobs;
 mod links;

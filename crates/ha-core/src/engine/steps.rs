@@ -48,6 +48,9 @@ impl Engine {
             return Phase::Stopping;
         }
         if group.rules.is_stopped() || self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
+            if let Some(phase) = self.phase_while_draining(pass, location) {
+                return phase;
+            }
             self.groups.forget_place(&group.id);
             return self.stop_all(pass, location);
         }
@@ -57,6 +60,9 @@ impl Engine {
                 "{location} {}",
                 if goes_down { "is shutting down" } else { "is leaving the cluster" }
             ));
+            if let Some(phase) = self.phase_while_draining(pass, location) {
+                return phase;
+            }
             if self.stops_last(group) {
                 return Phase::Stopping;
             }
@@ -70,7 +76,14 @@ impl Engine {
         }
         self.watch_health(now, group, location);
         let is_stopping = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Stopping);
-        match self.view().wants_to_leave(now, group, location) {
+        let leaves = self.view().wants_to_leave(now, group, location);
+        if let Some(Ok(destination)) = &leaves
+            && self.view().is_planned_move(group, location, destination)
+            && let Some(phase) = self.phase_while_draining(pass, location)
+        {
+            return phase;
+        }
+        match leaves {
             Some(Ok(destination)) if !is_stopping && !self.passes_test(now, group, &destination) => {}
             Some(Ok(destination)) => {
                 self.groups.forget_place(&group.id);
@@ -105,7 +118,10 @@ impl Engine {
             }
             if self.view().is_to_be_down(member) {
                 held = true;
-                if !self.view().children_are_down(member, host) || !self.stop_one(pass, member, host) {
+                if !self.view().children_are_down(member, host)
+                    || self.awaits_drain(pass, member)
+                    || !self.stop_one(pass, member, host)
+                {
                     complete = false;
                 }
                 continue;

@@ -35,6 +35,8 @@ pub(super) enum Timer {
     Jobs,
     /// Read the NIDs of hosts and targets.
     ServiceNodes,
+    /// A call to an HSM daemon is due, or a drain has run out of time.
+    Hsm,
 }
 
 /// The deadlines of all timers that are set.

@@ -235,7 +235,12 @@ pub async fn file_system(
         "start" => JobOrder::Start(name.clone()),
         "stop" => JobOrder::Stop(name.clone()),
         "nids" => JobOrder::Nids { file_system: name.clone(), writeconf: pending.body.writeconf },
-        other => return Err(no_such_verb(other, "create, extend, start, stop, nids")),
+        "skip_drain" => {
+            let Body { reason, dry_run, .. } = pending.body;
+            let command = Command::SkipDrain { file_system: name };
+            return order_with_notes(&operator, command, reason, dry_run, Notes::default()).await;
+        }
+        other => return Err(no_such_verb(other, "create, extend, start, stop, nids, skip_drain")),
     };
     if matches!(order, JobOrder::Create(_) | JobOrder::Extend(_) | JobOrder::Nids { .. }) {
         pending.reload().await?;

@@ -82,6 +82,10 @@ const OPERATIONS: &[Operation] = &[
         "Reload the configuration and apply the configured NIDs to a file system",
     ),
     jobs(
+        "/api/v1/ha/file-systems/{name}/skip_drain",
+        "Let the MDTs of a file system stop without waiting any longer for running HSM requests",
+    ),
+    jobs(
         "/api/v1/ha/targets/{name}/retire",
         "Stop creating new objects on an OST; with `remove`, remove the OST from its file system",
     ),

@@ -279,6 +279,11 @@ fn group(old: &Group, new: &Group) -> Vec<String> {
 fn file_system(old: &FileSystem, new: &FileSystem) -> Vec<String> {
     let mut all = Vec::new();
     change(&mut all, "MGS on", &old.mgs.name, &new.mgs.name);
+    let hsm = |system: &FileSystem| {
+        let hsm = system.hsm.as_ref();
+        list(hsm.map(|hsm| format!("{} (hsm_wait {})", list(&hsm.daemons), format_duration(hsm.wait))))
+    };
+    change(&mut all, "hsm", hsm(old), hsm(new));
     for host in old.nids.keys().chain(new.nids.keys()).collect::<BTreeSet<_>>() {
         let nids = |system: &FileSystem| list(system.nids.get(host).into_iter().flatten());
         change(&mut all, &format!("NIDs of {host}"), nids(old), nids(new));

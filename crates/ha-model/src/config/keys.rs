@@ -362,6 +362,8 @@ pub const FILE_SYSTEM: Section = Section {
         ("name", "Lustre's `fsname`."),
         ("mgs", "The file system whose MGS this one uses, if it has no MGS of its own."),
         ("nids", "The NIDs of each host, as `lctl list_nids` prints them."),
+        ("hsm", "The HSM daemons to drain before a planned stop of an MDT: `local`, or a list of hosts."),
+        ("hsm_wait", "How long a planned stop of an MDT waits for running HSM requests. Default: 5m."),
         ("targets", "List of targets."),
     ],
 };

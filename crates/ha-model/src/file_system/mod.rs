@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::hsm::Hsm;
 use super::ids::{HostId, ResourceId};
 
 /// A configured file system.
@@ -30,6 +31,8 @@ pub struct FileSystem {
     /// The configured NIDs of the hosts of `targets` and `mgs`. They are required for every host of a target
     /// with `format`.
     pub nids: BTreeMap<HostId, Vec<String>>,
+    /// Set if the manager drains HSM work before a planned stop of an MDT.
+    pub hsm: Option<Hsm>,
 }
 
 impl FileSystem {

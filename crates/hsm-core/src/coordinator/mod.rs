@@ -7,6 +7,7 @@ mod cancel;
 mod copy_search;
 mod decisions;
 mod done;
+mod holds;
 mod invariants;
 mod lifecycle;
 mod mover_policy;
@@ -51,6 +52,7 @@ pub struct Coordinator {
     store_recovery: Option<Box<StoreRecovery>>,
     /// Operators' cancel commands that are in progress.
     bulk_cancels: BTreeMap<AskId, BulkCancel>,
+    holds: holds::Holds,
     /// A mover became available or unavailable in this step.
     availability_changed: bool,
     terminated: bool,
@@ -69,6 +71,7 @@ impl Coordinator {
             timers: Deadlines::default(),
             store_recovery: None,
             bulk_cancels: BTreeMap::new(),
+            holds: holds::Holds::new(),
             availability_changed: false,
             terminated: false,
         }

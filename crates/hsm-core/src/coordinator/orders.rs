@@ -15,7 +15,11 @@ pub(super) const LOCKED: &str = "locked";
 
 impl Coordinator {
     pub(super) fn operator(&mut self, ask: AskId, who: &str, order: Order, effects: &mut Effects) {
-        tracing::info!(who, ?order, "received an operator command");
+        if matches!(&order, Order::Hold { name, .. } if self.holds.contains_key(name)) {
+            tracing::debug!(who, ?order, "renewing a hold");
+        } else {
+            tracing::info!(who, ?order, "received an operator command");
+        }
         if let Some(reply) = self.execute_order(ask, order, effects).transpose() {
             let reply = reply.unwrap_or_else(OperatorReply::from);
             effects.visible.push(Effect::Operator { ask, reply });
@@ -32,6 +36,8 @@ impl Coordinator {
         let mut reply = OperatorReply::Done;
         match order {
             Order::Lock(lock) => self.set_lock_to(lock, effects),
+            Order::Hold { name, reason, duration } => self.hold(name, reason, duration, effects)?,
+            Order::EndHold { name } => self.end_holds(|other| other == name, effects),
             Order::Cancel { select, preview, examples } => {
                 let cancel = BulkCancel::new(&self.cx, select, preview, examples)?;
                 return self.start_bulk_cancel(ask, cancel, effects);
@@ -84,7 +90,7 @@ impl Coordinator {
     }
 
     /// Changes the lock. A plain lock is stored and survives restarts. A lock-and-quit is not stored, because
-    /// it is fulfilled when the daemon exits.
+    /// it is fulfilled when the daemon exits. Unlocking also ends all holds.
     fn set_lock_to(&mut self, lock: Lock, effects: &mut Effects) {
         let was = self.cx.lock == Lock::Locked;
         let is = lock == Lock::Locked;
@@ -96,6 +102,7 @@ impl Coordinator {
             self.terminated = false;
         }
         if lock == Lock::Unlocked {
+            self.end_holds(|_| true, effects);
             self.dispatch.wake_everyone();
         }
     }

@@ -166,7 +166,7 @@ impl Coordinator {
     pub fn overview(&self, now: Now) -> Overview {
         Overview {
             now: now.wall.0,
-            lock: self.cx.lock,
+            lock: self.cx.effective_lock(),
             store_full: self.cx.store_full,
             configurations: self.cx.config_version,
         }

@@ -99,6 +99,8 @@ impl Coordinator {
         for (name, value) in records {
             if let Some(mover) = self.dispatch.movers.recover_policy(&self.cx, &name, &value) {
                 self.policy_changed(mover, None);
+            } else if let Some(hold) = name.strip_prefix(super::holds::HOLD) {
+                self.recover_hold(hold, &value);
             } else if name == LOCKED {
                 tracing::warn!(
                     "dispatch is still locked from before the restart; run `ctool hsm unlock` to \

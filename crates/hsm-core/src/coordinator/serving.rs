@@ -40,7 +40,7 @@ impl Coordinator {
         self.mdt.allow_checks();
         // Cancels are sent even while dispatch is locked, because they stop work. They get a list of their
         // own, so that the mover does not process new requests before them.
-        if items.is_empty() && self.cx.lock == Lock::Unlocked {
+        if items.is_empty() && self.cx.effective_lock() == Lock::Unlocked {
             items = self.draft_work(mover, max_bytes, effects);
         }
         let Some(&ActionItem { archive_id, flags, .. }) = items.first() else {

@@ -19,6 +19,8 @@ const MAX_TIMERS_PER_EVENT: usize = 4096;
 pub(super) enum CoordinatorTimer {
     /// Movers have had enough time to claim recovered requests.
     Settle,
+    /// The next hold expires.
+    Holds,
 }
 
 /// A timer of any part.
@@ -56,6 +58,7 @@ impl Timer {
             Self::Movers(MoverTimer::Archives) => 15,
             Self::Dispatch(DispatchTimer::Tape(_)) => 16,
             Self::Dispatch(DispatchTimer::Locations) => 17,
+            Self::Coordinator(CoordinatorTimer::Holds) => 30,
         }
     }
 }
@@ -98,6 +101,7 @@ impl Coordinator {
                     self.timers.clear(&timer);
                     self.settle(effects);
                 }
+                Timer::Coordinator(CoordinatorTimer::Holds) => self.expire_holds(effects),
                 Timer::Movers(timer) => {
                     self.dispatch.movers.disarm(timer);
                     self.movers_due(timer, effects);

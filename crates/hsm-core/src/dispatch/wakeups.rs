@@ -57,7 +57,7 @@ impl Dispatch {
             if let Some(mover) = self.changed_movers.pop_first() {
                 return Some(mover);
             }
-            if cx.lock != Lock::Unlocked {
+            if cx.effective_lock() != Lock::Unlocked {
                 // The classes can be dropped, because unlocking wakes all movers.
                 self.changed_classes.clear();
             }

@@ -3,6 +3,7 @@
 //! Fields may be added but never changed. Readers ignore unknown fields and use defaults for missing ones.
 
 mod alerts;
+mod drain;
 mod event;
 mod flow;
 pub mod record;
@@ -12,6 +13,7 @@ mod status;
 mod text;
 
 pub use alerts::{Alert, Facts, Severity, alerts, store_alerts, unconfirmed_copies_alert};
+pub use drain::{Drain, Hold, STOP_HOLD};
 pub use event::{Event, Kind as EventKind};
 pub use flow::{
     ByteCount, CancelReport, ClassLoad, DeadLetter, ErrorCount, Load, MdtLoad, Mover, NamedLoad, OwnerLoad,

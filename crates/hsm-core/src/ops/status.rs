@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::alerts::Alert;
+use super::drain::Hold;
 use super::flow::{CancelReport, Mover, PausedArchive, Stranded, Top};
 use crate::Counters;
 
@@ -78,8 +79,10 @@ pub struct Status {
     pub started: i64,
     /// The current alerts, the most severe first.
     pub alerts: Vec<Alert>,
-    /// Whether dispatch is locked.
+    /// Whether dispatch is locked, by an operator or by a hold.
     pub lock: Lock,
+    /// The holds that suspend dispatch. `None` if the daemon predates holds.
+    pub holds: Option<Vec<Hold>>,
     /// The type and health of the store.
     pub store: Store,
     /// Requests that are waiting for any reason.

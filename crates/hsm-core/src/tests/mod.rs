@@ -11,6 +11,7 @@ mod fairness;
 mod feed;
 mod following;
 mod golden;
+mod holds;
 mod hosts;
 mod keepalive;
 mod limits;

@@ -98,7 +98,7 @@ impl Inspector<'_> {
         if state == State::Running {
             return reasons.push(self.why_running(handle));
         }
-        if self.cx.lock != Lock::Unlocked {
+        if self.cx.effective_lock() != Lock::Unlocked {
             reasons.push(Reason::Locked { quitting: self.cx.lock == Lock::LockedQuit });
         }
         if state == State::Settling {

@@ -189,7 +189,7 @@ impl Inspector<'_> {
         write_counts(&mut object, "done", self.cx.counts.done);
         object.int_or_nothing("done_cancel", self.cx.counts.done_cancel as i64);
         object.int_or_nothing("clients_connected", self.roster.connected.len() as i64);
-        let locked = match self.cx.lock {
+        let locked = match self.cx.effective_lock() {
             Lock::Unlocked => 0,
             Lock::Locked => 1,
             Lock::LockedQuit => 2,

@@ -5,6 +5,7 @@
 //! the operator commands, and `metrics` serves Prometheus.
 
 mod commands;
+mod drain;
 pub mod events;
 mod lustre_alerts;
 mod mdts;
@@ -91,6 +92,8 @@ pub(crate) fn router(context: Context) -> Router {
         .route("/hsm/dead-letters", get(queries::dead_letters))
         .route("/hsm/events", get(events::events))
         .route("/hsm/lock", post(commands::lock))
+        .route("/hsm/drain", post(drain::drain))
+        .route("/hsm/undrain", post(drain::undrain))
         .route("/hsm/cancel", post(commands::cancel))
         .route("/hsm/movers/{id}/{verb}", post(commands::mover))
         .route("/hsm/archives/{id}/resume", post(commands::resume))

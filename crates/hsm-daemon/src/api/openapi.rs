@@ -109,6 +109,19 @@ const OPERATIONS: &[Operation] = &[
              request is running)",
         &[("lock", "unlocked locked quit")],
     ),
+    act(
+        "/api/v1/hsm/drain",
+        "Set or renew the hold `name`, which suspends dispatch for `seconds` or until it is ended, and wait \
+         up to `wait` seconds for the running requests",
+        &[
+            ("name", "string"),
+            ("fsname", "string"),
+            ("reason", "string"),
+            ("seconds", "integer"),
+            ("wait", "integer"),
+        ],
+    ),
+    act("/api/v1/hsm/undrain", "End the hold `name`", &[("name", "string"), ("fsname", "string")]),
     read("/metrics", "Get metrics in the Prometheus text format", &[]),
     read("/api/v1/openapi.json", "Get this OpenAPI document", &[]),
 ];

@@ -10,6 +10,9 @@ use coordinatool_tls::pki::{Peer, Role};
 
 use crate::security::{Credentials, Policy, Principal};
 
+/// The only requests that an HA manager's certificate allows, unless a `role` line names it.
+const MANAGER_PATHS: &[&str] = &["/api/v1/hsm/drain", "/api/v1/hsm/undrain", "/api/v1/hsm/reconcile/run"];
+
 /// The daemon's current policy, and the name of its file system.
 #[derive(Debug, Clone)]
 pub(super) struct DaemonRules {
@@ -26,6 +29,9 @@ impl Rules for DaemonRules {
 /// Returns the permission of a certificate's holder. `role NAME ROLE` lines apply here too, but never raise
 /// the web UI above its configured permission.
 fn grant(peer: &Peer, policy: &Policy, fsname: &str) -> Result<Grant, String> {
+    if peer.role == Some(Role::Manager) && !peer.names.iter().any(|name| policy.roles.contains_key(name)) {
+        return Ok(Grant::for_paths(MANAGER_PATHS));
+    }
     let permission = match policy.access(&Principal::Certificate(Box::new(peer.clone())))? {
         _ if peer.role == Some(Role::Web) => policy.web,
         Access::Admin => Permission::Administer,
@@ -46,8 +52,8 @@ mod tests {
             let permission = |policy| grant(&peer, &policy, "fs").ok().map(|grant| grant.permission());
             let expected = match role {
                 Role::Admin | Role::Server => Some(Permission::Administer),
-                Role::ReadOnly | Role::Web => Some(Permission::Read),
-                Role::Agent | Role::Manager | Role::Mover => None,
+                Role::ReadOnly | Role::Web | Role::Manager => Some(Permission::Read),
+                Role::Agent | Role::Mover => None,
             };
             assert_eq!(permission(Policy::default()), expected, "{role}");
             let barred = Policy { roles: [("p".into(), None)].into(), ..Policy::default() };

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_core::missing::MissingCopies;
 use coordinatool_hsm_core::ops::{
-    CancelReport, Counts, Facts, History, Mover, PausedArchive, Severity, Status, Store, Stranded, Top,
+    CancelReport, Counts, Facts, History, Lock, Mover, PausedArchive, Severity, Status, Store, Stranded, Top,
     alerts, store_alerts, unconfirmed_copies_alert,
 };
 use coordinatool_hsm_core::paused::PausedArchive as CorePaused;
@@ -31,6 +31,7 @@ struct Snapshot {
     status: Status,
     /// This and the following fields are further inputs for the alerts.
     given_up: u64,
+    operator_lock: Lock,
     paused: Vec<CorePaused>,
     missing: MissingCopies,
     unconfirmed: MissingCopies,
@@ -44,6 +45,7 @@ fn snapshot(shell: &Shell) -> Snapshot {
     shell.look(|core, now| {
         let counters = core.counters();
         let overview = core.overview(now);
+        let drain = core.drain();
         let paused = core.paused_archives();
         let (given_up, dead_letters) = core.letter_counts();
         let (kept, most) = core.history_kept();
@@ -62,6 +64,7 @@ fn snapshot(shell: &Shell) -> Snapshot {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             now: overview.now,
             lock: overview.lock.into(),
+            holds: Some(drain.holds),
             store,
             queued: Counts::from(counters.pending),
             running: Counts::from(counters.running),
@@ -77,6 +80,7 @@ fn snapshot(shell: &Shell) -> Snapshot {
         Snapshot {
             status,
             given_up,
+            operator_lock: drain.lock,
             paused,
             missing: core.missing_copies(),
             unconfirmed: core.unconfirmed_copies(),
@@ -121,8 +125,16 @@ fn obstacle(remark: &Remark) -> (Severity, String) {
 pub async fn gather(context: &Context) -> Result<Status, Stopping> {
     let walk = context.walk(TAGS).await?;
     let mdts = mdts::gather(context).await?;
-    let Snapshot { mut status, given_up, paused, missing, unconfirmed, waiting_at_mdts, refused } =
-        context.core.with(snapshot).await?;
+    let Snapshot {
+        mut status,
+        given_up,
+        operator_lock,
+        paused,
+        missing,
+        unconfirmed,
+        waiting_at_mdts,
+        refused,
+    } = context.core.with(snapshot).await?;
     let obstacles: Vec<(Severity, String)> = mdts.obstacles.iter().map(obstacle).collect();
     status.fsname = context.fsname.to_string();
     status.started = context.started;
@@ -130,7 +142,7 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
     status.movers = walk.movers.iter().map(Mover::from).collect();
     status.top = mdts.add_to(Top::from(&walk.top).with_paused(&paused));
     status.alerts = alerts(&Facts {
-        lock: status.lock,
+        lock: operator_lock,
         store_full: status.store.full,
         store_behind: status.store.behind,
         counters: &status.counters,
@@ -145,6 +157,7 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
         refused: &refused,
         obstacles: &obstacles,
     });
+    status.alerts.extend(status.holds.iter().flatten().map(|hold| hold.alert(status.now)));
     status.alerts.extend(store_alerts(&status.store));
     status.alerts.extend(unconfirmed_copies_alert(unconfirmed.count, &unconfirmed.files));
     status.alerts.extend(lustre_alerts(&context.intake.health(), &context.fsname, std::time::Instant::now()));

@@ -437,6 +437,7 @@ impl World {
             Effect::CancelCall { call } => self.cancel_call(number, call),
             Effect::Reply { token, answer } => self.observe_reply(number, token, answer),
             Effect::Answer { .. } => {}
+            Effect::CallHsm { .. } => unreachable!("no simulated file system has HSM daemons"),
         }
     }
 

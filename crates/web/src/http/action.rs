@@ -19,7 +19,7 @@ use crate::pages::action::Preview;
 use crate::pages::{self, requests};
 use crate::time::now;
 
-const LOCK_NOTICE: &str = "A locked HSM coordinator stays locked until the file system is started again or you unlock it \
+const HOLD_NOTICE: &str = "HSM work stays held until the file system is started again or you unlock the coordinator \
          on the HSM page.";
 
 fn action_from_url(call: &Call) -> Result<Action, ErrorPage> {
@@ -80,7 +80,7 @@ async fn check_and_submit(call: &Call, action: &Action) -> Result<serde_json::Va
     }
     let no_changes =
         |error: io::Error| format!("No changes were made: {}.", error.to_string().trim_end_matches('.'));
-    // Repeat the dry run. The form may have been open for hours, and coordinators must not be locked for an
+    // Repeat the dry run. The form may have been open for hours, and coordinators must not be held for an
     // action that the manager would reject.
     if !seen.is_empty() || action.stops() {
         let now = action.consequences(apis, person, reason).await.map_err(no_changes)?;
@@ -91,17 +91,17 @@ async fn check_and_submit(call: &Call, action: &Action) -> Result<serde_json::Va
         }
     }
     let coordinators = Coordinators::of(call, action).await.map_err(no_changes)?;
-    let obstacles = if action.stops() { coordinators.lock().await } else { Vec::new() };
+    let obstacles = if action.stops() { coordinators.hold().await } else { Vec::new() };
     if !obstacles.is_empty() && !action.is_urgent {
         return Err(format!(
             "The file system was not stopped: {}. Confirm again later, or choose \"Stop \
-                 immediately\". {LOCK_NOTICE}",
+                 immediately\". {HOLD_NOTICE}",
             obstacles.join("; ")
         ));
     }
     let answer = action.submit(apis, person, typed, reason).await.map_err(|error| match error.kind() {
         ErrorKind::InvalidInput | ErrorKind::ConnectionRefused if action.stops() => {
-            format!("The file system was not stopped ({error}). {LOCK_NOTICE}")
+            format!("The file system was not stopped ({error}). {HOLD_NOTICE}")
         }
         ErrorKind::InvalidInput | ErrorKind::ConnectionRefused => no_changes(error),
         _ => {
@@ -112,8 +112,8 @@ async fn check_and_submit(call: &Call, action: &Action) -> Result<serde_json::Va
             )
         }
     })?;
-    if let Some(command) = answer["command"].as_u64().filter(|_| action.starts()) {
-        tokio::spawn(coordinators.unlock_after(action.at.clone(), command));
+    if let Some(command) = answer["command"].as_u64() {
+        coordinators.resume_after(action, command);
     }
     // Record only HSM actions. A manager records HA actions in its own history.
     if !action.scope.is_ha() {

@@ -1,16 +1,16 @@
-//! Drains HSM requests when a file system is stopped: locks its coordinator before the stop and unlocks it
-//! after the next start.
+//! Drains HSM requests when a file system is stopped: sets a hold in its coordinator before the stop, and ends
+//! the hold after the next start.
 //!
 //! A stop is never queued. If requests are still running, the user must confirm the stop again later. Only
-//! the lock persists; the coordinator stores it and raises an alert for it.
+//! the hold persists; the coordinator stores it and raises an alert for it.
 
 use std::io;
 use std::sync::Arc;
 
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
-use coordinatool_hsm_core::ops::{Lock, Status};
-use serde_json::json;
+use coordinatool_hsm_core::ops::Status;
+use serde_json::Value;
 
 use super::App;
 use super::guard::Call;
@@ -69,19 +69,19 @@ impl Coordinators {
         self.app.apis.connection(at)?.get("/api/v1/hsm/status").await
     }
 
-    /// Locks or unlocks a coordinator. Records an event even on failure, because the user may have closed the
-    /// browser.
-    async fn set(&self, at: &str, name: &str, lock: Lock) -> io::Result<()> {
-        let body = json!({ "lock": lock });
-        let answer = self.app.apis.connection(at)?.post("/api/v1/hsm/lock", &body, &self.person, name).await;
-        let (verb, when) = if lock == Lock::Locked {
-            ("lock", "before a file system stop")
-        } else {
-            ("unlock", "after a file system start")
-        };
+    /// Sends a request that sets or ends the hold. Records an event even on failure, because the user may have
+    /// closed the browser.
+    async fn change(
+        &self,
+        at: &str,
+        name: &str,
+        (path, body): (&str, Value),
+        change: &str,
+    ) -> io::Result<()> {
+        let answer = self.app.apis.connection(at)?.post(path, &body, &self.person, name).await;
         let text = match &answer {
-            Ok(_) => format!("coordinator {verb}ed {when}"),
-            Err(error) => format!("cannot {verb} the coordinator {when}: {error}"),
+            Ok(_) => format!("HSM work {change}"),
+            Err(error) => format!("HSM work was not {change}: {error}"),
         };
         self.app.state.add_events([Event::new(now(), Subsystem::Hsm, name, "lock", text).by(&self.person)]);
         answer.map(drop)
@@ -91,85 +91,98 @@ impl Coordinators {
     pub async fn consequences(&self, action: &Action) -> Vec<String> {
         let mut lines = Vec::new();
         for (at, status) in self.statuses().await {
-            let Status { fsname, lock, running, .. } = match status {
+            let status = match status {
                 Ok(status) => status,
                 Err(why) => {
                     lines.push(format!("the HSM daemon at {at} is not responding: {why}"));
                     continue;
                 }
             };
+            let name = &status.fsname;
             if action.stops() {
-                let state = if lock == Lock::Unlocked { "will be locked first" } else { "is already locked" };
+                let state = if status.is_held_for_stop() { "is already held" } else { "will be held first" };
                 lines.push(format!(
-                    "the HSM coordinator of {fsname} {state}; running requests: {}",
-                    running.sum()
+                    "the HSM work of {name} {state}; running requests: {}",
+                    status.running.sum()
                 ));
             }
-            if action.starts() && (action.stops() || lock == Lock::Locked) {
-                lines.push(format!(
-                    "the HSM coordinator of {fsname} will be unlocked when the command succeeds"
-                ));
+            if action.starts() && (action.stops() || status.release_after_stop().is_some()) {
+                lines.push(format!("the hold on the HSM work of {name} will end when the command succeeds"));
             }
         }
         if lines.is_empty() && action.stops() {
             lines.push(format!(
-                "HSM requests will not be drained: web.conf lists no HSM coordinator for {}",
+                "the web UI itself will drain no HSM requests: web.conf lists no HSM coordinator for {}",
                 action.name
             ));
         }
         lines
     }
 
-    /// Locks the coordinators. Returns one message for each that is not drained, so an empty result means
-    /// that the stop can proceed.
-    pub async fn lock(&self) -> Vec<String> {
+    /// Holds the work of the coordinators. Returns one message for each that is not drained, so an empty result
+    /// means that the stop can proceed.
+    pub async fn hold(&self) -> Vec<String> {
         let mut obstacles = Vec::new();
         for (at, status) in self.statuses().await {
-            let locked = async {
-                let Status { fsname, lock, .. } = status?;
-                if lock == Lock::Unlocked {
-                    self.set(&at, &fsname, Lock::Locked).await?;
+            let held = async {
+                let status = status?;
+                if !status.is_held_for_stop() {
+                    let change = "held before a file system stop";
+                    self.change(&at, &status.fsname, status.hold_for_stop(), change).await?;
                 }
-                // Query the status again, because requests may have been dispatched just before the lock.
+                // Query the status again, because requests may have been dispatched just before the hold.
                 self.status(&at).await
             };
-            obstacles.extend(match locked.await {
+            obstacles.extend(match held.await {
                 Ok(status) if status.running.sum() == 0 => None,
-                Ok(status) => Some(format!(
-                    "the HSM coordinator of {} is locked, but requests are still running",
-                    status.fsname
-                )),
+                Ok(status) => {
+                    Some(format!("the HSM work of {} is held, but requests are still running", status.fsname))
+                }
                 Err(why) => Some(format!("the HSM daemon at {at} cannot be drained: {why}")),
             });
         }
         obstacles
     }
 
-    /// Unlocks the coordinators when command `id` of the manager `at` succeeds. If the command fails, they
-    /// stay locked.
-    pub async fn unlock_after(self, at: String, id: u64) {
-        // Returns whether the command succeeded, or `None` while it is running or not yet listed.
-        let is_done = |snapshot: &Snapshot| {
-            let commands = &snapshot.site.managers.get(&at)?.status.as_ref()?.commands;
-            match commands.iter().find(|command| command.id.0 == id).map(|command| &command.progress) {
-                Some(Progress::Running { .. }) => None,
-                Some(progress) => Some(matches!(progress, Progress::Done { .. })),
-                None => commands.iter().any(|later| later.id.0 > id).then_some(false),
-            }
-        };
-        let mut snapshots = self.app.state.subscribe();
-        if !snapshots
-            .wait_for(|now| is_done(now).is_some())
-            .await
-            .is_ok_and(|now| is_done(&now) == Some(true))
-        {
+    /// Ends the holds when the action's command `id` has started the file systems, or has failed to stop them.
+    pub fn resume_after(self, action: &Action, id: u64) {
+        let on_success = action.starts().then_some("resumed after a file system start");
+        let on_failure = action.stops().then_some("resumed after a failed command");
+        let at = action.at.clone();
+        if on_success.or(on_failure).is_none() {
             return;
         }
-        for (at, status) in self.statuses().await {
-            if let Ok(Status { fsname, lock: Lock::Locked, .. }) = status {
-                // A failure is recorded as an event, and the coordinator's lock alert stays active.
-                let _ = self.set(&at, &fsname, Lock::Unlocked).await;
+        tokio::spawn(async move {
+            let Some(succeeded) = self.outcome(&at, id).await else { return };
+            let Some(change) = (if succeeded { on_success } else { on_failure }) else { return };
+            for (at, status) in self.statuses().await {
+                if let Ok(status) = status
+                    && let Some(request) = status.release_after_stop()
+                {
+                    // A failure is recorded as an event, and the coordinator's alert stays active.
+                    let _ = self.change(&at, &status.fsname, request, change).await;
+                }
             }
-        }
+        });
+    }
+
+    /// Waits for command `id` of the manager `at`. Returns whether it succeeded, or `None` if that is unknown.
+    async fn outcome(&self, at: &str, id: u64) -> Option<bool> {
+        let mut snapshots = self.app.state.subscribe();
+        let mut succeeded = None;
+        let has_ended = |snapshot: &Snapshot, succeeded: &mut Option<bool>| {
+            let status = snapshot.site.managers.get(at).and_then(|manager| manager.status.as_ref());
+            let commands = status.map_or(&[][..], |status| &status.commands);
+            match commands.iter().find(|command| command.id.0 == id).map(|command| &command.progress) {
+                Some(Progress::Running { .. }) => false,
+                Some(progress) => {
+                    *succeeded = Some(matches!(progress, Progress::Done { .. }));
+                    true
+                }
+                None => commands.iter().any(|later| later.id.0 > id),
+            }
+        };
+        snapshots.wait_for(|now| has_ended(now, &mut succeeded)).await.ok()?;
+        succeeded
     }
 }

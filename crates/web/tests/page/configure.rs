@@ -320,7 +320,7 @@ fn hsm_requests_drain_before_a_stop_and_resume_after_the_start() {
 
     pair.cluster.mount_client(FSNAME);
     for action in [&stop, "on=site&do=shutdown&force=yes"] {
-        page.wait_for_text(&pair.action(action), "testfs0 will be locked first; running requests: 3");
+        page.wait_for_text(&pair.action(action), "testfs0 will be held first; running requests: 3");
     }
     assert_contains(
         &page.post(&pair.action(&to("stop")), &typed),
@@ -331,17 +331,17 @@ fn hsm_requests_drain_before_a_stop_and_resume_after_the_start() {
         &page.post(&pair.action(&stop), &typed),
         &["HTTP/2 409", "The file system was not stopped:"],
     );
-    page.wait_for_text("/alerts", "the coordinator is locked");
+    page.wait_for_text("/alerts", "suspends dispatch (file system stop)");
     gate.open();
-    page.wait_for_text(&pair.action(&stop), "is already locked; running requests: 0");
+    page.wait_for_text(&pair.action(&stop), "is already held; running requests: 0");
     assert_eq!(site.mounted().len(), 2, "the stop must not proceed without a new confirmation");
     pair.run_action(&stop, FSNAME);
     assert_eq!((site.mounted().len(), mover.copies()), (0, 3));
 
-    assert_contains(&page.get(&pair.action(&to("start"))), &["will be unlocked when the command succeeds"]);
+    assert_contains(&page.get(&pair.action(&to("start"))), &["will end when the command succeeds"]);
     pair.run_action(&to("start"), FSNAME);
     files.wait_archived();
-    page.wait_for_text("/events", "coordinator unlocked after a file system start");
+    page.wait_for_text("/events", "HSM work resumed after a file system start");
 
     daemon.kill();
     assert_contains(

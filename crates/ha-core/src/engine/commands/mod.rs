@@ -1,6 +1,7 @@
 //! Operator commands. Each is validated and recorded here, and then tracked by [`super::goals`].
 
 mod clones;
+mod hsm;
 mod jobs;
 mod maintenance;
 mod moves;
@@ -62,12 +63,13 @@ enum Then {
     Reload(Box<Config>),
     Jobs { jobs: Vec<Job>, secrets: Secrets, config: Option<Box<Config>> },
     Retry(CommandId),
+    SkipDrain(String),
 }
 
 impl Engine {
     pub(in crate::engine) fn requested(&mut self, now: Now, request: Request) {
         let Request { token, command, by, reason, dry_run } = request;
-        let answer = match self.view().plan(now, command) {
+        let answer = match self.view().plan(now, command).map(|plan| self.view().with_drains(plan)) {
             Err(denied) => Err(denied),
             Ok(plan) if dry_run => Ok(Accepted { command: None, consequences: plan.consequences }),
             Ok(plan) => {
@@ -120,6 +122,7 @@ impl Engine {
                 self.begin_jobs(now, id, jobs, secrets);
             }
             Then::Retry(command) => self.open_jobs(now, command, None),
+            Then::SkipDrain(system) => self.skip_drain(now, &system),
         }
         self.touch_jobs(now);
         self.groups.touch_all();
@@ -252,6 +255,7 @@ impl View<'_> {
             }),
             Command::Jobs { order, config } => self.plan_jobs(now, *order, config),
             Command::Steer { command, steering } => self.plan_steering(command, steering),
+            Command::SkipDrain { file_system } => self.plan_skip_drain(file_system),
             Command::ClearEvents => Ok(Plan {
                 what: "clear the events".to_owned(),
                 consequences: vec!["existing events will no longer be shown".to_owned()],

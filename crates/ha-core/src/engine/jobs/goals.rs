@@ -85,6 +85,9 @@ impl Engine {
         }
         context.may_act()?;
         self.await_managed(&group)?;
+        if stopped {
+            self.await_drain_for_job(context.now, resource)?;
+        }
         let records = match (is_root, stopped) {
             (true, _) => {
                 vec![Record::GroupFlags { group: group.clone(), flags: GroupFlags { stopped, ..flags } }]

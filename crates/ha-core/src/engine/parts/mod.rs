@@ -12,6 +12,7 @@ pub mod eligibility;
 pub mod fencing;
 pub mod groups;
 pub mod hosts;
+pub mod hsm;
 pub mod jobs;
 pub mod leadership;
 pub mod operations;

@@ -8,6 +8,7 @@ use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_ha_model::command::{Accepted, Command, Denied, Request};
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::hsm::{HsmAnswer, HsmError, HsmRequest};
 use coordinatool_ha_model::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken, ResourceId};
 use coordinatool_ha_model::protocol::{Action, FromAgent};
 use coordinatool_ha_model::state::State;
@@ -39,6 +40,9 @@ pub(super) struct Harness {
     pub(super) hold: BTreeSet<DeviceAction>,
     pub(super) held: Vec<(CallId, HostId, DeviceAction)>,
     pub(super) replies: VecDeque<Result<Accepted, Denied>>,
+    /// The response of the HSM daemons to every call. `None` leaves calls unanswered.
+    pub(super) hsm_answer: Option<Result<HsmAnswer, HsmError>>,
+    pub(super) hsm_calls: Vec<HsmRequest>,
     dials: BTreeMap<LinkId, HostId>,
     pub(super) config: Config,
     manage: bool,
@@ -78,6 +82,8 @@ impl Harness {
             hold: BTreeSet::new(),
             held: Vec::new(),
             replies: VecDeque::new(),
+            hsm_answer: Some(Ok(HsmAnswer::default())),
+            hsm_calls: Vec::new(),
             dials: BTreeMap::new(),
             config,
             manage,
@@ -387,6 +393,11 @@ impl Harness {
                 Vec::new()
             }
             Effect::Answer { .. } => Vec::new(),
+            Effect::CallHsm { file_system, request, .. } => {
+                self.hsm_calls.push(request);
+                let answered = |answer| Event::HsmAnswered { file_system, request, answer };
+                self.hsm_answer.clone().map(answered).into_iter().collect()
+            }
             Effect::Reply { answer, .. } => {
                 self.replies.push_back(answer);
                 Vec::new()

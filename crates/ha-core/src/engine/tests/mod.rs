@@ -10,6 +10,7 @@ mod faults;
 mod fencing;
 mod floating;
 mod harness;
+mod hsm;
 mod links;
 mod mock_host;
 mod openmosix;

@@ -11,6 +11,7 @@ mod failures;
 pub mod fence_policy;
 mod file_systems;
 mod floating;
+pub mod hsm;
 pub mod jobs;
 mod leases;
 pub mod liveness;
@@ -30,6 +31,7 @@ use super::parts::eligibility::Eligibility;
 use super::parts::fencing::Fencing;
 use super::parts::groups::Groups;
 use super::parts::hosts::Hosts;
+use super::parts::hsm::HsmState;
 use super::parts::jobs::Jobs;
 use super::parts::leadership::Leadership;
 use super::parts::resources::Resources;
@@ -49,4 +51,5 @@ pub struct View<'a> {
     pub nids: &'a Nids,
     pub commands: &'a Commands,
     pub jobs: &'a Jobs,
+    pub hsm: &'a HsmState,
 }

@@ -32,6 +32,7 @@ impl View<'_> {
         alerts.extend(self.alias_alerts());
         alerts.extend(self.service_node_alerts());
         alerts.extend(self.new_target_alerts());
+        alerts.extend(self.hsm_alerts(now));
         alerts.sort();
         Status {
             cluster: self.config.settings.cluster.clone(),

@@ -4,6 +4,7 @@
 //! the file systems are built from them ([`Systems::resolve`]).
 
 mod format_options;
+mod hsm;
 mod mount_options;
 mod target;
 
@@ -21,6 +22,7 @@ use super::yaml::Node;
 use super::{Config, keys};
 use crate::file_system::names::{canonical_nid, check_fsname, is_nid};
 use crate::file_system::{FileSystem, Role, Target};
+use crate::hsm::Hsm;
 use crate::ids::{HostId, ResourceId};
 
 /// A file system as written in the file.
@@ -29,6 +31,7 @@ struct RawSystem {
     /// The other file system whose MGS this one uses.
     shared: Option<(Location, String)>,
     nids: BTreeMap<HostId, Vec<String>>,
+    hsm: Option<Hsm>,
     targets: Vec<RawTarget>,
     /// All targets were parsed, so a target that is absent from `targets` is really missing.
     is_complete: bool,
@@ -74,6 +77,7 @@ impl Systems {
         let system = RawSystem {
             shared: reader.optional_name(&shared).map(|name| (shared.at.clone(), name.to_owned())),
             nids: nids(reader, &fields.get("nids"), hosts),
+            hsm: hsm::read(reader, &fields, name),
             is_complete: written == Some(targets.len()),
             targets,
             at: fields.at,
@@ -189,7 +193,7 @@ impl Systems {
                 }
             }
         }
-        Some(FileSystem { name: name.to_owned(), targets, mgs, nids })
+        Some(FileSystem { name: name.to_owned(), targets, mgs, nids, hsm: raw.hsm.clone() })
     }
 
     /// Returns the file system whose targets include the MGS of `raw`.

@@ -235,6 +235,7 @@ impl TargetGenerator {
             targets: self.targets.clone(),
             mgs: self.targets[0].clone(),
             nids,
+            hsm: None,
         }
     }
 

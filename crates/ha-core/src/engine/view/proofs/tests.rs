@@ -145,6 +145,7 @@ impl Fixture {
     fn missing(&self) -> Vec<Missing> {
         let view = View {
             config: &self.config,
+            hsm: &Default::default(),
             state: &State::default(),
             leadership: &self.leadership,
             hosts: &self.hosts,

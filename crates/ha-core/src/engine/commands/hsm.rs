@@ -1,0 +1,35 @@
+//! The drain of HSM work as a part of commands.
+
+use coordinatool_ha_model::command::Denied;
+
+use super::{Plan, Then};
+use crate::engine::view::View;
+use crate::engine::view::management::{conflict, not_found};
+
+impl View<'_> {
+    /// Adds the drains that a plan causes to its consequences.
+    pub(super) fn with_drains(&self, mut plan: Plan) -> Plan {
+        let jobs = if let Then::Jobs { jobs, .. } = &plan.then { jobs.as_slice() } else { &[] };
+        let drains = self.consequences_for_hsm(&plan.goal, jobs);
+        plan.consequences.splice(..0, drains);
+        plan
+    }
+
+    pub(super) fn plan_skip_drain(&self, system: String) -> Result<Plan, Denied> {
+        self.require_acting()?;
+        if !self.config.file_systems.contains_key(&system) {
+            return not_found(format!("There is no file system '{system}' in the configuration."));
+        }
+        if self.draining(&system).is_none() {
+            return conflict(format!("No MDT of {system} is waiting for HSM work to drain."));
+        }
+        Ok(Plan {
+            what: format!("skip the HSM drain of {system}"),
+            consequences: vec![format!(
+                "the waiting MDTs of {system} will stop although HSM requests may be running"
+            )],
+            then: Then::SkipDrain(system.clone()),
+            ..Plan::new("skip_drain", system)
+        })
+    }
+}

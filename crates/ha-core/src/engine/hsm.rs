@@ -1,0 +1,263 @@
+//! Drains HSM work before a planned stop of an MDT, and requests a reconciliation after an MDT has started.
+//!
+//! Only a healthy MDT waits for a drain, and only for a bounded time. Starts and fencing never depend on the
+//! HSM daemon, so a failover is never delayed.
+
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::hsm::{HOLD_TIME, HsmAnswer, HsmError, HsmErrorKind, HsmRequest};
+use coordinatool_ha_model::ids::{CommandId, HostId, ResourceId};
+use coordinatool_ha_model::status::Phase;
+
+use super::event::Effect;
+use super::machine::Engine;
+use super::parts::hsm::{Drain, MAX_HOLD_AFTER_DRAIN, Stage};
+use super::parts::jobs::Halt;
+use super::steps::Pass;
+use super::timers::Timer;
+use super::view::hsm::{hsm_mdts, running_requests, stops};
+
+/// The reason why the MDTs stop waiting for a drain.
+enum DrainEnd {
+    Complete,
+    /// `ctool` or the web UI has drained with its own time limit.
+    ByClient,
+    Skipped,
+    TimedOut,
+    Failed(String),
+}
+
+/// The checks before a stop.
+impl Engine {
+    /// Returns the phase of a group that must keep running until HSM work is drained, or `None` if it may stop.
+    pub(super) fn phase_while_draining(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Option<Phase> {
+        let group = pass.group;
+        self.awaits_drain(pass, &group.root).then(|| self.view().phase_of_unmanaged(group, Some(host)))
+    }
+
+    /// Returns true if the planned stop of a resource must wait for a drain, and adds the reason to the status.
+    pub(super) fn awaits_drain(&mut self, pass: &mut Pass<'_>, resource: &ResourceId) -> bool {
+        let Some(waits) = self.drain_for(pass.now, pass.group, resource, false) else { return false };
+        self.hsm.want_stop(&pass.group.id);
+        let must_wait = !waits.is_empty();
+        pass.waits.extend(waits);
+        must_wait
+    }
+
+    /// Makes a job wait for the drain before it marks a resource as stopped. If the command is cancelled in the
+    /// meantime, the MDT then keeps running.
+    pub(super) fn await_drain_for_job(&mut self, now: Now, resource: &ResourceId) -> Result<(), Halt> {
+        let group =
+            self.config.resources.get(resource).and_then(|found| self.config.groups.get(&found.group));
+        let Some(group) = group.cloned() else { return Ok(()) };
+        match self.drain_for(now, &group, resource, true) {
+            Some(waits) if !waits.is_empty() => Err(Halt::Waits(waits.join("; "))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Drains the file systems of the healthy MDTs that a stop of `resource` would stop. Returns the drains that
+    /// are incomplete, or `None` if there is no such MDT.
+    fn drain_for(
+        &mut self,
+        now: Now,
+        group: &Group,
+        resource: &ResourceId,
+        is_for_job: bool,
+    ) -> Option<Vec<String>> {
+        let view = self.view();
+        let affected = hsm_mdts(&self.config).filter(|mdt| stops(&self.config, resource, mdt.resource));
+        let healthy: Vec<_> = affected
+            .filter_map(|mdt| Some((mdt, self.resources.running_on(mdt.resource)?)))
+            .filter(|(_, host)| !view.is_failing(now, group, host))
+            .map(|(mdt, host)| (mdt.system.to_owned(), mdt.resource.clone(), host.clone(), mdt.wait))
+            .collect();
+        if healthy.is_empty() {
+            return None;
+        }
+        let mut waits = Vec::new();
+        for (system, mdt, host, wait) in healthy {
+            if self.hsm.join(&system, (&mdt, &host), now, wait, is_for_job) {
+                let comment = format!("holding and draining HSM work before {mdt} stops");
+                self.record_event(now, "hsm_draining", &system, None, Some(comment));
+            }
+            waits.extend(self.view().draining(&system));
+        }
+        waits.dedup();
+        Some(waits)
+    }
+}
+
+/// The progress of drains and reconciliations.
+impl Engine {
+    /// Notices the start of a group's MDTs. A new manager also counts the MDTs that it finds running, because its
+    /// predecessor may have died before it could request the reconciliation.
+    pub(super) fn locate_mdts(&mut self, now: Now, group: &Group) {
+        let acts = self.view().acts();
+        for mdt in hsm_mdts(&self.config).filter(|mdt| group.members.contains(mdt.resource)) {
+            let host = self.resources.running_on(mdt.resource).filter(|_| acts);
+            self.hsm.locate(mdt.system, mdt.resource, host, now.mono);
+        }
+    }
+
+    /// Ends the stages whose time has run out.
+    pub(super) fn hsm_timer_fired(&mut self, now: Now) {
+        for system in self.hsm.keys().cloned().collect::<Vec<_>>() {
+            let Some(drain) = self.hsm.drain(&system).filter(|drain| drain.ends_at() <= now.mono) else {
+                continue;
+            };
+            if drain.stage == Stage::Draining {
+                let end = match (&drain.error, drain.running) {
+                    (Some(error), _) => DrainEnd::Failed(error.clone()),
+                    (None, None) => DrainEnd::Failed("the HSM daemon did not respond in time".to_owned()),
+                    (None, Some(_)) => DrainEnd::TimedOut,
+                };
+                self.end_draining(now, &system, end);
+            } else {
+                self.hsm.set_overdue(&system, now.mono);
+                let comment = format!(
+                    "ending the hold on HSM work, although the MDTs have not stopped or moved within {} s",
+                    MAX_HOLD_AFTER_DRAIN.as_secs()
+                );
+                self.record_event(now, "hsm_hold_overdue", &system, None, Some(comment));
+            }
+        }
+    }
+
+    /// Ends the drains that are no longer needed, and begins the calls that are due. Runs after every event.
+    pub(super) fn follow_hsm(&mut self, now: Now) {
+        if self.hsm.is_empty() {
+            return;
+        }
+        let systems = &self.config.file_systems;
+        self.hsm.retain(|name| systems.get(name).is_some_and(|system| system.hsm.is_some()));
+        let draining = self.hsm.iter().filter(|(_, entry)| entry.drain.is_some());
+        for system in draining.map(|(system, _)| system.clone()).collect::<Vec<_>>() {
+            let Some(drain) = self.hsm.drain(&system) else { continue };
+            let is_needed = self.view().needs_hold(&system, drain);
+            if let Some(outcome) = drain.outcome.clone() {
+                for command in self.view().commands_of(drain) {
+                    self.hsm.note(command, &system, outcome.clone());
+                }
+            }
+            if !is_needed {
+                self.hsm.end_drain(&system, now.mono);
+            }
+        }
+        for (file_system, request) in self.hsm.begin_calls(now.mono) {
+            let hsm = self.config.file_systems.get(&file_system).and_then(|system| system.hsm.as_ref());
+            let daemons = hsm.map(|hsm| hsm.daemons.clone()).unwrap_or_default();
+            self.effect(Effect::CallHsm { file_system, daemons, request });
+        }
+        match self.hsm.next_deadline() {
+            Some(at) => self.timers.set(Timer::Hsm, at),
+            None => self.timers.cancel(&Timer::Hsm),
+        }
+    }
+
+    pub(super) fn hsm_answered(
+        &mut self,
+        now: Now,
+        system: &str,
+        request: HsmRequest,
+        answer: Result<HsmAnswer, HsmError>,
+    ) {
+        match request {
+            HsmRequest::Drain => self.drain_answered(now, system, answer),
+            HsmRequest::Undrain => self.undrain_answered(now, system, answer.err()),
+            HsmRequest::Reconcile => self.reconcile_answered(now, system, answer.err()),
+        }
+    }
+
+    fn drain_answered(&mut self, now: Now, system: &str, answer: Result<HsmAnswer, HsmError>) {
+        let running = answer.as_ref().map(|answer| answer.running).map_err(|error| error.message.as_str());
+        self.hsm.drain_answered(system, now.mono, running);
+        let Some(drain) = self.hsm.drain(system).filter(|drain| drain.stage == Stage::Draining) else {
+            return;
+        };
+        match answer {
+            Ok(HsmAnswer { running: 0, .. }) => self.end_draining(now, system, DrainEnd::Complete),
+            Ok(HsmAnswer { is_held_for_stop: true, .. }) if drain.is_for_job => {
+                self.end_draining(now, system, DrainEnd::ByClient);
+            }
+            Ok(_) | Err(HsmError { kind: HsmErrorKind::Unavailable, .. }) => self.touch_drained(now, system),
+            Err(error) => self.end_draining(now, system, DrainEnd::Failed(error.message)),
+        }
+    }
+
+    fn undrain_answered(&mut self, now: Now, system: &str, error: Option<HsmError>) {
+        if !self.hsm.undrain_answered(system) {
+            return;
+        }
+        let (event, comment) = match error {
+            None => ("hsm_resumed", "the manager's hold on HSM work has ended".to_owned()),
+            Some(HsmError { message, .. }) => {
+                let seconds = HOLD_TIME.as_secs();
+                ("hsm_not_resumed", format!("cannot end the hold: {message}; it expires within {seconds} s"))
+            }
+        };
+        self.record_event(now, event, system, None, Some(comment));
+    }
+
+    fn reconcile_answered(&mut self, now: Now, system: &str, error: Option<HsmError>) {
+        let Some(entry) = self.hsm.get(system) else { return };
+        let is_repeated = entry.not_reconciled.is_some();
+        let Some(HsmError { kind, message }) = error else {
+            self.hsm.reconcile_answered(system, now, None);
+            let comment = "the HSM daemon is reconciling its requests with the MDTs".to_owned();
+            return self.record_event(now, "hsm_reconciling", system, None, Some(comment));
+        };
+        let text = format!("cannot start an HSM reconciliation after the start of an MDT: {message}");
+        let is_final = kind == HsmErrorKind::Unsupported;
+        self.hsm.reconcile_answered(system, now, (!is_final).then(|| text.clone()));
+        if is_final || !is_repeated {
+            self.record_event(now, "hsm_not_reconciled", system, None, Some(text));
+        }
+    }
+
+    pub(super) fn skip_drain(&mut self, now: Now, system: &str) {
+        self.end_draining(now, system, DrainEnd::Skipped);
+    }
+
+    /// Lets the MDTs stop, and records why.
+    fn end_draining(&mut self, now: Now, system: &str, end: DrainEnd) {
+        let Some(Drain { began, running, .. }) = self.hsm.drain(system) else { return };
+        let seconds = now.mono.since(began.mono).as_secs();
+        let left = running.map_or_else(String::new, |count| format!(", with {}", running_requests(count)));
+        let event = if matches!(end, DrainEnd::Complete) { "hsm_drained" } else { "hsm_not_drained" };
+        let is_expected = !matches!(end, DrainEnd::TimedOut | DrainEnd::Failed(_));
+        let not_drained = |why: String| format!("the HSM work of {system} was not drained: {why}");
+        let outcome = match end {
+            DrainEnd::Complete => format!("the HSM work of {system} was drained in {seconds} s"),
+            DrainEnd::ByClient => not_drained(format!("the client had already stopped waiting{left}")),
+            DrainEnd::Skipped => not_drained(format!("an operator skipped the drain{left}")),
+            DrainEnd::TimedOut => not_drained(format!("the time ran out after {seconds} s{left}")),
+            DrainEnd::Failed(why) => not_drained(why),
+        };
+        self.record_event(now, event, system, None, Some(outcome.clone()));
+        self.hsm.end_draining(system, now, outcome, is_expected);
+        self.touch_drained(now, system);
+    }
+
+    /// Marks the groups and jobs that may be waiting for the drain of a file system.
+    fn touch_drained(&mut self, now: Now, system: &str) {
+        for mdt in hsm_mdts(&self.config).filter(|mdt| mdt.system == system) {
+            if let Some(resource) = self.config.resources.get(mdt.resource) {
+                self.groups.touch(resource.group.clone());
+            }
+        }
+        self.touch_jobs(now);
+    }
+
+    /// Appends the outcomes of a command's drains to its final result.
+    pub(super) fn with_drain_outcomes(&mut self, command: CommandId, mut progress: Progress) -> Progress {
+        if let Progress::Done { result: text } | Progress::Failed { reason: text } = &mut progress {
+            for outcome in self.hsm.take_notes(command) {
+                text.push_str("; ");
+                text.push_str(&outcome);
+            }
+        }
+        progress
+    }
+}

@@ -1,0 +1,290 @@
+//! The drains and reconciliations of HSM work. Nothing here is stored: the hold of a dead manager expires in
+//! the HSM daemon, and the next manager drains again if an MDT must still stop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::hsm::HsmRequest;
+use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+const RECONCILE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a drain waits for a daemon that does not respond. It covers a takeover by a standby daemon.
+const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest time for which HSM work stays held after the drain, while MDTs stop and start.
+pub const MAX_HOLD_AFTER_DRAIN: Duration = Duration::from_secs(600);
+/// How long the alert for an incomplete drain lasts.
+const INCOMPLETE_ALERT_TIME: Duration = Duration::from_secs(900);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// HSM work is held, and the MDTs wait for the running requests.
+    Draining,
+    /// HSM work is held, and the MDTs may stop.
+    Held,
+    /// The MDTs took too long, so HSM work has resumed.
+    Overdue,
+}
+
+/// One planned interruption of a file system's MDTs.
+#[derive(Debug)]
+pub struct Drain {
+    pub stage: Stage,
+    /// The end of the stage.
+    deadline: Mono,
+    pub began: Now,
+    /// The MDTs to stop, each with the host on which it was running.
+    pub mdts: BTreeMap<ResourceId, HostId>,
+    /// A job began the drain, so `ctool` or the web UI may have drained already.
+    pub is_for_job: bool,
+    /// The number of running requests in the last response.
+    pub running: Option<u64>,
+    /// The error of the last call, if it failed.
+    pub error: Option<String>,
+    /// The time of the last response, or the start of the drain.
+    answered: Mono,
+    /// The result for the operator, once the stage `Draining` has ended.
+    pub outcome: Option<String>,
+}
+
+impl Drain {
+    /// Returns the time at which the stage ends at the latest.
+    pub fn ends_at(&self) -> Mono {
+        match self.stage {
+            Stage::Draining => self.deadline.min(self.answered + UNAVAILABLE_TIMEOUT),
+            Stage::Held => self.deadline,
+            Stage::Overdue => Mono::MAX,
+        }
+    }
+}
+
+/// A problem for an alert.
+#[derive(Debug)]
+pub struct Trouble {
+    pub text: String,
+    pub since: Now,
+}
+
+/// The HSM state of one file system.
+#[derive(Debug, Default)]
+pub struct HsmEntry {
+    pub drain: Option<Drain>,
+    /// The next `Drain` or `Undrain` call, with the time at which it is due.
+    next_hold_call: Option<(HsmRequest, Mono)>,
+    /// Only one of these calls runs at a time, so that they cannot overtake each other.
+    is_hold_call_running: bool,
+    /// A daemon has confirmed the hold, and has not been told to end it.
+    is_held: bool,
+    reconcile_at: Option<Mono>,
+    is_reconcile_call_running: bool,
+    pub not_reconciled: Option<Trouble>,
+    not_drained: Option<Trouble>,
+    /// The host of each MDT that is running.
+    locations: BTreeMap<ResourceId, HostId>,
+}
+
+impl HsmEntry {
+    /// Returns the problem of the last drain, if that was recent and incomplete.
+    pub fn not_drained(&self, now: Mono) -> Option<&Trouble> {
+        self.not_drained.as_ref().filter(|trouble| now < trouble.since.mono + INCOMPLETE_ALERT_TIME)
+    }
+
+    fn next_deadline(&self) -> Option<Mono> {
+        let hold = self.next_hold_call.filter(|_| !self.is_hold_call_running).map(|(_, at)| at);
+        let reconcile = self.reconcile_at.filter(|_| !self.is_reconcile_call_running);
+        [self.drain.as_ref().map(Drain::ends_at), hold, reconcile].into_iter().flatten().min()
+    }
+}
+
+/// The file systems that have HSM daemons. Dereferences to their map for reading.
+#[derive(Debug, Default)]
+pub struct HsmState {
+    entries: BTreeMap<String, HsmEntry>,
+    /// Groups whose last reconciliation wanted to stop an MDT.
+    stopping: BTreeSet<GroupId>,
+    /// The outcomes of drains, by file system, to append to the result of each running command.
+    notes: BTreeMap<CommandId, BTreeMap<String, String>>,
+}
+
+impl Deref for HsmState {
+    type Target = BTreeMap<String, HsmEntry>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.entries
+    }
+}
+
+/// Read-only accessors.
+impl HsmState {
+    pub fn drain(&self, system: &str) -> Option<&Drain> {
+        self.entries.get(system)?.drain.as_ref()
+    }
+
+    pub fn is_stopping(&self, group: &GroupId) -> bool {
+        self.stopping.contains(group)
+    }
+
+    pub fn next_deadline(&self) -> Option<Mono> {
+        self.entries.values().filter_map(HsmEntry::next_deadline).min()
+    }
+}
+
+/// Drains.
+impl HsmState {
+    pub fn retain(&mut self, is_configured: impl Fn(&str) -> bool) {
+        self.entries.retain(|system, _| is_configured(system));
+    }
+
+    pub fn want_stop(&mut self, group: &GroupId) {
+        self.stopping.insert(group.clone());
+    }
+
+    pub fn forget_stop(&mut self, group: &GroupId) {
+        self.stopping.remove(group);
+    }
+
+    /// Adds an MDT to the drain of its file system. Returns true if this began a new drain.
+    pub fn join(
+        &mut self,
+        system: &str,
+        (mdt, host): (&ResourceId, &HostId),
+        now: Now,
+        wait: Duration,
+        is_for_job: bool,
+    ) -> bool {
+        let entry = self.entries.entry(system.to_owned()).or_default();
+        if let Some(drain) = &mut entry.drain
+            && (drain.stage != Stage::Overdue || drain.mdts.contains_key(mdt))
+        {
+            drain.mdts.insert(mdt.clone(), host.clone());
+            return false;
+        }
+        let mut mdts = entry.drain.take().map(|drain| drain.mdts).unwrap_or_default();
+        mdts.insert(mdt.clone(), host.clone());
+        entry.drain = Some(Drain {
+            stage: Stage::Draining,
+            deadline: now.mono + wait,
+            began: now,
+            mdts,
+            is_for_job,
+            running: None,
+            error: None,
+            answered: now.mono,
+            outcome: None,
+        });
+        entry.next_hold_call = Some((HsmRequest::Drain, now.mono));
+        true
+    }
+
+    /// Lets the MDTs stop. `outcome` raises an alert unless the drain `is_expected` to end this way.
+    pub fn end_draining(&mut self, system: &str, now: Now, outcome: String, is_expected: bool) {
+        let Some(entry) = self.entries.get_mut(system) else { return };
+        let Some(drain) = &mut entry.drain else { return };
+        entry.not_drained = (!is_expected).then(|| Trouble { text: outcome.clone(), since: now });
+        drain.stage = Stage::Held;
+        drain.deadline = now.mono + MAX_HOLD_AFTER_DRAIN;
+        drain.outcome = Some(outcome);
+    }
+
+    /// Ends the hold. The drain stays, so that the same MDTs do not begin another one.
+    pub fn set_overdue(&mut self, system: &str, now: Mono) {
+        let Some(entry) = self.entries.get_mut(system) else { return };
+        let Some(drain) = &mut entry.drain else { return };
+        drain.stage = Stage::Overdue;
+        entry.next_hold_call = Some((HsmRequest::Undrain, now));
+    }
+
+    pub fn end_drain(&mut self, system: &str, now: Mono) {
+        let Some(entry) = self.entries.get_mut(system) else { return };
+        if entry.drain.take().is_some_and(|drain| drain.stage != Stage::Overdue) {
+            entry.next_hold_call = Some((HsmRequest::Undrain, now));
+        }
+    }
+
+    pub fn note(&mut self, command: CommandId, system: &str, outcome: String) {
+        self.notes.entry(command).or_default().insert(system.to_owned(), outcome);
+    }
+
+    pub fn take_notes(&mut self, command: CommandId) -> impl Iterator<Item = String> + use<> {
+        self.notes.remove(&command).unwrap_or_default().into_values()
+    }
+}
+
+/// Calls to the daemons.
+impl HsmState {
+    /// Returns the calls that are due, and marks them as running.
+    pub fn begin_calls(&mut self, now: Mono) -> Vec<(String, HsmRequest)> {
+        let mut calls = Vec::new();
+        for (system, entry) in &mut self.entries {
+            if !entry.is_hold_call_running
+                && let Some((request, _)) = entry.next_hold_call.take_if(|(_, at)| *at <= now)
+            {
+                entry.is_hold_call_running = true;
+                entry.next_hold_call = match entry.drain.as_ref().map(|drain| drain.stage) {
+                    Some(Stage::Draining) => Some((HsmRequest::Drain, now + POLL_INTERVAL)),
+                    Some(Stage::Held) => Some((HsmRequest::Drain, now + RENEW_INTERVAL)),
+                    Some(Stage::Overdue) | None => None,
+                };
+                calls.push((system.clone(), request));
+            }
+            if !entry.is_reconcile_call_running && entry.reconcile_at.take_if(|at| *at <= now).is_some() {
+                entry.is_reconcile_call_running = true;
+                calls.push((system.clone(), HsmRequest::Reconcile));
+            }
+        }
+        calls
+    }
+
+    /// Records the result of a `Drain` call: the number of running requests, or an error.
+    pub fn drain_answered(&mut self, system: &str, now: Mono, running: Result<u64, &str>) {
+        let Some(entry) = self.entries.get_mut(system) else { return };
+        entry.is_hold_call_running = false;
+        entry.is_held |= running.is_ok();
+        let Some(drain) = &mut entry.drain else { return };
+        drain.error = running.err().map(str::to_owned);
+        if let Ok(running) = running {
+            drain.running = Some(running);
+            drain.answered = now;
+        }
+    }
+
+    /// Records the end of an `Undrain` call. Returns whether a daemon had confirmed the hold.
+    pub fn undrain_answered(&mut self, system: &str) -> bool {
+        let Some(entry) = self.entries.get_mut(system) else { return false };
+        entry.is_hold_call_running = false;
+        std::mem::take(&mut entry.is_held)
+    }
+
+    /// Records where an MDT is running, and schedules a reconciliation if it was not running there before.
+    pub fn locate(&mut self, system: &str, mdt: &ResourceId, host: Option<&HostId>, now: Mono) {
+        let entry = self.entries.entry(system.to_owned()).or_default();
+        match host {
+            Some(host) if entry.locations.get(mdt) == Some(host) => {}
+            Some(host) => {
+                entry.locations.insert(mdt.clone(), host.clone());
+                entry.reconcile_at = Some(now);
+            }
+            None => {
+                entry.locations.remove(mdt);
+            }
+        }
+        if entry.locations.is_empty() {
+            entry.reconcile_at = None;
+            entry.not_reconciled = None;
+        }
+    }
+
+    /// Records the end of a `Reconcile` call. After a `failure`, the call is repeated.
+    pub fn reconcile_answered(&mut self, system: &str, now: Now, failure: Option<String>) {
+        let Some(entry) = self.entries.get_mut(system) else { return };
+        entry.is_reconcile_call_running = false;
+        let since = entry.not_reconciled.take().map_or(now, |trouble| trouble.since);
+        if let Some(text) = failure.filter(|_| !entry.locations.is_empty()) {
+            entry.not_reconciled = Some(Trouble { text, since });
+            entry.reconcile_at.get_or_insert(now.mono + RECONCILE_RETRY_INTERVAL);
+        }
+    }
+}

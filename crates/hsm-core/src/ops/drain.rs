@@ -1,0 +1,111 @@
+//! API types for draining: holds, which suspend dispatch independently of the operator's lock.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::alerts::{Alert, Severity};
+use super::status::{Lock, Status};
+
+/// The hold that `ctool` and the web UI set before they stop a file system. It does not expire.
+pub const STOP_HOLD: &str = "stop";
+
+/// A named reason not to dispatch. Dispatch resumes when the last hold has ended.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Hold {
+    /// The name that the caller chose.
+    pub name: String,
+    /// The caller's explanation for operators.
+    pub reason: String,
+    /// When the hold expires unless it is renewed, in nanoseconds since the epoch. `None` never expires.
+    pub until: Option<i64>,
+}
+
+/// The response to `drain` and `undrain`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Drain {
+    /// The number of running requests. The drain is complete when it is 0.
+    pub running: u64,
+    /// The operator's lock, which holds never change.
+    pub lock: Lock,
+    /// All holds that are in effect.
+    pub holds: Vec<Hold>,
+}
+
+impl Hold {
+    /// Returns the alert for this hold. `now` is in nanoseconds since the epoch.
+    pub fn alert(&self, now: i64) -> Alert {
+        let Self { name, reason, until } = self;
+        let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
+        let end = until.map_or_else(String::new, |until| {
+            let seconds = until.saturating_sub(now).max(0).unsigned_abs().div_ceil(1_000_000_000);
+            format!("; the hold expires in {seconds} s unless it is renewed")
+        });
+        Alert {
+            severity: Severity::Warning,
+            kind: "held".to_owned(),
+            about: name.clone(),
+            text: format!("the hold `{name}` suspends dispatch{reason}{end}"),
+            command: until.is_none().then(|| "ctool hsm unlock".to_owned()),
+        }
+    }
+}
+
+/// The use of [`STOP_HOLD`] by clients. A daemon that predates holds is locked instead.
+impl Status {
+    /// Returns whether dispatch is already suspended for a stop of the file system.
+    pub fn is_held_for_stop(&self) -> bool {
+        match &self.holds {
+            Some(holds) => holds.iter().any(|hold| hold.name == STOP_HOLD),
+            None => self.lock != Lock::Unlocked,
+        }
+    }
+
+    /// Returns the path and body of the POST request that suspends dispatch for a stop of the file system.
+    pub fn hold_for_stop(&self) -> (&'static str, Value) {
+        match self.holds {
+            Some(_) => ("/api/v1/hsm/drain", json!({"name": STOP_HOLD, "reason": "file system stop"})),
+            None => ("/api/v1/hsm/lock", json!({"lock": Lock::Locked})),
+        }
+    }
+
+    /// Returns the path and body of the POST request that undoes [`Self::hold_for_stop`], or `None` if there
+    /// is nothing to undo.
+    pub fn release_after_stop(&self) -> Option<(&'static str, Value)> {
+        match self.holds {
+            Some(_) => self.is_held_for_stop().then(|| ("/api/v1/hsm/undrain", json!({"name": STOP_HOLD}))),
+            None => {
+                (self.lock == Lock::Locked).then(|| ("/api/v1/hsm/lock", json!({"lock": Lock::Unlocked})))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_daemon_without_holds_is_locked_instead() {
+        let manager = json!([{"name": "ha-manager", "until": 5}]);
+        // Columns: the status, whether it is held for a stop, the route that holds, the route that releases.
+        for (status, is_held, hold, release) in [
+            (json!({"lock": "unlocked"}), false, "lock", None),
+            (json!({"lock": "locked"}), true, "lock", Some("lock")),
+            (json!({"lock": "quit"}), true, "lock", None),
+            (json!({"lock": "locked", "holds": []}), false, "drain", None),
+            (json!({"lock": "locked", "holds": manager}), false, "drain", None),
+            (json!({"lock": "locked", "holds": [{"name": "stop"}]}), true, "drain", Some("undrain")),
+        ] {
+            let parsed = Status::deserialize(&status).unwrap();
+            let route = |(path, _): (&'static str, Value)| path.trim_start_matches("/api/v1/hsm/");
+            let found = (
+                parsed.is_held_for_stop(),
+                route(parsed.hold_for_stop()),
+                parsed.release_after_stop().map(route),
+            );
+            assert_eq!(found, (is_held, hold, release), "{status}");
+        }
+    }
+}

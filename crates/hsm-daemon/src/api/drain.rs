@@ -1,0 +1,100 @@
+//! Drains the daemon: suspends dispatch with a hold, and waits for the running requests. `ctool`, the web UI and
+//! the HA manager all use these handlers.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::ConnectInfo;
+use axum::http::StatusCode;
+use coordinatool_base::api_error::ErrorKind;
+use coordinatool_hsm_core::{OperatorReply, Order};
+use coordinatool_http::body;
+use coordinatool_http::envelope::{Problem, good};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+
+use super::{Answer, Context, Operator, invalid};
+
+const MAX_NAME_BYTES: usize = 64;
+const MAX_REASON_BYTES: usize = 1000;
+const MAX_HOLD_SECONDS: u64 = 31 * 86_400;
+const MAX_WAIT_SECONDS: u64 = 60;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DrainBody {
+    name: String,
+    fsname: Option<String>,
+    #[serde(default)]
+    reason: String,
+    /// The hold expires after this time.
+    seconds: Option<u64>,
+    /// The number of seconds to wait for the running requests.
+    #[serde(default)]
+    wait: u64,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UndrainBody {
+    name: String,
+    fsname: Option<String>,
+}
+
+/// `POST /api/v1/hsm/drain`: `{"name": "upgrade", "reason": "...", "seconds": 600, "wait": 60}`.
+pub async fn drain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> Answer {
+    let DrainBody { name, fsname, reason, seconds, wait } = body::parse(&bytes)?;
+    check(&context, &name, fsname.as_deref())?;
+    if reason.len() > MAX_REASON_BYTES || reason.contains(char::is_control) {
+        return Err(invalid(format!("reason: use one line of at most {MAX_REASON_BYTES} bytes")));
+    }
+    if seconds.is_some_and(|seconds| !(1..=MAX_HOLD_SECONDS).contains(&seconds)) {
+        return Err(invalid(format!(
+            "seconds: use 1 to {MAX_HOLD_SECONDS}, or omit it for a hold that does not expire"
+        )));
+    }
+    let deadline = Instant::now() + Duration::from_secs(wait.min(MAX_WAIT_SECONDS));
+    let order = Order::Hold { name: name.clone(), reason, duration: seconds.map(Duration::from_secs) };
+    if let OperatorReply::Refused(why) = context.core.order(caller.to_string(), order).await? {
+        return Err(Problem::new(ErrorKind::Conflict, why));
+    }
+    loop {
+        let drain = context.core.look(|core, _| core.drain()).await?;
+        if !drain.holds.iter().any(|hold| hold.name == name) {
+            let why = format!("the hold `{name}` expired or was ended during the drain");
+            return Err(Problem::new(ErrorKind::Conflict, why));
+        }
+        if drain.running == 0 || Instant::now() >= deadline {
+            return Ok(good(StatusCode::OK, drain));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// `POST /api/v1/hsm/undrain`: `{"name": "upgrade"}`. Succeeds also if the hold does not exist.
+pub async fn undrain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> Answer {
+    let UndrainBody { name, fsname } = body::parse(&bytes)?;
+    check(&context, &name, fsname.as_deref())?;
+    if let OperatorReply::Refused(why) =
+        context.core.order(caller.to_string(), Order::EndHold { name }).await?
+    {
+        return Err(Problem::new(ErrorKind::Conflict, why));
+    }
+    Ok(good(StatusCode::OK, context.core.look(|core, _| core.drain()).await?))
+}
+
+/// Checks the name of a hold, and that the caller has reached the daemon of the file system that it expects.
+fn check(context: &Context, name: &str, fsname: Option<&str>) -> Result<(), Problem> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if !(1..=MAX_NAME_BYTES).contains(&name.len()) || !name.bytes().all(is_allowed) {
+        return Err(invalid(format!("name: use 1 to {MAX_NAME_BYTES} letters, digits, `.`, `_` or `-`")));
+    }
+    match fsname {
+        Some(wanted) if wanted != &*context.fsname => {
+            let why = format!("this daemon serves the file system {}, not {wanted:?}", context.fsname);
+            Err(Problem::new(ErrorKind::NotFound, why))
+        }
+        _ => Ok(()),
+    }
+}
