@@ -100,6 +100,9 @@ fn the_manager_drains_before_it_moves_an_mdt_and_keeps_the_operators_lock() {
     let absent = bed.directory().join("absent.sock");
     let cluster = cluster_with(&format!("hsm: [{}, {}]", absent.display(), bed.api_socket().display()));
     let mdt = format!("{FSNAME}-MDT0000");
+    // The daemon has no source to reconcile with, which is no reason for an alert.
+    let comment = cluster.wait_event("hsm_not_reconciled", FSNAME);
+    assert!(!cluster.status().has_alert(FSNAME, "reconciliation"), "{comment}");
     let begin_move = || {
         let moving = cluster.client_command(&["move", &mdt]).stdout(Stdio::piped()).spawn().unwrap();
         cluster
@@ -171,7 +174,7 @@ fn the_manager_drains_over_tls() {
     let settings = format!(
         "api_listen {address}:5125\ntls_ca {tls}/ca.crt\ntls_cert {tls}/hsm.crt\ntls_key {tls}/hsm.key"
     );
-    let _daemon = Daemon::start(&bed, &Settings::new().line(settings));
+    let daemon = Daemon::start(&bed, &Settings::new().line(settings).line("reconcile_command /bin/true"));
     let target = "{name: MDT0000, mgs: true, device: /dev/mapper/mdt, hosts: [h0]}";
     fs::create_dir_all(cluster.directory().join("ha.d")).unwrap();
     let text = format!("name: {FSNAME}\nhsm: ['{address}:5129', '{address}']\ntargets: [{target}]");
@@ -179,9 +182,10 @@ fn the_manager_drains_over_tls() {
     cluster.start_agents();
     cluster.start_manager();
 
-    // The daemon admits the request, but has no source to reconcile with.
-    let comment = cluster.wait_event("hsm_not_reconciled", FSNAME);
-    assert!(!cluster.status().has_alert(FSNAME, "reconciliation"), "{comment}");
+    cluster.wait_event("hsm_reconciling", FSNAME);
+    bed.wait("the daemon logs the request", || {
+        daemon.log().contains("(certificate) requested a reconciliation")
+    });
     let result = cluster.command(&format!("groups/{FSNAME}-MDT0000/stop")).unwrap();
     assert!(result.contains("was drained in") && !mounted.exists(), "{result}");
     cluster.wait_event("hsm_resumed", FSNAME);
