@@ -5,6 +5,7 @@
 mod alerts;
 mod drain;
 mod event;
+mod failover;
 mod flow;
 pub mod record;
 mod request;
@@ -15,6 +16,7 @@ mod text;
 pub use alerts::{Alert, Facts, Severity, alerts, store_alerts, unconfirmed_copies_alert};
 pub use drain::{Drain, Hold, STOP_HOLD};
 pub use event::{Event, Kind as EventKind};
+pub use failover::{Daemon, DaemonRole, Failover, SwitchedOver, Switchover};
 pub use flow::{
     ByteCount, CancelReport, ClassLoad, DeadLetter, ErrorCount, Load, MdtLoad, Mover, NamedLoad, OwnerLoad,
     PausedArchive, Stranded, TagLoad, Top,
