@@ -191,8 +191,8 @@ fn the_manager_drains_over_tls() {
     cluster.wait_event("hsm_resumed", FSNAME);
 }
 
-/// Serves the API of a daemon that predates holds. Returns its lock.
-fn old_daemon(socket: UnixListener) -> Arc<Mutex<Value>> {
+/// Serves the API of a standby, or of a daemon that predates holds. Returns its lock.
+fn mock_daemon(socket: UnixListener, is_standby: bool) -> Arc<Mutex<Value>> {
     let lock = Arc::new(Mutex::new(json!("unlocked")));
     let shared = Arc::clone(&lock);
     std::thread::spawn(move || {
@@ -205,6 +205,7 @@ fn old_daemon(socket: UnixListener) -> Arc<Mutex<Value>> {
             reader.take(length.unwrap_or(0)).read_to_string(&mut body).unwrap();
             let mut lock = shared.lock().unwrap();
             let (code, answer) = match head[0].split(' ').nth(1).unwrap() {
+                _ if is_standby => (503, json!({"errors": ["hsm2 is a standby"], "kind": "standby"})),
                 "/api/v1/hsm/status" => (200, json!({"response": {"fsname": FSNAME, "lock": *lock}})),
                 "/api/v1/hsm/lock" => {
                     *lock = body.parse::<Value>().unwrap()["lock"].take();
@@ -223,11 +224,17 @@ fn old_daemon(socket: UnixListener) -> Arc<Mutex<Value>> {
 fn the_client_locks_a_daemon_that_predates_holds_and_the_manager_reports_it() {
     let directory = harness::TestDirectory::new("old-daemon");
     let socket = directory.join("api.sock");
-    let lock = old_daemon(UnixListener::bind(&socket).unwrap());
-    let cluster = cluster_with(&format!("hsm: {}", socket.display()));
-    let printed = cluster.run_client(&format!("fs stop {FSNAME} --yes --hsm-socket {}", socket.display()));
+    let standby = directory.join("standby.sock");
+    let lock = mock_daemon(UnixListener::bind(&socket).unwrap(), false);
+    mock_daemon(UnixListener::bind(&standby).unwrap(), true);
+    let cluster = cluster_with(&format!("hsm: [{}, {}]", standby.display(), socket.display()));
+    let only_standby = format!("{FSNAME} --yes --hsm-socket {}", standby.display());
+    let printed = refused(&cluster, &format!("fs stop {only_standby}"));
+    assert!(printed.contains("hsm2 is a standby"), "{printed}");
+    let both = format!("{only_standby} --hsm-socket {}", socket.display());
+    let printed = cluster.run_client(&format!("fs stop {both}"));
     assert!(printed.contains("the HSM daemon is too old"), "{printed}");
     assert_eq!(*lock.lock().unwrap(), "locked");
-    cluster.run_client(&format!("fs start {FSNAME} --hsm-socket {}", socket.display()));
+    cluster.run_client(&format!("fs start {both}"));
     assert_eq!(*lock.lock().unwrap(), "unlocked");
 }

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
-use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::api::{Api, ApiError, Failure};
 use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::daemons::sockets;
 use coordinatool_cli_common::remote::RemoteOptions;
@@ -16,6 +17,7 @@ use coordinatool_cli_common::text::{duration, span};
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
 use coordinatool_hsm_core::ops::{Drain, Status};
 use coordinatool_http_client::address::HSM_PORT;
+use hyper::Method;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -25,6 +27,7 @@ use crate::{Outcome, act};
 
 const HEADING: &str = "HSM";
 const NO_COORDINATOR: &str = "no HSM coordinator was found (use --hsm-server for one on another host)";
+const STATUS_PATH: &str = "/api/v1/hsm/status";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the daemon may wait for running requests before it responds.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,10 +62,12 @@ fn start_command(name: Option<&str>) -> String {
     format!("`ctool {start}`")
 }
 
+fn query_failed(error: &ApiError) -> String {
+    format!("cannot query an HSM coordinator: {error}; pass --no-hsm to proceed without it")
+}
+
 async fn status(coordinator: &Api) -> Result<Status, String> {
-    let failed =
-        |error| format!("cannot query an HSM coordinator: {error}; pass --no-hsm to proceed without it");
-    coordinator.get("/api/v1/hsm/status").await.map_err(failed)
+    coordinator.get(STATUS_PATH).await.map_err(|error| query_failed(&error))
 }
 
 /// Ends the hold of a stop on all coordinators, even if that fails for one of them.
@@ -158,11 +163,21 @@ impl HsmOptions {
             }
         };
         let mut found = Vec::new();
+        let mut standbys = Vec::new();
         for coordinator in all {
-            let status = status(&coordinator).await?;
-            if names.contains(&status.fsname) {
-                found.push((coordinator, status));
+            match coordinator.request::<Status>(Method::GET, STATUS_PATH, None, Duration::ZERO).await {
+                Ok(status) if names.contains(&status.fsname) => found.push((coordinator, status)),
+                Ok(_) => {}
+                Err(Failure { error, kind: Some(ErrorKind::Standby) }) => standbys.push(error),
+                Err(Failure { error, .. }) => return Err(query_failed(&error)),
             }
+        }
+        // A standby does not report its file system, so it may belong to any for which no daemon was found.
+        if let Some(error) = standbys.first().filter(|_| found.is_empty()) {
+            return Err(query_failed(error));
+        }
+        for error in standbys.iter().filter(|_| found.len() < names.len()) {
+            print_error(&format!("skipping an HSM daemon: {error}"));
         }
         Ok(found)
     }

@@ -50,7 +50,7 @@ impl Coordinator {
             until: hold.record.expiry.map(|expiry| expiry.until),
         };
         Drain {
-            running: self.cx.counts.running.iter().sum(),
+            running: self.cx.counts.running.iter().sum::<u64>() + u64::from(self.cx.table.settling().len),
             lock: self.cx.lock.into(),
             holds: self.holds.iter().map(hold).collect(),
         }

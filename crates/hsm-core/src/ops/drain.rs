@@ -25,7 +25,8 @@ pub struct Hold {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Drain {
-    /// The number of running requests. The drain is complete when it is 0.
+    /// The number of running requests, including recovered ones that a mover may still claim. The drain is
+    /// complete when it is 0.
     pub running: u64,
     /// The operator's lock, which holds never change.
     pub lock: Lock,

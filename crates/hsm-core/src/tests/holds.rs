@@ -73,6 +73,16 @@ fn a_hold_survives_a_restart() {
     assert_eq!(cookies(&s.pass(2), 1), [1]);
 }
 
+#[test]
+fn a_drain_counts_recovered_requests_that_a_mover_may_be_running() {
+    let mut s = Session::new(config());
+    s.recover(vec![(archive(1, ""), None)], true);
+    hold(&mut s, "a", None);
+    assert_eq!(s.core.drain().running, 1);
+    s.pass(60);
+    assert_eq!(s.core.drain().running, 0);
+}
+
 /// The sample has the columns name, value, and the seconds for which the hold lasts after the restart.
 #[test]
 fn stored_holds_last_no_longer_than_requested() {
