@@ -75,7 +75,7 @@ fn a_hold_survives_a_restart() {
 
 #[test]
 fn a_drain_counts_recovered_requests_that_a_mover_may_be_running() {
-    let mut s = Session::new(config());
+    let mut s = Session::new(HsmConfig { settle: Duration::from_secs(12), ..config() });
     s.recover(vec![(archive(1, ""), None)], true);
     hold(&mut s, "a", None);
     assert_eq!(s.core.drain().running, 1);
