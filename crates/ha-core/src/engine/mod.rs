@@ -34,6 +34,7 @@ mod floating;
 mod goals;
 mod groups;
 mod hosts;
+mod hsm;
 mod interrupted_moves;
 mod jobs;
 mod links;

@@ -7,6 +7,7 @@ mod cancel;
 mod copy_search;
 mod decisions;
 mod done;
+mod holds;
 mod invariants;
 mod lifecycle;
 mod mover_policy;
@@ -54,6 +55,7 @@ pub struct Coordinator {
     listed_movers: ListedMovers,
     /// Operators' cancel commands that are in progress.
     bulk_cancels: BTreeMap<AskId, BulkCancel>,
+    holds: holds::Holds,
     /// A mover became available or unavailable in this step.
     availability_changed: bool,
     terminated: bool,
@@ -73,6 +75,7 @@ impl Coordinator {
             store_recovery: None,
             listed_movers: ListedMovers::default(),
             bulk_cancels: BTreeMap::new(),
+            holds: holds::Holds::new(),
             availability_changed: false,
             terminated: false,
         }
