@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use harness::{FailoverGroup, FileSet, Gate, Redis, Request, Testbed};
+use harness::{ASSIGNED, FailoverGroup, FileSet, Gate, REQUESTS, Redis, Request, Signal, Testbed};
 
 use super::{
     A, B, RUNNING_PER_MOVER, check_archived_once, received, settings, start_mover, start_pair, wait_archives,
@@ -70,6 +70,38 @@ fn a_redis_that_restarts_empty_loses_no_request() {
         redis.forget();
         redis.start_again();
     });
+}
+
+/// Redis has lost the running requests, and the MDTs send new ones to the hung daemon. Both kinds are adopted from
+/// the same listing, so the successor must hold them until the mover has claimed its own, but no longer.
+#[test]
+fn after_lost_writes_adopted_requests_are_held_only_until_the_movers_are_back() {
+    let bed = Testbed::start("fo-lost");
+    let mut redis = Redis::start(&bed);
+    let mut group = start_pair(&bed, &settings(&redis));
+    let gate = Gate::closed_for_all(&bed, "copies");
+    let mut slow = start_mover(&bed, "slow", &gate);
+    let files = FileSet::create(&bed, 0..8);
+    files.part(0..3).archive(&Request::default());
+    bed.wait("the mover is copying", || received(&[&slow], "ARCHIVE").len() == RUNNING_PER_MOVER);
+
+    slow.freeze();
+    group.process(A).freeze();
+    redis.ask::<()>(&["DEL", REQUESTS, ASSIGNED]);
+    redis.kill();
+    redis.start_again();
+    files.part(3..8).archive(&Request::default());
+    bed.wait("the MDTs have sent the requests to A", || {
+        files.entries().iter().all(|entry| entry.deliveries == 1)
+    });
+    let idle = start_mover(&bed, "idle", &gate);
+    bed.wait("B has a second mover", || redis.hash("coordinatool_rs_notes").contains_key("mover/idle"));
+    wait_archives(&bed, &group, B, files.len(), 0);
+
+    slow.signal(Signal::CONT);
+    wait_archives(&bed, &group, B, files.len() - 2 * RUNNING_PER_MOVER, 2 * RUNNING_PER_MOVER);
+    gate.open();
+    check_archived_once(&files, &[&slow, &idle]);
 }
 
 #[test]

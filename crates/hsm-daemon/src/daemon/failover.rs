@@ -290,12 +290,7 @@ fn begin_term(term: &failover::Term, intake: &Intake) {
     tracing::info!(target: NOTICE, "becoming the active daemon with epoch {}", term.epoch);
     for Predecessor { name, lustre_client } in &term.predecessors {
         tracing::warn!("taking over from {name}, which has not handed over");
-        let client = lustre_client.as_deref().unwrap_or_default();
-        if term.intact {
-            intake.predecessors().add(client, name);
-        } else {
-            intake.predecessors().add_with_lost_writes(client, name);
-        }
+        intake.predecessors().add(lustre_client.as_deref().unwrap_or_default(), name);
     }
 }
 

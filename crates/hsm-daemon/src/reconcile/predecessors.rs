@@ -38,7 +38,7 @@ pub(crate) struct Predecessor {
     pub registration: Registration,
     /// Whether a reconciliation has been able to adopt its requests.
     pub is_reconciled: bool,
-    /// It stored every request in this daemon's store before dispatching it, so no mover has one that is unknown here.
+    /// It stored every request in this daemon's store before dispatching it, and listed every mover there.
     shares_store: bool,
     /// When it was added, or when its registration was found to be gone.
     since: Instant,
@@ -82,17 +82,12 @@ pub(super) struct Evidence<'a> {
 
 impl Predecessors {
     /// Reports an earlier leader that used the same store as this daemon and may not have deregistered. Its archive and
-    /// restore requests are adopted at once, and its remove requests after `settle_ms`.
+    /// restore requests are adopted at once, and its remove requests after `settle_ms`. If the store may have lost
+    /// writes, the coordinator holds the adopted requests until the movers have claimed theirs.
     ///
     /// `client_uuid` is that daemon's [`super::Intake::client_uuid`]. It may be this daemon's own.
     pub fn add(&self, client_uuid: &str, host: &str) {
         self.insert(Some(client_uuid).filter(|uuid| !uuid.is_empty()), host, true);
-    }
-
-    /// Like [`Self::add`], if the store may have lost that daemon's latest writes. A mover may then be running a request
-    /// that is unknown here, so all requests are adopted only after `settle_ms`.
-    pub fn add_with_lost_writes(&self, client_uuid: &str, host: &str) {
-        self.insert(Some(client_uuid).filter(|uuid| !uuid.is_empty()), host, false);
     }
 
     /// Reports a daemon that left a claim file. Its store is unknown, unless it has also been reported with [`Self::add`].
