@@ -67,6 +67,7 @@ pub const KEYS: &[Key] = &[
     key("redis_tls_key", Owner::Server, None),
     key("failover", Owner::Server, None),
     key("failover_timeout_ms", Owner::Server, None),
+    key("failover_evict_command", Owner::Server, None),
     key("state_dir", Owner::Server, Some("COORDINATOOL_STATE_DIR")),
     key("api_socket", Owner::Both, Some("COORDINATOOL_API_SOCKET")),
     key("api_group", Owner::Server, None),

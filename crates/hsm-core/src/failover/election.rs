@@ -417,8 +417,17 @@ impl Election {
             .iter()
             .filter(|(name, peer)| peer.record.in_term && last.is_none_or(|lease| lease.holder != **name));
         let hung = hung.map(|(name, peer)| (name, &peer.record.identity.lustre_client));
+        let address = |name| {
+            let identity = &self.members.get(name)?.record.identity;
+            identity.mover_address.clone().or_else(|| identity.tls_address.clone())
+        };
         let all = crashed.into_iter().chain(hung);
-        all.map(|(name, client)| Predecessor { name: name.clone(), lustre_client: client.clone() }).collect()
+        all.map(|(name, client)| Predecessor {
+            name: name.clone(),
+            lustre_client: client.clone(),
+            address: address(name),
+        })
+        .collect()
     }
 
     fn exchanged(&mut self, now: Mono, result: Result<Observation, String>, effects: &mut Vec<Effect>) {

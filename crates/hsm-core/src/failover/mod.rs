@@ -147,6 +147,8 @@ pub struct Predecessor {
     pub name: String,
     /// The UUID of its Lustre client mount.
     pub lustre_client: Option<String>,
+    /// `HOST:PORT` of a port on which it has listened.
+    pub address: Option<String>,
 }
 
 /// Why a term must stop.

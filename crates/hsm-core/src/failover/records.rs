@@ -46,6 +46,8 @@ pub struct Identity {
     pub version: String,
     /// `HOST:PORT` of the plain port for movers.
     pub mover_address: Option<String>,
+    /// `HOST:PORT` of the TLS port for movers.
+    pub tls_address: Option<String>,
     /// `HOST:PORT` of the API (`api_listen`).
     pub api_address: Option<String>,
     /// The UUID of its Lustre client mount, under which the MDTs list its requests.

@@ -191,7 +191,7 @@ fn a_paused_daemon_has_stopped_before_the_standby_takes_over() {
     assert!(!site.acts(A) && took <= DEFAULT_TIMEOUT + Duration::from_millis(100), "{took:?}");
     let second = site.term(B);
     assert!(second.epoch > first.epoch && second.intact);
-    assert_eq!(second.predecessors, [Predecessor { name: "a".into(), lustre_client: None }]);
+    assert_eq!(second.predecessors, [Predecessor { name: "a".into(), lustre_client: None, address: None }]);
     assert!(site.until(|site| site.nodes[B].removes) < Duration::from_secs(1), "redis has lost nothing");
 
     site.nodes[A].paused = false;
@@ -226,7 +226,10 @@ fn a_hung_daemon_stays_a_predecessor_in_later_terms() {
     let (second, third) = if site.acts(B) { (B, 2) } else { (2, B) };
     site.finish(second, Finish::Clean { successor: None });
     site.until(|site| site.acts(third));
-    assert_eq!(site.term(third).predecessors, [Predecessor { name: "a".into(), lustre_client: None }]);
+    assert_eq!(
+        site.term(third).predecessors,
+        [Predecessor { name: "a".into(), lustre_client: None, address: None }]
+    );
 }
 
 #[test]

@@ -11,6 +11,7 @@ use super::values::{
 };
 use super::{Loader, Lustre, Note};
 use crate::config::{movers, work_limits};
+use crate::failover::evict::CLIENT_PLACEHOLDER;
 
 /// `LONG_MAX / NS_IN_SEC`: the largest number of seconds that the C coordinatool accepts.
 const MAX_SECONDS: u64 = i64::MAX as u64 / 1_000_000_000;
@@ -32,6 +33,14 @@ impl Loader {
             _ if key.starts_with("redis_") => self.redis.set(key, value, settings)?,
             "failover" => settings.failover.enabled = parse_switch(value)?,
             "failover_timeout_ms" => settings.failover.timeout = millis(1000, 600_000)?,
+            "failover_evict_command" => {
+                if !value.contains(CLIENT_PLACEHOLDER) {
+                    return Err(format!(
+                        "the command must contain `{CLIENT_PLACEHOLDER}`, which stands for the client's UUID"
+                    ));
+                }
+                settings.failover.evict_command = command(value)?;
+            }
             "client_grace_ms" => settings.hsm.client_grace = millis(0, INT_MAX)?,
             "archive_id" => {
                 for id in value.split(',') {

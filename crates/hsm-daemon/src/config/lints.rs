@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 /// Keys whose value is split into words with shell quoting rules.
-const SHELL_QUOTED: [&str; 2] = ["reconcile_command", "restore_ahead"];
+const SHELL_QUOTED: [&str; 3] = ["failover_evict_command", "reconcile_command", "restore_ahead"];
 /// Keys for which repeated lines accumulate. Their parsers reject contradictions.
 const CUMULATIVE: [&str; 6] =
     ["archive_id", "role", "limit_mover", "limit_hint", "limit_user", "redis_sentinel"];

@@ -18,6 +18,7 @@ use super::term::{LustreLink, Resources, Term};
 use super::{Daemon, DaemonError, sole_daemon};
 use crate::api::sockets::Api;
 use crate::failover::elector::{Decision, Elector, Receivers};
+use crate::failover::evict::evict_if_silent;
 use crate::failover::identity::{Bound, identify};
 use crate::failover::{Handle, SwitchoverRequest, forward};
 use crate::reconcile::Intake;
@@ -208,6 +209,7 @@ impl Daemon<'_> {
     ) -> Result<Next, DaemonError> {
         let elector = participant.elector;
         begin_term(elected, &resources.intake);
+        self.evict_silent(&elected.predecessors, resources.intake.client_uuid());
         supervisor::status(&format!("becoming active for {}", self.fsname));
         let mut term = match self.start_elected(resources, link, elected, tenure).await {
             Ok(term) => term,
@@ -253,6 +255,17 @@ impl Daemon<'_> {
         Ok(if signals.stop.was_received() { Next::Exit } else { next })
     }
 
+    /// Starts `failover_evict_command` for the predecessors on other mounts whose host is silent.
+    fn evict_silent(&self, predecessors: &[Predecessor], own_client: Option<String>) {
+        let template = &self.settings.failover.evict_command;
+        if template.is_empty() {
+            return;
+        }
+        for predecessor in predecessors.iter().filter(|other| other.lustre_client != own_client) {
+            tokio::task::spawn_local(evict_if_silent(template.clone(), predecessor.clone()));
+        }
+    }
+
     async fn start_elected(
         &mut self,
         resources: &mut Resources,
@@ -288,7 +301,7 @@ fn end_stale_registration(mount: &CurrentMount) {
 /// Logs the start of a term, and has the requests of its predecessors adopted.
 fn begin_term(term: &failover::Term, intake: &Intake) {
     tracing::info!(target: NOTICE, "becoming the active daemon with epoch {}", term.epoch);
-    for Predecessor { name, lustre_client } in &term.predecessors {
+    for Predecessor { name, lustre_client, .. } in &term.predecessors {
         tracing::warn!("taking over from {name}, which has not handed over");
         intake.predecessors().add(lustre_client.as_deref().unwrap_or_default(), name);
     }

@@ -58,6 +58,7 @@ impl Daemon<'_> {
             }
         }
         self.settings.reconcile = new.reconcile;
+        self.settings.failover.evict_command = new.failover.evict_command;
         tracing::info!(target: NOTICE, "configuration reloaded");
     }
 }
@@ -70,7 +71,8 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
         ("lustre", old.lustre != new.lustre),
         ("fsname", old.fsname != new.fsname),
         ("store", old.store != new.store),
-        ("failover or failover_timeout_ms", old.failover != new.failover),
+        ("failover", old.failover.enabled != new.failover.enabled),
+        ("failover_timeout_ms", old.failover.timeout != new.failover.timeout),
         ("state_dir", old.state_dir != new.state_dir),
         ("redis_host", old.redis != new.redis),
         (

@@ -26,6 +26,7 @@ pub(crate) fn identify(hosts: &str, bound: Bound) -> (String, Identity) {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     };
     let mover_address = bound.plain.map(|plain| address(&host, plain.port()));
+    let tls_address = bound.tls.map(|tls| address(&host, tls.port()));
     let api_address = bound.api.map(|api| {
         let host = if api.ip().is_unspecified() { host.clone() } else { host_of(api, hosts) };
         address(&host, api.port())
@@ -37,6 +38,7 @@ pub(crate) fn identify(hosts: &str, bound: Bound) -> (String, Identity) {
         Identity {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             mover_address,
+            tls_address,
             api_address,
             lustre_client: None,
         },

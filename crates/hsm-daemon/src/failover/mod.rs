@@ -3,6 +3,7 @@
 //! `coordinatool_hsm_core::failover` makes the decisions, and `daemon/failover.rs` starts and finishes the terms.
 
 pub(crate) mod elector;
+pub(crate) mod evict;
 pub(crate) mod forward;
 pub(crate) mod identity;
 
@@ -13,17 +14,19 @@ use coordinatool_hsm_core::ops::{DaemonRole, Failover};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// The failover keys of the configuration.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// `failover`.
     pub enabled: bool,
     /// `failover_timeout_ms`.
     pub timeout: Duration,
+    /// `failover_evict_command`, split into words. Empty if there is none.
+    pub evict_command: Vec<String>,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { enabled: false, timeout: DEFAULT_TIMEOUT }
+        Self { enabled: false, timeout: DEFAULT_TIMEOUT, evict_command: Vec::new() }
     }
 }
 
