@@ -10,6 +10,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::call::{Call, Kind};
@@ -47,6 +49,8 @@ struct Shared {
 struct Queues {
     ends: VecDeque<Call>,
     keepalives: VecDeque<Call>,
+    /// The number of keepalives at the front that belong to a check. See [`Queues::prefer_keepalive`].
+    preferred_keepalives: usize,
     /// Earliest time for the next keepalive.
     keepalive_at: Option<Instant>,
     queries: VecDeque<Call>,
@@ -81,6 +85,9 @@ impl MdtQueue {
     /// Queues a call, or returns it if its queue is full.
     pub(super) fn push(&self, call: Call) -> Result<(), Call> {
         let mut queues = self.0.queues.lock();
+        if let Call::Ask(LustreCall::State { key, .. }) = &call {
+            queues.prefer_keepalive(*key);
+        }
         let (queue, limit, wake) = match call.kind() {
             Kind::End => (&mut queues.ends, MAX_QUEUED_ENDS, &self.0.ends_ready),
             Kind::KeepAlive => (&mut queues.keepalives, MAX_QUEUED_KEEPALIVES, &self.0.ends_ready),
@@ -104,6 +111,22 @@ impl Drop for MdtQueue {
 }
 
 impl Queues {
+    /// Moves the latest keepalive ahead of the periodic ones if it is for this request.
+    ///
+    /// The check of a recovered request consists of a keepalive and then a state query, and a mover waits for both.
+    /// At the same time, every recovered request gets a periodic keepalive. Behind those, the check's reply could
+    /// be too old each time, and no request would be dispatched until all of them were sent.
+    fn prefer_keepalive(&mut self, request: RequestKey) {
+        let is_of_check = matches!(self.keepalives.back(), Some(Call::Ask(LustreCall::KeepAlive { key, .. })) if *key == request);
+        if is_of_check
+            && self.preferred_keepalives < self.keepalives.len()
+            && let Some(call) = self.keepalives.pop_back()
+        {
+            self.keepalives.insert(self.preferred_keepalives, call);
+            self.preferred_keepalives += 1;
+        }
+    }
+
     /// Returns the next step for a thread that handles completions and keepalives. Completions go first.
     fn next(&mut self, now: Instant) -> Next {
         if let Some(end) = self.ends.pop_front() {
@@ -115,6 +138,7 @@ impl Queues {
         }
         match self.keepalives.pop_front() {
             Some(call) => {
+                self.preferred_keepalives = self.preferred_keepalives.saturating_sub(1);
                 self.keepalive_at = Some(now + MIN_KEEPALIVE_INTERVAL);
                 Next::Execute(call)
             }
@@ -148,8 +172,7 @@ impl Shared {
 mod tests {
     use std::sync::mpsc;
 
-    use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
-    use coordinatool_hsm_protocol::lustre_call::LustreCall;
+    use coordinatool_hsm_protocol::action::{Action, ActionItem};
     use lustreapi_sys::Fid;
 
     use super::*;
@@ -232,6 +255,32 @@ mod tests {
         assert_eq!(fill(&end, 2), MAX_QUEUED_ENDS);
         assert_eq!(fill(&state, 1), MAX_QUEUED_QUERIES);
         assert_eq!(fill(&keepalive, 0), MAX_QUEUED_KEEPALIVES);
+    }
+
+    #[test]
+    fn the_keepalives_of_checks_go_before_the_periodic_ones() {
+        let mdt_queue = MdtQueue(Arc::default());
+        let calls = [
+            keepalive(1),
+            keepalive(2),
+            keepalive(3),
+            state(3),
+            state(4),
+            keepalive(5),
+            state(5),
+            keepalive(6),
+        ];
+        for call in calls {
+            mdt_queue.push(call).unwrap();
+        }
+        let mut queues = mdt_queue.0.queues.lock();
+        let mut now = Instant::now();
+        let mut order = Vec::new();
+        while let Next::Execute(call) = queues.next(now) {
+            order.push(cookie(&call));
+            now += MIN_KEEPALIVE_INTERVAL;
+        }
+        assert_eq!((order, queues.preferred_keepalives), (vec![3, 5, 1, 2, 6], 0));
     }
 
     #[test]
