@@ -71,7 +71,11 @@ impl<'bed> Users<'bed> {
         if flags & ARCHIVED == 0 {
             self.submit(Ask::Archive, file);
         } else if !file.is_released {
-            self.submit(Ask::Release, file);
+            match client.request(Ask::Release as u32, 0, 0, &[&file.path], &[]) {
+                // A copytool still has the file open.
+                Err(error) if error.errno() == Some(libc::EBUSY) => return true,
+                result => result.unwrap(),
+            }
             file.is_released = true;
             self.submit(Ask::Restore, file);
         } else if flags & RELEASED != 0 {
