@@ -1,6 +1,8 @@
 #!/bin/bash
 # Demonstrates hierarchical storage management (HSM) on this machine. It needs no Lustre: it runs an embedded
-# Lustre, the daemon, and two movers with an unmodified copytool, and explains each step.
+# Lustre, the daemon, and two movers with an unmodified copytool, and explains each step. The last step
+# shows a standby daemon taking over. It needs redis-server, which this script installs when it runs as root
+# on Debian. Without redis-server, that step is skipped.
 #
 #     -v        list every file and request at the end
 #     --shell   open a shell on a site with simulated users, to try `ctool` yourself
@@ -10,4 +12,9 @@ cd "$(dirname "$0")/.."
 build coordinatool/hsm-daemon,coordinatool/hsm-client \
 	coordinatool-preload lustre-sim lustre-sim-liblustreapi lustre-sim-copytool -- \
 	coordinatool coordinatool-client ctool lustre-sim lustre-sim-copytool hsm-demo
+if [[ " $* " != *" --shell "* ]] && ! command -v redis-server >/dev/null && ((EUID == 0)) && command -v apt-get >/dev/null; then
+	echo "Installing the package redis-server, which the takeover needs ..."
+	{ apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq -y install --no-install-recommends redis-server; } >/dev/null ||
+		echo "Cannot install redis-server." >&2
+fi
 exec "$programs/hsm-demo" "$@"

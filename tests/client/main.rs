@@ -3,6 +3,7 @@
 
 mod command_tree;
 mod connection;
+mod failover;
 mod ha;
 mod ha_manager;
 mod ha_offline;

@@ -1,11 +1,11 @@
 //! `--server`: the API of a daemon or manager on another host, over TLS.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use coordinatool_http_client::address::{HA_PORT, split};
+use coordinatool_http_client::address::{HA_PORT, HSM_PORT, split};
 use coordinatool_http_client::{connect_tcp, connect_tls};
 use coordinatool_tls::pki::{Identity, Paths};
 use rustls::pki_types::ServerName;
@@ -14,12 +14,14 @@ use tokio_rustls::client::TlsStream;
 
 /// Timeout for the TCP connection and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same timeout for a host that has peers.
+const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const HEADING: &str = "Remote access";
 
 /// The options that select a remote server and the client certificate.
 #[derive(Debug, Clone, Default, Args)]
 pub struct RemoteOptions {
-    /// Connect to this host over TLS; with a comma-separated list, use the first host that responds
+    /// Connect to this host over TLS; with a comma-separated list, use the active daemon or the leader
     #[arg(long, global = true, value_name = "HOST[:PORT]", conflicts_with = "socket", help_heading = HEADING)]
     pub server: Option<String>,
     /// Client certificate NAME.crt, with NAME.key and ca.crt in the same directory [default:
@@ -40,20 +42,21 @@ impl RemoteOptions {
                 .ok_or_else(|| format!("invalid --server {one:?}: expected HOST or HOST:PORT"))
         };
         let servers = server.split(',').map(parse).collect::<Result<_, _>>()?;
-        let configured = self
-            .certificate
-            .clone()
-            .or_else(|| std::env::var_os("COORDINATOOL_CERTIFICATE").map(PathBuf::from));
-        let certificate = configured.unwrap_or_else(|| "/etc/coordinatool/tls/client.crt".into());
-        let paths = Paths::beside(&certificate);
-        let identity = Identity::load(&paths).map_err(|error| {
-            format!(
-                "{error}; create a client certificate with `ctool cert issue NAME --role admin` and \
-                 pass it with --certificate FILE"
-            )
-        })?;
-        Ok(Some(Remote { servers, identity }))
+        Ok(Some(Remote::new(servers, load_identity(self.certificate.as_deref())?)))
     }
+}
+
+/// Loads the client certificate given with `--certificate`, or else the default one.
+pub(crate) fn load_identity(given: Option<&Path>) -> Result<Identity, String> {
+    let configured =
+        given.map(Path::to_owned).or_else(|| std::env::var_os("COORDINATOOL_CERTIFICATE").map(PathBuf::from));
+    let certificate = configured.unwrap_or_else(|| "/etc/coordinatool/tls/client.crt".into());
+    Identity::load(&Paths::beside(&certificate)).map_err(|error| {
+        format!(
+            "{error}; create a client certificate with `ctool cert issue NAME --role admin` and \
+             pass it with --certificate FILE"
+        )
+    })
 }
 
 /// The addresses of a remote API, and the certificate to present to it.
@@ -61,13 +64,46 @@ impl RemoteOptions {
 pub struct Remote {
     servers: Vec<(ServerName<'static>, u16)>,
     identity: Identity,
+    connect_timeout: Duration,
+}
+
+/// Compares the addresses.
+impl PartialEq for Remote {
+    fn eq(&self, other: &Self) -> bool {
+        self.servers == other.servers
+    }
+}
+
+impl Eq for Remote {}
+
+fn parse_location(location: &str, default_port: u16) -> Option<(ServerName<'static>, u16)> {
+    split(location.strip_prefix("https://")?.split('/').next()?, default_port)
 }
 
 impl Remote {
+    fn new(servers: Vec<(ServerName<'static>, u16)>, identity: Identity) -> Self {
+        let connect_timeout = if servers.len() > 1 { PEER_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
+        Self { servers, identity, connect_timeout }
+    }
+
+    /// Returns the active HSM daemon that a standby named in its `Location` header. Like any server, it must have
+    /// a certificate for that name from the authority of `identity`.
+    pub(super) fn of_daemon(location: &str, identity: Identity) -> Option<Self> {
+        let servers = vec![parse_location(location, HSM_PORT)?];
+        Some(Self { servers, identity, connect_timeout: PEER_CONNECT_TIMEOUT })
+    }
+
+    pub(super) fn each_host(&self) -> impl Iterator<Item = Self> {
+        self.servers.iter().map(|server| Self { servers: vec![server.clone()], ..self.clone() })
+    }
+
+    pub(super) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
     /// Returns the leader that a standby named in its `Location` header.
     pub(super) fn redirected(&self, location: &str) -> Option<Self> {
-        let server = split(location.strip_prefix("https://")?.split('/').next()?, HA_PORT)?;
-        Some(Self { servers: vec![server], identity: self.identity.clone() })
+        Some(Self::new(vec![parse_location(location, HA_PORT)?], self.identity.clone()))
     }
 
     /// Returns whether several managers were given.
@@ -76,7 +112,6 @@ impl Remote {
     }
 
     pub(super) async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
-        let timeout = if self.has_standbys() { CONNECT_TIMEOUT / 5 } else { CONNECT_TIMEOUT };
         let mut failed = io::ErrorKind::NotFound.into();
         for (host, port) in &self.servers {
             let connect = async {
@@ -84,7 +119,7 @@ impl Remote {
                 let stream = connect_tcp((&*host.to_str(), *port)).await?;
                 connect_tls(stream, host.clone(), config).await
             };
-            failed = match tokio::time::timeout(timeout, connect).await {
+            failed = match tokio::time::timeout(self.connect_timeout, connect).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => error,
                 Err(_) => io::ErrorKind::TimedOut.into(),

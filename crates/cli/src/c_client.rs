@@ -4,17 +4,18 @@
 
 use std::ffi::OsString;
 use std::io::{self, BufReader, IsTerminal, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use coordinatool_base::config::Verbosity;
+use coordinatool_base::config::{Verbosity, parse_switch};
 use coordinatool_cli_common::console::print_error;
 use coordinatool_hsm_protocol::message::{Ehlo, Features};
 use coordinatool_hsm_protocol::wire::client::{ServerMessage, parse_reply, write_lock, write_status};
 use coordinatool_tls::mover::{Asking, server_name};
 
 use crate::args::{Command, Mode, Options};
-use crate::connection::{Connection, ConnectionError, Target, Way};
+use crate::connection::{Connection, ConnectionError, Target, Way, connect_to_any};
 use crate::output::Output;
 use crate::queue::{QueueError, Queuer};
 use crate::settings::{Settings, Surroundings};
@@ -99,7 +100,7 @@ fn start_log(verbosity: Verbosity) {
 /// Runs the selected mode. Returns `Ok(false)` for a failure that has already been reported.
 fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) -> Result<bool, String> {
     let timeout = options.timeout.map(|seconds| Duration::from_secs(seconds.into()));
-    let target = target(settings, timeout)?;
+    let targets = targets(options, settings, timeout)?;
     let ehlo = Ehlo {
         id: options.client_id.clone(),
         fsname: None,
@@ -107,8 +108,8 @@ fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) 
         hai_list: None,
         features: Features::default(),
     };
-    let advice = |error: &ConnectionError| advice(error, &target, settings);
-    let connect = || target.connect(&ehlo).map_err(|error| error.to_string() + &advice(&error));
+    let advice = |error: &ConnectionError| advice(error, &targets, settings);
+    let connect = || connect_to_any(&targets, &ehlo).map_err(|error| error.to_string() + &advice(&error));
     match options.mode {
         Mode::Status | Mode::Lock(_) => {
             let asked = send_status_or_lock(&mut connect()?, options, settings, output);
@@ -120,12 +121,14 @@ fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) 
             let ended = mover::run(&mut connection, settings, done, options.iterations, output);
             ended.map(|()| true).map_err(|error| error.to_string())
         }
-        Mode::Queue => queue(&mut Queuer::new(&target, &ehlo, options.fsname.as_deref()), &advice, output),
+        Mode::Queue => {
+            queue(&mut Queuer::for_any(&targets, &ehlo, options.fsname.as_deref()), &advice, output)
+        }
     }
 }
 
 /// Returns troubleshooting advice for an unreachable server, or an empty string if the error needs none.
-fn advice(error: &ConnectionError, target: &Target, settings: &Settings) -> String {
+fn advice(error: &ConnectionError, targets: &[Target], settings: &Settings) -> String {
     if !matches!(error, ConnectionError::GaveUp { .. } | ConnectionError::Unknown { .. }) {
         return String::new();
     }
@@ -136,9 +139,11 @@ fn advice(error: &ConnectionError, target: &Target, settings: &Settings) -> Stri
         "No host or port is configured, so the default was used; pass -H HOST, or set `host HOST` \
              in /etc/coordinatool.conf"
     };
-    let check = match (error, &target.way) {
+    let check = match (error, targets) {
         (ConnectionError::Unknown { .. }, _) => "",
-        (_, Way::Local(_)) => "Check that the daemon is running: systemctl status 'coordinatool*'. ",
+        (_, [Target { way: Way::Local(_), .. }]) => {
+            "Check that the daemon is running: systemctl status 'coordinatool*'. A standby has no local socket. "
+        }
         _ => {
             "Check that the daemon is running on that host (systemctl status 'coordinatool*'), \
                  that it listens on this port, and that no firewall blocks the port. "
@@ -147,26 +152,46 @@ fn advice(error: &ConnectionError, target: &Target, settings: &Settings) -> Stri
     format!("\n{check}{choice}.")
 }
 
-/// Chooses the server address and the transport: local socket, TLS or plain TCP.
-fn target(settings: &Settings, timeout: Option<Duration>) -> Result<Target, String> {
-    let plain = Target { host: settings.host.clone(), port: settings.port.clone(), way: Way::Plain, timeout };
+/// Returns the servers to try, in order: a local socket, or the configured hosts.
+fn targets(options: &Options, settings: &Settings, timeout: Option<Duration>) -> Result<Vec<Target>, String> {
+    let local = |socket: PathBuf| {
+        let host = socket.display().to_string();
+        Target { host, port: settings.port.clone(), way: Way::Local(socket), timeout }
+    };
     if settings.host.starts_with('/') {
-        let way = Way::Local(settings.host.clone().into());
-        return Ok(Target { way, ..plain });
+        return Ok(vec![local(settings.host.clone().into())]);
     }
+    let mut targets = Vec::new();
     if !settings.server_set
         && let Some(socket) = local::find(&settings.local_socket, &settings.host)?
     {
-        return Ok(Target { host: socket.display().to_string(), way: Way::Local(socket), ..plain });
+        targets.push(local(socket));
+        // A standby has no local socket, but its port leads to the active daemon.
+        let failover = settings::daemon_value(options, &System, "failover");
+        if failover.is_none_or(|value| parse_switch(&value) != Ok(true)) {
+            return Ok(targets);
+        }
     }
+    let mut hosts = settings::hosts(&settings.host);
+    if hosts.is_empty() {
+        hosts.push(&settings.host);
+    }
+    for host in hosts {
+        targets.push(tcp_target(host, settings, timeout)?);
+    }
+    Ok(targets)
+}
+
+/// Chooses the transport to a host: TLS or plain TCP.
+fn tcp_target(host: &str, settings: &Settings, timeout: Option<Duration>) -> Result<Target, String> {
+    let plain = Target { host: host.to_owned(), port: settings.port.clone(), way: Way::Plain, timeout };
     let Some(credentials) = settings.security.credentials(Asking::Anybody)? else { return Ok(plain) };
-    let name =
-        server_name(settings.security.server_name.as_deref().unwrap_or(&settings.host)).map_err(|error| {
-            format!(
-                "invalid host name for TLS: {error}; set tls_server_name to the name in the server's \
+    let name = server_name(settings.security.server_name.as_deref().unwrap_or(host)).map_err(|error| {
+        format!(
+            "invalid host name for TLS: {error}; set tls_server_name to the name in the server's \
                  certificate"
-            )
-        })?;
+        )
+    })?;
     let config = credentials.load().map_err(|error| format!("cannot load the TLS credentials: {error}"))?;
     let way = Way::Tls { config: std::sync::Arc::new(config), name };
     Ok(Target { port: settings.security.port.clone(), way, ..plain })

@@ -24,6 +24,9 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// With several hosts, the timeout for each step of connecting to one. It grows by this much in each round, so that
+/// a silent host is skipped quickly and a slow one is still reached.
+const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum timeout for the TLS handshake and the reply to `ehlo`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default timeout for each read of a pending reply and for each write. `--timeout` overrides it.
@@ -130,6 +133,68 @@ enum AttemptError {
     Permanent(ConnectionError),
 }
 
+/// Like [`Target::connect`], for the first of several servers that completes the handshake. A standby forwards a
+/// plain connection to the active daemon, and closes a TLS connection.
+pub(crate) fn connect_to_any(targets: &[Target], ehlo: &Ehlo) -> Result<Connection, ConnectionError> {
+    let begin = Instant::now();
+    let mut pause = FIRST_RETRY_DELAY;
+    let mut last_logged = String::new();
+    let limit = targets.first().and_then(|target| target.timeout);
+    let mut host_timeout = (targets.len() > 1).then_some(FIRST_HOST_TIMEOUT);
+    loop {
+        let reason = match attempt_each(targets, ehlo, host_timeout) {
+            Ok(connection) => return Ok(connection),
+            Err(AttemptError::Permanent(error)) => return Err(error),
+            Err(AttemptError::Transient(reason)) => reason,
+        };
+        let wait = match limit {
+            None => pause,
+            Some(timeout) => match timeout.checked_sub(begin.elapsed()) {
+                Some(left) if !left.is_zero() => left.min(pause),
+                _ => return Err(ConnectionError::GaveUp { seconds: timeout.as_secs(), reason }),
+            },
+        };
+        if reason != last_logged {
+            match limit {
+                None => tracing::warn!(
+                    "{reason}; retrying until the server responds (use --timeout SECONDS to \
+                             set a limit)"
+                ),
+                Some(timeout) => {
+                    tracing::warn!("{reason}; retrying for up to {} s", timeout.as_secs())
+                }
+            }
+            last_logged = reason;
+        }
+        thread::sleep(wait);
+        host_timeout = host_timeout.map(|timeout| REPLY_TIMEOUT.min(timeout + FIRST_HOST_TIMEOUT));
+        pause = MAX_RETRY_DELAY.min(pause * 2);
+    }
+}
+
+/// Tries each server once. A name that does not resolve is a permanent error only if no name resolves.
+fn attempt_each(
+    targets: &[Target],
+    ehlo: &Ehlo,
+    host_timeout: Option<Duration>,
+) -> Result<Connection, AttemptError> {
+    let mut reasons = Vec::new();
+    let mut unknown_names = 0;
+    for target in targets {
+        match target.attempt(ehlo, host_timeout) {
+            Err(AttemptError::Transient(reason)) => reasons.push(reason),
+            Err(AttemptError::Permanent(error @ ConnectionError::Unknown { .. }))
+                if unknown_names + 1 < targets.len() =>
+            {
+                unknown_names += 1;
+                reasons.push(error.to_string());
+            }
+            result => return result,
+        }
+    }
+    Err(AttemptError::Transient(reasons.join("; ")))
+}
+
 impl Target {
     /// Connects to the first address that accepts, and sends `ehlo`.
     ///
@@ -140,56 +205,28 @@ impl Target {
     /// # Errors
     /// Fails when the timeout expires, or immediately if a retry cannot help.
     pub fn connect(&self, ehlo: &Ehlo) -> Result<Connection, ConnectionError> {
-        let begin = Instant::now();
-        let mut pause = FIRST_RETRY_DELAY;
-        let mut last_logged = String::new();
-        loop {
-            let reason = match self.attempt(ehlo) {
-                Ok(connection) => return Ok(connection),
-                Err(AttemptError::Permanent(error)) => return Err(error),
-                Err(AttemptError::Transient(reason)) => reason,
-            };
-            let wait = match self.timeout {
-                None => pause,
-                Some(timeout) => match timeout.checked_sub(begin.elapsed()) {
-                    Some(left) if !left.is_zero() => left.min(pause),
-                    _ => return Err(ConnectionError::GaveUp { seconds: timeout.as_secs(), reason }),
-                },
-            };
-            if reason != last_logged {
-                match self.timeout {
-                    None => tracing::warn!(
-                        "{reason}; retrying until the server responds (use --timeout SECONDS to \
-                             set a limit)"
-                    ),
-                    Some(timeout) => {
-                        tracing::warn!("{reason}; retrying for up to {} s", timeout.as_secs())
-                    }
-                }
-                last_logged = reason;
-            }
-            thread::sleep(wait);
-            pause = MAX_RETRY_DELAY.min(pause * 2);
-        }
+        connect_to_any(std::slice::from_ref(self), ehlo)
     }
 
-    fn attempt(&self, ehlo: &Ehlo) -> Result<Connection, AttemptError> {
+    fn attempt(&self, ehlo: &Ehlo, host_timeout: Option<Duration>) -> Result<Connection, AttemptError> {
         let reply_timeout = self.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(REPLY_TIMEOUT);
+        let handshake_timeout = host_timeout.unwrap_or(reply_timeout.max(HANDSHAKE_TIMEOUT));
+        let connect_timeout = host_timeout.map_or(CONNECT_TIMEOUT, |timeout| timeout.min(CONNECT_TIMEOUT));
         if let Way::Local(path) = &self.way {
             let stream = UnixStream::connect(path).map_err(|error| {
                 AttemptError::Transient(format!("cannot connect to {}: {error}", path.display()))
             })?;
             let peer = Peer { name: path.display().to_string(), address: None };
-            return Connection::handshake(Stream::Unix(stream), peer, reply_timeout, ehlo);
+            return Connection::handshake(Stream::Unix(stream), peer, reply_timeout, handshake_timeout, ehlo);
         }
         let mut failures = Vec::new();
         for address in self.addresses()? {
-            match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
+            match TcpStream::connect_timeout(&address, connect_timeout) {
                 Ok(stream) => {
                     tracing::info!("connected to {} ({address})", self.host);
                     let peer = Peer { name: self.host.clone(), address: Some(address) };
-                    let stream = self.secure(stream, &peer, reply_timeout)?;
-                    return Connection::handshake(stream, peer, reply_timeout, ehlo);
+                    let stream = self.secure(stream, &peer, handshake_timeout)?;
+                    return Connection::handshake(stream, peer, reply_timeout, handshake_timeout, ehlo);
                 }
                 Err(error) => failures.push(format!("{address}: {error}")),
             }
@@ -204,22 +241,16 @@ impl Target {
         )))
     }
 
-    fn secure(
-        &self,
-        stream: TcpStream,
-        peer: &Peer,
-        reply_timeout: Duration,
-    ) -> Result<Stream, AttemptError> {
+    fn secure(&self, stream: TcpStream, peer: &Peer, timeout: Duration) -> Result<Stream, AttemptError> {
         let Way::Tls { config, name } = &self.way else { return Ok(Stream::Tcp(stream)) };
-        let secured =
-            Stream::tls(stream, Arc::clone(config), name.clone(), reply_timeout.max(HANDSHAKE_TIMEOUT));
+        let secured = Stream::tls(stream, Arc::clone(config), name.clone(), timeout);
         secured.map_err(|error| match distrust(&error) {
             Some(reason) => {
                 AttemptError::Permanent(ConnectionError::Distrust { server: peer.clone(), reason })
             }
             None if error.kind() == io::ErrorKind::UnexpectedEof => AttemptError::Transient(format!(
                 "{peer} closed the connection during the TLS handshake; check that this is its TLS \
-                     port"
+                     port, and that `host` lists all daemons if it is a standby"
             )),
             None => AttemptError::Transient(format!("the TLS handshake with {peer} failed: {error}")),
         })
@@ -256,6 +287,7 @@ impl Connection {
         stream: Stream,
         peer: Peer,
         reply_timeout: Duration,
+        handshake_timeout: Duration,
         ehlo: &Ehlo,
     ) -> Result<Self, AttemptError> {
         let limits = Limits { message_bytes: MAX_RESPONSE_BYTES, ..Limits::default() };
@@ -272,8 +304,7 @@ impl Connection {
             .map_err(|error| AttemptError::Transient(connection.io(error).to_string()))?;
         let mut message = Vec::new();
         write_ehlo(ehlo, &mut message);
-        let patience = Some(reply_timeout.max(HANDSHAKE_TIMEOUT));
-        let reply = connection.send(&message).and_then(|()| connection.receive(patience));
+        let reply = connection.send(&message).and_then(|()| connection.receive(Some(handshake_timeout)));
         let reply = reply.map_err(|error| match error {
             ConnectionError::Nonsense { .. } | ConnectionError::Distrust { .. } => {
                 AttemptError::Permanent(error)

@@ -45,7 +45,7 @@ Modes:
 
 Options:
   -c, --config FILE    configuration file (default: /etc/coordinatool.conf)
-  -H, --host HOST      host of the daemon
+  -H, --host HOST      host of the daemon, or a comma-separated list
   -p, --port PORT      port of the daemon
   -I, --client-id ID   with -R or --drain: act as this mover
   -A, --archive ID     with -R or --drain: accept this archive id (repeatable)

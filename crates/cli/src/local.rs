@@ -6,7 +6,7 @@
 //! administrator.
 
 use std::io;
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
@@ -88,6 +88,13 @@ fn classify_host(host: &str) -> HostKind {
         }
         Err(_) => HostKind::Remote,
     }
+}
+
+/// Returns whether the value of `host` is a socket path, or has an entry that resolves to an address of this host.
+pub(crate) fn includes_this_host(list: &str) -> bool {
+    let resolve = |name: &str| (name, 0).to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
+    let mut addresses = crate::settings::hosts(list).into_iter().flat_map(resolve);
+    list.starts_with('/') || addresses.any(|address| is_own(&address.ip()))
 }
 
 /// Returns whether an address belongs to this host. Only local addresses can be bound.

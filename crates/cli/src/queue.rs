@@ -10,7 +10,7 @@ use coordinatool_hsm_protocol::message::Ehlo;
 use coordinatool_hsm_protocol::wire::client::{Failure, QueueWriter, ServerMessage, parse_reply};
 use coordinatool_lustre::active_requests::{Data, Line, Lines, LogStatus, Record, State};
 
-use super::connection::{Connection, ConnectionError, Target};
+use super::connection::{Connection, ConnectionError, Target, connect_to_any};
 
 /// The maximum number of requests in one message.
 pub const ITEMS: usize = 1000;
@@ -165,7 +165,7 @@ struct Message {
 /// Submits requests to the server.
 #[derive(Debug)]
 pub struct Queuer<'a> {
-    target: &'a Target,
+    targets: &'a [Target],
     ehlo: &'a Ehlo,
     fsname: Option<&'a str>,
     connection: Option<Connection>,
@@ -181,9 +181,14 @@ pub struct Queuer<'a> {
 impl<'a> Queuer<'a> {
     /// Creates a queuer. It connects only when it has a request to send.
     pub fn new(target: &'a Target, ehlo: &'a Ehlo, fsname: Option<&'a str>) -> Self {
+        Self::for_any(std::slice::from_ref(target), ehlo, fsname)
+    }
+
+    /// Like [`Self::new`], for the first of several servers that accepts the connection.
+    pub(crate) fn for_any(targets: &'a [Target], ehlo: &'a Ehlo, fsname: Option<&'a str>) -> Self {
         let progress = io::stderr().is_terminal().then(Instant::now);
         Self {
-            target,
+            targets,
             ehlo,
             fsname,
             connection: None,
@@ -296,7 +301,7 @@ impl<'a> Queuer<'a> {
         }
         let connection = match &mut self.connection {
             Some(connection) => connection,
-            none => none.insert(self.target.connect(self.ehlo)?),
+            none => none.insert(connect_to_any(self.targets, self.ehlo)?),
         };
         let sent = connection.send(bytes);
         bytes.clear();

@@ -18,7 +18,7 @@ pub const MAX_FILE: u64 = 1 << 20;
 /// The effective settings of one run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// The server's host name or address.
+    /// The server's host name or address, or a comma-separated list of them.
     pub host: String,
     /// The server's port number or service name.
     pub port: String,
@@ -88,11 +88,7 @@ impl Settings {
         warnings: &mut Vec<Problem>,
     ) -> Result<Self, Problem> {
         let mut settings = Self::default();
-        let (path, needed) = match (&options.config, surroundings.variable(CONF_ENV)) {
-            (Some(path), _) => (path.clone(), true),
-            (None, Some(path)) => (text(CONF_ENV, path)?, true),
-            (None, None) => (DEFAULT_PATH.to_owned(), false),
-        };
+        let (path, needed) = file_path(options, surroundings)?;
         match surroundings.file(&path) {
             Ok(content) => settings.read_file(&path, &content, warnings)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound && !needed => {}
@@ -159,6 +155,37 @@ impl Settings {
         }
         Ok(())
     }
+}
+
+/// Returns the path of the configuration file, and whether the user chose it.
+pub(crate) fn file_path(
+    options: &Options,
+    surroundings: &dyn Surroundings,
+) -> Result<(String, bool), Problem> {
+    Ok(match (&options.config, surroundings.variable(CONF_ENV)) {
+        (Some(path), _) => (path.clone(), true),
+        (None, Some(path)) => (text(CONF_ENV, path)?, true),
+        (None, None) => (DEFAULT_PATH.to_owned(), false),
+    })
+}
+
+/// Returns the value of one of the daemon's keys, if the configuration file is readable and sets it.
+pub(crate) fn daemon_value(options: &Options, surroundings: &dyn Surroundings, name: &str) -> Option<String> {
+    let content = surroundings.file(&file_path(options, surroundings).ok()?.0).ok()?;
+    let mut found = None;
+    for line in lines(&decode(&content)) {
+        if let LineKind::Pair { key, value } = line.kind
+            && keys::find(key).is_some_and(|key| key.name == name)
+        {
+            found = Some(value.to_owned());
+        }
+    }
+    found
+}
+
+/// Splits the value of `host` into its entries.
+pub(crate) fn hosts(list: &str) -> Vec<&str> {
+    list.split(',').map(str::trim).filter(|host| !host.is_empty()).collect()
 }
 
 fn text(name: &str, value: OsString) -> Result<String, Problem> {

@@ -1,7 +1,7 @@
 //! `ctool status`: the status of every HSM daemon and the HA manager on one host.
 
 use std::io::{self, IsTerminal};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::System;
-use crate::hsm::{Daemon, Outcome, Run, Stop, block_on, live, parse_response, print_json, which_daemon};
+use crate::hsm::failover::{STATUS_TAKEOVER_TIMEOUT, query_status, render_status};
+use crate::hsm::{Daemon, Outcome, Run, Stop, block_on, print_json, which_daemon};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -37,12 +38,12 @@ pub struct Options {
     /// Socket of the HA manager [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
     #[cfg(feature = "ha")]
     #[arg(long, value_name = "PATH", conflicts_with = "server")]
-    ha_socket: Option<std::path::PathBuf>,
+    ha_socket: Option<PathBuf>,
     #[command(flatten)]
     daemon: Daemon,
 }
 
-/// The combined status. Each service's part is the API's response, unchanged.
+/// The combined status. Each service's part is the API's response, unchanged, unless only a standby responded.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -87,10 +88,14 @@ async fn collect(options: &Options) -> Result<Report, Stop> {
         }
         Err(usage) => return Err(usage),
     };
-    for api in daemons {
-        match query(&api, "/api/v1/hsm/status").await {
+    let Daemon { place, remote } = &options.daemon;
+    let listed =
+        daemons.is_empty().then(|| which_daemon::listed_api(place, remote.certificate.as_deref())).flatten();
+    let is_remote = server.is_some() || listed.is_some();
+    for api in daemons.into_iter().chain(listed) {
+        match with_timeout(query_status(&api, STATUS_TAKEOVER_TIMEOUT)).await {
             Ok(status) => report.hsm.push(status),
-            Err(error) if server.is_some() && is_not_served(&error) => {}
+            Err(error) if is_remote && is_not_served(&error) => {}
             Err(error) => report.errors.push(Stop::from(error).message().to_owned()),
         }
     }
@@ -99,7 +104,7 @@ async fn collect(options: &Options) -> Result<Report, Stop> {
         coordinatool_cli_ha::configured_manager(options.ha_socket.clone(), &options.daemon.remote)
             .map_err(Stop::Usage)?
     {
-        match query(&api, "/api/v1/ha/status").await {
+        match with_timeout(api.get("/api/v1/ha/status")).await {
             Ok(status) => report.ha = Some(status),
             Err(error) if server.is_some() && is_not_served(&error) => {}
             Err(error) => report.errors.push(error.to_string()),
@@ -120,9 +125,9 @@ async fn collect(options: &Options) -> Result<Report, Stop> {
     Ok(report)
 }
 
-async fn query(api: &Api, path: &str) -> Result<Value, ApiError> {
+async fn with_timeout(query: impl Future<Output = Result<Value, ApiError>>) -> Result<Value, ApiError> {
     let timed_out = || ApiError::Lost(format!("no response within {} s", QUERY_TIMEOUT.as_secs()));
-    tokio::time::timeout(QUERY_TIMEOUT, api.get(path)).await.map_err(|_| timed_out())?
+    tokio::time::timeout(QUERY_TIMEOUT, query).await.map_err(|_| timed_out())?
 }
 
 /// Returns whether a remote host does not offer this API: the port is closed, or belongs to the other service.
@@ -141,14 +146,20 @@ fn hsm_daemons(daemon: &Daemon, errors: &mut Vec<String>) -> Result<Vec<Api>, St
     if daemon.remote.server.is_some() || daemon.place.socket.is_some() || daemon.place.fs.is_some() {
         return Ok(vec![daemon.api(&[])?]);
     }
-    match which_daemon::settings(&daemon.place, &System)?.api_socket {
-        Some(socket) if socket.eq_ignore_ascii_case("none") => Ok(Vec::new()),
-        Some(socket) => Ok(vec![Api::new(Path::new(&socket))]),
-        None => Ok(local_daemons(Path::new(DIRECTORY), Path::new(ENABLED), errors)),
-    }
+    let sockets = match which_daemon::settings(&daemon.place, &System)?.api_socket {
+        Some(socket) if socket.eq_ignore_ascii_case("none") => Vec::new(),
+        Some(socket) => vec![socket.into()],
+        None => local_daemons(Path::new(DIRECTORY), Path::new(ENABLED), errors),
+    };
+    let certificate = &daemon.remote.certificate;
+    Ok(match sockets.as_slice() {
+        [only] => vec![which_daemon::api_at(only.clone(), &daemon.place, certificate.as_deref())],
+        // The configuration's list of hosts belongs to only one of these daemons.
+        _ => sockets.into_iter().map(|socket| Api::hsm(Some(socket), None, certificate.clone())).collect(),
+    })
 }
 
-fn local_daemons(socket_directory: &Path, enabled: &Path, errors: &mut Vec<String>) -> Vec<Api> {
+fn local_daemons(socket_directory: &Path, enabled: &Path, errors: &mut Vec<String>) -> Vec<PathBuf> {
     const PLAIN_UNIT: &str = "coordinatool.service";
     let found = sockets(socket_directory, HSM_PREFIX);
     let mut units = enabled_instances(enabled);
@@ -162,7 +173,7 @@ fn local_daemons(socket_directory: &Path, enabled: &Path, errors: &mut Vec<Strin
             units.join(" ")
         ));
     }
-    found.iter().map(|socket| Api::new(&socket.path)).collect()
+    found.into_iter().map(|socket| socket.path).collect()
 }
 
 impl Report {
@@ -170,8 +181,8 @@ impl Report {
     fn render(&mut self) -> String {
         let mut sections = Vec::new();
         for status in &self.hsm {
-            match parse_response(status) {
-                Ok(status) => sections.push(format!("== HSM ==\n{}", live::overview(&status, columns()))),
+            match render_status(status, columns()) {
+                Ok(text) => sections.push(format!("== HSM ==\n{text}")),
                 Err(error) => self.errors.push(error.message().to_owned()),
             }
         }

@@ -71,6 +71,7 @@ pub enum Command {
     #[command(after_help = examples(&[
         ("Watch the queues and the throughput", "ctool hsm top"),
         ("Stop dispatching requests, for maintenance of the archive", "ctool hsm lock"),
+        ("Hand over to a standby, for maintenance of this host", "ctool hsm switchover"),
     ]))]
     Hsm(WithDaemon<DaemonCommand>),
 

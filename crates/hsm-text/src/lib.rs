@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use coordinatool_base::duration::{ago, span};
 use coordinatool_base::text::one_line;
-use coordinatool_hsm_core::ops::{AtMdt, Attempt, Data, Ended, Explanation, FileReport};
+use coordinatool_hsm_core::ops::{
+    AtMdt, Attempt, Daemon, DaemonRole, Data, Ended, Explanation, Failover, FileReport,
+};
 
 /// The maximum number of characters of request data in a table cell.
 const MAX_DATA_CHARS: usize = 40;
@@ -39,6 +41,24 @@ pub fn milliseconds(time: u64) -> String {
 pub fn took(from: i64, to: i64) -> String {
     let time = Duration::from_nanos(to.saturating_sub(from).max(0).unsigned_abs());
     if time.as_secs() < 10 { format!("{:.1} s", time.as_secs_f64()) } else { span(time) }
+}
+
+/// Returns the name of a daemon's role in a failover group.
+pub fn daemon_role(role: DaemonRole) -> &'static str {
+    match role {
+        DaemonRole::Active => "active",
+        DaemonRole::Standby => "standby",
+    }
+}
+
+/// Describes a daemon's problem or temporary state. The result is empty in normal operation.
+pub fn daemon_note(failover: &Failover, daemon: &Daemon) -> String {
+    match (&daemon.problem, daemon.role) {
+        (Some(problem), _) => one_line(problem),
+        (None, DaemonRole::Active) if !failover.serving => "recovering the queue".to_owned(),
+        (None, DaemonRole::Active) if failover.removes_held => "holding remove requests".to_owned(),
+        (None, _) => String::new(),
+    }
 }
 
 /// Explains the state of the requests of a file. `moment` formats a time, given in nanoseconds since the epoch.

@@ -91,7 +91,7 @@ fn needed(path: &[&str]) -> Permission {
         | ["hsm", "archives", _, "resume"]
         | ["hsm", "dead-letters", "retry"]
         | ["hsm", "reconcile", "run"]
-        | ["hsm", "cancel"] => Permission::Operate,
+        | ["hsm", "cancel" | "switchover"] => Permission::Operate,
         _ => Permission::Administer,
     }
 }
@@ -134,6 +134,8 @@ mod tests {
             (Administer, "/api/v1/ha/takeover", "anna", "lustre", true),
             (Read, "/api/v1/hsm/reconcile/run", "anna", "", false),
             (Operate, "/api/v1/hsm/reconcile/run", "anna", "", true),
+            (Read, "/api/v1/hsm/switchover", "anna", "", false),
+            (Operate, "/api/v1/hsm/switchover", "anna", "", true),
             (Operate, "/api/v1/hsm/reconcile", "anna", "lustre", false),
             (Administer, "/hosts/h", "anna", "lustre", false),
             (Read, "/api/v1/ha/commands/7/pause", "anna", "", false),

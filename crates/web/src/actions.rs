@@ -134,6 +134,7 @@ static VERBS: &[Verb] = &[
     verb(&[Failed], "forget", "Forget", Administrator, "Removes the failed requests from the list without retrying them."),
     verb(&[Request], "cancel", "Cancel", Operator, "Cancels all requests for this file. Processes that are waiting to read it get an error."),
     verb(&[Daemon], "lock", "Lock or unlock", Administrator, "While the daemon is locked, it dispatches no requests."),
+    verb(&[Daemon], "switchover", "Switch over", Operator, "Makes a standby the active daemon. The current daemon becomes a standby, and running copies continue."),
 ];
 
 /// Returns the verbs that `role` may use on objects of `scope`.
@@ -246,6 +247,12 @@ impl Action {
             "power" => vec![("status", "Query status"), ("on", "On"), ("off", "Off")],
             "limit" => ["1", "2", "4", "8", "16", "32", "64", "none"].map(|most| (most, most)).into(),
             "lock" => vec![("locked", "Lock"), ("unlocked", "Unlock")],
+            "switchover" => {
+                let group = site.daemons.get(&at)?.status.as_ref()?.failover.iter();
+                let healthy = group.flat_map(|group| group.standbys()).filter(|standby| standby.healthy);
+                let named = healthy.map(|standby| (&*standby.name, &*standby.name));
+                std::iter::once(("", "Any healthy standby")).chain(named).collect()
+            }
             _ => Vec::new(),
         };
         let mut choices: Vec<(String, String)> =
@@ -358,7 +365,7 @@ impl Action {
             }
             (_, "nids") => json!({"writeconf": value == "writeconf"}),
             (_, "check") => json!({"repair": value == "repair"}),
-            (_, "move") if !value.is_empty() => json!({"to": value}),
+            (_, "move" | "switchover") if !value.is_empty() => json!({"to": value}),
             (_, "maintenance") => json!({"seconds": number}),
             (_, "fence" | "deactivate") => json!({"force": value == "force"}),
             (_, "power") => json!({"action": value}),

@@ -33,6 +33,11 @@ impl HostPort {
     }
 }
 
+/// Parses the addresses of one cluster's managers or one file system's daemons, which are joined with `+`.
+fn parse_peers(word: &str, usual_port: u16) -> Result<Vec<HostPort>, String> {
+    word.split('+').map(|one| HostPort::parse(one, usual_port)).collect()
+}
+
 impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, port } = self;
@@ -48,7 +53,8 @@ pub struct Config {
     pub(crate) observe_tls: bool,
     /// One entry per cluster, with the addresses of all its managers.
     pub(crate) ha: BTreeSet<Vec<HostPort>>,
-    pub(crate) hsm: BTreeSet<HostPort>,
+    /// One entry per file system, with the addresses of all its daemons.
+    pub(crate) hsm: BTreeSet<Vec<HostPort>>,
     pub(crate) certificate: PathBuf,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) https_certificate: Option<PathBuf>,
@@ -107,17 +113,12 @@ impl Config {
             "observe_tls" => self.observe_tls = parse_switch(value)?,
             "ha" => {
                 for cluster in words() {
-                    self.ha.insert(
-                        cluster
-                            .split('+')
-                            .map(|one| HostPort::parse(one, HA_PORT))
-                            .collect::<Result<_, _>>()?,
-                    );
+                    self.ha.insert(parse_peers(cluster, HA_PORT)?);
                 }
             }
             "hsm" => {
                 for word in words() {
-                    self.hsm.insert(HostPort::parse(word, HSM_PORT)?);
+                    self.hsm.insert(parse_peers(word, HSM_PORT)?);
                 }
             }
             "certificate" => self.certificate = file(),

@@ -12,6 +12,7 @@ pub mod captured;
 mod daemon;
 pub mod demo;
 mod directory;
+mod failover_group;
 mod files;
 pub mod ha;
 mod journal;
@@ -32,6 +33,7 @@ mod wait;
 
 pub use daemon::{Daemon, Settings, known};
 pub use directory::TestDirectory;
+pub use failover_group::{FailoverGroup, FailoverNode};
 pub use files::{ARCHIVED, EXISTS, FileSet, RELEASED, Request, write_program};
 pub use journal::Step;
 pub use lustre::{Ask, FSNAME, Lustre, Reader};

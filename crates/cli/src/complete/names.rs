@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::daemons::sockets;
 use coordinatool_hsm_core::ops::Mover;
 
@@ -73,7 +72,7 @@ pub(super) fn with_timeout<T>(work: impl Future<Output = Option<T>>) -> Option<T
 async fn movers(given: &Given) -> Option<BTreeSet<String>> {
     let path = |name: &str| given.get(name).map(PathBuf::from);
     let place = Place { socket: path("socket"), fs: given.get("fs").cloned(), config: path("config") };
-    let api = Api::new(&which_daemon::socket(&place, &[]).ok()?);
+    let api = which_daemon::api(&place, None, &[]).ok()?.with_takeover_timeout(Duration::ZERO);
     let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await.ok()?;
     Some(movers.into_iter().filter(|mover| mover.is_mover).map(|mover| mover.id).collect())
 }

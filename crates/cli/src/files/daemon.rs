@@ -1,10 +1,9 @@
-//! Queries the local daemon about a file's request, to add detail to messages. Yields nothing if no daemon is
+//! Queries the daemon about a file's request, to add detail to messages. Yields nothing if no daemon is
 //! accessible.
 
 use std::path::Path;
 use std::time::Duration;
 
-use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::text::one_line;
 use coordinatool_hsm_core::ops::{FidText, FileReport};
 use coordinatool_http_client::address::segment;
@@ -17,12 +16,11 @@ use crate::hsm::{render, which_daemon};
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn report(of: &Place, path: &Path, fid: Fid) -> Option<FileReport> {
-    let socket = which_daemon::socket(of, &[path.to_str()?.to_owned()]).ok()?;
+    let api =
+        which_daemon::api(of, None, &[path.to_str()?.to_owned()]).ok()?.with_takeover_timeout(Duration::ZERO);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let question = format!("/api/v1/hsm/explain?fid={}", segment(&FidText(fid).to_string()));
-    runtime.block_on(async {
-        tokio::time::timeout(LOOKUP_TIMEOUT, Api::new(&socket).get(&question)).await.ok()?.ok()
-    })
+    runtime.block_on(async { tokio::time::timeout(LOOKUP_TIMEOUT, api.get(&question)).await.ok()?.ok() })
 }
 
 /// Returns the first reason why the file's request is still queued.

@@ -37,14 +37,15 @@ fn confirm(question: &str) -> Result<bool, Stop> {
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
-/// Polls until `done` returns true, and keeps polling while the daemon restarts.
+/// Polls until `done` returns true, and keeps polling during a restart or a takeover.
+/// `done` must be idempotent.
 async fn wait_until(mut done: impl AsyncFnMut() -> Result<bool, ApiError>) -> Result<(), Stop> {
     let mut warned = false;
     loop {
         match done().await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
-            Err(ApiError::Lost(_) | ApiError::NoManager { .. }) => {
+            Err(error) if error.is_temporary() => {
                 if !std::mem::replace(&mut warned, true) {
                     print_error("lost the connection to the HSM daemon; reconnecting");
                 }

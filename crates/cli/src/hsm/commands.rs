@@ -4,6 +4,7 @@ use clap::Subcommand;
 use coordinatool_cli_common::console::examples;
 use coordinatool_hsm_core::ops::Lock;
 
+use super::failover::{self, SwitchoverOptions};
 use super::options::{
     CancelOptions, DrainOptions, EventsOptions, HistoryOptions, LettersOptions, LimitOptions, MoverOptions,
     Plain, ReconcileOptions, RequestsOptions, ResumeOptions, RetryOptions, RoomOptions, StatusOptions,
@@ -114,6 +115,9 @@ impl MoverCommand {
 #[derive(Debug, Subcommand)]
 pub enum DaemonCommand {
     /// Show alerts with their fixes, request counts and movers
+    ///
+    /// With `failover on`, the command also lists the active daemon and the standbys. If it can reach only a
+    /// standby, it shows that list and the failover alerts.
     Status(StatusOptions),
 
     /// Show load and throughput by action, archive, mover, owner and tag
@@ -127,7 +131,7 @@ pub enum DaemonCommand {
     /// Requests are admitted, sent, claimed (by a mover that reconnected), requeued, done, cancelled or dropped.
     /// Movers are connected, away, gone, drained, undrained, limited, quarantined, on trial or released. Alerts
     /// are raised or cleared, and the active ones are printed first. If the reader is too slow, the command
-    /// reports how many events it missed and continues. It reconnects if the daemon restarts.
+    /// reports how many events it missed and continues. It reconnects after a restart or a takeover.
     Events(EventsOptions),
 
     /// Stop dispatching requests to all movers
@@ -144,6 +148,15 @@ pub enum DaemonCommand {
 
     /// Dispatch requests again after `lock`
     Unlock(Plain),
+
+    /// Make a standby the active daemon
+    ///
+    /// The active daemon stores its requests and becomes a standby. Running copies continue. The command returns
+    /// when the new daemon is serving, and is refused if there is no healthy standby. It needs `failover on`.
+    #[command(after_help = examples(&[
+        ("Hand over before maintenance on hsm1", "ctool hsm switchover --to hsm2"),
+    ]))]
+    Switchover(SwitchoverOptions),
 
     /// Resume a paused archive now
     ///
@@ -185,6 +198,7 @@ impl DaemonCommand {
             Self::Lock { quit: false, plain } => block_on(actions::set_lock(api, Lock::Locked, plain)),
             Self::Lock { quit: true, plain } => block_on(actions::set_lock(api, Lock::Quit, plain)),
             Self::Unlock(plain) => block_on(actions::set_lock(api, Lock::Unlocked, plain)),
+            Self::Switchover(options) => block_on(failover::switchover(api, options)),
             Self::Resume(options) => block_on(actions::resume(api, options)),
             Self::Capacity(options) => block_on(capacity::room(api, &options)),
             Self::Reconcile(options) => block_on(reconcile::reconcile(api, &options)),

@@ -59,7 +59,7 @@ fn line(event: &Event) -> String {
     format!("{}  {words}\n", moment(event.at))
 }
 
-/// Prints events as they occur, and reconnects if the daemon restarts.
+/// Prints events as they occur, and reconnects after a restart or a takeover.
 pub async fn events(api: &Api, options: &EventsOptions) -> Run {
     let mut more = Vec::new();
     let mut add = |name, value: Option<String>| more.extend(value.map(|value| (name, value)));
@@ -92,8 +92,8 @@ pub async fn events(api: &Api, options: &EventsOptions) -> Run {
         };
         match api.follow(&path, each).await {
             Ok(()) | Err(ApiError::Lost(_)) => {}
-            // The daemon was reachable earlier, so it is probably restarting.
-            Err(ApiError::NoManager { .. }) if was_connected => {}
+            // The daemon was reachable earlier, so it is probably restarting, or a standby is taking over.
+            Err(error) if was_connected && error.is_temporary() => {}
             Err(error) => return Err(Stop::from(error)),
         }
         was_connected = true;

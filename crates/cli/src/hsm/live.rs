@@ -7,10 +7,11 @@ use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::print;
 use coordinatool_cli_common::table::{Table, columns, folded, page, screen};
 use coordinatool_cli_common::text::{one_line, span};
-use coordinatool_hsm_core::ops::{Counts, Load, Lock, OwnerLoad, Severity, Status, Top};
+use coordinatool_hsm_core::ops::{Alert, Counts, Load, Lock, OwnerLoad, Severity, Status, Top};
 use nix::unistd::{Gid, Group, Uid, User};
 use serde_json::Value;
 
+use super::failover::{self, STATUS_TAKEOVER_TIMEOUT};
 use super::options::{StatusOptions, TopOptions};
 use super::{Outcome, Run, Stop, print_json};
 use crate::hsm::render;
@@ -20,15 +21,13 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Prints the status once, or repeatedly with `--watch`.
 pub async fn status(api: &Api, options: StatusOptions) -> Run {
-    let path = "/api/v1/hsm/status";
     let terminal = io::stdout().is_terminal();
     loop {
+        let status = failover::query_status(api, STATUS_TAKEOVER_TIMEOUT).await.map_err(Stop::from);
         if options.plain.json {
-            let all: Value = api.get(path).await?;
-            print_json(&all)?;
+            print_json(&status?)?;
         } else {
-            let shown =
-                api.get::<Status>(path).await.map(|status| overview(&status, columns())).map_err(Stop::from);
+            let shown = status.and_then(|status| failover::render_status(&status, columns()));
             let text = match shown {
                 // Keep watching while the daemon restarts.
                 Err(Stop::Failed(error) | Stop::Usage(error)) if options.watch => format!("{error}\n"),
@@ -71,17 +70,9 @@ fn counts(of: Counts) -> String {
     format!("{} restore, {} remove, {} archive", of.restore, of.remove, of.archive)
 }
 
-/// Renders the status: alerts first, then request counts and movers.
-pub fn overview(status: &Status, columns: usize) -> String {
-    let mut out = String::new();
-    let lock = match status.lock {
-        Lock::Unlocked => "",
-        Lock::Locked => ", LOCKED",
-        Lock::Quit => ", LOCKED (exits when no request is running)",
-    };
-    let up = span(Duration::from_nanos(status.now.saturating_sub(status.started).max(0).unsigned_abs()));
-    out.push_str(&format!("{}: coordinatool {}, up {up}{lock}\n", status.fsname, status.version));
-    for alert in &status.alerts {
+/// Appends the alerts, each with the command that fixes it.
+pub(super) fn alerts(alerts: &[Alert], columns: usize, out: &mut String) {
+    for alert in alerts {
         let severity = match alert.severity {
             Severity::Critical => "CRITICAL",
             Severity::Warning => "WARNING",
@@ -92,8 +83,24 @@ pub fn overview(status: &Status, columns: usize) -> String {
             out.push_str(&format!("          -> {}\n", one_line(command)));
         }
     }
+}
+
+/// Renders the status: alerts first, then request counts and movers.
+pub fn overview(status: &Status, columns: usize) -> String {
+    let mut out = String::new();
+    let lock = match status.lock {
+        Lock::Unlocked => "",
+        Lock::Locked => ", LOCKED",
+        Lock::Quit => ", LOCKED (exits when no request is running)",
+    };
+    let up = span(Duration::from_nanos(status.now.saturating_sub(status.started).max(0).unsigned_abs()));
+    out.push_str(&format!("{}: coordinatool {}, up {up}{lock}\n", status.fsname, status.version));
+    alerts(&status.alerts, columns, &mut out);
     if status.alerts.is_empty() {
         out.push_str("no alerts\n");
+    }
+    if let Some(group) = &status.failover {
+        failover::daemons(group, columns, &mut out);
     }
     out.push_str(&format!("\nqueued     {}\n", counts(status.queued)));
     out.push_str(&format!("running    {}\n", counts(status.running)));
@@ -275,7 +282,7 @@ fn loads(top: &Top, columns: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_hsm_core::ops::{Alert, ClassLoad, MdtLoad};
+    use coordinatool_hsm_core::ops::{ClassLoad, MdtLoad};
 
     use super::*;
 

@@ -7,6 +7,7 @@ pub mod actions;
 pub mod capacity;
 pub mod commands;
 pub mod events;
+pub mod failover;
 pub mod live;
 pub mod options;
 pub mod queries;
@@ -121,8 +122,8 @@ impl Daemon {
                 "--fs cannot be combined with --server; select a remote daemon with --server HOST:PORT"
                     .to_owned(),
             )),
-            Some(remote) => Ok(Api::remote(remote)),
-            None => Ok(Api::new(&which_daemon::socket(&self.place, files)?)),
+            Some(remote) => Ok(Api::hsm(None, Some(remote), None)),
+            None => which_daemon::api(&self.place, self.remote.certificate.as_deref(), files),
         }
     }
 }

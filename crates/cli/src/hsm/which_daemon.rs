@@ -4,13 +4,71 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
+use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::daemons::{ENABLED, Only, list, only, sockets};
-use coordinatool_lustre::mount::mounted_name;
+use coordinatool_cli_common::remote::{Remote, RemoteOptions};
+use coordinatool_http_client::address::HSM_PORT;
+use coordinatool_lustre::mount::{client_mount_points, mounted_name};
 
 use super::Stop;
 use super::options::Place;
+use crate::System;
 use crate::args::Options as ClientOptions;
-use crate::settings::{Settings, Surroundings};
+use crate::local::includes_this_host;
+use crate::settings::{Settings, Surroundings, daemon_value, file_path, hosts};
+
+/// Returns a client for the local daemon that [`socket`] selects, and for the daemons that the configuration lists.
+pub(crate) fn api(place: &Place, certificate: Option<&Path>, files: &[String]) -> Result<Api, Stop> {
+    match socket(place, files) {
+        Ok(socket) => Ok(api_at(socket, place, certificate)),
+        Err(error @ Stop::Failed(_)) => listed_api(place, certificate).ok_or(error),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns a client for the daemon at `socket` and its peers.
+pub(crate) fn api_at(socket: PathBuf, place: &Place, certificate: Option<&Path>) -> Api {
+    // A local daemon that is not in the list belongs to another file system.
+    let is_listed = |list: &str| !socket.exists() || includes_this_host(list);
+    let peers = listed_daemons(place, certificate, is_listed);
+    Api::hsm(Some(socket), peers, certificate.map(Path::to_owned))
+}
+
+/// Returns a client for the daemons that the configuration lists, for a host that runs none of them.
+pub(crate) fn listed_api(place: &Place, certificate: Option<&Path>) -> Option<Api> {
+    Some(Api::hsm(None, Some(listed_daemons(place, certificate, |_| true)?), None))
+}
+
+/// Returns the APIs of the hosts in `host`, if that is a list that `accepts` allows, and there is a client certificate.
+fn listed_daemons(
+    place: &Place,
+    certificate: Option<&Path>,
+    accepts: impl Fn(&str) -> bool,
+) -> Option<Remote> {
+    if place.socket.is_some() || place.fs.is_some() {
+        return None;
+    }
+    let options = client_options(place).ok()?;
+    let list = settings(place, &System).ok()?.host;
+    let hosts = hosts(&list);
+    if hosts.len() < 2 {
+        return None;
+    }
+    let listen = daemon_value(&options, &System, "api_listen");
+    let port = listen.and_then(|address| address.rsplit_once(':')?.1.parse().ok()).unwrap_or(HSM_PORT);
+    let remote =
+        RemoteOptions { server: Some(hosts.join(",")), certificate: certificate.map(Path::to_owned) };
+    let remote = remote.open(port).ok()??;
+    // The default file does not say which of several file systems it is for.
+    let (_, is_chosen) = file_path(&options, &System).ok()?;
+    ((is_chosen || client_mount_points().len() <= 1) && accepts(&list)).then_some(remote)
+}
+
+fn client_options(place: &Place) -> Result<ClientOptions, Stop> {
+    let config = place.config.clone().map(PathBuf::into_os_string).map(OsString::into_string).transpose();
+    let config = config.map_err(|path| Stop::Usage(format!("--config: {path:?} is not UTF-8")))?;
+    Ok(ClientOptions { config, ..ClientOptions::default() })
+}
 
 /// Returns the daemon's API socket. The first of these applies: `--socket`, `--fs`, the configuration, the
 /// file system that contains `files`, and the only daemon on this host.
@@ -29,7 +87,7 @@ pub fn socket(place: &Place, files: &[String]) -> Result<PathBuf, Stop> {
         }
         return socket_of(Path::new(DIRECTORY), name);
     }
-    if let Some(socket) = configured(place, &super::super::System)? {
+    if let Some(socket) = configured(place, &System)? {
         return Ok(socket);
     }
     // FIDs do not identify a file system, so only paths can match.
@@ -44,9 +102,7 @@ pub fn socket(place: &Place, files: &[String]) -> Result<PathBuf, Stop> {
 /// # Errors
 /// Fails if the file cannot be read or has an invalid value.
 pub fn settings(place: &Place, surroundings: &dyn Surroundings) -> Result<Settings, Stop> {
-    let config = place.config.clone().map(PathBuf::into_os_string).map(OsString::into_string).transpose();
-    let config = config.map_err(|path| Stop::Usage(format!("--config: {path:?} is not UTF-8")))?;
-    let options = ClientOptions { config, ..ClientOptions::default() };
+    let options = client_options(place)?;
     // Ignore warnings: the callers need only a single key.
     Settings::resolve(&options, surroundings, &mut Vec::new())
         .map_err(|problem| Stop::Failed(problem.to_string()))

@@ -37,7 +37,7 @@ pub enum Security {
 /// An HTTP connection that is opened on demand and reused until it fails.
 #[derive(Debug)]
 pub struct Connection {
-    /// The peer's addresses; never empty. There are several if a cluster has several managers.
+    /// The peer's addresses; never empty. There are several for managers or daemons with standbys.
     to: Vec<HostPort>,
     /// Selects the address in use. It is shared by all connections to the same cluster.
     current_index: Arc<AtomicUsize>,
@@ -50,14 +50,18 @@ impl Connection {
         Self { to: vec![to], current_index: Arc::default(), security, open: None }
     }
 
-    /// Adds the addresses of the cluster's other managers. [`Self::try_next`] cycles through them to find the
-    /// leader.
+    /// Adds the addresses of the other managers or daemons. [`Self::try_next`] cycles through them to find the
+    /// leader or the active daemon.
     pub fn with_standbys(mut self, others: &[HostPort]) -> Self {
         self.to.extend_from_slice(others);
         self
     }
 
-    fn to(&self) -> &HostPort {
+    pub(super) fn has_standbys(&self) -> bool {
+        self.to.len() > 1
+    }
+
+    pub(super) fn to(&self) -> &HostPort {
         &self.to[self.current_index.load(Ordering::Relaxed) % self.to.len()]
     }
 
@@ -90,7 +94,7 @@ impl Connection {
         self.send(Request::get(path), Bytes::new(), SLOW_REQUEST_TIMEOUT).await
     }
 
-    /// Switches to the next manager. Returns false after a full round through all managers.
+    /// Switches to the next address. Returns false after a full round through all addresses.
     pub fn try_next(&mut self) -> bool {
         self.open = None;
         !(self.current_index.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(self.to.len())
@@ -120,7 +124,7 @@ impl Connection {
             };
             let (status, body) = open.fetch(request, MAX_RESPONSE_BYTES).await?;
             self.open = Some(open);
-            if status.is_success() { Ok(body) } else { Err(refusal(status, &body)) }
+            if status.is_success() { Ok(body) } else { Err(refusal(status, &body, self.has_standbys())) }
         };
         let late = |_| {
             io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", time_limit.as_secs()))
@@ -150,11 +154,18 @@ pub(super) fn response<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
     Ok(serde_json::from_slice::<Envelope<T>>(body)?.response)
 }
 
-fn refusal(code: StatusCode, body: &[u8]) -> io::Error {
+/// `has_standbys` tells whether web.conf lists several addresses for the peer.
+fn refusal(code: StatusCode, body: &[u8], has_standbys: bool) -> io::Error {
     let words = match ErrorResponse::parse(code, body).filter(|response| !response.errors.is_empty()) {
         Some(ErrorResponse { kind: Some(ErrorKind::UnknownPath), errors }) => {
             format!(
                 "the manager or daemon is older than the web UI and does not support this request: {}",
+                errors.join("; ")
+            )
+        }
+        Some(ErrorResponse { kind: Some(ErrorKind::Standby), errors }) if !has_standbys => {
+            format!(
+                "{}; join all daemons of the file system with + in web.conf, as in `hsm: hsm1+hsm2`",
                 errors.join("; ")
             )
         }
@@ -183,7 +194,10 @@ mod tests {
             ("{}", "unexpected HTTP response (404 Not Found); another program may be using that port"),
             ("<html>", "unexpected HTTP response (404 Not Found); another program may be using that port"),
         ] {
-            assert_eq!(super::refusal(super::StatusCode::NOT_FOUND, body.as_bytes()).to_string(), wanted);
+            assert_eq!(
+                super::refusal(super::StatusCode::NOT_FOUND, body.as_bytes(), false).to_string(),
+                wanted
+            );
         }
     }
 }

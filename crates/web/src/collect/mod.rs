@@ -63,7 +63,7 @@ pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io:
         observer::Observers { state: state.clone(), tls: tls.clone().filter(|_| config.observe_tls) };
     config.observe.iter().for_each(|(name, address)| observers.add(name, address.clone()));
     let mut apis = Apis::default();
-    let all = config.ha.iter().map(Vec::as_slice).chain(config.hsm.iter().map(std::slice::from_ref));
+    let all = config.ha.iter().chain(&config.hsm);
     for (addresses, tls) in all.zip(tls.iter().cycle()) {
         let Some((first, standbys)) = addresses.split_first() else { continue };
         let at = first.to_string();

@@ -1,13 +1,14 @@
-//! The HSM page of a file system: its request queues, movers and failed requests.
+//! The HSM page of a file system: its daemons, request queues, movers and failed requests.
 
-use coordinatool_hsm_core::ops::{ClassLoad, DeadLetter, Load, Lock, Status};
-use coordinatool_hsm_text::errno;
+use coordinatool_hsm_core::ops::{ClassLoad, DaemonRole, DeadLetter, Failover, Load, Lock, Status};
+use coordinatool_hsm_text::{daemon_note, daemon_role, errno};
 use maud::{Markup, html};
 
 use super::parts::{badge, choice, get_form, list, or_dash, stale_warning};
 use super::{Page, View};
-use crate::actions::Scope;
+use crate::actions::{self, Scope};
 use crate::address::Address;
+use crate::auth::Role;
 use crate::events::Subsystem;
 use crate::site::daemon::oldest;
 use crate::time::{format_time, seconds, span};
@@ -28,7 +29,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     let Some((at, status)) = chosen.or(view.site.hsm().next()) else {
         return Some(Page::new(
             "HSM",
-            html! { (alerts) p.card { "No HSM daemon has responded. Each daemon needs a line in web.conf: " code { "hsm: HOST" } } },
+            html! { (alerts) p.card { "No HSM daemon has responded. Each file system needs a line in web.conf: " code { "hsm: HOST" } } },
         ));
     };
     let name = &status.fsname;
@@ -56,6 +57,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             div { dt { "Oldest request" } dd { (or_dash(oldest(status).map(span))) } }
             div { dt { "Failed" } dd { (status.dead_letters) } }
         }
+        @if let Some(group) = &status.failover { (hsm.daemons(group)) }
         (hsm.queues()) (hsm.movers()) (hsm.failed(&daemon.failed))
         div.grid.wide { (hsm.mdts()) (hsm.users()) }
         (view.widgets(name, &["hsm_queue&chart=area", "hsm_ended", "hsm_oldest", "hsm_bytes"]))
@@ -73,6 +75,31 @@ fn load(load: &Load) -> Markup {
 }
 
 impl Hsm<'_> {
+    /// Renders the active daemon and the standbys.
+    fn daemons(&self, group: &Failover) -> Markup {
+        let switchover = actions::address(self.at, Scope::Daemon, &self.status.fsname, "switchover");
+        self.view.table("Daemons", &["Daemon", "Role", "Health", "Version", "Note", ""]).of(
+            &group.daemons,
+            |daemon| format!("{} {}", daemon.name, daemon_role(daemon.role)),
+            |daemon| {
+                let is_standby = daemon.role == DaemonRole::Standby;
+                html! {
+                    th { (daemon.name) }
+                    td { (badge(if is_standby { "plain" } else { "ok" }, daemon_role(daemon.role))) }
+                    td { @if daemon.healthy { (badge("ok", "healthy")) } @else { (badge("warning", "unhealthy")) } }
+                    td { (daemon.version) }
+                    td.text { (daemon_note(group, daemon)) }
+                    td.actions {
+                        @if is_standby && daemon.healthy && self.view.role >= Role::Operator {
+                            a.button href=(switchover.with("value", &daemon.name))
+                                aria-label={ "Switch over to " (daemon.name) } { "Switch over…" }
+                        }
+                    }
+                }
+            },
+        )
+    }
+
     fn queues(&self) -> Markup {
         let table = self.view.table(
             "Queues",

@@ -4,6 +4,7 @@
 mod access;
 mod actions;
 mod configure;
+mod daemons;
 mod managers;
 #[path = "../../../observer/tests/printed/mod.rs"]
 mod printed;

@@ -6,7 +6,7 @@ use coordinatool_base::duration::ago;
 use coordinatool_cli_common::text::{count, fold};
 use coordinatool_hsm_core::ops::{Alert, Mover, Severity, Status as DaemonStatus};
 
-use super::alert_findings;
+use super::{alert_findings, failover};
 use crate::doctor::facts::{HsmFacts, Service};
 use crate::doctor::report::{Check, Finding, Status};
 
@@ -17,6 +17,9 @@ const STORE_ALERT_PREFIX: &str = "store_";
 const MOVER_ALERTS: [&str; 3] = ["no_mover", "drained", "quarantined"];
 
 pub(super) fn findings(facts: &HsmFacts) -> Vec<Finding> {
+    if let Some(standby) = &facts.standby {
+        return failover::standby_findings(standby);
+    }
     let elsewhere = "run `ctool doctor` as root on the daemon's host, or add `--server HOST`";
     let daemon = match &facts.daemon {
         Service::Running(status) => match facts.fsname.as_ref().filter(|fsname| **fsname != status.fsname) {
@@ -45,13 +48,23 @@ pub(super) fn findings(facts: &HsmFacts) -> Vec<Finding> {
 fn running(status: &DaemonStatus, facts: &HsmFacts) -> Vec<Finding> {
     let DaemonStatus { version, fsname, .. } = status;
     let uptime = ago(status.now, status.started);
-    let mut findings = vec![Check::Daemon.ok(format!("version {version} has served {fsname} for {uptime}"))];
+    let detail = match &status.failover {
+        Some(group) => {
+            format!("version {version} serves {fsname} on {}, and has run for {uptime}", group.name)
+        }
+        None => format!("version {version} has served {fsname} for {uptime}"),
+    };
+    let mut findings = vec![Check::Daemon.ok(detail)];
+    findings.extend(status.failover.iter().flat_map(failover::findings));
     findings.extend(store(status));
     let local_mdts = facts.mdts.iter().flat_map(|mdts| mdts.local.values());
     findings.extend(movers(status, &local_mdts.filter_map(|mdt| mdt.default_archive_id).collect()));
 
     let is_covered = |alert: &Alert| {
-        alert.kind.starts_with(STORE_ALERT_PREFIX) || MOVER_ALERTS.contains(&alert.kind.as_str())
+        let kind = alert.kind.as_str();
+        kind.starts_with(STORE_ALERT_PREFIX)
+            || MOVER_ALERTS.contains(&kind)
+            || failover::ALERTS.contains(&kind)
     };
     let others = status.alerts.iter().filter(|alert| !is_covered(alert));
     let others = others.map(|alert| from_alert(Check::HsmAlerts, alert, READ_LOG));

@@ -244,6 +244,15 @@ impl MdtChecks<'_> {
                 "enable hsm_control and start the daemon; it then registers by itself",
             );
         }
+        // A standby does not register, but Lustre keeps a failed daemon's registration until it evicts the client.
+        let failed_peers =
+            self.facts.failover().map_or(0, |group| group.standbys().filter(|peer| !peer.healthy).count());
+        if compete && copytools.len() <= 1 + failed_peers {
+            return check.warning(
+                format!("the clients {} are registered, which may include a failed daemon", clients()),
+                "kill that daemon if it hangs; otherwise wait until Lustre has evicted its client",
+            );
+        }
         if compete {
             let detail =
                 format!("several copytools compete for the same archive ids, on the clients {}", clients());
@@ -302,7 +311,7 @@ fn matches_pattern(pattern: &str, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_hsm_core::ops::{Alert, Status as DaemonStatus};
+    use coordinatool_hsm_core::ops::{Alert, Daemon, Failover, Status as DaemonStatus};
 
     use super::super::tests::{assert_findings, hsm_facts};
     use super::*;
@@ -369,6 +378,11 @@ mod tests {
         let running = || Service::Running(Box::default());
         let alerts = vec![Alert { kind: "not_registered".into(), ..Alert::default() }];
         let unregistered = Service::Running(Box::new(DaemonStatus { alerts, ..DaemonStatus::default() }));
+        let with_standby = |healthy| {
+            let failover =
+                Failover { daemons: vec![Daemon { healthy, ..Daemon::default() }], ..Failover::default() };
+            Service::Running(Box::new(DaemonStatus { failover: Some(failover), ..DaemonStatus::default() }))
+        };
         for (archive_ids, daemon, expected) in [
             (&[][..], running(), (Failed, "no copytool")),
             (&["ANY"], running(), (OK, "only the daemon")),
@@ -377,6 +391,10 @@ mod tests {
             (&["ANY"], unregistered, (Failed, "the daemon is not registered")),
             (&["ANY", "2"], running(), (Failed, "clients u0, u1")),
             (&["1,2", "3", "2"], running(), (Failed, "compete")),
+            (&["ANY"], with_standby(true), (OK, "only the daemon")),
+            (&["ANY", "ANY"], with_standby(true), (Failed, "compete")),
+            (&["ANY", "ANY"], with_standby(false), (Warning, "a failed daemon")),
+            (&["ANY", "ANY", "ANY"], with_standby(false), (Failed, "compete")),
             (&["1,2", "3"], running(), (OK, "separate archive ids")),
         ] {
             let mut output = "mdt.fs-MDT0000.hsm.agents=\n".to_owned();

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod daemon;
+mod failover;
 #[cfg(feature = "ha")]
 mod ha;
 mod lustre;
@@ -99,6 +100,7 @@ mod tests {
             is_requested: false,
             fsname: Some("fs".into()),
             daemon: Service::NoSign,
+            standby: None,
             mdts: Ok(Mdts { local: parse_parameters(parameters), ..Mdts::default() }),
             mgs_logs: Err("not the MGS".into()),
             has_udev_rule: true,

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use coordinatool_hsm_core::ops::Status as DaemonStatus;
+use coordinatool_hsm_core::ops::{Failover, Status as DaemonStatus};
 use coordinatool_lustre::mount::client_mount_points;
 use coordinatool_tls::mover::files::certificates;
 use coordinatool_tls::mover::{Asking, Credentials};
@@ -18,6 +18,7 @@ use self::lustre::{Lctl, Mdts, MgsLogs};
 pub(super) use self::services::Service;
 use super::worker::{Job, ProbeResult, Worker};
 use super::{Options, Part};
+use crate::hsm::failover::StandbyStatus;
 use crate::settings::Settings;
 
 const DEFAULT_TLS_DIRECTORY: &str = "/etc/coordinatool/tls";
@@ -64,11 +65,23 @@ pub(super) struct HsmFacts {
     /// `None` if the file system could not be determined.
     pub fsname: Option<String>,
     pub daemon: Service<DaemonStatus>,
+    /// Set if only a standby could be queried. `daemon` is then out of reach.
+    pub standby: Option<StandbyStatus>,
     /// The error is the reason why the parameters could not be read.
     pub mdts: Result<Mdts, String>,
     /// The error is the reason why the logs could not be read.
     pub mgs_logs: Result<MgsLogs, String>,
     pub has_udev_rule: bool,
+}
+
+impl HsmFacts {
+    /// Returns the failover group, as the active daemon or else a standby sees it.
+    pub fn failover(&self) -> Option<&Failover> {
+        match &self.daemon {
+            Service::Running(status) => status.failover.as_ref(),
+            _ => self.standby.as_ref().map(|standby| &standby.failover),
+        }
+    }
 }
 
 /// A certificate file on this host.
@@ -113,7 +126,7 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
 
     let mut hsm = None;
     if options.includes(Part::Hsm) {
-        let daemon = services::daemon(options, &settings, fsname.as_deref()).await?;
+        let (daemon, standby) = services::daemon(options, &settings, fsname.as_deref()).await?;
         if let (None, Service::Running(status)) = (&fsname, &daemon) {
             fsname = Some(status.fsname.clone());
         }
@@ -135,6 +148,7 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
             is_requested,
             fsname: fsname.clone(),
             daemon,
+            standby,
             mdts,
             mgs_logs,
             has_udev_rule: lustre::has_udev_rule(),

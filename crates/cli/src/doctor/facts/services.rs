@@ -1,8 +1,8 @@
 //! Finds the HSM daemon and the HA manager, and queries their status.
 
 use std::io;
-use std::net::{ToSocketAddrs as _, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use coordinatool_base::duration::span;
 use coordinatool_base::sockets::{DIRECTORY, HA_SOCKET, HSM_PREFIX};
@@ -10,11 +10,13 @@ use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::daemons::{ENABLED, sockets};
 use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
 use hyper::StatusCode;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
 
 use super::{DaemonStatus, ManagerStatus};
 use crate::doctor::Options;
-use crate::hsm::which_daemon;
+use crate::hsm::failover::{StandbyStatus, query_status};
+use crate::hsm::{Daemon, which_daemon};
+use crate::local::includes_this_host;
 use crate::settings::Settings;
 use crate::status::is_not_served;
 
@@ -37,27 +39,48 @@ pub(super) fn settings(options: &Options) -> Result<Settings, String> {
     which_daemon::settings(&options.daemon.place, &crate::System).map_err(|error| error.message().to_owned())
 }
 
-/// Queries the daemon of `fsname`, or the only daemon on this host.
+/// Queries the daemon of `fsname`, or the only daemon on this host. Also returns a standby's status if the active
+/// daemon is out of reach.
 pub(super) async fn daemon(
     options: &Options,
     settings: &Settings,
     fsname: Option<&str>,
-) -> Result<Service<DaemonStatus>, String> {
-    let api = match (remote(options, HSM_PORT)?, &options.daemon.place.socket) {
-        (Some(api), _) => api,
-        (None, Some(socket)) => Api::new(socket),
-        (None, None) => match find_daemon(settings, fsname) {
-            Ok(socket) => Api::new(&socket),
-            Err(service) => return Ok(service),
+) -> Result<(Service<DaemonStatus>, Option<StandbyStatus>), String> {
+    let Daemon { place, remote } = &options.daemon;
+    let certificate = remote.certificate.as_deref();
+    let mut if_not_served = no_sign_if_optional(options);
+    let socket = || place.socket.clone().map_or_else(|| find_daemon(settings, fsname), Ok);
+    let api = match remote.open(HSM_PORT)? {
+        Some(remote) => Api::hsm(None, Some(remote), None),
+        None => match (socket(), which_daemon::listed_api(place, certificate)) {
+            (Ok(socket), _) => which_daemon::api_at(socket, place, certificate),
+            (Err(service @ Service::OutOfReach(_)), Some(api)) => {
+                if_not_served = Some(service);
+                api
+            }
+            (Err(service), _) => return Ok((service, None)),
         },
     };
-    Ok(query(&api, "/api/v1/hsm/status", options).await)
+    let mut standby = None;
+    let status = async {
+        let status = query_status(&api, Duration::ZERO).await?;
+        let invalid = |error: serde_json::Error| ApiError::Strange(error.to_string());
+        if StandbyStatus::matches(&status) {
+            standby = Some(StandbyStatus::deserialize(&status).map_err(invalid)?);
+        }
+        Box::<DaemonStatus>::deserialize(&status).map_err(invalid)
+    };
+    let service = query(status, if_not_served, options).await;
+    Ok(match standby {
+        Some(standby) => (Service::OutOfReach(standby.queue_unavailable.clone()), Some(standby)),
+        None => (service, None),
+    })
 }
 
 /// Returns the socket of the local daemon, or the state of a daemon that has no socket here.
 fn find_daemon(settings: &Settings, fsname: Option<&str>) -> Result<PathBuf, Service<DaemonStatus>> {
     // The daemon and its movers often share one configuration file, so `api_socket` does not imply a local daemon.
-    let is_remote = || settings.server_set && !is_local_host(&settings.host);
+    let is_remote = || settings.server_set && !includes_this_host(&settings.host);
     match settings.api_socket.as_deref() {
         Some(socket) if socket.eq_ignore_ascii_case("none") => {
             return Err(Service::OutOfReach(
@@ -102,8 +125,8 @@ pub(super) async fn manager(options: &Options) -> Result<Service<ManagerStatus>,
         || HA_SOCKET_VARIABLES.iter().filter_map(std::env::var_os).find(|value| !value.is_empty());
     let given_socket = options.ha_socket.clone().or_else(|| from_environment().map(PathBuf::from));
     let is_enabled = |unit: &str| !enabled_units(|name| name == unit).is_empty();
-    let api = if let Some(api) = remote(options, HA_PORT)? {
-        api
+    let api = if let Some(remote) = options.daemon.remote.open(HA_PORT)? {
+        Api::remote(remote)
     } else if let Some(socket) = given_socket {
         Api::new(&socket)
     } else if may_exist(Path::new(HA_SOCKET)) || is_enabled("coordinatool-ha.service") {
@@ -116,23 +139,29 @@ pub(super) async fn manager(options: &Options) -> Result<Service<ManagerStatus>,
     } else {
         return Ok(Service::NoSign);
     };
-    Ok(query(&api, "/api/v1/ha/status", options).await)
+    Ok(query(api.get("/api/v1/ha/status"), no_sign_if_optional(options), options).await)
 }
 
-fn remote(options: &Options, default_port: u16) -> Result<Option<Api>, String> {
-    Ok(options.daemon.remote.open(default_port)?.map(Api::remote))
+/// `--server` names a host without saying which of the two services it runs.
+fn no_sign_if_optional<T>(options: &Options) -> Option<Service<T>> {
+    (options.daemon.remote.server.is_some() && options.only.is_none()).then_some(Service::NoSign)
 }
 
-async fn query<T: DeserializeOwned>(api: &Api, path: &str, options: &Options) -> Service<T> {
+/// Waits for a status. `if_not_served` replaces the failure if the host does not offer the API.
+async fn query<T>(
+    status: impl Future<Output = Result<Box<T>, ApiError>>,
+    if_not_served: Option<Service<T>>,
+    options: &Options,
+) -> Service<T> {
     let timeout = options.probe_timeout;
-    // `--server` names a host without saying which of the two services it runs.
-    let is_optional = options.daemon.remote.server.is_some() && options.only.is_none();
-    let Ok(response) = tokio::time::timeout(timeout, api.get(path)).await else {
+    let Ok(response) = tokio::time::timeout(timeout, status).await else {
         return Service::Down(format!("no response within {}", span(timeout)));
     };
+    if let Some(service) = if_not_served.filter(|_| response.as_ref().is_err_and(is_not_served)) {
+        return service;
+    }
     match response {
         Ok(status) => Service::Running(status),
-        Err(error) if is_optional && is_not_served(&error) => Service::NoSign,
         Err(ApiError::Forbidden { socket, .. }) => {
             Service::OutOfReach(format!("this user may not connect to {}", socket.display()))
         }
@@ -153,12 +182,6 @@ async fn query<T: DeserializeOwned>(api: &Api, path: &str, options: &Options) ->
 /// Returns false only if the path is known not to exist. A user may be unable to search its directory.
 fn may_exist(path: &Path) -> bool {
     path.try_exists().unwrap_or(true)
-}
-
-/// Returns whether `host` is a socket path, or resolves to an address of this host.
-fn is_local_host(host: &str) -> bool {
-    let resolve = |name: &str| (name, 0).to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
-    host.starts_with('/') || host.split(',').flat_map(resolve).any(|address| UdpSocket::bind(address).is_ok())
 }
 
 /// Returns the sorted names of the systemd units that start at boot and that `wanted` accepts.

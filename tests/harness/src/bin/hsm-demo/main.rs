@@ -6,6 +6,7 @@
 mod site;
 mod story;
 mod summary;
+mod takeover;
 
 use std::process::ExitCode;
 

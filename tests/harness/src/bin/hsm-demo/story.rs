@@ -10,6 +10,7 @@ use harness::demo::{self, Step};
 use harness::{Ask, Daemon, MoverSettings, RELEASED, Request, Settings, Testbed, poll, wait_limit};
 
 use crate::summary::{self, Expected, Row, digests};
+use crate::takeover;
 
 /// The number of files that the demo creates, half of them on each MDT.
 const FILES: usize = 36;
@@ -24,7 +25,8 @@ pub fn run(verbose: bool) -> ExitCode {
         "This demo runs Lustre HSM on a simulated file system with two MDTs, in {}\n",
         bed.directory().display()
     );
-    let rows = run_workload(&bed);
+    let mut rows = run_workload(&bed);
+    rows.extend(takeover::run(&bed));
     let problems = summary::check(bed.mount(0), &rows, &bed.lustre().ledger(), verbose);
     let requests: usize = rows.iter().map(|row| row.requests).sum();
     if problems.is_empty() {

@@ -1,5 +1,7 @@
 //! HTTP client for the API of an HA manager or HSM daemon, over a Unix socket or TLS.
 
+mod active_daemon;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -17,6 +19,7 @@ use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
+use self::active_daemon::Daemons;
 use crate::console::print_error;
 use crate::remote::Remote;
 
@@ -55,6 +58,17 @@ pub enum ApiError {
     Strange(String),
 }
 
+impl ApiError {
+    /// Returns whether a restart of the server or a takeover can cause this error, so that waiting may help.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::NoManager { .. } | Self::Lost(_) => true,
+            Self::Refused { status, .. } => *status == StatusCode::SERVICE_UNAVAILABLE,
+            Self::Forbidden { .. } | Self::Strange(_) => false,
+        }
+    }
+}
+
 /// An [`ApiError`] with the kind of error that the server returned.
 ///
 /// The kind is not a field of [`ApiError::Refused`] because that would break released code which matches on it.
@@ -86,9 +100,16 @@ struct Envelope {
 
 /// A client for the API of one HA manager or HSM daemon.
 #[derive(Debug, Clone)]
-pub struct Api(Transport);
+pub struct Api(Servers);
 
 #[derive(Debug, Clone)]
+enum Servers {
+    /// An HA manager, which may redirect to the leader, or a single HSM daemon.
+    One(Transport),
+    Daemons(Daemons),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum Transport {
     Socket(PathBuf),
     Remote(Remote),
@@ -111,6 +132,92 @@ impl Transport {
             },
         }
     }
+
+    /// Sends a request, follows a standby manager's redirect, and waits for an election.
+    async fn send_to_leader(
+        &self,
+        method: Method,
+        path: &str,
+        kind: Option<&str>,
+        body: Full<Bytes>,
+    ) -> Result<Response<Incoming>, ApiError> {
+        let until = Instant::now() + LEADER_TIMEOUT;
+        let mut is_waiting = false;
+        loop {
+            let mut answer = self.send_body(method.clone(), path, kind, body.clone()).await;
+            let leader = answer.as_ref().ok().and_then(|answer| self.redirected(answer));
+            if let Some(leader) = &leader {
+                answer = leader.send_body(method.clone(), path, kind, body.clone()).await;
+            }
+            let has_standbys = is_waiting
+                || leader.is_some()
+                || matches!(self, Self::Remote(remote) if remote.has_standbys());
+            // Retry only if the request cannot have changed anything.
+            let should_retry = match &answer {
+                Ok(answer) => {
+                    answer.status() == StatusCode::TEMPORARY_REDIRECT
+                        || (answer.status() == StatusCode::SERVICE_UNAVAILABLE
+                            && answer.headers().contains_key(header::RETRY_AFTER))
+                }
+                Err(ApiError::NoManager { .. }) => leader.is_some(),
+                Err(ApiError::Lost(_)) => has_standbys && method == Method::GET,
+                Err(_) => false,
+            };
+            if !should_retry || Instant::now() >= until {
+                return answer;
+            }
+            if !std::mem::replace(&mut is_waiting, true) {
+                print_error(&format!(
+                    "no HA manager is the leader; waiting up to {} s for an election",
+                    LEADER_TIMEOUT.as_secs()
+                ));
+            }
+            tokio::time::sleep(LEADER_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Returns the leader if `answer` is a redirect from a standby.
+    fn redirected(&self, answer: &Response<Incoming>) -> Option<Self> {
+        let (Self::Remote(remote), StatusCode::TEMPORARY_REDIRECT) = (self, answer.status()) else {
+            return None;
+        };
+        remote.redirected(answer.headers().get(header::LOCATION)?.to_str().ok()?).map(Self::Remote)
+    }
+
+    async fn send_body<B>(
+        &self,
+        method: Method,
+        path: &str,
+        kind: Option<&str>,
+        body: B,
+    ) -> Result<Response<Incoming>, ApiError>
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        send_on(self.connect().await?, method, path, kind, body).await
+    }
+}
+
+/// Sends the only request of a new connection. `kind` is the content type.
+async fn send_on<B>(
+    stream: Box<dyn Stream>,
+    method: Method,
+    path: &str,
+    kind: Option<&str>,
+    body: B,
+) -> Result<Response<Incoming>, ApiError>
+where
+    B: Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    let connection = Connection::start(stream).await.map_err(transport_error)?;
+    let mut request = Request::builder().method(method).uri(path).header("host", "coordinatool");
+    if let Some(kind) = kind {
+        request = request.header("content-type", kind);
+    }
+    let request = request.body(body).map_err(|error| ApiError::Strange(error.to_string()))?;
+    connection.send(request).await.map_err(transport_error)
 }
 
 fn certificate_error(why: &io::Error) -> ApiError {
@@ -129,12 +236,27 @@ fn transport_error(error: client::Error) -> ApiError {
 impl Api {
     /// Returns a client for the API on a local Unix socket.
     pub fn new(socket: &Path) -> Self {
-        Self(Transport::Socket(socket.to_owned()))
+        Self(Servers::One(Transport::Socket(socket.to_owned())))
     }
 
     /// Returns a client for the API on another host.
     pub fn remote(remote: Remote) -> Self {
-        Self(Transport::Remote(remote))
+        Self(Servers::One(Transport::Remote(remote)))
+    }
+
+    /// Returns a client that finds the active HSM daemon among the local `socket` and the hosts of `remote`, and
+    /// waits for a takeover. It follows a local standby's redirect with `certificate` or the default one.
+    pub fn hsm(socket: Option<PathBuf>, remote: Option<Remote>, certificate: Option<PathBuf>) -> Self {
+        Self(Servers::Daemons(Daemons::new(socket, remote, certificate)))
+    }
+
+    /// Changes how long a client from [`Self::hsm`] waits for a takeover.
+    #[must_use]
+    pub fn with_takeover_timeout(mut self, timeout: Duration) -> Self {
+        if let Servers::Daemons(daemons) = &mut self.0 {
+            daemons.takeover_timeout = timeout;
+        }
+        self
     }
 
     /// Sends a `GET` request and returns the envelope's `response`.
@@ -207,21 +329,22 @@ impl Api {
         path: &str,
         body: Option<&Value>,
         timeout: Duration,
-    ) -> Result<(StatusCode, Bytes), ApiError> {
+    ) -> Result<(StatusCode, Bytes), Failure> {
         let exchange = async {
             let response = self.send(method, path, body).await?;
             let status = response.status();
             match read_body(response.into_body(), MAX_RESPONSE_BYTES).await {
                 Ok(body) => Ok((status, body)),
                 Err(client::Error::TooLong) => {
-                    Err(ApiError::Strange(format!("the body is longer than {MAX_RESPONSE_BYTES} bytes")))
+                    Err(ApiError::Strange(format!("the body is longer than {MAX_RESPONSE_BYTES} bytes"))
+                        .into())
                 }
-                Err(error) => Err(ApiError::Lost(error.to_string())),
+                Err(error) => Err(ApiError::Lost(error.to_string()).into()),
             }
         };
-        tokio::time::timeout(timeout, exchange)
-            .await
-            .unwrap_or_else(|_| Err(ApiError::Lost(format!("no response within {} s", timeout.as_secs()))))
+        tokio::time::timeout(timeout, exchange).await.unwrap_or_else(|_| {
+            Err(ApiError::Lost(format!("no response within {} s", timeout.as_secs())).into())
+        })
     }
 
     async fn send(
@@ -229,70 +352,28 @@ impl Api {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Response<Incoming>, ApiError> {
-        let kind = body.map(|_| "application/json");
+    ) -> Result<Response<Incoming>, Failure> {
+        let content_type = body.map(|_| "application/json");
         let body = body.map_or_else(Full::default, |body| Full::new(Bytes::from(body.to_string())));
-        let until = Instant::now() + LEADER_TIMEOUT;
-        let mut is_waiting = false;
-        loop {
-            let mut answer = self.send_body(method.clone(), path, kind, body.clone()).await;
-            let leader = answer.as_ref().ok().and_then(|answer| self.redirected(answer));
-            if let Some(leader) = &leader {
-                answer = leader.send_body(method.clone(), path, kind, body.clone()).await;
+        match &self.0 {
+            Servers::One(server) => Ok(server.send_to_leader(method, path, content_type, body).await?),
+            Servers::Daemons(daemons) => {
+                daemons.send(&active_daemon::Request { method, path, content_type, body }).await
             }
-            let has_standbys = is_waiting
-                || leader.is_some()
-                || matches!(&self.0, Transport::Remote(remote) if remote.has_standbys());
-            // Retry only if the request cannot have changed anything.
-            let should_retry = match &answer {
-                Ok(answer) => {
-                    answer.status() == StatusCode::TEMPORARY_REDIRECT
-                        || (answer.status() == StatusCode::SERVICE_UNAVAILABLE
-                            && answer.headers().contains_key(header::RETRY_AFTER))
-                }
-                Err(ApiError::NoManager { .. }) => leader.is_some(),
-                Err(ApiError::Lost(_)) => has_standbys && method == Method::GET,
-                Err(_) => false,
-            };
-            if !should_retry || Instant::now() >= until {
-                return answer;
-            }
-            if !std::mem::replace(&mut is_waiting, true) {
-                print_error(&format!(
-                    "no HA manager is the leader; waiting up to {} s for an election",
-                    LEADER_TIMEOUT.as_secs()
-                ));
-            }
-            tokio::time::sleep(LEADER_RETRY_INTERVAL).await;
         }
     }
 
-    /// Returns a client for the leader if `answer` is a redirect from a standby.
-    fn redirected(&self, answer: &Response<Incoming>) -> Option<Self> {
-        let (Transport::Remote(remote), StatusCode::TEMPORARY_REDIRECT) = (&self.0, answer.status()) else {
-            return None;
-        };
-        remote.redirected(answer.headers().get(header::LOCATION)?.to_str().ok()?).map(Self::remote)
-    }
-
-    async fn send_body<B>(
+    /// Runs `work`, which waits for the server that last responded, and abandons it if another daemon takes over.
+    async fn unless_replaced<T>(
         &self,
-        method: Method,
-        path: &str,
-        kind: Option<&str>,
-        body: B,
-    ) -> Result<Response<Incoming>, ApiError>
-    where
-        B: Body<Data = Bytes> + Send + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
-        let connection = Connection::start(self.0.connect().await?).await.map_err(transport_error)?;
-        let mut request = Request::builder().method(method).uri(path).header("host", "coordinatool");
-        if let Some(kind) = kind {
-            request = request.header("content-type", kind);
+        work: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        if let Servers::Daemons(daemons) = &self.0
+            && let Some(daemon) = daemons.last_active()
+        {
+            return daemons.unless_replaced(&daemon, work).await;
         }
-        let request = request.body(body).map_err(|error| ApiError::Strange(error.to_string()))?;
-        connection.send(request).await.map_err(transport_error)
+        work.await
     }
 
     /// Sends a `POST` request whose text body is streamed from `parts`. An error in `parts` aborts the
@@ -305,7 +386,16 @@ impl Api {
         path: &str,
         parts: mpsc::Receiver<io::Result<Bytes>>,
     ) -> Result<T, ApiError> {
-        let response = self.send_body(Method::POST, path, Some("text/plain"), StreamedBody(parts)).await?;
+        let server = match &self.0 {
+            Servers::One(server) => server.clone(),
+            Servers::Daemons(daemons) => {
+                // The body can be sent only once, so find the active daemon with a query first.
+                self.send(Method::GET, "/api/v1/hsm/movers", None).await?;
+                daemons.last_active().ok_or_else(|| ApiError::Lost("no daemon is active".to_owned()))?
+            }
+        };
+        let sending = server.send_body(Method::POST, path, Some("text/plain"), StreamedBody(parts));
+        let response = self.unless_replaced(sending).await?;
         let status = response.status();
         let body = read_body(response.into_body(), MAX_RESPONSE_BYTES).await;
         let body = body.map_err(|error| ApiError::Lost(error.to_string()))?;
@@ -341,29 +431,36 @@ impl Api {
     ) -> Result<(), ApiError> {
         let response = self.send(Method::GET, path, None).await?;
         let status = response.status();
-        let mut body = response.into_body();
+        let body = response.into_body();
         if !status.is_success() {
             let text = read_body(body, MAX_LINE_BYTES).await.unwrap_or_default();
             return Err(parse_rejection(status, &text).error);
         }
-        let mut rest: Vec<u8> = Vec::new();
-        while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| ApiError::Lost(error.to_string()))?;
-            let Ok(data) = frame.into_data() else { continue };
-            rest.extend_from_slice(&data);
-            let mut begin = 0;
-            while let Some(length) = memchr::memchr(b'\n', &rest[begin..]) {
-                let line = String::from_utf8_lossy(&rest[begin..begin + length]);
-                begin += length + 1;
-                each(line.trim_end_matches('\r'))?;
-            }
-            rest.drain(..begin);
-            if rest.len() > MAX_LINE_BYTES {
-                return Err(ApiError::Strange(format!("a line is longer than {MAX_LINE_BYTES} bytes")));
-            }
-        }
-        if rest.is_empty() { Ok(()) } else { each(&String::from_utf8_lossy(&rest)) }
+        self.unless_replaced(read_lines(body, each)).await
     }
+}
+
+async fn read_lines(
+    mut body: Incoming,
+    each: &mut dyn FnMut(&str) -> Result<(), ApiError>,
+) -> Result<(), ApiError> {
+    let mut rest: Vec<u8> = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| ApiError::Lost(error.to_string()))?;
+        let Ok(data) = frame.into_data() else { continue };
+        rest.extend_from_slice(&data);
+        let mut begin = 0;
+        while let Some(length) = memchr::memchr(b'\n', &rest[begin..]) {
+            let line = String::from_utf8_lossy(&rest[begin..begin + length]);
+            begin += length + 1;
+            each(line.trim_end_matches('\r'))?;
+        }
+        rest.drain(..begin);
+        if rest.len() > MAX_LINE_BYTES {
+            return Err(ApiError::Strange(format!("a line is longer than {MAX_LINE_BYTES} bytes")));
+        }
+    }
+    if rest.is_empty() { Ok(()) } else { each(&String::from_utf8_lossy(&rest)) }
 }
 
 /// Parses a response body and returns the envelope's `response`.

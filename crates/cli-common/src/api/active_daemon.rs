@@ -1,0 +1,302 @@
+//! Sends a request to the active one of several HSM daemons.
+//!
+//! Only connection attempts run in parallel. A request goes to one daemon at a time, and goes to another one only
+//! if it is a `GET`, or if it provably had no effect.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use coordinatool_base::api_error::ErrorKind;
+use coordinatool_http_client::{Stream, read_body};
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
+use hyper::{Method, Response, StatusCode, header};
+use serde::Deserialize;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::{ApiError, Failure, MAX_LINE_BYTES, Transport, parse_envelope, parse_rejection, send_on};
+use crate::console::print_error;
+use crate::remote::{Remote, load_identity};
+use crate::text::one_line;
+
+/// How long a request waits for a takeover. With default settings, a takeover takes at most 10 s.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// A wait is reported once it has lasted this long, so that a switchover prints nothing.
+const NOTICE_DELAY: Duration = Duration::from_secs(1);
+/// The next host is tried, in parallel, when a connection attempt has lasted this long.
+const NEXT_HOST_DELAY: Duration = Duration::from_millis(300);
+/// How often a daemon is probed while its response is pending, and the timeout of each probe.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The route that a standby also answers.
+const FAILOVER_PATH: &str = "/api/v1/hsm/failover";
+
+/// The daemons of one file system.
+#[derive(Debug, Clone)]
+pub(super) struct Daemons {
+    listed: Vec<Transport>,
+    /// The value of `--certificate`. It is loaded only when a local standby names the active daemon.
+    certificate: Option<PathBuf>,
+    pub takeover_timeout: Duration,
+    /// The daemon that last served a request. It is tried first.
+    last_active: Arc<Mutex<Option<Transport>>>,
+}
+
+/// A request that can be sent more than once.
+pub(super) struct Request<'a> {
+    pub method: Method,
+    pub path: &'a str,
+    pub content_type: Option<&'a str>,
+    pub body: Full<Bytes>,
+}
+
+/// The part of a daemon's failover status that identifies the active daemon.
+#[derive(Debug, Deserialize)]
+struct View {
+    name: String,
+    active: Option<String>,
+    serving: bool,
+}
+
+/// Why no daemon served a request in one pass through the hosts.
+#[derive(Debug, Default)]
+struct Round {
+    /// The message of the first daemon that is a standby or is stopping.
+    rejection: Option<String>,
+    /// Set if this client has no way to connect to the active daemon. The text tells the user how to proceed.
+    advice: Option<String>,
+    errors: Vec<ApiError>,
+}
+
+impl Daemons {
+    pub fn new(socket: Option<PathBuf>, remote: Option<Remote>, certificate: Option<PathBuf>) -> Self {
+        let hosts = remote.iter().flat_map(Remote::each_host).map(Transport::Remote);
+        Self {
+            listed: socket.map(Transport::Socket).into_iter().chain(hosts).collect(),
+            certificate,
+            takeover_timeout: TAKEOVER_TIMEOUT,
+            last_active: Arc::default(),
+        }
+    }
+
+    pub fn last_active(&self) -> Option<Transport> {
+        self.last_active.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the active daemon's response. If only standbys respond, the error has the kind `Standby`.
+    pub async fn send(&self, request: &Request<'_>) -> Result<Response<Incoming>, Failure> {
+        let started = Instant::now();
+        let mut has_announced = false;
+        loop {
+            let mut round = Round::default();
+            if let Some(response) = self.try_each(request, &mut round).await? {
+                return Ok(response);
+            }
+            if !round.may_succeed_later() || started.elapsed() >= self.takeover_timeout {
+                return Err(round.into_failure());
+            }
+            if started.elapsed() >= NOTICE_DELAY && !std::mem::replace(&mut has_announced, true) {
+                let seconds = self.takeover_timeout.as_secs();
+                print_error(&format!(
+                    "no active HSM daemon responds; waiting up to {seconds} s for a takeover"
+                ));
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Tries each daemon once. Returns `None` if none of them has served the request, and it may be sent again.
+    async fn try_each(
+        &self,
+        request: &Request<'_>,
+        round: &mut Round,
+    ) -> Result<Option<Response<Incoming>>, Failure> {
+        let mut known: Vec<Transport> = self.last_active().into_iter().collect();
+        for daemon in &self.listed {
+            if !known.contains(daemon) {
+                known.push(daemon.clone());
+            }
+        }
+        let mut untried = VecDeque::from(known.clone());
+        let mut connecting = JoinSet::new();
+        loop {
+            if let Some(daemon) = untried.pop_front() {
+                connecting.spawn(async move { (daemon.connect().await, daemon) });
+            }
+            let (stream, daemon) = match timeout(NEXT_HOST_DELAY, connecting.join_next()).await {
+                Err(_) => continue,
+                Ok(None) => return Ok(None),
+                Ok(Some(attempt)) => attempt.map_err(|error| ApiError::Lost(error.to_string()))?,
+            };
+            let response = match stream {
+                Ok(stream) => self.send_to(&daemon, stream, request).await?,
+                Err(error) => Err(error),
+            };
+            let response = match response {
+                Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => response,
+                Ok(response) => {
+                    *self.last_active.lock().unwrap_or_else(PoisonError::into_inner) = Some(daemon);
+                    return Ok(Some(response));
+                }
+                Err(error) => {
+                    round.errors.push(error);
+                    continue;
+                }
+            };
+            let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
+            let location = location.map(str::to_owned);
+            let body = read_body(response.into_body(), MAX_LINE_BYTES).await.unwrap_or_default();
+            let failure = parse_rejection(StatusCode::SERVICE_UNAVAILABLE, &body);
+            match failure.kind {
+                Some(ErrorKind::Standby) => match self.redirect(&daemon, location.as_deref()).await {
+                    Ok(Some(active)) if !known.contains(&active) => {
+                        known.push(active.clone());
+                        untried.push_front(active);
+                    }
+                    Ok(_) => {}
+                    Err(advice) => round.advice = Some(advice),
+                },
+                // A daemon that is handing over may have executed a command without storing its result.
+                Some(ErrorKind::Stopping) if request.method == Method::GET => {}
+                _ => return Err(failure),
+            }
+            round.rejection.get_or_insert_with(|| failure.error.to_string());
+        }
+    }
+
+    /// Sends the request on an open connection. After the inner error, the request may go to another daemon.
+    async fn send_to(
+        &self,
+        daemon: &Transport,
+        stream: Box<dyn Stream>,
+        request: &Request<'_>,
+    ) -> Result<Result<Response<Incoming>, ApiError>, ApiError> {
+        let Request { method, path, content_type, body } = request;
+        let sending = send_on(stream, method.clone(), path, *content_type, body.clone());
+        match self.unless_replaced(daemon, sending).await {
+            Err(ApiError::Lost(cause)) if method != Method::GET => Err(ApiError::Lost(format!(
+                "{cause}; the command may have been executed, so check its result before you repeat it"
+            ))),
+            result => Ok(result),
+        }
+    }
+
+    /// Returns the active daemon that a standby has named, or `None` while no other daemon is active. The error
+    /// is the advice for a user who cannot be redirected.
+    async fn redirect(
+        &self,
+        standby: &Transport,
+        location: Option<&str>,
+    ) -> Result<Option<Transport>, String> {
+        let obstacle = match location {
+            None => "that daemon has no `api_listen`, so it accepts commands only on its own host".to_owned(),
+            Some(location) => {
+                let identity = match standby {
+                    Transport::Remote(remote) => Ok(remote.identity().clone()),
+                    Transport::Socket(_) => load_identity(self.certificate.as_deref()),
+                };
+                match identity.map(|identity| Remote::of_daemon(location, identity)) {
+                    Ok(Some(active)) => return Ok(Some(Transport::Remote(active))),
+                    Ok(None) => format!("its API address {location:?} is invalid"),
+                    Err(error) => format!("running it from here needs a client certificate: {error}"),
+                }
+            }
+        };
+        match probe(standby).await.and_then(Result::ok) {
+            Some(View { name, active: Some(active), .. }) if active != name => {
+                Err(format!("run this command on {} ({obstacle})", one_line(&active)))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Runs `work`, which waits for `daemon`, and abandons it if that daemon is silent and another one is serving.
+    /// A connection to a daemon that hangs, or whose host has lost power, does not fail by itself.
+    pub async fn unless_replaced<T>(
+        &self,
+        daemon: &Transport,
+        work: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        let others: Vec<&Transport> = self.listed.iter().filter(|other| *other != daemon).collect();
+        let successor = async {
+            loop {
+                sleep(PROBE_INTERVAL).await;
+                if matches!(probe(daemon).await, Some(Ok(_) | Err(ApiError::Refused { .. }))) {
+                    continue;
+                }
+                for other in &others {
+                    if let Some(Ok(View { name, active, serving: true })) = probe(other).await
+                        && active.as_ref() == Some(&name)
+                    {
+                        return name;
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = work => result,
+            name = successor, if !others.is_empty() => {
+                Err(ApiError::Lost(format!("it does not respond, and {} has taken over", one_line(&name))))
+            }
+        }
+    }
+}
+
+/// Queries a daemon's failover status. Returns `None` if the daemon is silent.
+async fn probe(daemon: &Transport) -> Option<Result<View, ApiError>> {
+    let query = async {
+        let stream = daemon.connect().await?;
+        let response = send_on(stream, Method::GET, FAILOVER_PATH, None, Full::<Bytes>::default()).await?;
+        let status = response.status();
+        let body = read_body(response.into_body(), MAX_LINE_BYTES).await;
+        let body = body.map_err(|error| ApiError::Lost(error.to_string()))?;
+        parse_envelope(status, &body).map_err(ApiError::from)
+    };
+    timeout(PROBE_INTERVAL, query).await.ok()
+}
+
+impl Round {
+    /// Returns whether a takeover may be in progress. A rejected certificate does not go away by waiting.
+    fn may_succeed_later(&self) -> bool {
+        let is_distrust = |error: &ApiError| matches!(error, ApiError::Refused { .. });
+        self.rejection.is_some() && self.advice.is_none() && !self.errors.iter().any(is_distrust)
+    }
+
+    fn into_failure(self) -> Failure {
+        let status = match self.may_succeed_later() {
+            true => StatusCode::SERVICE_UNAVAILABLE,
+            false => StatusCode::MISDIRECTED_REQUEST,
+        };
+        let Some(rejection) = self.rejection else { return combine(self.errors).into() };
+        let causes = self.errors.into_iter().map(|error| match error {
+            ApiError::NoManager { socket, why } | ApiError::Forbidden { socket, why } => {
+                format!("cannot connect to {}: {why}", socket.display())
+            }
+            ApiError::Lost(cause) => format!("lost the connection to a daemon: {cause}"),
+            error => error.to_string(),
+        });
+        let parts: Vec<String> = [rejection].into_iter().chain(causes).chain(self.advice).collect();
+        let error = ApiError::Refused { status, errors: vec![parts.join("; ")] };
+        Failure { error, kind: Some(ErrorKind::Standby) }
+    }
+}
+
+/// Returns the most informative error. The result is a refused connection only if all daemons refused it.
+fn combine(errors: Vec<ApiError>) -> ApiError {
+    let mut addresses = Vec::new();
+    let mut causes = Vec::new();
+    for error in errors {
+        let ApiError::NoManager { socket, why } = error else { return error };
+        addresses.push(socket.display().to_string());
+        causes.push(why);
+    }
+    let cause = causes.into_iter().min_by_key(|cause| cause.kind() == io::ErrorKind::ConnectionRefused);
+    let why = cause.unwrap_or_else(|| io::ErrorKind::NotFound.into());
+    ApiError::NoManager { socket: addresses.join(", ").into(), why }
+}
