@@ -22,6 +22,7 @@ mod configuration;
 mod etcd;
 pub mod fence_agent;
 pub mod handle;
+mod hsm;
 mod journal;
 mod links;
 mod listeners;

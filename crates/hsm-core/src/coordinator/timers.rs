@@ -21,6 +21,8 @@ pub(super) enum CoordinatorTimer {
     Settle,
     /// The movers of the previous failover term have had enough time to reconnect.
     ListedMovers,
+    /// The next hold expires.
+    Holds,
 }
 
 /// A timer of any part.
@@ -59,6 +61,7 @@ impl Timer {
             Self::Movers(MoverTimer::Archives) => 16,
             Self::Dispatch(DispatchTimer::Tape(_)) => 17,
             Self::Dispatch(DispatchTimer::Locations) => 18,
+            Self::Coordinator(CoordinatorTimer::Holds) => 19,
         }
     }
 }
@@ -105,6 +108,7 @@ impl Coordinator {
                     self.timers.clear(&timer);
                     self.listed_movers.forget_awaited(effects);
                 }
+                Timer::Coordinator(CoordinatorTimer::Holds) => self.expire_holds(effects),
                 Timer::Movers(timer) => {
                     self.dispatch.movers.disarm(timer);
                     self.movers_due(timer, effects);

@@ -5,6 +5,7 @@
 //! the operator commands, and `metrics` serves Prometheus.
 
 mod commands;
+mod drain;
 pub mod events;
 mod failover;
 mod lustre_alerts;
@@ -97,6 +98,8 @@ pub(crate) fn router(context: Context) -> Router {
         .route("/hsm/failover", get(failover::status))
         .route("/hsm/switchover", post(failover::switchover))
         .route("/hsm/lock", post(commands::lock))
+        .route("/hsm/drain", post(drain::drain))
+        .route("/hsm/undrain", post(drain::undrain))
         .route("/hsm/cancel", post(commands::cancel))
         .route("/hsm/movers/{id}/{verb}", post(commands::mover))
         .route("/hsm/archives/{id}/resume", post(commands::resume))
