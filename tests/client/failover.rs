@@ -212,7 +212,7 @@ fn commands_follow_two_real_daemons() {
     assert_run(&ctool(&listed, &format!("status {alice}")), 0, &[&rows[0], "queued 0 restore"]);
     let doctor = ctool(&listed, &format!("doctor --only hsm --server {second} {alice}"));
     assert!(doctor.stdout.contains(&format!("{first} is active; healthy standbys: {second}")), "{doctor:#?}");
-    assert_run(&ctool(&listed, &format!("-H {second}")), 0, &["pending_archive"]);
+    assert_run(&ctool(&listed, &format!("-H {second}")), 0, &["clients_connected"]);
 
     // A command that a local daemon may have executed is not sent to the other hosts.
     let mock = MockApi::start(view(None, true), vec![None]);
@@ -250,6 +250,6 @@ fn commands_follow_two_real_daemons() {
     let status = bed.wait_for("the drain has ended", || drain.status());
     assert!(status.success(), "{}", drain.log());
     files.wait_archived();
-    assert_run(&ctool(&listed, &format!("-H {second},{first}")), 0, &["pending_archive"]);
+    assert_run(&ctool(&listed, &format!("-H {second},{first}")), 0, &["clients_connected"]);
     group.process(1).signal(Signal::CONT);
 }

@@ -31,11 +31,13 @@ const STATUS_PATH: &str = "/api/v1/hsm/status";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the daemon may wait for running requests before it responds.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a hold is repeated after the connection to a daemon with standbys has failed.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The options that select the HSM coordinators to drain, in addition to those on this host.
 #[derive(Debug, Args)]
 pub struct HsmOptions {
-    /// HSM coordinator on another host (repeatable); those on this host are found automatically
+    /// HSM coordinator on another host, or a comma-separated list of failover peers (repeatable); those on this host are found automatically
     #[arg(long, value_name = "HOST[:PORT]", help_heading = HEADING)]
     pub hsm_server: Vec<String>,
     /// Socket of a local HSM coordinator outside /run/coordinatool (repeatable)
@@ -104,8 +106,20 @@ async fn hold(coordinator: &Api, before: &Status, wait: Duration) -> Result<u64,
     let (path, mut body) = before.hold_for_stop();
     if before.holds.is_some() {
         body["wait"] = wait.as_secs().into();
-        let drain: Drain = coordinator.post_waiting(path, &body, wait).await.map_err(failed)?;
-        return Ok(drain.running);
+        let mut lost_since = None;
+        loop {
+            match coordinator.post_waiting::<Drain>(path, &body, wait).await {
+                // Setting a hold is idempotent, so it can be repeated on the daemon that takes over.
+                Err(error)
+                    if error.is_temporary()
+                        && before.failover.is_some()
+                        && lost_since.get_or_insert_with(Instant::now).elapsed() < TAKEOVER_TIMEOUT =>
+                {
+                    sleep(POLL_INTERVAL).await;
+                }
+                result => return Ok(result.map_err(failed)?.running),
+            }
+        }
     }
     // The daemon predates holds, so it is locked instead, and cannot wait.
     if !before.is_held_for_stop() {
@@ -145,11 +159,14 @@ impl HsmOptions {
         let local = sockets(Path::new(DIRECTORY), HSM_PREFIX).into_iter().filter(|socket| socket.listens);
         let local =
             local.filter(|socket| name.is_none_or(|name| name == socket.fsname)).map(|socket| socket.path);
-        let mut all: Vec<Api> = local.chain(self.hsm_socket.clone()).map(|path| Api::new(&path)).collect();
+        let mut all: Vec<Api> = local
+            .chain(self.hsm_socket.clone())
+            .map(|path| Api::hsm(Some(path), None, self.certificate.clone()))
+            .collect();
         for server in &self.hsm_server {
             let options =
                 RemoteOptions { server: Some(server.clone()), certificate: self.certificate.clone() };
-            all.extend(options.open(HSM_PORT)?.map(Api::remote));
+            all.extend(options.open(HSM_PORT)?.map(|remote| Api::hsm(None, Some(remote), None)));
         }
         if all.is_empty() {
             return Ok(Vec::new());
@@ -162,11 +179,15 @@ impl HsmOptions {
                 systems.filter(|system| system.configured).map(|system| system.name).collect()
             }
         };
-        let mut found = Vec::new();
+        let mut found: Vec<(Api, Status)> = Vec::new();
         let mut standbys = Vec::new();
         for coordinator in all {
             match coordinator.request::<Status>(Method::GET, STATUS_PATH, None, Duration::ZERO).await {
-                Ok(status) if names.contains(&status.fsname) => found.push((coordinator, status)),
+                Ok(status) if names.contains(&status.fsname) => {
+                    // A standby leads to the active daemon, which may have been found already.
+                    found.retain(|(_, other)| other.failover.is_none() || other.fsname != status.fsname);
+                    found.push((coordinator, status));
+                }
                 Ok(_) => {}
                 Err(Failure { error, kind: Some(ErrorKind::Standby) }) => standbys.push(error),
                 Err(Failure { error, .. }) => return Err(query_failed(&error)),
