@@ -17,7 +17,7 @@ pub fn run(bed: &Testbed) -> Option<Row> {
         return None;
     }
     let step = Step::begin("starting redis and two daemons", 1);
-    let redis = Redis::start_with(bed, 6379, &[]);
+    let redis = Redis::start(bed);
     let mut daemons = FailoverGroup::local(bed, 2);
     daemons.configure(&Settings::new().line(format!("redis_host {}", redis.host())));
     daemons.start();
