@@ -93,6 +93,8 @@ impl Election {
             daemons.push(daemon(name, &peer.record.identity, self.problem_of(peer, now)));
         }
         daemons.sort_by(|one, other| one.name.cmp(&other.name));
+        let has_taken_over =
+            term.is_some() && self.members.iter().any(|(_, peer)| peer.is_silent(now, self.config.timeout));
         Failover {
             name: self.config.name.clone(),
             role: if term.is_some() { DaemonRole::Active } else { DaemonRole::Standby },
@@ -103,7 +105,7 @@ impl Election {
             removes_held: term.is_some_and(|lease| !lease.removes_allowed),
             witness: self.config.has_witness,
             redis_error: self.redis_error.clone(),
-            starting: now.since(self.started) < self.config.timeout * 2,
+            starting: now.since(self.started) < self.config.timeout * 2 && !has_taken_over,
         }
     }
 

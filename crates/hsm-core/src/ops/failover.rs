@@ -113,7 +113,7 @@ impl Failover {
         }
         for standby in self.standbys() {
             if let Some(problem) = &standby.problem {
-                let text = format!("the standby {} could not take over: {problem}", standby.name);
+                let text = format!("the standby {} cannot take over: {problem}", standby.name);
                 add(Severity::Warning, "standby_unhealthy", &standby.name, text);
             }
         }

@@ -1,5 +1,8 @@
 //! The daemon's life cycle: startup, serving and shutdown.
 
+// A `DaemonError` occurs at most once per term, so its size does not matter.
+#![allow(clippy::result_large_err)]
+
 mod failover;
 mod inputs;
 mod lustre;

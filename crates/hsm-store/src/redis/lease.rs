@@ -23,6 +23,9 @@ const SENTINEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of the first connection, which is not on the path of a takeover.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The output of `INFO replication`, the lease, the member records, and the stamp of the queue.
+type ReadResults = (String, Option<Vec<u8>>, BTreeMap<String, Vec<u8>>, Option<String>);
+
 /// An error from an exchange. The connection is opened again for the next one.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
@@ -157,12 +160,7 @@ impl LeaseClient {
         pipe.cmd("HGETALL").arg(names.daemons());
         meta::read_stamp(names, &mut pipe);
         let results = run_pipeline(&mut session.connection, &pipe)?.split_off(first_read);
-        let (replication, lease, members, stamp): (
-            String,
-            Option<Vec<u8>>,
-            BTreeMap<String, Vec<u8>>,
-            Option<String>,
-        ) = parse(results)?;
+        let (replication, lease, members, stamp): ReadResults = parse(results)?;
         if info_field(&replication, "role") != Some("master") {
             return Err(LeaseError::NotMaster);
         }

@@ -73,7 +73,7 @@ mod tests {
         for (failover, expected) in [
             (group(&[&healthy]), &[(Status::Ok, "a is active; healthy standbys: b")][..]),
             (group(&[]), &[no_standby]),
-            (group(&[&healthy, &broken]), &[(Status::Warning, "c could not take over: no Lustre")]),
+            (group(&[&healthy, &broken]), &[(Status::Warning, "c cannot take over: no Lustre")]),
             (group(&[&broken]), &[(Status::Warning, "no Lustre"), no_standby]),
             (Failover { active: None, ..group(&[&healthy]) }, &[(Status::Failed, "check redis")]),
             (Failover { starting: true, ..group(&[]) }, &[(Status::NotChecked, "just started")]),
