@@ -32,6 +32,8 @@ pub(super) struct Context {
     pub leadership: Option<Leadership>,
     /// Remove requests must stay queued, because another term may have dispatched them.
     pub removes_held: bool,
+    /// When `removes_held` last changed. During a hold, a mover of another term can complete a remove.
+    pub hold_changed_at: Mono,
     pub table: Table,
     pub counts: Counters,
     /// Set while sliced work needs another tick.
@@ -52,6 +54,7 @@ impl Context {
             store_full: false,
             leadership: None,
             removes_held: false,
+            hold_changed_at: Mono(0),
             table: Table::default(),
             next_slice: None,
             counts: Counters::default(),

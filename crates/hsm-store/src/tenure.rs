@@ -21,6 +21,7 @@ pub struct Tenure(Arc<Shared>);
 struct Shared {
     epoch: Epoch,
     intact: bool,
+    redis_process: String,
     clock: Clock,
     valid_until: AtomicU64,
     /// The highest later epoch that a mover has reported, or 0.
@@ -28,10 +29,18 @@ struct Shared {
 }
 
 impl Tenure {
-    /// `intact` means that redis has every assignment that a mover has received.
-    pub fn new(epoch: Epoch, intact: bool, clock: Clock, valid_until: Mono) -> Self {
+    /// `intact` means that redis has every assignment that a mover has received. `redis_process` identifies
+    /// the master that granted the lease.
+    pub fn new(epoch: Epoch, intact: bool, redis_process: String, clock: Clock, valid_until: Mono) -> Self {
         let valid_until = AtomicU64::new(valid_until.0);
-        Self(Arc::new(Shared { epoch, intact, clock, valid_until, superseded_by: AtomicU64::new(0) }))
+        Self(Arc::new(Shared {
+            epoch,
+            intact,
+            redis_process,
+            clock,
+            valid_until,
+            superseded_by: AtomicU64::new(0),
+        }))
     }
 
     pub fn epoch(&self) -> Epoch {
@@ -40,6 +49,11 @@ impl Tenure {
 
     pub fn began_intact(&self) -> bool {
         self.0.intact
+    }
+
+    /// Returns whether the redis server with this `run_id` granted the lease.
+    pub fn was_granted_by(&self, run_id: &str) -> bool {
+        self.0.redis_process.split('/').next() == Some(run_id)
     }
 
     pub fn is_valid(&self) -> bool {
@@ -84,7 +98,13 @@ mod tests {
     use super::*;
 
     fn tenure(valid_until: Mono) -> Tenure {
-        Tenure::new(Epoch(10), true, Clock::starting(Duration::from_millis(1)), valid_until)
+        Tenure::new(
+            Epoch(10),
+            true,
+            "run/replication".to_owned(),
+            Clock::starting(Duration::from_millis(1)),
+            valid_until,
+        )
     }
 
     #[test]
@@ -97,6 +117,13 @@ mod tests {
         ended.clone().end();
         ended.extend(Mono::MAX);
         assert!(!ended.is_valid());
+    }
+
+    #[test]
+    fn only_the_master_of_the_lease_has_granted_the_tenure() {
+        for (run_id, has_granted) in [("run", true), ("ru", false), ("replication", false), ("", false)] {
+            assert_eq!(tenure(Mono::MAX).was_granted_by(run_id), has_granted, "{run_id}");
+        }
     }
 
     #[test]

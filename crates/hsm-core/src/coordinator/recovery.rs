@@ -114,8 +114,9 @@ impl Coordinator {
                          resume"
                 );
                 self.cx.lock = Lock::Locked;
-            } else if name != SETTLING
-                && !self.listed_movers.recover(&name)
+            } else if name == SETTLING {
+                self.inherit_hold();
+            } else if !self.listed_movers.recover(&name)
                 && !self.mdt.recover(&self.cx, &name, &value)
                 && !self.dispatch.movers.recover(&self.cx, &name, &value)
             {

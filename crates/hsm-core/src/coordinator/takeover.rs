@@ -61,6 +61,12 @@ impl Coordinator {
         self.listed_movers.store_is_suspect = !intact;
     }
 
+    /// Continues the hold of a term that ended before its movers had claimed their requests. The store may be
+    /// empty, and the requests that it has lost are adopted later.
+    pub(super) fn inherit_hold(&mut self) {
+        self.listed_movers.store_is_suspect |= self.cx.leadership.is_some();
+    }
+
     /// Starts waiting for the listed movers, after the store has been read.
     pub(super) fn await_listed_movers(&mut self, effects: &mut Effects) {
         // The store may have lost whole requests too. They must be held when they are adopted from a listing.
@@ -96,6 +102,7 @@ impl Coordinator {
 
     pub(super) fn allow_removes(&mut self, allowed: bool) {
         self.cx.removes_held = !allowed;
+        self.cx.hold_changed_at = self.cx.now.mono;
         self.dispatch.wake_everyone();
     }
 }

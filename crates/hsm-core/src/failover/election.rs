@@ -402,7 +402,13 @@ impl Election {
             ..Lease::default()
         };
         let valid_until = now.mono + self.config.validity();
-        let term = Term { epoch, valid_until, intact: previous.is_some(), predecessors: self.predecessors() };
+        let term = Term {
+            epoch,
+            valid_until,
+            redis_process: seen.process.clone(),
+            intact: previous.is_some(),
+            predecessors: self.predecessors(),
+        };
         Some((term, ActiveTerm { lease, valid_until, permit, hand_over_requested: false }))
     }
 

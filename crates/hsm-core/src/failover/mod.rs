@@ -134,6 +134,8 @@ pub struct Term {
     pub epoch: Epoch,
     /// No message may be sent after this time, unless [`Effect::Extend`] moves it.
     pub valid_until: Mono,
+    /// The redis master that granted the lease, as in [`Observation::process`]. The term must keep its queue there.
+    pub redis_process: String,
     /// Whether redis is known to have every assignment that a mover has received.
     pub intact: bool,
     /// The daemons whose terms have ended without a handover. The MDTs may have requests for them that the

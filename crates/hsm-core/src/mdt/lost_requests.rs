@@ -28,6 +28,8 @@ pub enum Stage {
     Confirm,
     /// The loss is confirmed. Query the file's state again to see whether the action is still needed.
     Wanted,
+    /// With failover, check that the MDT's log has a REMOVE for the file before resubmitting one.
+    StillLogged,
     /// Wait for the MDT to deliver a restore again, until a timeout.
     Redelivery,
     /// The mover reported an error such as ENOENT that may have come from the MDT. Query the file's state to

@@ -126,7 +126,7 @@ impl Mdt {
                     LustreCall::KeepAlive { key, number }
                 }
                 Stage::First | Stage::Wanted | Stage::CheckFile => LustreCall::State { key, number },
-                Stage::Logged => LustreCall::Logged { key, number },
+                Stage::Logged | Stage::StillLogged => LustreCall::Logged { key, number },
                 Stage::Request => LustreCall::Request { item: Box::new(cx.table.item(handle, true)), number },
             };
             effects.ask(call);
@@ -322,6 +322,10 @@ impl Mdt {
                 tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
                 self.await_redelivery(cx, handle);
             }
+            // The REMOVE may have completed in another term, and the file may have been archived again since.
+            Stage::Wanted if kind == Kind::Remove && !removed && cx.leadership.is_some() => {
+                self.ask_now(cx, handle, Stage::StillLogged);
+            }
             Stage::Wanted => {
                 tracing::info!(%key, "MDT has forgotten the request; resubmitting it");
                 self.ask_now(cx, handle, Stage::Request);
@@ -351,6 +355,9 @@ impl Mdt {
         answer: Answer<Result<Option<Action>, i32>>,
     ) -> Decision {
         let Answer { key, number, value: logged } = answer;
+        if let Some(handle) = self.lost_answered(cx, key, number, Stage::StillLogged) {
+            return self.resubmit_if_logged(cx, handle, logged);
+        }
         let Some(handle) = self.lost_answered(cx, key, number, Stage::Logged) else { return Decision::Wait };
         let action = cx.table.at(handle).kind.action();
         match logged {
@@ -364,6 +371,30 @@ impl Mdt {
                     %key, %action,
                     "dropping a request that was queued from a list: its MDT does not know it"
                 );
+                cx.counts.late_deliveries += 1;
+                return Decision::Drop(handle);
+            }
+        }
+        Decision::Wait
+    }
+
+    /// Resubmits a REMOVE that the MDT has forgotten but still logs, and drops one that has completed.
+    fn resubmit_if_logged(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        logged: Result<Option<Action>, i32>,
+    ) -> Decision {
+        let key = cx.table.at(handle).key();
+        match logged {
+            // A deleted file cannot have a newer copy.
+            Ok(Some(Action::Remove)) | Err(ENOENT) => {
+                tracing::info!(%key, "MDT has forgotten the REMOVE; resubmitting it");
+                self.ask_now(cx, handle, Stage::Request);
+            }
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.ask_later(cx, handle),
+            _ => {
+                tracing::warn!(%key, "dropping a REMOVE that is not in the MDT's log: it has probably completed");
                 cx.counts.late_deliveries += 1;
                 return Decision::Drop(handle);
             }

@@ -1,6 +1,7 @@
 //! The requests that a coordinator holds after a failover takeover.
 
 use coordinatool_hsm_protocol::failover::{Epoch, Leadership};
+use lustreapi_sys::abi::HS_ARCHIVED;
 
 use super::*;
 
@@ -70,4 +71,59 @@ fn removes_are_dispatched_only_while_the_election_allows_them() {
     s.event(Event::AllowRemoves(false));
     s.lustre(vec![remove(3, "")]);
     assert_eq!(s.work(1, ANY), [0; 0]);
+}
+
+/// Returns a term that queries the MDTs, and whose store has no requests and these records.
+fn take_over_empty(config: HsmConfig, records: Vec<(String, String)>) -> Session {
+    let mut s = Session::new(HsmConfig { settle: Duration::from_secs(12), ..config });
+    s.core.read_store_first();
+    s.core.lead(LEADERSHIP, true);
+    s.event(Event::RecoveredNotes(records));
+    s.event(Event::RecoveryEnded);
+    s
+}
+
+#[test]
+fn a_remove_is_checked_again_after_its_hold() {
+    let mut s = take_over_empty(asking(), Vec::new());
+    s.join(1, ours("m0", None));
+    s.lustre(vec![remove(1, ""), archive(2, "")]);
+    assert_eq!(questions(&s.recv(1, ANY)), [("alive", 1), ("state", 1)], "the remove is checked in advance");
+    s.alive(1, 0);
+    s.state(1, HS_ARCHIVED);
+    s.recv(1, ANY);
+    s.pass(1);
+    let effects = s.event(Event::AllowRemoves(true));
+    assert_eq!((cookies(&effects, 1), questions(&effects)), (vec![], vec![("alive", 1), ("state", 1)]));
+    s.alive(1, 0);
+    assert_eq!(cookies(&s.state(1, HS_ARCHIVED), 1), [1]);
+}
+
+#[test]
+fn an_unknown_remove_is_resubmitted_only_if_the_mdt_still_logs_it() {
+    // Columns: the file's action in the MDT's log, whether the remove is resubmitted, and whether it is kept.
+    for (logged, is_resubmitted, is_kept) in [
+        (Ok(Some(Action::Remove)), true, true),
+        (Err(ENOENT), true, true),
+        (Ok(None), false, false),
+        (Ok(Some(Action::Archive)), false, false),
+        (Err(EAGAIN), false, true),
+    ] {
+        let mut s = take_over_empty(with_keepalives(), Vec::new());
+        s.lustre(vec![remove(1, "")]);
+        assert_eq!(requested(&s.forget_with(1, Ok(HS_ARCHIVED))), []);
+        s.mdt_reply(LustreAnswer::Logged { key: key(1), number: u64::MAX, logged });
+        let resubmitted = requested(&s.pass_ms(1));
+        assert_eq!((resubmitted.len() == 1, s.waiting() == 1), (is_resubmitted, is_kept), "{logged:?}");
+    }
+}
+
+#[test]
+fn a_term_with_an_empty_store_continues_the_hold_of_its_predecessor() {
+    let mut s = take_over_empty(asking(), vec![("settling".to_owned(), "1".to_owned())]);
+    s.join(1, ours("m0", None));
+    s.connect(2);
+    s.queue(2, vec![restore(1, "")]);
+    assert_eq!(questions(&s.recv(1, ANY)), [], "a held request is not checked for dispatch");
+    assert_eq!(questions(&s.pass(12)), [("alive", 1)]);
 }

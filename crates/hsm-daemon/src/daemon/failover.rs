@@ -25,6 +25,8 @@ use crate::stores;
 
 /// How often a term checks whether the store or a mover has ended its tenure.
 const TENURE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a new term checks whether the changes of its recovery are stored.
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The daemon's side of a running election.
 struct Participant<'a> {
@@ -266,6 +268,11 @@ impl Daemon<'_> {
         outputs.core.lead(leadership, elected.intact);
         let listeners = resources.listeners.for_term(&self.settings, &self.fsname)?;
         let term = self.start_term(resources, listeners, outputs, link, Some(tenure.clone())).await?;
+        // The next term trusts a serving one to have stored its hold of the recovered requests.
+        let recovery = term.shell.last_commit();
+        while !term.shell.is_stored(recovery) && tenure.is_valid() {
+            tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
+        }
         self.announce_serving(resources, &term.store);
         Ok(term)
     }

@@ -138,7 +138,13 @@ impl Elector {
                 return self.tenure.borrow().iter().for_each(|tenure| tenure.extend(until));
             }
             Effect::Lead(term) => {
-                let tenure = Tenure::new(term.epoch, term.intact, self.clock, term.valid_until);
+                let tenure = Tenure::new(
+                    term.epoch,
+                    term.intact,
+                    term.redis_process.clone(),
+                    self.clock,
+                    term.valid_until,
+                );
                 self.tenure.replace(Some(tenure.clone()));
                 Decision::Lead(term, tenure)
             }

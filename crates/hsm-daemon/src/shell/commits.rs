@@ -43,6 +43,15 @@ impl Shell {
         self.inner.borrow().gate.all_stored()
     }
 
+    /// Returns the number of the latest commit.
+    pub fn last_commit(&self) -> u64 {
+        self.inner.borrow().gate.last()
+    }
+
+    pub fn is_stored(&self, commit: u64) -> bool {
+        commit <= self.inner.borrow().gate.durable()
+    }
+
     /// Handles a report from the store thread.
     pub fn store_report(&self, report: committer::Report) {
         match report {

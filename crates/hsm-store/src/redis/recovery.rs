@@ -32,6 +32,7 @@ impl RedisStore {
         let meta = once_loaded(|| Meta::read(link, &self.names)).map_err(read)?;
         meta.check(&self.server, &self.names, &self.fsname)?;
         let process = meta::process(link).map_err(read)?;
+        self.check_master_of_lease(process.as_deref()).map_err(read)?;
         let mut recovery = Recovery::default();
         let earlier = self.replay_earlier(&meta, &mut recovery)?;
         if let Earlier::Refused(refused) = earlier {

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use super::error::RedisError;
 use super::meta::Meta;
 use super::store::RedisStore;
 use crate::Tenure;
@@ -25,6 +26,18 @@ impl RedisStore {
 
     pub(super) fn term_has_ended(&self) -> bool {
         self.tenure.as_ref().is_some_and(|tenure| !tenure.is_valid())
+    }
+
+    /// Ends the term unless the server with this `run_id` granted its lease. The store has its own connection, which
+    /// can lead to a new master while the lease is still on the old one.
+    pub(super) fn check_master_of_lease(&self, run_id: Option<&str>) -> Result<(), RedisError> {
+        match &self.tenure {
+            Some(tenure) if !run_id.is_some_and(|run_id| tenure.was_granted_by(run_id)) => {
+                tenure.end();
+                Err(std::io::Error::other("another redis master has granted this daemon's lease").into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether redis has every assignment of the previous term, even if that term did not end cleanly.
