@@ -14,14 +14,16 @@ struct Run {
 }
 
 /// Few enough seeds for the unoptimized build.
-const SHORT_RUNS: [Run; 3] = [
+const SHORT_RUNS: [Run; 4] = [
     Run { simulator: "hsm", seeds: 30, fingerprint: "0xbf91963c22c8160e" },
+    Run { simulator: "failover", seeds: 100, fingerprint: "SHORT" },
     Run { simulator: "ha", seeds: 30, fingerprint: "0xf51b16ed60451db7" },
     Run { simulator: "jobs", seeds: 30, fingerprint: "0xfce889ffae5c6341" },
 ];
 
-const FULL_RUNS: [Run; 3] = [
+const FULL_RUNS: [Run; 4] = [
     Run { simulator: "hsm", seeds: 20_000, fingerprint: "0x618a4b2d853c65df" },
+    Run { simulator: "failover", seeds: 100_000, fingerprint: "FULL" },
     Run { simulator: "ha", seeds: 10_000, fingerprint: "0xee19150d915b118e" },
     Run { simulator: "jobs", seeds: 3_000, fingerprint: "0xf4640faa7381ed0c" },
 ];
@@ -31,7 +33,7 @@ pub fn run(mut args: Args) -> Result {
     let names = args.positional()?;
     let (runs, directory) = if full { (FULL_RUNS, "sim") } else { (SHORT_RUNS, "debug") };
     if let Some(name) = names.iter().find(|name| !runs.iter().any(|run| run.simulator == *name)) {
-        return Err(format!("unknown simulator `{name}`; choose hsm, ha or jobs").into());
+        return Err(format!("unknown simulator `{name}`; choose hsm, failover, ha or jobs").into());
     }
     if full {
         cargo("build --package coordinatool-sim --profile sim").run()?;

@@ -9,14 +9,16 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use super::ha;
 use super::hsm::{self, Options, Report};
 use super::seeds::Seeds;
+use super::{failover, ha};
 
 /// With at least this many seeds, every kind of fault must have had an effect.
 const MIN_SEEDS_FOR_COVERAGE: u64 = 200;
 /// The same threshold for the jobs simulator, where each kind of fault must have hit each window of a task.
 const MIN_JOBS_SEEDS_FOR_COVERAGE: u64 = 2000;
+/// The same threshold for the failover simulator, whose runs are short.
+const MIN_FAILOVER_SEEDS_FOR_COVERAGE: u64 = 5000;
 
 /// Simulate whole systems on virtual time and check their invariants
 #[derive(Debug, Parser)]
@@ -71,6 +73,8 @@ impl SeedArgs {
 enum Simulator {
     /// Simulate the HSM coordinator: daemon, movers, MDTs and store
     Hsm(SeedArgs),
+    /// Simulate HSM failover: several daemons, redis with Sentinel, movers and an MDT
+    Failover(SeedArgs),
     /// Simulate high availability: manager, agents, hosts, fence devices and operators
     Ha(SeedArgs),
     /// Simulate high availability while file systems are formatted, extended, stopped and checked
@@ -93,6 +97,18 @@ pub fn main() -> ExitCode {
             let results = run.run(|seed| check_seed(seed, trace, args.is_run_once(seed)));
             print_results("hsm", MIN_SEEDS_FOR_COVERAGE, &run, &results, |results| {
                 let mut total = Report::default();
+                results.for_each(|report| total.add(report));
+                (total.to_string(), total.faults_without_effect())
+            })
+        }
+        Simulator::Failover(args) => {
+            if args.trace {
+                show_logs();
+            }
+            let run = args.seeds();
+            let results = run.run(|seed| check_failover_seed(seed, args.trace, args.is_run_once(seed)));
+            print_results("failover", MIN_FAILOVER_SEEDS_FOR_COVERAGE, &run, &results, |results| {
+                let mut total = failover::Report::default();
                 results.for_each(|report| total.add(report));
                 (total.to_string(), total.faults_without_effect())
             })
@@ -160,6 +176,14 @@ fn print_results<R>(
         failed = true;
     }
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+/// Runs one seed of the failover simulator, and repeats it unless `once` is set.
+///
+/// # Errors
+/// Returns the violated invariant, or an error if the two runs differ.
+pub fn check_failover_seed(seed: u64, trace: bool, once: bool) -> Result<failover::Report, String> {
+    check(trace, once, |trace| failover::run(seed, trace), |report| report.fingerprint)
 }
 
 /// Runs one seed of the HA simulator, and repeats it unless `once` is set.

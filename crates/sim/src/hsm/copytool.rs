@@ -15,13 +15,13 @@ use super::tasks::{Continuation, Task};
 use super::world::{Owner, World};
 use crate::network::End;
 
-fn start_of(item: &ActionItem) -> CopyStart {
+pub(crate) fn start_of(item: &ActionItem) -> CopyStart {
     let extent = Extent { offset: item.extent_offset, length: item.extent_length };
     CopyStart { action: mdt_action(item.action), fid: item.fid, cookie: item.cookie, extent }
 }
 
 /// Builds the completion of an action as `llapi_hsm_action_end` sends it.
-pub(super) fn end_of(item: &ActionItem, fid: Fid, errno: i32, data_version: u64) -> CopyEnd {
+pub(crate) fn end_of(item: &ActionItem, fid: Fid, errno: i32, data_version: u64) -> CopyEnd {
     CopyEnd {
         action: mdt_action(item.action),
         fid,

@@ -26,7 +26,9 @@ mod timeouts;
 mod users;
 mod world;
 
+pub(crate) use copytool::{end_of, start_of};
 pub use report::Report;
+pub(crate) use service::{answer_of, mdt_call};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {

@@ -20,7 +20,7 @@ use super::world::{DAEMON, World};
 use crate::network::{End, LinkId};
 
 /// Converts a Lustre call of the daemon to a call of the MDT model.
-fn mdt_call(call: &LustreCall) -> Call {
+pub(crate) fn mdt_call(call: &LustreCall) -> Call {
     match call {
         LustreCall::KeepAlive { key, .. } => Call::Progress(mdt::Progress::keepalive(key.fid, key.cookie)),
         LustreCall::State { key, .. } | LustreCall::Released { key, .. } => Call::StateGet { fid: key.fid },
@@ -48,7 +48,7 @@ fn hsm_action(action: mdt::Action) -> Option<Action> {
 }
 
 /// Converts a reply of the MDT model to the daemon's reply type.
-pub(super) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errno>) -> LustreAnswer {
+pub(crate) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errno>) -> LustreAnswer {
     match (call, result) {
         (call, Err(errno)) => call.answer(i32::from(errno.0)),
         (LustreCall::State { key, number }, Ok(mdt::Answer::State(state))) => {

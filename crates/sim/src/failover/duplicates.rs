@@ -1,0 +1,181 @@
+//! Checks that no request runs twice.
+//!
+//! A request runs twice if two movers may work on it at the same time. A remove also runs twice if a mover
+//! works on it after another attempt has finished. The exceptions are those that `docs/hsm/failover.md` lists
+//! under "What is not covered" and "Movers with the C library".
+
+use std::collections::BTreeSet;
+
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+
+use super::checker::{Checker, TermFacts};
+use super::movers::mover_id;
+use super::redis::{MasterId, Queue};
+use super::report::Report;
+use super::scenario::MAX_DRIFT_PERCENT;
+use super::world::{Step, TermId};
+
+/// A coordinator's decision to send a request to a mover.
+#[derive(Debug, Clone, Copy)]
+pub struct Dispatch {
+    pub key: RequestKey,
+    pub is_remove: bool,
+    pub term: TermId,
+    pub mover: usize,
+    pub at: u64,
+}
+
+/// A recovery that may have lacked earlier writes: the first on a master, or one from a snapshot that was made
+/// with another master.
+#[derive(Debug)]
+pub struct Takeover {
+    master: MasterId,
+    at: u64,
+    /// The movers that the recovered queue listed.
+    listed: BTreeSet<usize>,
+}
+
+/// Returns the shortest true time that a daemon can measure as `time`.
+fn at_least(time: u64) -> u64 {
+    time * 100 / (100 + MAX_DRIFT_PERCENT) - 1
+}
+
+impl Checker {
+    pub fn recovered(&mut self, now: u64, term: TermId, queue: &Queue, replayed_from: Option<MasterId>) {
+        let master = self.terms[term.0].master;
+        self.terms[term.0].overwritten.clone_from(&queue.overwritten);
+        let is_first = self.takeovers.iter().all(|takeover| takeover.master != master);
+        if is_first || replayed_from.is_some_and(|other| other != master) {
+            let is_listed = |mover: &usize| {
+                queue.notes.keys().any(|name| name.ends_with(&mover_id(*mover)) && name.starts_with("mover/"))
+            };
+            let listed = (0..self.scenario.movers.len()).filter(is_listed).collect();
+            self.takeovers.push(Takeover { master, at: now, listed });
+        }
+    }
+
+    pub fn introduced(&mut self, now: u64, term: TermId, mover: usize) {
+        self.terms[term.0].introduced.insert(mover, now);
+    }
+
+    pub fn disconnected(&mut self, now: u64, term: TermId, mover: usize) {
+        self.terms[term.0].disconnected.entry(mover).or_insert(now);
+    }
+
+    pub fn cut_from_lustre(&mut self, node: usize, from: u64, until: u64) {
+        self.lustre_cuts.push((node, from, until));
+    }
+
+    pub fn completed(&mut self, dispatch: Dispatch) {
+        self.completed.entry(dispatch.key).or_insert(dispatch);
+    }
+
+    /// Checks a remove that a mover begins or finishes.
+    pub fn check_not_completed(&mut self, dispatch: &Dispatch, report: &mut Report) -> Step {
+        match self.completed.get(&dispatch.key).copied() {
+            Some(earlier) => self.runs_twice(&earlier, dispatch, report),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks a request that a daemon submits to the MDT. The MDT forgets no request in this simulator, so the
+    /// original one has completed, and a new remove would delete a later copy. `is_wanted` means that the user's
+    /// last request for the file is a remove too.
+    pub fn resubmitted(&self, item: &ActionItem, is_wanted: bool) -> Step {
+        if item.action == Action::Remove && !is_wanted && !self.excused.contains(&item.key()) {
+            return Err(format!("REMOVE {} is resubmitted after it has completed", item.key()));
+        }
+        Ok(())
+    }
+
+    /// Handles two attempts at one request. Fails unless the manual lists the case.
+    pub fn runs_twice(&mut self, one: &Dispatch, other: &Dispatch, report: &mut Report) -> Step {
+        let (first, second) = if one.at <= other.at { (one, other) } else { (other, one) };
+        if self.excused.contains(&first.key) {
+            return Ok(());
+        }
+        let rivals = self.rivals(first, second);
+        let is_split = !rivals.is_empty();
+        let is_c = |dispatch: &Dispatch| self.scenario.movers[dispatch.mover].is_some();
+        let counter = if self.terms[second.term.0].overwritten.contains(&first.key) {
+            &mut report.twice_after_late_write
+        } else if (is_c(first)
+            && (is_split
+                || self.loss_between(first, second).is_some()
+                || self.outlasted_grace(first, second)))
+            || (is_c(second) && is_split)
+        {
+            &mut report.twice_on_c_mover
+        } else if !first.is_remove && is_split {
+            &mut report.twice_with_two_masters
+        } else if !first.is_remove && self.was_absent_after_loss(first, second) {
+            &mut report.twice_after_lost_writes
+        } else if first.is_remove && is_split && !self.scenario.has_witness {
+            &mut report.removed_twice_without_flock
+        } else if first.is_remove
+            && second.at - first.at >= at_least(self.scenario.lease)
+            && rivals
+                .iter()
+                .any(|rival| self.missed_lustre(rival) || self.missed_lustre(&self.terms[second.term.0]))
+        {
+            &mut report.removed_twice_without_mdt
+        } else {
+            let action = if first.is_remove { "REMOVE" } else { "request" };
+            return Err(format!(
+                "{action} {} runs twice: on mover{} for term {}, and on mover{} for term {}",
+                first.key, first.mover, first.term.0, second.mover, second.term.0
+            ));
+        };
+        *counter += 1;
+        self.excused.insert(first.key);
+        Ok(())
+    }
+
+    /// Returns the terms on another master for which the first mover has worked, and that were active after the
+    /// master of the second dispatch had granted its first lease.
+    fn rivals(&self, first: &Dispatch, second: &Dispatch) -> Vec<&TermFacts> {
+        let master = self.terms[second.term.0].master;
+        let since = self.terms.iter().find(|term| term.master == master).map_or(0, |term| term.began);
+        let is_rival = |term: &&TermFacts| {
+            term.master != master
+                && term.introduced.contains_key(&first.mover)
+                && term.ended.is_none_or(|ended| ended >= since.max(first.at))
+        };
+        self.terms.iter().filter(is_rival).collect()
+    }
+
+    fn missed_lustre(&self, term: &TermFacts) -> bool {
+        let overlaps =
+            |from: u64, until: u64| until >= term.began && term.ended.is_none_or(|ended| from <= ended);
+        self.lustre_cuts.iter().any(|(node, from, until)| *node == term.node && overlaps(*from, *until))
+    }
+
+    /// Returns the takeover that may have lost the first assignment before the second dispatch.
+    fn loss_between(&self, first: &Dispatch, second: &Dispatch) -> Option<&Takeover> {
+        let master = self.terms[second.term.0].master;
+        self.takeovers
+            .iter()
+            .rfind(|takeover| takeover.master == master && (first.at..=second.at).contains(&takeover.at))
+    }
+
+    /// Returns whether the first mover stayed away for `settle_ms` after lost writes, or was not listed.
+    fn was_absent_after_loss(&self, first: &Dispatch, second: &Dispatch) -> bool {
+        let Some(takeover) = self.loss_between(first, second) else { return false };
+        !takeover.listed.contains(&first.mover) || second.at - takeover.at >= at_least(self.scenario.settle)
+    }
+
+    /// Returns whether the first mover was not connected to a term for `client_grace_ms`.
+    fn outlasted_grace(&self, first: &Dispatch, second: &Dispatch) -> bool {
+        self.terms[first.term.0..=second.term.0.max(first.term.0)].iter().any(|term| {
+            let never_came = term
+                .introduced
+                .get(&first.mover)
+                .is_none_or(|at| *at >= term.began + at_least(self.scenario.grace));
+            let left =
+                if never_came { Some(term.began) } else { term.disconnected.get(&first.mover).copied() };
+            left.is_some_and(|left| {
+                term.ended.unwrap_or(u64::MAX).min(second.at) >= left + at_least(self.scenario.grace)
+            })
+        })
+    }
+}
