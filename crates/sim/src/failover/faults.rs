@@ -21,8 +21,9 @@ pub enum Fault {
     /// Sentinel turns a replaced master into a replica.
     Demote(MasterId),
     Start(usize),
-    /// A daemon exits after a clean stop.
+    /// A daemon's process ends, and is started again later.
     Exit(usize),
+    SwitchOver(usize),
     /// A pause or a partition ends.
     Heal,
 }
@@ -64,6 +65,7 @@ impl World {
             }
             Fault::Start(node) => self.start_daemon(node),
             Fault::Exit(node) => self.kill_and_restart(node, false),
+            Fault::SwitchOver(node) => self.switch_over(node),
             Fault::Heal => self.deliver_all(),
         }
         Ok(())
@@ -173,6 +175,33 @@ impl World {
         ));
     }
 
+    /// Cuts the busiest mover off from the daemons that could take over, so that it cannot claim its requests.
+    fn hide_mover_from_standbys(&mut self) {
+        let Some(mover) = (0..self.movers.len()).max_by_key(|mover| self.movers[*mover].shim.in_flight())
+        else {
+            return;
+        };
+        let end = self.now + self.fault_rng.between(TIMEOUT, 8 * TIMEOUT);
+        self.at(end, Task::Fault(Fault::Heal));
+        self.note(format_args!("fault: mover{mover} is cut off from the standbys until {end}"));
+        for (node, until) in self.nodes.iter().zip(&mut self.movers[mover].cut_until) {
+            if node.term().is_none() {
+                *until = end.max(*until);
+            }
+        }
+    }
+
+    /// Sometimes ends a term that has just begun, so that its successor must continue its holds.
+    pub fn aim_at_new_term(&mut self, node: usize) {
+        let is_in_period =
+            (self.scenario.faults_begin..self.scenario.faults_end + TIMEOUT).contains(&self.now);
+        if is_in_period && self.fault_rng.one_in(4) {
+            let delay = self.fault_rng.below(SECOND);
+            let fault = if self.fault_rng.one_in(2) { Fault::Exit(node) } else { Fault::SwitchOver(node) };
+            self.after(delay, Task::Fault(fault));
+        }
+    }
+
     /// Runs `ctool hsm switchover`, or stops the daemon.
     fn switch_over(&mut self, node: usize) {
         let clock = self.nodes[node].clock(self.now);
@@ -219,6 +248,9 @@ impl World {
         }
         let delay = self.fault_rng.between(MILLI, TIMEOUT);
         self.after(delay, Task::Fault(Fault::Promote(replica)));
+        if self.fault_rng.one_in(2) {
+            self.hide_mover_from_standbys();
+        }
         for _ in 0..self.fault_rng.below(3) {
             let delay = self.fault_rng.below(TIMEOUT);
             self.after(delay, Task::Fault(Fault::Companion));

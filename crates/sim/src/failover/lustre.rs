@@ -147,7 +147,7 @@ impl World {
     /// Reconciles with `active_requests` if it has a request that the term lacks.
     ///
     /// As in `hsm-daemon/src/reconcile/adoption.rs`, a term first adopts only the archives and restores of
-    /// predecessors that shared its store. After `settle_ms` it adopts all requests.
+    /// its predecessors. After `settle_ms` it adopts all requests.
     pub fn reconcile(&mut self, node: usize) -> Step {
         let state = &self.nodes[node];
         let Some(term) = state.term().filter(|_| state.lustre_cut_until <= self.now) else { return Ok(()) };
@@ -169,8 +169,7 @@ impl World {
         for step in &mut steps {
             let Reconcile::Part(records) = step else { continue };
             for record in records {
-                let is_early = term.elected.intact
-                    && record.item.action != action::Action::Remove
+                let is_early = record.item.action != action::Action::Remove
                     && term.elected.predecessors.iter().any(|daemon| daemon.name == *record.agent);
                 record.agent = if is_settled || is_early { "" } else { "(withheld)" }.into();
             }

@@ -52,10 +52,10 @@ pub struct Scenario {
 impl Scenario {
     pub fn generate(seed: u64) -> Self {
         let mut rng = Rng::stream(seed, "failover scenario");
-        let daemons = if rng.one_in(4) { 3 } else { 2 };
+        let daemons = if rng.one_in(3) { 3 } else { 2 };
         let has_c_movers = rng.one_in(4);
         let mover = |rng: &mut Rng| (has_c_movers && rng.one_in(2)).then(|| rng.below(daemons) as usize);
-        let lease = rng.between(5, 8) * SECOND;
+        let lease = rng.between(5, 12) * SECOND;
         // Removes start after the first election and the first hold.
         let first_remove = 2 * TIMEOUT + lease + SECOND;
         let faults_begin = if rng.one_in(8) { 0 } else { first_remove };
@@ -66,8 +66,8 @@ impl Scenario {
             has_witness: !rng.one_in(8),
             lease,
             grace: lease * rng.between(1, 3),
-            settle: rng.between(2, 6) * SECOND,
-            longest_copy: if rng.one_in(2) { 4 * SECOND } else { 3 * lease },
+            settle: rng.between(2, 12) * SECOND,
+            longest_copy: if rng.one_in(2) { 4 * SECOND } else { 4 * lease },
             redis_latency: if rng.one_in(3) { 200 * MILLI } else { 2 * MILLI },
             poll_latency: if rng.one_in(16) { MILLI } else { TIMEOUT / 3 },
             has_wrong_clocks: rng.one_in(2),

@@ -139,6 +139,7 @@ impl World {
             is_writing: false,
         });
         self.hash(epoch.0);
+        self.aim_at_new_term(node);
         self.note(format_args!("daemon{node}: term {} begins on redis{}", id.0, master.0));
         let delay = self.rng.below(300 * MILLI);
         self.after(delay, Task::Term(id, TermTask::Recover));
