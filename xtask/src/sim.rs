@@ -16,14 +16,14 @@ struct Run {
 /// Few enough seeds for the unoptimized build.
 const SHORT_RUNS: [Run; 4] = [
     Run { simulator: "hsm", seeds: 30, fingerprint: "0xbf91963c22c8160e" },
-    Run { simulator: "failover", seeds: 100, fingerprint: "SHORT" },
+    Run { simulator: "failover", seeds: 100, fingerprint: "0xdb5763432f686d24" },
     Run { simulator: "ha", seeds: 30, fingerprint: "0xf51b16ed60451db7" },
     Run { simulator: "jobs", seeds: 30, fingerprint: "0xfce889ffae5c6341" },
 ];
 
 const FULL_RUNS: [Run; 4] = [
     Run { simulator: "hsm", seeds: 20_000, fingerprint: "0x618a4b2d853c65df" },
-    Run { simulator: "failover", seeds: 100_000, fingerprint: "FULL" },
+    Run { simulator: "failover", seeds: 100_000, fingerprint: "0xa578da9fa4efd7b0" },
     Run { simulator: "ha", seeds: 10_000, fingerprint: "0xee19150d915b118e" },
     Run { simulator: "jobs", seeds: 3_000, fingerprint: "0xf4640faa7381ed0c" },
 ];

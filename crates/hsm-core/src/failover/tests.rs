@@ -312,3 +312,58 @@ fn a_daemon_that_leaves_releases_its_lease_and_deletes_its_record() {
     assert!(site.until(|site| site.acts(B)) <= Duration::from_millis(100));
     assert_eq!(site.alerts(B), ["no_standby"]);
 }
+
+#[test]
+fn a_term_stops_when_another_daemon_has_locked_the_same_epoch() {
+    let mut site = Site::new(2);
+    let epoch = site.term(A).epoch;
+    site.nodes[B].locked = Some(epoch);
+    assert!(site.until(|site| !site.acts(A)) < Duration::from_secs(1));
+    assert_eq!(site.nodes[A].interruptions, [Interruption::Superseded(epoch)]);
+}
+
+#[test]
+fn only_the_latest_term_vouches_for_redis_and_only_once_it_has_served() {
+    for has_later_term in [true, false] {
+        let mut site = Site::new(2);
+        site.nodes[A].paused = true;
+        if has_later_term {
+            site.nodes[A].locked = Some(Epoch(site.term(A).epoch.0 + 1));
+        } else {
+            let lease = &mut site.masters[0].lease;
+            *lease = lease.take().map(|text| text.replace("\"complete\":true", "\"complete\":false"));
+        }
+        site.until(|site| site.acts(B));
+        assert!(!site.term(B).intact, "{has_later_term}");
+    }
+}
+
+#[test]
+fn removes_are_held_whenever_another_term_may_have_dispatched_them() {
+    let suspect_store = |site: &mut Site| {
+        site.handle(A, Event::Serving { suspect: true });
+        A
+    };
+    let gap_in_the_checks = |site: &mut Site| {
+        site.nodes.iter_mut().for_each(|node| node.reaches_lustre = false);
+        site.pass(MOVER_LEASE);
+        site.nodes[A].reaches_lustre = true;
+        A
+    };
+    let unknown_term = |site: &mut Site| {
+        site.nodes[A].paused = true;
+        site.nodes[B].reaches_lustre = false;
+        site.until(|site| site.acts(B));
+        assert!(site.term(B).intact);
+        site.nodes[A].locked = Some(Epoch(site.term(A).epoch.0 + 1));
+        site.nodes[B].reaches_lustre = true;
+        B
+    };
+    let cases: [fn(&mut Site) -> usize; 3] = [suspect_store, gap_in_the_checks, unknown_term];
+    for (number, prepare) in cases.into_iter().enumerate() {
+        let mut site = Site::new(2);
+        let active = prepare(&mut site);
+        let held = site.until(|site| site.nodes[active].removes);
+        assert!(held > MOVER_LEASE + DEFAULT_TIMEOUT, "case {number}: {held:?}");
+    }
+}

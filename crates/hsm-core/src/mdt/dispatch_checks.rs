@@ -226,10 +226,10 @@ impl Mdt {
     fn is_fresh(&self, cx: &Context, handle: Handle, check: &Check) -> bool {
         // The replies are stale if an ARCHIVE of the file has stopped since the queries were sent.
         let changed = self.late_archives.last(cx.table.at(handle).fid);
-        let predates_hold = cx.table.at(handle).kind == Kind::Remove && check.asked < cx.hold_changed_at;
-        check.asked + CHECK_LIFETIME >= cx.now.mono
-            && !predates_hold
-            && changed.is_none_or(|changed| check.asked >= changed)
+        if cx.table.at(handle).kind == Kind::Remove && check.asked < cx.hold_changed_at {
+            return false;
+        }
+        check.asked + CHECK_LIFETIME >= cx.now.mono && changed.is_none_or(|changed| check.asked >= changed)
     }
 
     /// Returns whether a request needs no check, or has a valid check that allows its dispatch.

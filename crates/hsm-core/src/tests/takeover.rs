@@ -74,10 +74,10 @@ fn removes_are_dispatched_only_while_the_election_allows_them() {
 }
 
 /// Returns a term that queries the MDTs, and whose store has no requests and these records.
-fn take_over_empty(config: HsmConfig, records: Vec<(String, String)>) -> Session {
+fn take_over_empty(config: HsmConfig, intact: bool, records: Vec<(String, String)>) -> Session {
     let mut s = Session::new(HsmConfig { settle: Duration::from_secs(12), ..config });
     s.core.read_store_first();
-    s.core.lead(LEADERSHIP, true);
+    s.core.lead(LEADERSHIP, intact);
     s.event(Event::RecoveredNotes(records));
     s.event(Event::RecoveryEnded);
     s
@@ -85,7 +85,7 @@ fn take_over_empty(config: HsmConfig, records: Vec<(String, String)>) -> Session
 
 #[test]
 fn a_remove_is_checked_again_after_its_hold() {
-    let mut s = take_over_empty(asking(), Vec::new());
+    let mut s = take_over_empty(asking(), true, Vec::new());
     s.join(1, ours("m0", None));
     s.lustre(vec![remove(1, ""), archive(2, "")]);
     assert_eq!(questions(&s.recv(1, ANY)), [("alive", 1), ("state", 1)], "the remove is checked in advance");
@@ -109,7 +109,7 @@ fn an_unknown_remove_is_resubmitted_only_if_the_mdt_still_logs_it() {
         (Ok(Some(Action::Archive)), false, false),
         (Err(EAGAIN), false, true),
     ] {
-        let mut s = take_over_empty(with_keepalives(), Vec::new());
+        let mut s = take_over_empty(with_keepalives(), true, Vec::new());
         s.lustre(vec![remove(1, "")]);
         assert_eq!(requested(&s.forget_with(1, Ok(HS_ARCHIVED))), []);
         s.mdt_reply(LustreAnswer::Logged { key: key(1), number: u64::MAX, logged });
@@ -119,11 +119,14 @@ fn an_unknown_remove_is_resubmitted_only_if_the_mdt_still_logs_it() {
 }
 
 #[test]
-fn a_term_with_an_empty_store_continues_the_hold_of_its_predecessor() {
-    let mut s = take_over_empty(asking(), vec![("settling".to_owned(), "1".to_owned())]);
-    s.join(1, ours("m0", None));
-    s.connect(2);
-    s.queue(2, vec![restore(1, "")]);
-    assert_eq!(questions(&s.recv(1, ANY)), [], "a held request is not checked for dispatch");
-    assert_eq!(questions(&s.pass(12)), [("alive", 1)]);
+fn an_empty_store_holds_adopted_requests_after_lost_writes() {
+    // Either this term or its predecessor was the first one after the loss.
+    for (intact, records) in [(false, vec![]), (true, vec![("settling".to_owned(), "1".to_owned())])] {
+        let mut s = take_over_empty(asking(), intact, records);
+        s.join(1, ours("m0", None));
+        s.connect(2);
+        s.queue(2, vec![restore(1, "")]);
+        assert_eq!(questions(&s.recv(1, ANY)), [], "a held request is not checked for dispatch");
+        assert_eq!(questions(&s.pass(12)), [("alive", 1)]);
+    }
 }

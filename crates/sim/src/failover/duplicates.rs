@@ -119,6 +119,8 @@ impl Checker {
                 .any(|rival| self.missed_lustre(rival) || self.missed_lustre(&self.terms[second.term.0]))
         {
             &mut report.removed_twice_without_mdt
+        } else if self.was_claimed_late(first, second) {
+            &mut report.twice_after_late_claim
         } else {
             let action = if first.is_remove { "REMOVE" } else { "request" };
             return Err(format!(
@@ -142,6 +144,18 @@ impl Checker {
                 && term.ended.is_none_or(|ended| ended >= since.max(first.at))
         };
         self.terms.iter().filter(is_rival).collect()
+    }
+
+    /// Returns whether the first mover missed the term of the second dispatch, and then reconnected to a term whose
+    /// redis may have lost that dispatch.
+    fn was_claimed_late(&self, first: &Dispatch, second: &Dispatch) -> bool {
+        let missed = &self.terms[second.term.0];
+        let has_accepted = |term: &TermFacts| {
+            term.began > second.at
+                && term.master != missed.master
+                && term.introduced.contains_key(&first.mover)
+        };
+        !missed.introduced.contains_key(&first.mover) && self.terms.iter().any(has_accepted)
     }
 
     fn missed_lustre(&self, term: &TermFacts) -> bool {
