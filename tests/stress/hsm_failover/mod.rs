@@ -12,6 +12,7 @@ mod users;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use harness::ledger::Entry;
 use harness::{Lan, Random, TestbedSettings, skip, wait_limit};
 
 use self::faults::{Fault, Faults};
@@ -99,7 +100,9 @@ fn random_faults_lose_no_request_and_repeat_no_remove() {
     run.users.wind_down();
     let deadline = Instant::now() + wait_limit();
     run.work_until("all requests have completed", |run| {
-        (run.users.are_finished() && bed.lustre().no_active_requests()) || deadline < Instant::now()
+        // The ledger is large. It also has the requests that an MDT has not sent yet.
+        let is_idle = run.users.are_finished() && bed.lustre().no_active_requests();
+        (is_idle && bed.lustre().ledger().iter().all(Entry::has_ended)) || deadline < Instant::now()
     });
     let ledger = bed.lustre().ledger();
     let journal = run.site.journal();
