@@ -226,6 +226,9 @@ impl Mdt {
     fn is_fresh(&self, cx: &Context, handle: Handle, check: &Check) -> bool {
         // The replies are stale if an ARCHIVE of the file has stopped since the queries were sent.
         let changed = self.late_archives.last(cx.table.at(handle).fid);
+        if cx.table.at(handle).kind == Kind::Remove && check.asked < cx.hold_changed_at {
+            return false;
+        }
         check.asked + CHECK_LIFETIME >= cx.now.mono && changed.is_none_or(|changed| check.asked >= changed)
     }
 
