@@ -229,6 +229,7 @@ impl Shim {
             return;
         }
         self.decoder = Decoder::new(Self::limits(&self.config));
+        self.drop_expired_removes(now, effects);
         let mut bytes = Vec::new();
         let claims: Vec<ActionItem> = self.in_flight.claims().cloned().collect();
         if !claims.is_empty() {
@@ -255,6 +256,20 @@ impl Shim {
         self.give_back_at = None;
         let deadline = now + self.link.timeout(self.config.handshake_timeout);
         self.link.state = State::Handshake { conn, sent: now, deadline };
+    }
+
+    /// Gives up the removes that have not begun, if the lease from a failover daemon has expired. Another mover
+    /// may have received them since, and a daemon whose redis has lost that assignment would accept the claim.
+    fn drop_expired_removes(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        if self.epochs.highest().is_none() || self.lease.until().is_none_or(|until| now < until) {
+            return;
+        }
+        let removes = self.in_flight.claims().filter(|item| item.action == Action::Remove);
+        let keys: Vec<_> =
+            removes.map(ActionItem::key).filter(|key| self.in_flight.awaits_begin(key)).collect();
+        for key in keys {
+            self.refuse(&key, effects);
+        }
     }
 
     fn received(&mut self, now: Mono, conn: u64, bytes: &[u8], effects: &mut Vec<Effect>) {

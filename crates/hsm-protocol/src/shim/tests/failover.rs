@@ -66,6 +66,21 @@ fn a_reply_that_the_copytool_has_not_read_yet_does_not_count_as_silence() {
 }
 
 #[test]
+fn a_remove_that_has_not_begun_is_claimed_only_within_the_lease() {
+    for (absence_s, claimed) in [(0, &[1, 2, 3, 4][..]), (60, &[1, 3, 4])] {
+        let mut fixture = served_by(7);
+        fixture.dispatch(vec![item(Action::Remove, 2), item(Action::Remove, 3), item(Action::Restore, 4)]);
+        fixture.take();
+        fixture.feed(Event::Begun { key: key(3) });
+        fixture.until_next_attempt();
+        fixture.now += Duration::from_secs(absence_s);
+        fixture.connect();
+        let claims = fixture.answer(&active(8)).hai_list.unwrap();
+        assert_eq!(claims.iter().map(|item| item.cookie).collect::<Vec<_>>(), claimed);
+    }
+}
+
+#[test]
 fn only_a_lower_epoch_is_rejected() {
     let single = Reply::Ehlo(EhloReply { lease_ms: 60_000, ..EhloReply::default() });
     for (reply, accepted) in
