@@ -119,7 +119,7 @@ impl Checker {
                 .any(|rival| self.missed_lustre(rival) || self.missed_lustre(&self.terms[second.term.0]))
         {
             &mut report.removed_twice_without_mdt
-        } else if !first.is_remove && self.was_claimed_late(first, second) {
+        } else if self.was_claimed_late(first, second) {
             &mut report.twice_after_late_claim
         } else {
             let action = if first.is_remove { "REMOVE" } else { "request" };
