@@ -10,7 +10,7 @@ use crate::process::{CommandExt, command, is_installed};
 pub enum Requirement {
     Program(&'static str, &'static str),
     File(&'static str, &'static str),
-    /// A shared library, given by the beginning of its name.
+    /// A shared library, given by its name up to the version number.
     Library(&'static str, &'static str),
 }
 
@@ -20,7 +20,10 @@ impl Requirement {
             Self::Program(name, package) => (is_installed(name), package),
             Self::File(path, package) => (Path::new(path).exists(), package),
             Self::Library(name, package) => {
-                (command("/sbin/ldconfig").arg("-p").read().is_ok_and(|list| list.contains(name)), package)
+                let list = command("/sbin/ldconfig").arg("-p").read().unwrap_or_default();
+                // Without the version, `libclang-` would also match the unrelated `libclang-cpp`.
+                let has_version = |rest: &str| rest.starts_with(|next: char| next.is_ascii_digit());
+                (list.split(name).skip(1).any(has_version), package)
             }
         };
         (!present).then_some(package)

@@ -64,7 +64,11 @@ fn copies_continue_after_a_hang() {
 fn a_resumed_daemon_sends_nothing_and_deregisters() {
     let bed = Testbed::start("fo-resume");
     let redis = Redis::start(&bed);
-    let mut group = start_pair(&bed, &settings(&redis));
+    let mut group = FailoverGroup::local(&bed, 2);
+    group.configure(&settings(&redis));
+    // Otherwise B would inherit the hold of the first term, and wait for the C mover.
+    group.configure_daemon(A, &settings(&redis).line("settle_ms 0"));
+    group.start();
     let mut c_mover = Peer::connect(group.address(A)).unwrap();
     c_mover.ehlo("c_mover");
     c_mover.ask_for_work(10);

@@ -90,7 +90,10 @@ impl Election {
         let own_problem = self.redis_error.clone().or_else(|| self.problem(now));
         let mut daemons = vec![daemon(&self.config.name, &self.config.identity, own_problem)];
         for (name, peer) in self.members.iter() {
-            daemons.push(daemon(name, &peer.record.identity, self.problem_of(peer, now)));
+            // Its lease shows that the active daemon is running, even before its member record has changed.
+            let is_running = active.as_ref() == Some(name) && self.redis_error.is_none();
+            let problem = if is_running { peer.record.problem.clone() } else { self.problem_of(peer, now) };
+            daemons.push(daemon(name, &peer.record.identity, problem));
         }
         daemons.sort_by(|one, other| one.name.cmp(&other.name));
         let has_taken_over =
