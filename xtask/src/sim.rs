@@ -23,9 +23,9 @@ const SHORT_RUNS: [Run; 4] = [
 
 const FULL_RUNS: [Run; 4] = [
     Run { simulator: "hsm", seeds: 20_000, fingerprint: "0x618a4b2d853c65df" },
-    Run { simulator: "failover", seeds: 100_000, fingerprint: "0xa578da9fa4efd7b0" },
-    Run { simulator: "ha", seeds: 10_000, fingerprint: "0xee19150d915b118e" },
-    Run { simulator: "jobs", seeds: 3_000, fingerprint: "0xf4640faa7381ed0c" },
+    Run { simulator: "failover", seeds: 100_000, fingerprint: "0xbb8b2dc83aff96b6" },
+    Run { simulator: "ha", seeds: 10_000, fingerprint: "0xff0d3cd1384e9a99" },
+    Run { simulator: "jobs", seeds: 3_000, fingerprint: "0xca5e9b22958e1744" },
 ];
 
 pub fn run(mut args: Args) -> Result {

@@ -128,7 +128,10 @@ fn untrusted_text_is_escaped_everywhere() {
             .unwrap()
         };
         wait("the job's metrics", || metrics("web").find(r#"jobid="=1<script>alert(\"x\")</script>'&"#));
-        assert_eq!(metrics("api"), "", "a certificate with the role server must be rejected");
+        assert_eq!(
+            metrics("api"),
+            "Forbidden. A certificate with the role server may only read the HSM lists.\n"
+        );
 
         let mut w3m = Command::new("w3m");
         w3m.env("HOME", page.directory.path()).args([
