@@ -9,7 +9,7 @@
 //! - **Epochs** order the terms. Redis can lose writes and can have two masters, so two daemons can both hold
 //!   a lease. A daemon ends its term as soon as a mover or Lustre reports a higher epoch.
 //! - **The witness** is a file in Lustre on which each term locks the byte at its epoch. Daemons that reach
-//!   different redis masters see each other there. Remove requests depend on it ([`removes`]), because a
+//!   different redis masters see each other there. Remove requests depend on it (`removes.rs`), because a
 //!   remove that runs twice can destroy data.
 
 mod election;
