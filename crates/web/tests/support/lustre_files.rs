@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use coordinatool_web::metrics::Kind;
 
+use super::job_files::{JobFiles, stats_line};
+
 pub const SLOW_OST: &str = "scratch-OST0007";
 /// Size of each target.
 const SIZE_BYTES: f64 = (120_u64 << 40) as f64;
@@ -28,7 +30,7 @@ pub fn write(path: PathBuf, text: impl std::fmt::Display) {
 }
 
 /// Returns a pseudo-random number from 0 to 1 that depends only on the argument.
-fn noise(of: impl std::hash::Hash) -> f64 {
+pub fn noise(of: impl std::hash::Hash) -> f64 {
     (BuildHasherDefault::<DefaultHasher>::new().hash_one(of) % 1000) as f64 / 1000.0
 }
 
@@ -48,6 +50,7 @@ pub struct Target {
     /// Totals of bytes read, bytes written, operations and operation time.
     counted: [f64; 4],
     created: u64,
+    job_files: JobFiles,
 }
 
 impl Target {
@@ -58,6 +61,7 @@ impl Target {
             mounted: None,
             counted: [0.0; 4],
             created: now,
+            job_files: JobFiles::default(),
         }
     }
 
@@ -114,6 +118,7 @@ impl Target {
             .for_each(|directory| fs::remove_dir_all(directory).unwrap());
         let Some(root) = root else { return };
         let has_moved = std::mem::take(&mut self.counted) != [0.0; 4];
+        self.job_files = JobFiles::default();
         let [disk, service] = self.directories(&root);
         let used = self.metric(if self.kind == Kind::Ost { "space" } else { "mdt_space" }, now);
         for (file, value) in [
@@ -144,16 +149,13 @@ impl Target {
             if self.kind == Kind::Ost { ["requests", "latency"] } else { ["operations", "mdt_latency"] };
         let [read, written, count, time] =
             ["read", "write", count, time].map(|metric| self.metric(metric, now));
+        let count = count + self.job_files.advance_storm(root, &self.name, seconds);
         self.counted
             .iter_mut()
             .zip([read, written, count, count * time])
             .for_each(|(counted, rate)| *counted += rate * seconds);
-        let stats = |part| {
-            self.lines(part, |name, samples, unit, sum| {
-                format!("{name} {samples} samples [{unit}] 1 1 {sum} 1")
-            })
-        };
-        write(service.join(if self.kind == Kind::Ost { "stats" } else { "md_stats" }), stats(1.0));
+        let stats = self.lines(1.0, stats_line);
+        write(service.join(if self.kind == Kind::Ost { "stats" } else { "md_stats" }), stats);
         if *since > 0 {
             let left = RECOVERY_SECONDS.saturating_sub(now - since);
             let back = (now - since) * CLIENTS as u64 / RECOVERY_SECONDS;
@@ -161,18 +163,7 @@ impl Target {
                 format!("status: RECOVERING\ntime_remaining: {left}\nconnected_clients: {back}/{CLIENTS}");
             write(service.join("recovery_status"), if left > 0 { &recovering } else { "status: COMPLETE" });
         }
-        if self.name.ends_with("0000") {
-            let mut text = "job_stats:".to_owned();
-            for (client, job) in (1..).zip(jobs) {
-                let part = noise((job, &self.name)).powi(2) / 3.0;
-                text += &format!("\n- job_id: {job}\n");
-                text += &self.lines(part, |name, samples, unit, sum| {
-                    format!("  {name}: {{ samples: {samples}, unit: {unit}, min: 1, max: 1, sum: {sum} }}")
-                });
-                write(service.join(format!("exports/10.1.0.{client}@o2ib/stats")), stats(part));
-            }
-            write(service.join("job_stats"), text);
-        }
+        self.job_files.write(&service, jobs, self.counted[2], |part, line| self.lines(part, line));
     }
 
     /// Formats the fraction `part` of the counters as statistics lines.
