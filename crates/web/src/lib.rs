@@ -1,11 +1,11 @@
 //! The web UI of a Lustre site: live status and history of file systems, HSM and high availability.
 //!
 //! ```text
-//! observers ─┐            ┌─▶ site ─▶ alerts, events ─┐
-//! managers ──┼─▶ collect ─┤                           ├─▶ pages ─▶ http ─▶ browsers
-//! daemons ───┘            └─▶ history ─▶ widget ──────┘             │
-//!     ▲                                                             │
-//!     └─────────────────────────── actions ◀────────────────────────┘
+//! observers ─┐            ┌─▶ site ─▶ alerts, incidents ─┐
+//! managers ──┼─▶ collect ─┤                              ├─▶ pages ─▶ http ─▶ browsers
+//! daemons ───┘            └─▶ history ─▶ widget ─────────┘             │
+//!     ▲                                                                │
+//!     └────────────────────────────── actions ◀────────────────────────┘
 //! ```
 //!
 //! Items are public only for this crate's binary, tests and benchmark.
@@ -24,6 +24,7 @@ mod events;
 mod files;
 pub mod history;
 mod http;
+mod incidents;
 pub mod metrics;
 mod pages;
 mod service;

@@ -24,6 +24,11 @@ pub(crate) fn seconds(nanoseconds: i64) -> u64 {
     u64::try_from(nanoseconds / 1_000_000_000).unwrap_or(0)
 }
 
+/// The inverse of [`seconds`].
+pub(crate) fn nanoseconds(seconds: u64) -> i64 {
+    i64::try_from(seconds).unwrap_or(i64::MAX).saturating_mul(1_000_000_000)
+}
+
 /// Returns the time range that a URL selects: `from` and `to`, or else the last `span`, or else the last
 /// hour. The range is between one minute and one year long and ends no later than `latest`.
 pub fn range(address: &Address, latest: u64) -> Range<u64> {
@@ -45,6 +50,11 @@ pub(crate) fn show(at: u64, format: &str) -> String {
 /// Formats a time like `Dec 24 03:15:09`.
 pub(crate) fn format_time(at: u64) -> String {
     show(at, "%b %d %H:%M:%S")
+}
+
+/// Formats a time like `03:15:09`, with the date if it is more than 12 hours from `now`.
+pub(crate) fn time_of_day(at: u64, now: u64) -> String {
+    if at.abs_diff(now) > 12 * HOUR { format_time(at) } else { show(at, "%H:%M:%S") }
 }
 
 /// Returns this host's offset from UTC at the time `at`, in seconds.

@@ -28,6 +28,9 @@ static TOTAL: Family =
 pub struct Recovery {
     /// `INACTIVE`, `WAITING`, `WAITING_FOR_CLIENTS`, `RECOVERING` or `COMPLETE`.
     pub status: String,
+    /// The Unix time at which the first client reconnected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<u64>,
     /// Duration of the completed recovery, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duration: Option<u64>,
@@ -59,6 +62,7 @@ impl Recovery {
             let number = number.trim().parse().ok();
             match name.trim() {
                 "status" => value.clone_into(&mut found.status),
+                "recovery_start" => found.started_at = number,
                 "recovery_duration" => found.duration = number,
                 "time_remaining" => found.time_remaining = number,
                 "connected_clients" => found.connected_clients = number,

@@ -1,17 +1,23 @@
 //! The combined alert list. [`rules`] detects the alerts, and the [`Ledger`] stores when each was raised and
 //! who has acknowledged it.
 
+mod fault;
+mod outage;
 pub mod rules;
 mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use coordinatool_ha_model::status::Severity;
+pub use fault::{Fault, Shared};
 use serde::{Deserialize, Serialize};
 
 use crate::address::Address;
 use crate::auth::Role;
 use crate::events::{Event, Subsystem};
+
+/// Maximum number of objects that the text of an alert lists by name.
+const MAX_NAMES_LISTED: usize = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Alert {
@@ -21,11 +27,24 @@ pub struct Alert {
     /// The key that this alert had while its manager sent no `kind`. `alerts.json` may still use it.
     #[serde(skip)]
     pub former_key: Option<String>,
+    /// Like `key`, but the same for all severities.
+    #[serde(skip)]
+    pub identity: String,
+    pub fault: Fault,
     pub severity: Severity,
     pub part: Subsystem,
     pub subject: String,
     pub file_systems: BTreeSet<String>,
+    /// The servers involved. The log of the first is the most relevant.
+    #[serde(skip)]
+    pub servers: Vec<String>,
+    /// The targets involved.
+    #[serde(skip)]
+    pub targets: BTreeSet<String>,
     pub text: String,
+    /// The course of the fault so far. If this is empty, an incident's timeline shows `text` instead.
+    #[serde(skip)]
+    pub steps: Vec<Step>,
     /// The recommended next step, as a sentence.
     pub advice: String,
     /// A command line that fixes the problem or shows more details.
@@ -35,8 +54,16 @@ pub struct Alert {
     pub action: Option<(Address, Role)>,
     /// The URL of the page with more details.
     pub page: String,
+    /// When the fault began. If a rule leaves this at 0, the [`Ledger`] sets it to the time of detection.
     pub since: u64,
     pub silence: Option<Silence>,
+}
+
+/// An entry of an incident's timeline.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    pub at: u64,
+    pub text: String,
 }
 
 /// An acknowledgement or a mute. An acknowledgement ends when the alert clears. A mute lasts until
@@ -49,6 +76,10 @@ pub struct Silence {
 }
 
 impl Alert {
+    pub fn headline(&self) -> String {
+        format!("{}: {}", self.subject, self.text)
+    }
+
     pub fn is_muted(&self) -> bool {
         self.silence.as_ref().is_some_and(|silence| silence.muted_until.is_some())
     }
@@ -57,6 +88,12 @@ impl Alert {
 /// Returns `critical` or `warning`.
 pub fn severity_name(severity: Severity) -> &'static str {
     if severity == Severity::Critical { "critical" } else { "warning" }
+}
+
+fn abbreviated_list(all: impl ExactSizeIterator<Item = String>) -> String {
+    let more = all.len().saturating_sub(MAX_NAMES_LISTED);
+    let named = all.take(MAX_NAMES_LISTED).collect::<Vec<_>>().join(", ");
+    if more == 0 { named } else { format!("{named} and {more} more") }
 }
 
 /// The persistent state of alerts, by alert key. It is stored in `alerts.json`.

@@ -7,12 +7,12 @@ use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_model::status::{AlertKind, Phase, Status};
 
 use super::Severity::{self, Critical, Warning};
-use super::{Alert, severity_name};
+use super::{Alert, Fault, outage, severity_name};
 use crate::address::Address;
 use crate::events::Subsystem;
 use crate::metrics::Kind;
 use crate::site::daemon::Daemon;
-use crate::site::manager::{mounting_resource, mounts};
+use crate::site::manager::{self, mounting_resource, mounts};
 use crate::site::report::Pacemaker;
 use crate::site::storage::PLUGIN_PREFIX;
 use crate::site::target::{State, Target};
@@ -26,6 +26,7 @@ const USAGE_THRESHOLDS: [f64; 2] = [0.9, 0.98];
 /// Returns all current alerts, with causes listed before their effects.
 pub fn find(site: &Site) -> Vec<Alert> {
     let mut found: Vec<_> = mounted_twice(site).collect();
+    found.extend(outage::find(site));
     for (at, manager) in &site.managers {
         let about = AlertSubject { part: Subsystem::Ha, subject: at, page: "/ha" };
         if let ConnectionState::Lost(why) = &manager.contact {
@@ -41,14 +42,16 @@ pub fn find(site: &Site) -> Vec<Alert> {
     }
     site.pacemakers().into_iter().for_each(|cluster| add_pacemaker_alerts(site, cluster, &mut found));
     for (name, server) in &site.servers {
-        found.extend(server_alerts(name, server).into_iter().map(|alert| alert.of(served_by(site, name))));
+        found.extend(
+            server_alerts(site, name, server).into_iter().map(|alert| alert.of(served_by(site, name))),
+        );
     }
     found.extend(super::storage::find(site));
     let is_complete = site.is_complete();
     for target in site.targets.values().filter(|target| is_complete || !target.server.is_empty()) {
         found.extend(target_alerts(site, target).into_iter().map(|alert| alert.of([&*target.file_system])));
     }
-    site.daemons.iter().for_each(|(at, daemon)| add_daemon_alerts(at, daemon, &mut found));
+    site.daemons.iter().for_each(|(at, daemon)| add_daemon_alerts(site, at, daemon, &mut found));
     for (subject, text) in &site.internal_problems {
         let alert = AlertSubject { part: Subsystem::Page, subject, page: "/alerts" }.alert(
             Warning,
@@ -57,10 +60,24 @@ pub fn find(site: &Site) -> Vec<Alert> {
         );
         found.push(alert.advise("Check the affected file on the host that runs the web UI.", ""));
     }
+    found.iter_mut().for_each(|alert| add_involved_objects(site, alert));
     found
 }
 
-pub(super) struct AlertSubject<'a> {
+/// Fills in the target and the server that an alert's subject implies, so that the rules need not.
+fn add_involved_objects(site: &Site, alert: &mut Alert) {
+    if site.targets.contains_key(&alert.subject) {
+        alert.targets.insert(alert.subject.clone());
+    } else if let Some((name, _)) = site.server(&alert.subject).filter(|_| alert.part != Subsystem::Hsm) {
+        alert.servers.insert(0, name.to_owned());
+    }
+    if alert.servers.is_empty() {
+        let target = alert.targets.iter().find_map(|name| site.targets.get(name));
+        alert.servers.extend(target.map(|target| target.server.clone()).filter(|server| !server.is_empty()));
+    }
+}
+
+pub struct AlertSubject<'a> {
     pub part: Subsystem,
     pub subject: &'a str,
     pub page: &'static str,
@@ -72,11 +89,16 @@ impl AlertSubject<'_> {
         Alert {
             key: format!("{} {subject} {} {kind}", part.name(), severity_name(severity)),
             former_key: None,
+            identity: format!("{} {subject} {kind}", part.name()),
+            fault: Fault::Other,
             severity,
             part,
             subject: subject.to_owned(),
             file_systems: BTreeSet::new(),
+            servers: Vec::new(),
+            targets: BTreeSet::new(),
             text,
+            steps: Vec::new(),
             advice: String::new(),
             command: None,
             action: None,
@@ -92,6 +114,10 @@ impl AlertSubject<'_> {
 }
 
 impl Alert {
+    pub(super) fn reporting(self, fault: Fault) -> Self {
+        Self { fault, ..self }
+    }
+
     pub(super) fn advise(self, advice: &str, command: &str) -> Self {
         Self { advice: advice.to_owned(), command: (!command.is_empty()).then(|| command.to_owned()), ..self }
     }
@@ -124,11 +150,13 @@ fn mounted_twice(site: &Site) -> impl Iterator<Item = Alert> {
             .filter(|other| other.server != one.server && other.state == State::Mounted)?;
         let overlap = one.read_at.min(other.read_at).saturating_sub(one.since.max(other.since));
         let about = AlertSubject { part: Subsystem::Lustre, subject: one.name(), page: "/target" };
-        let alert = about.alert(
-            Critical,
-            "twice",
-            format!("double mount: the target is mounted on both {} and {}", one.server, other.server),
-        );
+        let alert = about
+            .alert(
+                Critical,
+                "twice",
+                format!("double mount: the target is mounted on both {} and {}", one.server, other.server),
+            )
+            .reporting(Fault::DoubleMount);
         let advice = "Power off one of the two servers immediately, unless both names refer to the same \
                  server or two file systems have the same name.";
         (overlap >= crate::history::SLOT_SECONDS).then(|| alert.advise(advice, "").of([&*one.file_system]))
@@ -163,58 +191,90 @@ fn add_manager_alerts(site: &Site, at: &str, status: &Status, found: &mut Vec<Al
             .command
             .as_ref()
             .and_then(|command| crate::actions::from_alert_command(at, status, command));
-        let alert =
-            Alert { command: reported.command.clone(), action, since: seconds(reported.since), ..alert };
+        let mut alert = Alert {
+            fault: manager_fault(reported.kind),
+            command: reported.command.clone(),
+            action,
+            since: seconds(reported.since),
+            ..alert
+        };
+        if alert.fault == Fault::NoFailoverHost {
+            // The alert is about the surviving host, and its cause is on one of that host's partners.
+            let running = status
+                .groups
+                .iter()
+                .filter(|group| group.location.as_ref().is_some_and(|host| host.as_str() == reported.object));
+            let partners: BTreeSet<_> = running.flat_map(manager::hosts).collect();
+            alert.servers.extend(partners.iter().filter_map(|host| Some(site.server(host)?.0.to_owned())));
+        }
         let group = status
             .groups
             .iter()
             .find(|group| group.resources.iter().any(|resource| resource.id.as_str() == reported.object));
         found.push(match group {
-            Some(group) => alert.of(site
-                .targets
-                .values()
-                .filter(|target| mounts(group, target))
-                .map(|target| &*target.file_system)),
+            Some(group) => {
+                let targets: Vec<_> = site.targets.values().filter(|target| mounts(group, target)).collect();
+                let names = targets.iter().map(|target| target.name()).chain([group.id.as_str()]);
+                alert.targets.extend(names.map(str::to_owned));
+                alert.of(targets.iter().map(|target| &*target.file_system))
+            }
             None if site.server(&reported.object).is_some() => alert.of(served_by(site, &reported.object)),
             None => alert.of(status.hosts.iter().flat_map(|host| served_by(site, host.id.as_str()))),
         });
     }
 }
 
+fn manager_fault(kind: AlertKind) -> Fault {
+    match kind {
+        AlertKind::HostLost
+        | AlertKind::HostMustBeFenced
+        | AlertKind::HostFenced
+        | AlertKind::FencingFailed
+        | AlertKind::AgentDown => Fault::HostState,
+        AlertKind::NoFailoverHost => Fault::NoFailoverHost,
+        AlertKind::GroupFrozen => Fault::DoubleMount,
+        AlertKind::GroupDown | AlertKind::GroupFailed | AlertKind::GroupWaiting => Fault::TargetDown,
+        _ => Fault::Other,
+    }
+}
+
 fn add_pacemaker_alerts(site: &Site, cluster: &Pacemaker, found: &mut Vec<Alert>) {
     let hosts = cluster.hosts.iter().filter_map(|host| match host {
-        _ if host.unclean => {
-            Some((&host.name, Critical, "node is unresponsive, and Pacemaker has not fenced it yet"))
+        _ if host.unclean => Some((
+            &host.name,
+            Fault::HostState,
+            Critical,
+            "node is unresponsive, and Pacemaker has not fenced it yet",
+        )),
+        _ => {
+            (!host.online).then_some((&host.name, Fault::HostState, Warning, "node is offline in Pacemaker"))
         }
-        _ => (!host.online).then_some((&host.name, Warning, "node is offline in Pacemaker")),
     });
     let failed = cluster.resources.iter().filter(|resource| resource.failed);
-    for (subject, severity, text) in
-        hosts.chain(failed.map(|resource| (&resource.id, Critical, "Pacemaker resource has failed")))
-    {
+    for (subject, fault, severity, text) in hosts.chain(
+        failed.map(|resource| (&resource.id, Fault::TargetDown, Critical, "Pacemaker resource has failed")),
+    ) {
         let alert = AlertSubject { part: Subsystem::Ha, subject, page: "/ha" }.alert(
             severity,
             "pacemaker",
             text.to_owned(),
         );
-        let alert = alert.of(cluster.hosts.iter().flat_map(|host| served_by(site, &host.name)));
+        let alert =
+            alert.reporting(fault).of(cluster.hosts.iter().flat_map(|host| served_by(site, &host.name)));
         found.push(alert.advise("For details, run on a node of that cluster:", "pcs status --full"));
     }
 }
 
-fn server_alerts(name: &str, server: &Server) -> Vec<Alert> {
+fn server_alerts(site: &Site, name: &str, server: &Server) -> Vec<Alert> {
     let about = AlertSubject { part: Subsystem::Lustre, subject: name, page: "/server" };
     if let ConnectionState::Lost(why) = &server.contact {
-        let alert = about.alert(Warning, "lost", format!("the observer is not responding: {why}"));
-        return vec![alert.advise(
-            "Check that the server is up, then run on it:",
-            "systemctl status coordinatool-observer",
-        )];
+        return vec![outage::observer_silent(site, name, server, why)];
     }
     let mut found = Vec::new();
     if let Some(health) = server.host.health.as_ref().filter(|health| health.state != "healthy") {
-        let alert =
-            about.alert(Critical, "health", format!("Lustre's health check reports {}", health.state));
+        let alert = about
+            .alert(Critical, "health", format!("Lustre's health check reports {}", health.state))
+            .reporting(Fault::ServerUnhealthy);
         found.push(
             alert
                 .advise("The cause is a Lustre bug or a failing disk. On that server, run:", "journalctl -k"),
@@ -232,6 +292,7 @@ fn server_alerts(name: &str, server: &Server) -> Vec<Alert> {
             }
             None => about
                 .alert(Warning, part, format!("the observer cannot read its `{part}` source: {why}"))
+                .reporting(Fault::ReadBlocked)
                 .advise("Check for a hung disk or target. On that server, run:", "journalctl -k"),
         });
     }
@@ -246,8 +307,9 @@ fn server_alerts(name: &str, server: &Server) -> Vec<Alert> {
         }
     }
     for interface in server.network.interfaces.iter().filter(|interface| interface.status == "down") {
-        let alert =
-            about.alert(Critical, &interface.nid, format!("LNet interface {} is down", interface.nid));
+        let alert = about
+            .alert(Critical, &interface.nid, format!("LNet interface {} is down", interface.nid))
+            .reporting(Fault::Network);
         found.push(
             alert.advise("Check the cable and the driver. On that server, run:", "lnetctl net show -v"),
         );
@@ -255,6 +317,11 @@ fn server_alerts(name: &str, server: &Server) -> Vec<Alert> {
     for pool in server.storage.pools.iter().filter(|pool| pool.health != "ONLINE") {
         let severity = if pool.health == "DEGRADED" { Warning } else { Critical };
         let alert = about.alert(severity, &pool.name, format!("ZFS pool {} is {}", pool.name, pool.health));
+        let is_in_pool = |device: &String| device.split('/').next() == Some(&pool.name);
+        let in_pool =
+            server.targets.values().filter(|target| target.facts.device.as_ref().is_some_and(is_in_pool));
+        let targets = in_pool.map(|target| target.name().to_owned()).collect();
+        let alert = Alert { targets, ..alert.reporting(Fault::Storage) };
         found.push(alert.advise("To find the faulty disk, run on that server:", "zpool status -x"));
     }
     found
@@ -281,7 +348,14 @@ fn manager_reports_running(site: &Site, target: &Target) -> bool {
 fn target_alerts(site: &Site, target: &Target) -> Vec<Alert> {
     let about = AlertSubject { part: Subsystem::Lustre, subject: target.name(), page: "/target" };
     let mut found = Vec::new();
+    // The alert for a silent observer covers all targets of its server.
+    let is_covered = || {
+        site.servers
+            .get(&target.server)
+            .is_some_and(|server| matches!(server.contact, ConnectionState::Lost(_)))
+    };
     if target.state != State::Mounted
+        && !is_covered()
         && !site.is_stopped_deliberately(target)
         && !manager_reports_running(site, target)
     {
@@ -293,10 +367,16 @@ fn target_alerts(site: &Site, target: &Target) -> Vec<Alert> {
         // Never advise mounting the target manually, because that can cause a double mount.
         let advice = "The High availability page shows why the target has not failed over. To test whether \
                  it responds, run on a Lustre client:";
-        found.push(about.alert(Critical, "gone", text).advise(advice, "lfs check servers"));
+        let fault = if target.state == State::Unmounted { Fault::TargetDown } else { Fault::TargetUnknown };
+        let alert = about.alert(Critical, "gone", text).reporting(fault).advise(advice, "lfs check servers");
+        found.push(Alert { since: target.read_at, ..alert });
     }
-    if target.recovery().is_some() {
-        let alert = about.alert(Warning, "recovery", "target is in recovery".to_owned());
+    if let Some(recovery) = target.recovery() {
+        let text = format!("target is in recovery{}", outage::recovery_progress(recovery));
+        let alert = Alert {
+            since: target.since,
+            ..about.alert(Warning, "recovery", text).reporting(Fault::Recovery)
+        };
         found.push(alert.advise(
             "No action is needed. Recovery ends when all clients have reconnected or the recovery \
              timeout expires.",
@@ -309,22 +389,24 @@ fn target_alerts(site: &Site, target: &Target) -> Vec<Alert> {
     {
         let Some(used) = used.filter(|used| *used >= USAGE_THRESHOLDS[0]) else { continue };
         let severity = if used >= USAGE_THRESHOLDS[1] { Critical } else { Warning };
-        let alert =
-            about.alert(severity, kind, format!("{label} usage is {}", Unit::Share.show(used as f32)));
+        let alert = about
+            .alert(severity, kind, format!("{label} usage is {}", Unit::Share.show(used as f32)))
+            .reporting(Fault::TargetFull);
         let command = format!(
             "lfs find MOUNT --{} {}_UUID",
             if target.kind == Kind::Ost { "ost" } else { "mdt" },
             target.name()
         );
         found.push(alert.advise(
-            "Delete or migrate files. To list the files on this target, run on a Lustre client:",
+            "Writes fail when this target is full, even if others have free space. Delete files or move them \
+             with lfs migrate. To list the files on this target, run on a Lustre client:",
             &command,
         ));
     }
     found
 }
 
-fn add_daemon_alerts(at: &str, daemon: &Daemon, found: &mut Vec<Alert>) {
+fn add_daemon_alerts(site: &Site, at: &str, daemon: &Daemon, found: &mut Vec<Alert>) {
     let subject = daemon.status.as_ref().map_or(at, |status| &status.fsname);
     let about = AlertSubject { part: Subsystem::Hsm, subject, page: "/hsm" };
     if let ConnectionState::Lost(why) = &daemon.contact {
@@ -335,7 +417,8 @@ fn add_daemon_alerts(at: &str, daemon: &Daemon, found: &mut Vec<Alert>) {
             "systemctl status 'coordinatool@*'",
         ));
     }
-    for reported in daemon.status.iter().flat_map(|status| &status.alerts) {
+    let Some(status) = &daemon.status else { return };
+    for reported in &status.alerts {
         let severity = if reported.severity == coordinatool_hsm_core::ops::Severity::Critical {
             Critical
         } else {
@@ -343,7 +426,26 @@ fn add_daemon_alerts(at: &str, daemon: &Daemon, found: &mut Vec<Alert>) {
         };
         let alert =
             about.alert(severity, &format!("{} {}", reported.kind, reported.about), reported.text.clone());
-        found.push(Alert { command: reported.command.clone(), ..alert.of([subject]) });
+        let alert = Alert { command: reported.command.clone(), ..alert.of([subject]) };
+        found.push(match reported.kind.as_str() {
+            "archive_paused" => {
+                let pause = status.paused.iter().find(|pause| pause.archive_id.to_string() == reported.about);
+                let advice = "On the movers' hosts, check that the HSM archive is mounted and has free space. \
+                              Archiving then resumes automatically, or at once with:";
+                Alert {
+                    since: pause.map_or(0, |pause| seconds(pause.since)),
+                    advice: advice.to_owned(),
+                    ..alert.reporting(Fault::ArchivePaused)
+                }
+            }
+            "mover_away" | "quarantined" | "drained" => alert.reporting(Fault::MoverUnavailable),
+            "no_mover" | "stranded" => alert.reporting(Fault::NoMover),
+            "doubtful" | "pending_ends" => {
+                let mdts = site.targets.values().filter(|target| target.kind == Kind::Mdt && target.file_system == subject);
+                Alert { targets: mdts.map(|mdt| mdt.name().to_owned()).collect(), ..alert.reporting(Fault::HsmDelayed) }
+            }
+            _ => alert,
+        });
     }
 }
 

@@ -2,17 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Alert;
 use super::Severity::{Critical, Warning};
 use super::rules::AlertSubject;
+use super::{Alert, Fault, abbreviated_list};
 use crate::address::Address;
 use crate::events::Subsystem;
 use crate::site::report::{Component, ComponentState};
 use crate::site::storage::{LINUX_SOURCE, Node};
 use crate::site::{ConnectionState, Site};
-
-/// Maximum number of components, and of targets, that one alert lists by name.
-const MAX_NAMES_LISTED: usize = 3;
 
 /// Returns one alert per server, source, state and severity. Faults are grouped because one failed controller
 /// can take down a hundred paths.
@@ -56,7 +53,8 @@ pub fn find(site: &Site) -> Vec<Alert> {
         };
         let page = Address::new("/storage").with("components", format!("{server} {condition}")).to_string();
         let file_systems = targets.iter().filter_map(|name| Some(&*site.targets.get(*name)?.file_system));
-        Some(Alert { page, ..alert.advise(advice, "").of(file_systems) })
+        let alert = alert.reporting(Fault::Storage).advise(advice, "").of(file_systems);
+        Some(Alert { page, targets: targets.into_iter().map(str::to_owned).collect(), ..alert })
     });
     alerts.collect()
 }
@@ -64,12 +62,6 @@ pub fn find(site: &Site) -> Vec<Alert> {
 fn describe(component: &Component) -> String {
     let problem = component.problem.as_ref().map(|problem| format!(" ({problem})")).unwrap_or_default();
     format!("{} {}{problem}", component.kind, component.title())
-}
-
-fn abbreviated_list(all: impl ExactSizeIterator<Item = String>) -> String {
-    let more = all.len().saturating_sub(MAX_NAMES_LISTED);
-    let named = all.take(MAX_NAMES_LISTED).collect::<Vec<_>>().join(", ");
-    if more == 0 { named } else { format!("{named} and {more} more") }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 pub mod heat;
 mod line;
+pub mod marks;
 
 use maud::{Markup, html};
 

@@ -10,6 +10,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::alerts::{Alert, Ledger, Silence, rules};
 use crate::events::{Event, EventLog, Events};
+use crate::incidents::{self, Incidents, Journal};
 use crate::site::Site;
 use crate::{files, time};
 
@@ -22,6 +23,7 @@ pub struct Snapshot {
     pub site: Site,
     /// Sorted by urgency, most urgent first.
     pub alerts: Vec<Alert>,
+    pub incidents: Incidents,
     pub events: Events,
     /// Increases with every snapshot. Only the HSM page uses it.
     pub hsm_revision: u64,
@@ -43,6 +45,8 @@ struct Draft {
 struct Records {
     ledger: Ledger,
     ledger_path: PathBuf,
+    journal: Journal,
+    journal_path: PathBuf,
     log: EventLog,
 }
 
@@ -57,8 +61,14 @@ pub struct State {
 impl State {
     pub fn open(directory: &Path) -> io::Result<Self> {
         let ledger_path = directory.join("alerts.json");
-        let records =
-            Records { ledger: files::load(&ledger_path)?, ledger_path, log: EventLog::open(directory)? };
+        let journal_path = directory.join("incidents.json");
+        let records = Records {
+            ledger: files::load(&ledger_path)?,
+            ledger_path,
+            journal: files::load(&journal_path)?,
+            journal_path,
+            log: EventLog::open(directory)?,
+        };
         // Start above any revision that a browser may still have from before a restart.
         let revision = time::now() * 1000;
         let first = Snapshot { revision, hsm_revision: revision, ..Snapshot::default() };
@@ -99,10 +109,12 @@ impl State {
         self.changed.notify_one();
     }
 
-    /// Acknowledges, mutes or reopens an alert. Blocks on disk I/O.
-    pub fn silence(&self, key: &str, silence: Option<Silence>) -> io::Result<()> {
+    /// Acknowledges, mutes or reopens alerts. Blocks on disk I/O.
+    pub fn silence(&self, alerts: &[&Alert], silence: Option<Silence>) -> io::Result<()> {
         let mut records = self.records.lock();
-        records.ledger.silence(key, silence);
+        for alert in alerts {
+            records.ledger.silence(&alert.key, silence.clone());
+        }
         files::save(&records.ledger_path, &records.ledger)
     }
 
@@ -126,10 +138,20 @@ impl State {
             );
         }
         let last = self.snapshot();
+        let incidents =
+            records.journal.update(incidents::group(alerts.clone()), site.is_complete(), time::now());
+        if records.journal.has_new_steps(&last.incidents) {
+            needs_refresh = true;
+            let saved = files::save(&records.journal_path, &records.journal);
+            self.set_internal_problem(
+                "incidents",
+                saved.err().map(|error| format!("cannot save incidents: {error}")),
+            );
+        }
         let revision = last.revision + u64::from(needs_refresh);
         let hsm_revision = last.hsm_revision + 1;
         self.published.send_replace(
-            Snapshot { site, alerts, events: records.log.events(), revision, hsm_revision }.into(),
+            Snapshot { site, alerts, incidents, events: records.log.events(), revision, hsm_revision }.into(),
         );
     }
 

@@ -5,10 +5,11 @@ use axum::response::{IntoResponse, Redirect};
 use super::guard::Call;
 use super::{ErrorPage, HandlerResult};
 use crate::address::Address;
-use crate::alerts::Silence;
+use crate::alerts::{Alert, Silence};
 use crate::auth::Role;
 use crate::events::{Event, Subsystem};
 use crate::files;
+use crate::incidents::IncidentId;
 use crate::site::target::State;
 use crate::time::{DAY, now};
 
@@ -20,7 +21,7 @@ fn done(call: &Call, event: Event, page: &Address) -> HandlerResult {
     Ok(Redirect::to(&page.to_string()).into_response())
 }
 
-/// Handles `POST /alert?key=`. The form field `do` is `acknowledge`, `undo` or the mute duration in seconds.
+/// Handles `POST /alert?key=`.
 pub async fn alert(call: Call) -> HandlerResult {
     call.require(Role::Operator)?;
     call.work(|call, view| {
@@ -29,25 +30,42 @@ pub async fn alert(call: Call) -> HandlerResult {
             .iter()
             .find(|alert| alert.key == call.address.get("key"))
             .ok_or_else(ErrorPage::not_found)?;
-        let note = call.form.get("note").to_owned();
-        let silence =
-            |muted_until| Some(Silence { by: call.user.name.clone(), note: note.clone(), muted_until });
-        let (what, silence) = match (call.form.get("do"), call.form.number::<u64>("do")) {
-            ("acknowledge", _) => ("acknowledged", silence(None)),
-            ("undo", _) => ("reopened", None),
-            (_, Some(seconds)) if seconds <= 366 * DAY => ("muted", silence(Some(now() + seconds))),
-            _ => {
-                return Err(ErrorPage::invalid(
-                    "The form field `do` must be acknowledge, undo, or a mute duration in seconds of at \
-                 most one year.",
-                ));
-            }
-        };
-        call.app.state.silence(&alert.key, silence)?;
-        let text = if note.is_empty() { alert.text.clone() } else { format!("{note} ({})", alert.text) };
-        done(call, Event::new(now(), alert.part, &alert.subject, what, text), &Address::new("/alerts"))
+        silence(call, alert, &[], "/alerts")
     })
     .await
+}
+
+/// Handles `POST /incident/silence?id=`.
+pub async fn incident(call: Call) -> HandlerResult {
+    call.require(Role::Operator)?;
+    call.work(|call, view| {
+        let incident = call.address.number("id").and_then(|id| view.incidents.open_with_id(IncidentId(id)));
+        let alerts = &incident.ok_or_else(ErrorPage::not_found)?.alerts;
+        silence(call, &alerts.cause, &alerts.effects, "/incidents")
+    })
+    .await
+}
+
+/// Applies the form field `do` to an alert and its effects. It is `acknowledge`, `undo` or the mute duration in
+/// seconds.
+fn silence(call: &Call, alert: &Alert, effects: &[Alert], next_page: &str) -> HandlerResult {
+    let note = call.form.get("note").to_owned();
+    let silence = |muted_until| Some(Silence { by: call.user.name.clone(), note: note.clone(), muted_until });
+    let (what, silence) = match (call.form.get("do"), call.form.number::<u64>("do")) {
+        ("acknowledge", _) => ("acknowledged", silence(None)),
+        ("undo", _) => ("reopened", None),
+        (_, Some(seconds)) if seconds <= 366 * DAY => ("muted", silence(Some(now() + seconds))),
+        _ => {
+            return Err(ErrorPage::invalid(
+                "The form field `do` must be acknowledge, undo, or a mute duration in seconds of at \
+                 most one year.",
+            ));
+        }
+    };
+    let alerts: Vec<_> = effects.iter().chain([alert]).collect();
+    call.app.state.silence(&alerts, silence)?;
+    let text = if note.is_empty() { alert.text.clone() } else { format!("{note} ({})", alert.text) };
+    done(call, Event::new(now(), alert.part, &alert.subject, what, text), &Address::new(next_page))
 }
 
 /// Handles `POST /dashboard?do=&widget=`. The dashboard's `name` is in the URL or in the form.

@@ -13,6 +13,7 @@ use serde_json::{Map, json};
 use super::guard::Call;
 use super::{ErrorPage, HandlerResult};
 use crate::alerts::severity_name;
+use crate::incidents::Incident;
 use crate::pages::layout::printable;
 use crate::pages::{self};
 use crate::site::target::{State, Target};
@@ -30,7 +31,7 @@ pub fn envelope(result: Result<impl Serialize, String>) -> Response {
     }
 }
 
-/// Handles `GET /api/v1/site`, which returns all alerts and targets.
+/// Handles `GET /api/v1/site`, which returns all alerts, open incidents and targets.
 pub async fn site(call: Call) -> HandlerResult {
     call.work(|_, view| {
         let target = |target: &Target| {
@@ -44,7 +45,17 @@ pub async fn site(call: Call) -> HandlerResult {
             })
         };
         let targets: Vec<_> = view.site.targets.values().map(|one| target(one)).collect();
-        Ok(envelope(Ok(json!({"alerts": view.alerts, "targets": targets}))))
+        let incidents = view.incidents.open.iter().map(|Incident { record, alerts }| {
+            json!({
+                "id": record.id,
+                "severity": alerts.severity(),
+                "began": record.began,
+                "alerts": alerts.iter().map(|alert| &alert.key).collect::<Vec<_>>(),
+                "timeline": record.timeline,
+            })
+        });
+        let incidents: Vec<_> = incidents.collect();
+        Ok(envelope(Ok(json!({"alerts": view.alerts, "incidents": incidents, "targets": targets}))))
     })
     .await
 }

@@ -158,6 +158,7 @@ impl Call {
             let view = View {
                 site: &self.snapshot.site,
                 alerts: &self.snapshot.alerts,
+                incidents: &self.snapshot.incidents,
                 events: &self.snapshot.events,
                 history: &self.app.history,
                 charts: &self.app.charts,

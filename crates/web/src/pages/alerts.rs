@@ -13,6 +13,9 @@ use crate::time::{DAY, HOUR, format_time};
 /// Maximum number of alerts shown at the top of other pages.
 const MAX_ALERTS_SHOWN: usize = 4;
 
+/// An alert links to the log lines from this long before its beginning until this long after it.
+const LOG_MARGIN_SECONDS: u64 = 300;
+
 /// Returns the alerts that match the filters in the URL.
 pub fn filtered<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a Alert> {
     let [part, only] = ["part", "only"].map(|name| view.address.get(name));
@@ -39,6 +42,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             td { (alert.part.label()) }
             td.name { (format_time(alert.since)) }
             td.actions {
+                (logs_button(alert))
                 @if view.role >= Role::Operator {
                     a.button href=(Address::new("/alert").with("key", &alert.key)) {
                         @if alert.silence.is_some() { "Change…" } @else { "Acknowledge or mute…" }
@@ -52,25 +56,49 @@ pub fn page(view: &View<'_>) -> Option<Page> {
 
 pub fn form(view: &View<'_>, user: &User) -> Option<Page> {
     let alert = view.alerts.iter().find(|alert| alert.key == view.address.get("key"))?;
+    Some(Page::new(
+        "Alert",
+        silence_form(view, user, alert_details(alert, view.role), alert.silence.is_some()),
+    ))
+}
+
+/// Renders the form that acknowledges, mutes or reopens the alerts that `summary` describes.
+pub fn silence_form(view: &View<'_>, user: &User, summary: Markup, is_silenced: bool) -> Markup {
     let fields = html! {
         div.card.stack {
-            div { (alert_details(alert, view.role)) }
+            div { (summary) }
             label { "Note for other users " input name="note" maxlength="250" autofocus; }
             p.row {
                 button.primary name="do" value="acknowledge" { "Acknowledge" }
                 @for (seconds, title) in [(HOUR, "1 hour"), (DAY, "1 day"), (7 * DAY, "1 week")] {
                     button name="do" value=(seconds) { "Mute for " (title) }
                 }
-                @if alert.silence.is_some() { button name="do" value="undo" { "Reopen" } }
+                @if is_silenced { button name="do" value="undo" { "Reopen" } }
             }
             p.note {
                 "An acknowledged alert no longer counts as new. A muted alert is also hidden on \
                      the other pages, even if it clears and is raised again. "
-                "Neither stops the HA manager's email notifications."
+                "The web UI sends no new notification for either, but an HA manager still does."
             }
         }
     };
-    Some(Page::new("Alert", post(user, view.address, fields)))
+    post(user, view.address, fields)
+}
+
+/// Returns the URL of a server's log lines around the time `at`.
+pub fn logs_around(server: &str, at: u64) -> Address {
+    Address::new("/logs")
+        .with("server", server)
+        .with("from", at.saturating_sub(LOG_MARGIN_SECONDS))
+        .with("to", at.saturating_add(LOG_MARGIN_SECONDS))
+}
+
+pub fn logs_button(alert: &Alert) -> Markup {
+    html! {
+        @if let Some(server) = alert.servers.first() {
+            a.button href=(logs_around(server, alert.since)) aria-label={ "Log of " (server) } { "Log" } " "
+        }
+    }
 }
 
 pub fn headline(alert: &Alert) -> Markup {
@@ -95,7 +123,7 @@ pub fn advice(alert: &Alert, role: Role) -> Markup {
     }
 }
 
-fn alert_details(alert: &Alert, role: Role) -> Markup {
+pub fn alert_details(alert: &Alert, role: Role) -> Markup {
     let severity = severity_name(alert.severity);
     html! {
         (badge(if alert.is_muted() { "plain" } else { severity }, severity)) (headline(alert)) (advice(alert, role))

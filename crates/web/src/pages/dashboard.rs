@@ -1,12 +1,10 @@
-//! The start page: one line per file system with its health and the most urgent alert, followed by the
-//! widgets of a dashboard.
+//! The start page: the most urgent incidents, one line per file system, and the widgets of a dashboard.
 
 use maud::{Markup, html};
 
-use super::alerts::{advice, headline};
 use super::file_system::space;
 use super::parts::{badge, choice, link, post};
-use super::{Page, View};
+use super::{Page, View, incidents};
 use crate::address::Address;
 use crate::alerts::severity_name;
 use crate::auth::{Role, User};
@@ -26,13 +24,13 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     };
     let systems = view.site.file_systems();
     let content = html! {
+        (incidents::most_urgent(view))
         section.card #systems {
             @for (name, targets) in &systems { (line(view, name, targets)) }
             @if systems.is_empty() {
                 p { "No targets have been found yet. The " a href="/servers" { "Servers" } " page shows which servers are responding." }
             }
         }
-        (view.alerts_about(|alert| !alert.file_systems.iter().any(|name| systems.contains_key(&**name))))
         div.row {
             (view.range_choice())
             div.row.end {
@@ -47,22 +45,21 @@ pub fn page(view: &View<'_>) -> Option<Page> {
 }
 
 fn line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
-    let alerts: Vec<_> = view.alerts.iter().filter(|alert| alert.file_systems.contains(name)).collect();
-    let all = Address::new("/alerts").with("only", name);
+    let open: Vec<_> = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name)).collect();
+    let all = Address::new("/incidents").with("only", name);
     html! {
         div.system {
             h2 { (link("/fs", name)) }
             div {
-                @match alerts.first() {
+                @match open.first().map(|incident| &incident.alerts) {
                     None if view.site.is_complete() => (badge("ok", "healthy")),
                     None => (badge("plain", "waiting for data")),
-                    Some(alert) if alert.is_muted() => a href=(all) {
-                        (badge("plain", format!("{} muted", alerts.len())))
+                    Some(worst) if worst.is_muted() => a href=(all) {
+                        (badge("plain", format!("{} muted", open.len())))
                     },
-                    Some(alert) => {
-                        (badge(severity_name(alert.severity), severity_name(alert.severity))) (headline(alert))
-                        @if alerts.len() > 1 { " " a.name href=(all) { "(" (alerts.len() - 1) " more)" } }
-                        (advice(alert, view.role))
+                    Some(worst) => {
+                        (badge(severity_name(worst.severity()), severity_name(worst.severity())))
+                        a href=(all) { (open.len()) @if open.len() == 1 { " incident" } @else { " incidents" } }
                     }
                 }
             }

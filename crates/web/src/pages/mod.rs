@@ -11,6 +11,7 @@ pub mod file_system;
 pub mod ha;
 pub mod heat;
 pub mod hsm;
+pub mod incidents;
 pub mod jobs;
 pub mod layout;
 mod parts;
@@ -32,6 +33,7 @@ use crate::collect::{Query, Reply};
 use crate::dashboards::Dashboards;
 use crate::events::Events;
 use crate::history::{Grid, History};
+use crate::incidents::Incidents;
 use crate::site::Site;
 use crate::widget::Widget;
 
@@ -43,6 +45,7 @@ pub type Charts = Cache<(Widget, Grid, Address, u64), Markup>;
 pub struct View<'a> {
     pub site: &'a Site,
     pub alerts: &'a [Alert],
+    pub incidents: &'a Incidents,
     pub events: &'a Events,
     pub history: &'a History,
     pub charts: &'a Charts,

@@ -53,6 +53,7 @@ impl View<'_> {
                     }
                     @if widget.only != self.address.get("name") { " " small { (widget.only) } }
                 }
+                (charts::marks::draw(self.incidents, &widget, &grid))
                 (chart)
             }
         }

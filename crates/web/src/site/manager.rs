@@ -109,6 +109,15 @@ fn was_stopped_deliberately(events: &[Event], group: &str, host: &HostId) -> boo
     false
 }
 
+/// Returns when the cause of an event occurred, in nanoseconds. A host is declared lost only after the
+/// detection time. Stored events have that time only in their comment (`Liveness::DetectionExpired` in ha-core).
+pub fn cause_time(event: &Event) -> i64 {
+    let comment = event.comment.as_deref().filter(|_| event.event == "lost");
+    let silence = comment
+        .and_then(|text| text.strip_prefix("no response for ")?.strip_suffix(" s")?.parse::<f64>().ok());
+    event.at.saturating_sub(silence.map_or(0, |seconds| (seconds * 1e9) as i64))
+}
+
 /// Returns whether the command with this id is still running.
 pub fn runs(status: &Status, id: u64) -> bool {
     status

@@ -4,6 +4,7 @@
 pub(crate) mod activity;
 pub(crate) mod daemon;
 pub(crate) mod manager;
+pub(crate) mod outage;
 pub(crate) mod report;
 mod server;
 pub(crate) mod storage;
@@ -56,7 +57,7 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// Stores a server's new state and updates its targets. Returns events for target moves and client
+    /// Stores a server's new state and updates its targets. Returns events for target moves, recoveries and client
     /// evictions.
     pub fn update_server(&mut self, name: &str, server: Arc<Server>, now: u64) -> Vec<Event> {
         let is_fresh = server.is_fresh("targets");
@@ -91,7 +92,8 @@ impl Site {
                 }
                 _ => {}
             }
-            self.targets.insert(id.clone(), target.clone());
+            let before = self.targets.insert(id.clone(), target.clone());
+            events.extend(before.and_then(|before| target.recovery_event(&before)));
         }
         self.servers.insert(name.to_owned(), server);
         events

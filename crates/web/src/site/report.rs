@@ -73,6 +73,8 @@ pub struct Target {
 #[derive(Debug, Clone, Deserialize)]
 pub struct Recovery {
     pub status: String,
+    pub started_at: Option<u64>,
+    pub duration: Option<u64>,
     pub time_remaining: Option<u64>,
     pub connected_clients: Option<u64>,
     pub completed_clients: Option<u64>,

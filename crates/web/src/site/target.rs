@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::report::{self, Recovery};
+use crate::events::{Event, Subsystem};
 use crate::metrics::{Aggregation, Kind};
+
+/// The type of the event for a completed recovery.
+pub const RECOVERED_EVENT: &str = "recovered";
 
 /// A target, as last reported by a server.
 #[derive(Debug, Clone)]
@@ -110,6 +114,27 @@ impl Target {
     /// Returns the used fraction of the inodes, from 0 to 1.
     pub fn inodes_used(&self) -> Option<f64> {
         Some(1.0 - self.facts.free_inodes? / self.facts.inodes.filter(|inodes| *inodes > 0.0)?)
+    }
+
+    /// Returns when the recovery of the current mount completed.
+    pub fn recovered_at(&self) -> Option<u64> {
+        let recovery = self.facts.recovery.as_ref().filter(|recovery| recovery.status == "COMPLETE")?;
+        let reported =
+            recovery.started_at.zip(recovery.duration).and_then(|(start, length)| start.checked_add(length));
+        // Older observers report no start time, and the server's clock can be ahead of ours.
+        Some(reported.map_or(self.read_at, |at| at.min(self.read_at)))
+    }
+
+    /// Returns an event if a recovery has completed since the reading `before`.
+    pub fn recovery_event(&self, before: &Self) -> Option<Event> {
+        let at = self.recovered_at().filter(|_| !before.server.is_empty())?;
+        let start = |target: &Self| target.facts.recovery.as_ref()?.started_at;
+        // Lustre derives the start from two clocks at each read, so it can differ by a second.
+        let is_other_recovery =
+            start(self).zip(start(before)).is_some_and(|(new, old)| new.abs_diff(old) > 1);
+        (before.recovered_at().is_none() || before.server != self.server || is_other_recovery).then(|| {
+            Event::new(at, Subsystem::Lustre, self.name(), RECOVERED_EVENT, format!("on {}", self.server))
+        })
     }
 
     /// Returns the recovery status while a recovery is in progress.

@@ -151,7 +151,7 @@ fn watch_a_failover(site: &Site<'_>, browser: &Browser) {
     browser.fill("pacemaker", "half typed");
     site.crash("oss2");
     browser.wait_for_text("#groups", "testfs0-OST0001 running oss1 not on home host");
-    browser.wait_for_text("#failovers", "oss2 → oss1 lost");
+    browser.wait_for_text("#failovers", "oss2 → oss1 oss2 stopped responding");
     assert_eq!(
         browser.eval("document.activeElement.value", ""),
         "half typed",

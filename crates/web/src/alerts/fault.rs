@@ -1,0 +1,129 @@
+//! The types of faults that alerts report, and which fault can cause which.
+
+use serde::{Deserialize, Serialize};
+
+/// The type of fault that an alert reports. Causes are declared before their effects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Fault {
+    DoubleMount,
+    ServerDown,
+    /// An HA manager or Pacemaker reports a host as lost, offline or fenced.
+    HostState,
+    NoFailoverHost,
+    ObserverSilent,
+    /// A disk, path, array or pool is degraded or has failed.
+    Storage,
+    Network,
+    /// Lustre has switched a target to read-only, or reports it as unhealthy.
+    TargetFailed,
+    ServerUnhealthy,
+    JobStorm,
+    TargetDown,
+    Recovery,
+    TargetStalled,
+    TargetSlow,
+    /// A read of the observer does not return.
+    ReadBlocked,
+    TargetUnknown,
+    ChangelogBacklog,
+    TargetFull,
+    /// Lustre avoids a target: it is deactivated or degraded, or gets no new objects.
+    TargetAvoided,
+    Evictions,
+    ArchivePaused,
+    MoverUnavailable,
+    NoMover,
+    /// The HSM daemon is waiting for an MDT.
+    HsmDelayed,
+    /// A fault that is never grouped with another.
+    #[serde(other)]
+    Other,
+}
+
+/// The type of object that two alerts must have in common for one to explain the other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Shared {
+    Server,
+    Target,
+    FileSystem,
+}
+
+/// How much a fault affects users, from most to least.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Impact {
+    DataAtRisk,
+    Unavailable,
+    Degraded,
+    Indirect,
+}
+
+impl Fault {
+    /// Returns the faults that can cause this one, most likely first. A fault that lists itself is grouped
+    /// with others of its type, so that 200 full OSTs are one incident.
+    pub fn causes(self) -> &'static [(Self, Shared)] {
+        use Fault::*;
+        use Shared::{FileSystem, Server, Target};
+        match self {
+            DoubleMount | ServerDown | JobStorm | ChangelogBacklog | ArchivePaused | MoverUnavailable
+            | Other => &[],
+            HostState | NoFailoverHost => &[(ServerDown, Server), (HostState, Server)],
+            ObserverSilent => &[(ServerDown, Server)],
+            Storage => &[(Storage, Target)],
+            Network => &[(Network, Server)],
+            TargetFailed => &[(Storage, Target), (TargetFailed, Server)],
+            ServerUnhealthy => &[(TargetFailed, Server)],
+            TargetDown => &[
+                (DoubleMount, Target),
+                (ServerDown, Target),
+                (Storage, Target),
+                (TargetDown, Target),
+                (TargetDown, Server),
+            ],
+            Recovery => &[(ServerDown, Target), (Recovery, FileSystem)],
+            TargetStalled | TargetSlow => &[
+                (Storage, Target),
+                (TargetFailed, Target),
+                (Network, Server),
+                (ServerUnhealthy, Server),
+                (JobStorm, Target),
+                (TargetStalled, Server),
+                (TargetSlow, Server),
+            ],
+            ReadBlocked => &[(ServerUnhealthy, Server), (TargetStalled, Server), (ReadBlocked, Server)],
+            TargetUnknown => &[
+                (ServerDown, Target),
+                (ObserverSilent, Target),
+                (ReadBlocked, Server),
+                (TargetUnknown, FileSystem),
+            ],
+            TargetFull => &[(ChangelogBacklog, Target), (TargetFull, FileSystem)],
+            TargetAvoided => &[
+                (ServerDown, Target),
+                (Storage, Target),
+                (TargetFailed, Target),
+                (TargetDown, Target),
+                (Recovery, Target),
+                (TargetStalled, Target),
+                (TargetFull, Target),
+                (TargetAvoided, Target),
+            ],
+            Evictions => &[(ServerDown, Target), (Network, Server), (Evictions, FileSystem)],
+            NoMover => &[(MoverUnavailable, FileSystem), (NoMover, FileSystem)],
+            HsmDelayed => &[(ServerDown, Target), (TargetDown, Target), (Recovery, Target)],
+        }
+    }
+
+    pub fn impact(self) -> Impact {
+        use Fault::*;
+        match self {
+            DoubleMount => Impact::DataAtRisk,
+            TargetFailed | ServerUnhealthy | TargetDown | Recovery | TargetStalled | TargetUnknown
+            | NoMover => Impact::Unavailable,
+            ServerDown | Storage | Network | JobStorm | TargetSlow | TargetFull | Evictions
+            | ArchivePaused => Impact::Degraded,
+            HostState | NoFailoverHost | ObserverSilent | ReadBlocked | ChangelogBacklog | TargetAvoided
+            | MoverUnavailable | HsmDelayed | Other => Impact::Indirect,
+        }
+    }
+}

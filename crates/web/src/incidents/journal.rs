@@ -1,0 +1,231 @@
+//! The records of open and past incidents, which are stored in `incidents.json`.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{AlertGroup, Incident, Incidents};
+use crate::address::Address;
+use crate::alerts::{Alert, Fault, Severity, Step};
+use crate::events::Subsystem;
+
+const MAX_PAST_INCIDENTS: usize = 500;
+/// A longer timeline keeps its beginning and its end.
+pub(super) const MAX_STEPS: usize = 60;
+/// Maximum number of targets that a record names.
+const MAX_TARGETS: usize = 64;
+/// A cause that returns within this time continues its incident. This covers a fault that flaps, and the rules
+/// that need several readings after a restart of the web UI.
+const REOPEN_SECONDS: u64 = 180;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct IncidentId(pub u64);
+
+impl fmt::Display for IncidentId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The alert at the root of an incident.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cause {
+    identity: String,
+    pub fault: Fault,
+    pub part: Subsystem,
+    pub subject: String,
+    pub text: String,
+    pub page: String,
+    pub server: Option<String>,
+}
+
+impl From<&Alert> for Cause {
+    fn from(alert: &Alert) -> Self {
+        Self {
+            identity: alert.identity.clone(),
+            fault: alert.fault,
+            part: alert.part,
+            subject: alert.subject.clone(),
+            text: alert.text.clone(),
+            page: alert.page.clone(),
+            server: alert.servers.first().cloned(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub id: IncidentId,
+    /// The deepest cause that was found. It stays when only its effects are left.
+    pub cause: Cause,
+    /// The highest severity so far.
+    pub severity: Severity,
+    pub began: u64,
+    pub ended: Option<u64>,
+    pub file_systems: BTreeSet<String>,
+    pub targets: BTreeSet<String>,
+    /// Oldest first.
+    pub timeline: Vec<Step>,
+    /// For each open alert's identity, the timeline entry to add when it clears.
+    open_alerts: BTreeMap<String, String>,
+}
+
+impl Record {
+    fn new(id: IncidentId, cause: &Alert) -> Self {
+        Self {
+            id,
+            cause: cause.into(),
+            severity: cause.severity,
+            began: cause.since,
+            ended: None,
+            file_systems: BTreeSet::new(),
+            targets: BTreeSet::new(),
+            timeline: Vec::new(),
+            open_alerts: BTreeMap::new(),
+        }
+    }
+
+    pub fn address(&self) -> Address {
+        Address::new("/incident").with("id", self.id)
+    }
+
+    /// Returns whether the incident involves the file system, server or target with this name.
+    pub fn involves(&self, name: &str) -> bool {
+        self.cause.server.as_deref() == Some(name)
+            || self.file_systems.contains(name)
+            || self.targets.contains(name)
+    }
+
+    fn add_alerts(&mut self, group: &AlertGroup) {
+        self.ended = None;
+        self.severity = self.severity.min(group.severity());
+        self.began = self.began.min(group.cause.since);
+        if group.cause.fault <= self.cause.fault {
+            self.cause = (&group.cause).into();
+        }
+        for alert in group.iter() {
+            self.file_systems.extend(alert.file_systems.iter().cloned());
+            self.targets
+                .extend(alert.targets.iter().take(MAX_TARGETS.saturating_sub(self.targets.len())).cloned());
+            for step in &alert.steps {
+                if self.timeline.len() < MAX_STEPS
+                    && self.timeline.iter().all(|known| known.text != step.text)
+                {
+                    self.timeline.push(step.clone());
+                }
+            }
+            if !self.open_alerts.contains_key(&alert.identity) {
+                let raised = alert.steps.first().map_or_else(|| alert.headline(), |step| step.text.clone());
+                self.open_alerts.insert(alert.identity.clone(), format!("Cleared: {raised}"));
+                if alert.steps.is_empty() {
+                    self.timeline.push(Step { at: alert.since, text: raised });
+                }
+            }
+        }
+    }
+
+    /// Forgets the alerts that are no longer in this incident. `owners` has the incident of each open alert.
+    fn remove_alerts(&mut self, owners: &HashMap<&str, IncidentId>, now: u64) {
+        let mut successors: BTreeSet<IncidentId> = BTreeSet::new();
+        self.open_alerts.retain(|identity, cleared| {
+            match owners.get(identity.as_str()) {
+                Some(owner) if *owner == self.id => return true,
+                Some(owner) => successors.extend([owner]),
+                None => self.timeline.push(Step { at: now, text: std::mem::take(cleared) }),
+            }
+            false
+        });
+        self.timeline.extend(
+            successors.iter().map(|id| Step { at: now, text: format!("Continued in incident {id}") }),
+        );
+        if self.open_alerts.is_empty() {
+            self.ended = Some(now);
+        }
+    }
+
+    fn sort_and_limit_timeline(&mut self) {
+        self.timeline.sort_by_key(|step| step.at);
+        if self.timeline.len() > MAX_STEPS {
+            let omitted = MAX_STEPS / 2 - 1..self.timeline.len() - MAX_STEPS / 2;
+            let note =
+                Step { at: self.timeline[omitted.start].at, text: "Further entries are omitted".to_owned() };
+            self.timeline.splice(omitted, [note]);
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Journal {
+    last_id: IncidentId,
+    records: BTreeMap<IncidentId, Arc<Record>>,
+}
+
+impl Journal {
+    /// Assigns each group to an incident. Incidents end only if `is_complete`, which means that all sources
+    /// have been polled.
+    pub fn update(&mut self, groups: Vec<AlertGroup>, is_complete: bool, now: u64) -> Incidents {
+        let ids = self.identify(&groups, now);
+        let mut owners = HashMap::new();
+        for (id, group) in ids.iter().zip(&groups) {
+            let record = self.records.entry(*id).or_insert_with(|| Record::new(*id, &group.cause).into());
+            Arc::make_mut(record).add_alerts(group);
+            owners.extend(group.iter().map(|alert| (alert.identity.as_str(), *id)));
+        }
+        for record in self.records.values_mut().filter(|record| record.ended.is_none()).map(Arc::make_mut) {
+            if is_complete {
+                record.remove_alerts(&owners, now);
+            }
+            record.sort_and_limit_timeline();
+        }
+        self.forget_oldest();
+        let open =
+            ids.iter().zip(groups).map(|(id, alerts)| Incident { record: self.records[id].clone(), alerts });
+        Incidents { open: open.collect(), records: self.records.values().cloned().collect() }
+    }
+
+    /// Returns whether a timeline differs from that in `earlier`. Numbers in the text of an alert change with
+    /// every reading, which is no reason to write the file.
+    pub fn has_new_steps(&self, earlier: &Incidents) -> bool {
+        self.records.len() != earlier.records.len()
+            || self
+                .records
+                .values()
+                .zip(&earlier.records)
+                .any(|(record, earlier)| !Arc::ptr_eq(record, earlier) && record.timeline != earlier.timeline)
+    }
+
+    /// Returns an id for each group: that of an incident with which it shares an alert, or else a new one.
+    fn identify(&mut self, groups: &[AlertGroup], now: u64) -> Vec<IncidentId> {
+        let mut known = HashMap::new();
+        for record in self.records.values() {
+            if record.ended.is_some_and(|ended| now < ended.saturating_add(REOPEN_SECONDS)) {
+                known.entry(&record.cause.identity).or_insert(record.id);
+            }
+            known.extend(record.open_alerts.keys().map(|identity| (identity, record.id)));
+        }
+        // If an incident splits, the part with the deeper cause keeps the id.
+        let mut order: Vec<usize> = (0..groups.len()).collect();
+        order.sort_by_key(|index| groups[*index].cause.fault);
+        let mut ids = vec![IncidentId::default(); groups.len()];
+        let mut taken = BTreeSet::new();
+        for index in order {
+            let mut candidates = groups[index].iter().filter_map(|alert| known.get(&alert.identity).copied());
+            ids[index] = candidates.find(|id| taken.insert(*id)).unwrap_or_else(|| {
+                self.last_id.0 += 1;
+                self.last_id
+            });
+        }
+        ids
+    }
+
+    fn forget_oldest(&mut self) {
+        let mut past: Vec<_> =
+            self.records.values().filter_map(|record| Some((record.ended?, record.id))).collect();
+        past.sort_unstable();
+        for (_, id) in past.iter().rev().skip(MAX_PAST_INCIDENTS) {
+            self.records.remove(id);
+        }
+    }
+}
