@@ -6,10 +6,11 @@
 const sleep = milliseconds => new Promise(resolve => setTimeout(resolve, milliseconds));
 
 // Updates the node `old` to match `fresh`, changing only the differences. This preserves focus, selection,
-// scroll position and text that is being typed.
+// scroll position, expanded details and text that is being typed.
 function morph(old, fresh) {
 	if (old.isEqualNode(fresh)) return;
 	if (old.nodeName !== fresh.nodeName || old.nodeType !== Node.ELEMENT_NODE) return old.replaceWith(fresh);
+	if (old.nodeName === 'DETAILS') fresh.open = old.open;
 	for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
 	for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
 	const children = [...old.childNodes], wanted = [...fresh.childNodes];
@@ -82,7 +83,7 @@ function describe(chart, cell) {
 	const head = time ? new Date((time + offset) * 1000).toISOString().slice(0, 19).replace('T', ' ') : map.columns[column];
 	if (map) return [head, `${map.rows[row]}  ${levelAt(chart, cell)}`];
 	const series = [...chart.parentNode.querySelectorAll('[data-values]')];
-	return [head, ...series.map(one => `${one.firstChild.textContent}  ${one.dataset.values.split('|')[column]}`.trim())];
+	return [head, ...series.map(one => `${one.querySelector('span').textContent}  ${one.dataset.values.split('|')[column]}`.trim())];
 }
 
 function place(element, sides) {

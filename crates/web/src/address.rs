@@ -63,6 +63,10 @@ impl Address {
         names.iter().fold(self.clone(), |address, name| address.with(name, of.get(name)))
     }
 
+    pub(crate) fn without(&self, names: &[&str]) -> Self {
+        self.with_parameters_from(names, &Self::default())
+    }
+
     /// Returns a copy with a different path and the same parameters.
     pub(crate) fn at(&self, path: &str) -> Self {
         Self { path: path.to_owned(), parameters: self.parameters.clone() }

@@ -5,12 +5,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use coordinatool_base::duration;
 use jiff::Timestamp;
+use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 
 use crate::address::Address;
 
 pub(crate) const HOUR: u64 = 3600;
 pub(crate) const DAY: u64 = 24 * HOUR;
+const MAX_RANGE_SECONDS: u64 = 366 * DAY;
 /// The URL parameters that select a time range.
 pub(crate) const RANGE_PARAMETERS: &[&str] = &["span", "from", "to"];
 
@@ -32,10 +34,88 @@ pub(crate) fn nanoseconds(seconds: u64) -> i64 {
 /// Returns the time range that a URL selects: `from` and `to`, or else the last `span`, or else the last
 /// hour. The range is between one minute and one year long and ends no later than `latest`.
 pub fn range(address: &Address, latest: u64) -> Range<u64> {
-    let to = address.number("to").unwrap_or(latest).min(latest).max(366 * DAY);
+    let to = parse(address.get("to"), latest).unwrap_or(latest).min(latest).max(MAX_RANGE_SECONDS);
     let span = duration::parse(address.get("span")).map_or(HOUR, |span| span.as_secs());
-    let length = address.number("from").map_or(span, |from| to.saturating_sub(from));
-    to - length.clamp(60, 366 * DAY)..to
+    let length = parse(address.get("from"), latest).map_or(span, |from| to.saturating_sub(from));
+    to - length.clamp(60, MAX_RANGE_SECONDS)..to
+}
+
+/// Explains why [`range`] cannot return the range that a URL specifies.
+pub(crate) fn range_problem(address: &Address, now: u64) -> Option<String> {
+    let texts = ["from", "to"].map(|name| address.get(name));
+    if let Some(text) = texts.iter().find(|text| !text.is_empty() && parse(text, now).is_none()) {
+        return Some(format!("{text:?} is not a valid time. Use the form {}.", show(now, "%Y-%m-%d %H:%M")));
+    }
+    let from = parse(address.get("from"), now)?;
+    let to = parse(address.get("to"), now).unwrap_or(now).min(now);
+    let problem = if from > now {
+        "The start is in the future."
+    } else if from >= to {
+        "The start must be before the end."
+    } else if to - from > MAX_RANGE_SECONDS {
+        "A time range can be at most one year long."
+    } else {
+        return None;
+    };
+    Some(problem.to_owned())
+}
+
+/// Returns the valid range parameters of a URL, for links to other pages. Typed times become Unix times, so
+/// that `03:15` keeps its meaning after midnight.
+pub(crate) fn chosen_range(address: &Address, now: u64) -> Address {
+    let mut chosen = Address::default();
+    if range_problem(address, now).is_some() {
+        return chosen;
+    }
+    if duration::parse(address.get("span")).is_some() {
+        chosen = chosen.with("span", address.get("span"));
+    }
+    for name in ["from", "to"] {
+        if let Some(at) = parse(address.get(name), now) {
+            chosen = chosen.with(name, at);
+        }
+    }
+    chosen
+}
+
+/// Returns whether a URL selects a range by its start or end, and not only by its length.
+pub(crate) fn is_fixed(address: &Address) -> bool {
+    !address.get("from").is_empty() || !address.get("to").is_empty()
+}
+
+/// Parses a Unix time, an ISO 8601 date with optional time and offset, a time of today, or the output of
+/// [`format_time`]. The default time zone is this host's.
+fn parse(text: &str, now: u64) -> Option<u64> {
+    let text = text.trim();
+    if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return text.parse().ok();
+    }
+    if let Ok(exact) = text.parse::<Timestamp>() {
+        return exact.as_second().try_into().ok();
+    }
+    let today = || {
+        let time = ["%H:%M:%S", "%H:%M"].iter().find_map(|format| Time::strptime(format, text).ok())?;
+        Some(DateTime::from_parts(TimeZone::system().to_datetime(timestamp(now)).date(), time))
+    };
+    let local = text.parse().or_else(|_| DateTime::strptime("%Y-%m-%d %H:%M", text)).ok().or_else(today);
+    local.map_or_else(|| parse_formatted(text, now), from_local)
+}
+
+/// Parses the output of [`format_time`], which has no year. Chooses the latest year that puts the time no more
+/// than 30 days into the future.
+pub(crate) fn parse_formatted(text: &str, now: u64) -> Option<u64> {
+    let limit = now + 30 * DAY;
+    let year = TimeZone::system().to_datetime(timestamp(limit)).year();
+    [year, year - 1]
+        .into_iter()
+        .filter_map(|year| {
+            from_local(DateTime::strptime("%Y %b %d %H:%M:%S", format!("{year} {text}")).ok()?)
+        })
+        .find(|at| *at <= limit)
+}
+
+fn from_local(local: DateTime) -> Option<u64> {
+    TimeZone::system().to_timestamp(local).ok()?.as_second().try_into().ok()
 }
 
 fn timestamp(at: u64) -> Timestamp {
@@ -70,6 +150,36 @@ pub(crate) fn span(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn times_can_be_typed() {
+        let now = parse("2027-01-15 12:00", 0).unwrap();
+        for (text, wanted) in [
+            (" 2026-12-24 ", "2026-12-24 00:00:00"),
+            ("2026-12-24 3:15", "2026-12-24 03:15:00"),
+            ("2026-07-24T03:15:09", "2026-07-24 03:15:09"),
+            ("Dec 24 03:15:09", "2026-12-24 03:15:09"),
+            ("3:15", "2027-01-15 03:15:00"),
+        ] {
+            assert_eq!(show(parse(text, now).expect(text), "%Y-%m-%d %H:%M:%S"), wanted);
+        }
+        assert_eq!(parse("1970-01-01 03:00+02:00", now), Some(HOUR));
+    }
+
+    #[test]
+    fn invalid_ranges_are_explained_and_not_passed_on() {
+        const NOW: u64 = 1_800_000_000;
+        for (query, wanted) in [
+            ("?from=2026-02-30", "not a valid time"),
+            ("?to=25:00", "not a valid time"),
+            ("?from=2026-12-24&to=2026-12-23", "before the end"),
+            ("?from=2030-01-01", "in the future"),
+            ("?from=2026", "at most one year"),
+        ] {
+            assert!(range_problem(&Address::new(query), NOW).unwrap().contains(wanted), "{query}");
+            assert_eq!(chosen_range(&Address::new(query), NOW), Address::default());
+        }
+    }
 
     #[test]
     fn ranges() {

@@ -7,6 +7,7 @@ use std::ops::Range;
 use crate::address::Address;
 use crate::history::{Grid, History};
 use crate::metrics::{Accumulator, Aggregation, Kind, Metric};
+use crate::natural_order::NaturalKey;
 use crate::site::Site;
 
 /// The URL parameters that define a widget.
@@ -18,7 +19,7 @@ pub(crate) struct MetricSet {
     pub name: &'static str,
     pub title: &'static str,
     pub kind: Kind,
-    columns: Range<usize>,
+    pub columns: Range<usize>,
 }
 
 impl MetricSet {
@@ -98,6 +99,9 @@ pub struct Widget {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub name: String,
+    /// The position among all objects of this type in the site, which selects the color in every chart. `None`
+    /// for the entire site.
+    pub position: Option<usize>,
     /// One series per metric, with one value per grid point.
     pub values: Vec<Vec<f32>>,
 }
@@ -193,6 +197,12 @@ impl Widget {
             }
         }
         let metrics = self.metrics.each();
+        let all_names: Vec<&str> = match self.by {
+            Grouping::FileSystem => site.file_systems().into_keys().collect(),
+            Grouping::Server => site.servers.keys().map(String::as_str).collect(),
+            Grouping::Target => site.targets.keys().map(String::as_str).collect(),
+            Grouping::Site => Vec::new(),
+        };
         let group = |(name, mut members): (&str, Vec<&str>)| {
             members.sort_unstable();
             members.dedup();
@@ -213,9 +223,15 @@ impl Widget {
             let values = accumulators.iter().map(|accumulators| {
                 accumulators.iter().map(|accumulator| accumulator.get(metrics[0].aggregation)).collect()
             });
-            Group { name: name.to_owned(), values: values.collect() }
+            Group {
+                name: name.to_owned(),
+                position: all_names.binary_search(&name).ok(),
+                values: values.collect(),
+            }
         };
-        members.into_iter().map(group).collect()
+        let mut groups: Vec<_> = members.into_iter().map(group).collect();
+        groups.sort_by_cached_key(|group| NaturalKey::of(&group.name));
+        groups
     }
 }
 

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: builds the workspace and runs each test in a process of its own.
 
+mod axe;
 mod catalog;
 mod runner;
 
@@ -64,6 +65,9 @@ pub fn run(mut args: Args) -> Result {
         return Ok(());
     }
 
+    if tests.iter().any(|test| test.phase == Phase::Browser) {
+        axe::install()?;
+    }
     let runner = Runner::new()?;
     let mut outcomes = Vec::new();
     for phase in Phase::ALL {

@@ -4,6 +4,7 @@
 //! The secret is an argon2id password hash in PHC format, `$sha256$` followed by a token's digest, or `-` for
 //! neither.
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -12,16 +13,37 @@ use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use rustix::fs::{FlockOperation, flock};
 
-use super::{Role, digest, new_secret};
+use super::{Change, Rejection, Role, digest, new_secret};
 use crate::files;
 
-const MIN_PASSWORD_CHARS: usize = 10;
+pub const MIN_PASSWORD_CHARS: usize = 10;
 /// The longest user name that managers and daemons accept.
 const MAX_NAME_BYTES: usize = 128;
 /// A dummy hash that is verified if the account is unknown or has no password, so that the response time does
 /// not reveal which names exist.
 const DUMMY_PASSWORD_HASH: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoginMethod {
+    Password,
+    Token,
+    Proxy,
+}
+
+impl LoginMethod {
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Password, Self::Token, Self::Proxy].into_iter().find(|method| method.name() == name)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Password => "password",
+            Self::Token => "token",
+            Self::Proxy => "proxy",
+        }
+    }
+}
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct Account {
@@ -42,6 +64,16 @@ impl Account {
             )));
         }
         Ok(Self { name: name.to_owned(), role, secret: "-".to_owned() })
+    }
+
+    pub fn login_method(&self) -> LoginMethod {
+        if self.secret.starts_with("$argon2") {
+            LoginMethod::Password
+        } else if self.secret.starts_with("$sha256$") {
+            LoginMethod::Token
+        } else {
+            LoginMethod::Proxy
+        }
     }
 
     pub fn set_password(&mut self, password: &str) -> io::Result<()> {
@@ -108,7 +140,7 @@ impl Accounts {
 
     /// Returns the account if the password is correct. Password hashing makes this deliberately slow.
     pub fn with_password(&self, name: &str, password: &str) -> io::Result<Option<Account>> {
-        let account = self.named(name)?.filter(|account| account.secret.starts_with("$argon2"));
+        let account = self.named(name)?.filter(|account| account.login_method() == LoginMethod::Password);
         let hash = PasswordHash::new(account.as_ref().map_or(DUMMY_PASSWORD_HASH, |account| &account.secret))
             .map_err(files::at(&self.path))?;
         Ok(Argon2::default().verify_password(password.as_bytes(), &hash).ok().and(account))
@@ -116,22 +148,38 @@ impl Accounts {
 
     /// Adds an account, or replaces the one with the same name.
     pub fn put(&self, account: Account) -> io::Result<()> {
+        let _lock = self.lock()?;
         self.replace(&account.name, Some(&account))
     }
 
     pub fn remove(&self, name: &str) -> io::Result<()> {
         self.named(name)?.ok_or_else(|| io::Error::other(format!("account {name:?} does not exist")))?;
+        let _lock = self.lock()?;
         self.replace(name, None)
     }
 
-    /// Replaces or removes the line of the account `name`. All other lines, including comments, are
-    /// preserved.
-    fn replace(&self, name: &str, new: Option<&Account>) -> io::Result<()> {
+    /// Checks a change against the current accounts and stores it, as one atomic step.
+    pub fn change(&self, name: &str, change: Change, has_proxy: bool) -> io::Result<Result<(), Rejection>> {
+        let _lock = self.lock()?;
+        match change.apply(name, &self.all()?, has_proxy) {
+            Ok(new) => self.replace(name, new.as_ref()).map(Ok),
+            Err(rejection) => Ok(Err(rejection)),
+        }
+    }
+
+    /// Excludes other writers, including the command line, until the result is dropped.
+    fn lock(&self) -> io::Result<File> {
         let directory = self.path.with_file_name(".");
-        let lock = std::fs::create_dir_all(directory.components().as_path())
-            .and_then(|()| std::fs::File::open(&directory));
+        let lock =
+            std::fs::create_dir_all(directory.components().as_path()).and_then(|()| File::open(&directory));
         let lock = lock.map_err(files::at(&self.path))?;
         flock(&lock, FlockOperation::LockExclusive)?;
+        Ok(lock)
+    }
+
+    /// Replaces or removes the line of the account `name`. All other lines, including comments, are
+    /// preserved. The caller holds the lock.
+    fn replace(&self, name: &str, new: Option<&Account>) -> io::Result<()> {
         let old = files::read(&self.path)?;
         let others = old.lines().filter(|line| line.split_whitespace().next() != Some(name));
         let mut text: String = others.flat_map(|line| [line, "\n"]).collect();

@@ -1,13 +1,15 @@
 //! Authentication and roles.
 
 mod accounts;
+mod changes;
 mod sessions;
 
 use std::str::FromStr;
 use std::{fmt, io};
 
-pub use accounts::{Account, Accounts};
+pub use accounts::{Account, Accounts, LoginMethod, MIN_PASSWORD_CHARS};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+pub use changes::{Change, Rejection};
 use clap::ValueEnum;
 use ring::rand::{SecureRandom, SystemRandom};
 pub use sessions::{LoginLimits, Sessions};
@@ -20,7 +22,7 @@ pub enum Role {
     Viewer,
     /// Also move, stop, drain, retry, acknowledge alerts and edit dashboards
     Operator,
-    /// Also fence, switch power and take over
+    /// Also fence, switch power, take over and manage accounts
     #[value(name = "admin", alias = "administrator")]
     Administrator,
 }
@@ -60,6 +62,7 @@ impl FromStr for Role {
 pub struct User {
     pub name: String,
     pub role: Role,
+    pub has_password: bool,
     /// The CSRF token that this user's forms must include. `None` for a script that authenticates with a
     /// bearer token.
     pub form_token: Option<String>,

@@ -65,6 +65,10 @@ impl Sessions {
         self.open.remove(&digest(cookie));
     }
 
+    pub fn end_all_of(&mut self, name: &str) {
+        self.open.retain(|_, session| session.account.name != name);
+    }
+
     /// Returns the CSRF token for a credential, which is a session cookie or a user name from the proxy.
     pub fn form_token(&self, credential: &str) -> String {
         BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.key, credential.as_bytes()))

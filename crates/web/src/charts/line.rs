@@ -25,8 +25,8 @@ pub fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, is_stacked: bool) -> M
                 @for y in ["0", "50%", "100%"] { line x2="100%" y1=(y) y2=(y) {} }
                 svg viewBox={ "-.5 0 " (grid.points) " " (HEIGHT) } preserveAspectRatio="none" {
                     @for (number, heights) in heights.iter().enumerate().rev() {
-                        @if is_stacked { path class={ "area c" (number) } d=(path(heights, top, true)) {} }
-                        path class={ "c" (number) } d=(path(heights, top, false)) {}
+                        @if is_stacked { path class={ "area " (style(all, number)) } d=(path(heights, top, true)) {} }
+                        path class=(style(all, number)) d=(path(heights, top, false)) {}
                     }
                 }
                 text.value x="-5" y="0" dy="4" { (unit.show(top)) " " }
@@ -37,13 +37,22 @@ pub fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, is_stacked: bool) -> M
             ul.legend {
                 @for (number, series) in all.iter().enumerate() {
                     @let values: Vec<_> = series.values.iter().map(|value| unit.show(*value)).collect();
-                    li class={ "c" (number) } data-values=(values.join("|")) {
+                    li data-values=(values.join("|")) {
+                        svg width="18" height="8" aria-hidden="true" { path class=(style(all, number)) d="M1 4h16" {} }
                         span { (series.name) } " " b { (unit.show(series.last())) }
                     }
                 }
             }
         }
     }
+}
+
+/// Returns the CSS classes of a series. It keeps its color even if an earlier series has the same one, and then
+/// gets a different dash pattern.
+fn style(all: &[Series<'_>], number: usize) -> String {
+    let color = all[number].color;
+    let repeats = all[..number].iter().filter(|earlier| earlier.color == color).count();
+    format!("c{color} repeat{repeats}")
 }
 
 /// Converts the series to cumulative values, so that each is drawn on top of the previous ones.

@@ -16,12 +16,16 @@ use crate::widget::{Chart, Group, Widget};
 
 /// Maximum number of series in one chart, which is the number of colors in the style sheet.
 const MAX_SERIES: usize = 10;
+/// The color of the series that combines all others.
+const GRAY: usize = 9;
 
 /// The values of one metric for one group.
 #[derive(Debug)]
 struct Series<'a> {
     name: String,
     group: &'a str,
+    /// A color of the style sheet. It does not depend on which other series the chart shows.
+    color: usize,
     values: &'a [f32],
     mean: f32,
 }
@@ -59,7 +63,13 @@ pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> M
         .map(|point| Aggregation::Sum.of(rest.iter().map(|series| series.values[point])))
         .collect();
     if is_stacked && !rest.is_empty() {
-        all.push(Series { name: format!("{} others", rest.len()), group: "", values: &others, mean: 0.0 });
+        all.push(Series {
+            name: format!("{} others", rest.len()),
+            group: "",
+            color: GRAY,
+            values: &others,
+            mean: 0.0,
+        });
     }
     html! {
         @match widget.chart {
@@ -76,9 +86,14 @@ pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> M
 /// Returns the series that have at least one value.
 fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     let metrics = widget.metrics.each();
+    // Dashes can distinguish two metrics of an object, such as read and write. More metrics need the colors.
+    let is_colored_by_group = metrics.len() == 1 || (metrics.len() == 2 && groups.len() > 1);
     let mut all = Vec::new();
     for group in groups {
-        for (metric, values) in metrics.iter().zip(&group.values) {
+        for ((metric, values), column) in
+            metrics.iter().zip(&group.values).zip(widget.metrics.columns.clone())
+        {
+            let position = group.position.filter(|_| is_colored_by_group);
             let name = match (groups.len(), metrics.len()) {
                 (1, 1) if group.name == "all" => String::new(),
                 (_, 1) => group.name.clone(),
@@ -88,6 +103,7 @@ fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
             all.push(Series {
                 name,
                 group: &group.name,
+                color: position.unwrap_or(column) % MAX_SERIES,
                 values,
                 mean: Aggregation::Mean.of(values.iter().copied()),
             });

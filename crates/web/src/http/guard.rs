@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use super::listen::Peer;
 use super::{App, ErrorPage, HandlerResult};
 use crate::address::Address;
-use crate::auth::{Account, Role, User, digest};
+use crate::auth::{Account, LoginMethod, Role, User, digest};
 use crate::collect::{Reply, Snapshot};
 use crate::pages::View;
 use crate::time::now;
@@ -185,7 +185,12 @@ fn identify(app: &App, head: &Parts) -> io::Result<Option<User>> {
         (app.accounts.named(&at_login.name)?.filter(|account| *account == at_login), Some(cookie))
     };
     let form_token = credential.map(|credential| app.sessions.lock().form_token(credential));
-    Ok(account.map(|Account { name, role, .. }| User { name, role, form_token }))
+    Ok(account.map(|account| User {
+        has_password: account.login_method() == LoginMethod::Password,
+        name: account.name,
+        role: account.role,
+        form_token,
+    }))
 }
 
 /// Responds to an unauthenticated request. Browsers are redirected to the login page and return to the

@@ -13,6 +13,7 @@ use super::guard::{self, COOKIE_NAME, Call};
 use super::listen::Peer;
 use super::{App, HandlerResult, work};
 use crate::address::Address;
+use crate::auth::Account;
 use crate::pages::layout::login;
 use crate::time::now;
 
@@ -49,15 +50,19 @@ pub async fn log_in(
         };
         tracing::info!("user {name} logged in from {place}");
         app.logins.lock().succeeded(from, &name);
-        // Use SameSite=Lax, so that following a link from email or chat does not require a new login.
-        let cookie = format!(
-            "{COOKIE_NAME}={}; Path=/; Secure; HttpOnly; SameSite=Lax",
-            app.sessions.lock().start_session(account, now())?
-        );
-        Ok(([(SET_COOKIE, cookie)], Redirect::to(&local_redirect_target(address.get("next"))))
-            .into_response())
+        start_session(&app, account, &local_redirect_target(address.get("next")))
     })
     .await
+}
+
+/// Starts a session, and returns the response that sets its cookie and redirects to `page`.
+pub fn start_session(app: &App, account: Account, page: &str) -> HandlerResult {
+    // Use SameSite=Lax, so that following a link from email or chat does not require a new login.
+    let cookie = format!(
+        "{COOKIE_NAME}={}; Path=/; Secure; HttpOnly; SameSite=Lax",
+        app.sessions.lock().start_session(account, now())?
+    );
+    Ok(([(SET_COOKIE, cookie)], Redirect::to(page)).into_response())
 }
 
 /// Returns `next` if it is a local page, and `/` otherwise. This prevents an open redirect through the login

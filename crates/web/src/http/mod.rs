@@ -1,5 +1,6 @@
 //! The HTTP routes, and the state and error type that their handlers share.
 
+mod accounts;
 mod action;
 mod assets;
 mod certificate;
@@ -10,6 +11,7 @@ mod guard;
 mod listen;
 mod live;
 mod login;
+mod search;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,8 +19,10 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Bytes;
+use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::middleware::from_fn;
+use axum::http::header::LOCATION;
+use axum::middleware::{Next, from_fn};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 pub use listen::listen;
@@ -32,7 +36,7 @@ use crate::collect::{Apis, Replies, State};
 use crate::config::Config;
 use crate::dashboards::Dashboards;
 use crate::history::History;
-use crate::{files, pages};
+use crate::{files, pages, time};
 
 pub struct App {
     state: Arc<State>,
@@ -40,6 +44,7 @@ pub struct App {
     apis: Apis,
     replies: Arc<Replies>,
     accounts: Accounts,
+    has_proxy: bool,
     proxy_role: Option<Role>,
     sessions: Mutex<Sessions>,
     logins: Mutex<LoginLimits>,
@@ -53,6 +58,8 @@ pub struct App {
     /// Limits concurrent password checks. It is separate from `rendering`, so that unauthenticated clients
     /// cannot block page rendering.
     hashing: Arc<Semaphore>,
+    /// Limits concurrent runs of `lfs path2fid`.
+    path_lookups: Arc<Semaphore>,
 }
 
 impl App {
@@ -76,6 +83,7 @@ impl App {
             apis,
             replies: Arc::default(),
             accounts,
+            has_proxy: config.proxy_socket.is_some(),
             proxy_role: config.proxy_role,
             sessions: Sessions::new()?.into(),
             logins: Mutex::default(),
@@ -85,6 +93,7 @@ impl App {
             updates: Cache::new(),
             rendering: Semaphore::new(4).into(),
             hashing: Semaphore::new(1).into(),
+            path_lookups: Semaphore::new(4).into(),
         })
     }
 }
@@ -138,12 +147,28 @@ fn router(app: App) -> Router {
         .route("/alerts.csv", get(export::alerts))
         .route("/widget.csv", get(export::widget))
         .route("/api/v1/site", get(export::site))
+        .route("/search", get(search::page))
+        .route("/accounts", get(accounts::form).post(accounts::manage))
+        .route("/account", get(accounts::form).post(accounts::manage))
+        .route("/password", get(accounts::form).post(accounts::change_password))
         .route("/login", get(login::form).post(login::log_in))
         .route("/logout", post(login::log_out))
         .route(concat!(env!("ASSETS"), "/{name}"), get(assets::file))
         .fallback(|_: guard::Call| async { ErrorPage::not_found() })
+        .layer(from_fn(keep_range_in_redirect))
         .layer(from_fn(guard::secure_request))
         .with_state(Arc::new(app))
+}
+
+/// Middleware that passes the chosen time range on to the page that follows a form.
+async fn keep_range_in_redirect(request: Request, next: Next) -> Response {
+    let range = time::chosen_range(&guard::address(request.uri()), time::now());
+    let mut response = next.run(request).await;
+    let location = pages::keep_range::in_url(guard::header(response.headers(), LOCATION.as_str()), &range);
+    if let Some(location) = location.and_then(|location| location.parse().ok()) {
+        response.headers_mut().insert(LOCATION, location);
+    }
+    response
 }
 
 /// An error response: the HTTP status and a message for the user.

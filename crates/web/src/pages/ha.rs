@@ -8,6 +8,7 @@ use super::parts::{badge, link, list, or_dash, stale_warning};
 use super::{Page, View, commands, failovers};
 use crate::actions::Scope;
 use crate::events::Subsystem;
+use crate::natural_order::NaturalKey;
 use crate::time::{format_time, now, seconds};
 
 /// A new command is shown at the top of the page for this long, so that the user sees its result after the
@@ -90,7 +91,9 @@ fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
         .iter()
         .flat_map(|(at, status)| status.groups.iter().map(move |group| (*at, group)))
         .collect();
-    rows.sort_by_key(|(_, group)| (group.phase == Phase::Running, !is_away_from_home(group)));
+    rows.sort_by_cached_key(|(_, group)| {
+        (group.phase == Phase::Running, !is_away_from_home(group), NaturalKey::of(group.id.as_str()))
+    });
     let text = |(_, group): &(_, &GroupStatus)| {
         format!(
             "{} {} {} {}",
@@ -131,7 +134,9 @@ fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
 fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     let mut rows: Vec<_> =
         clusters.iter().flat_map(|cluster| cluster.1.hosts.iter().map(move |host| (cluster, host))).collect();
-    rows.sort_by_key(|(_, host)| host.state == HostState::Connected);
+    rows.sort_by_cached_key(|(_, host)| {
+        (host.state == HostState::Connected, NaturalKey::of(host.id.as_str()))
+    });
     let text = |(_, host): &(_, &HostStatus)| format!("{} {}", host.id, state_name(host.state));
     view.table("Hosts", &["Host", "State", "Since", "Power", "Fencing", "#Groups", ""]).of(rows, text, |((at, status), host)| {
         let has_displaced_groups = status.groups.iter().any(|group| group.home == host.id && is_away_from_home(group));
@@ -199,7 +204,7 @@ fn resources(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
 fn pacemaker(view: &View<'_>) -> Markup {
     let clusters = view.site.pacemakers();
     let mut nodes: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.hosts).collect();
-    nodes.sort_by_key(|node| node.online);
+    nodes.sort_by_cached_key(|node| (node.online, NaturalKey::of(&node.name)));
     let mut resources: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.resources).collect();
     resources.sort_by_key(|resource| !resource.failed && !resource.hosts.is_empty());
     let kept = view.table("Resources managed by Pacemaker", &["Resource", "Agent", "State", "Node"]).short();

@@ -7,7 +7,9 @@ use super::parts::choice;
 use super::{Page, View};
 use crate::address::Address;
 use crate::charts::heat::{Columns, Map};
+use crate::natural_order::NaturalKey;
 use crate::site::manager::hosts;
+use crate::time::RANGE_PARAMETERS;
 
 const MAPS: [(&str, &str); 8] = [
     ("latency", "OST latency"),
@@ -28,7 +30,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         div.row { (choice(view.address, "figure", metric, maps)) }
         @if metric == "placement" {
             @for (_, status) in view.site.clusters() {
-                (placement(status))
+                (placement(status, &Address::new("/ha").with_parameters_from(RANGE_PARAMETERS, view.address)))
             }
         } @else {
             div.row { (view.file_system_choice()) (view.range_choice()) }
@@ -39,7 +41,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
 }
 
 /// Renders the placement of resource groups, with one row per group and one column per host.
-fn placement(status: &Status) -> Markup {
+fn placement(status: &Status, page: &Address) -> Markup {
     let levels = [
         ([0, 140, 110], "running on home host"),
         ([240, 180, 40], "running on failover host"),
@@ -58,7 +60,8 @@ fn placement(status: &Status) -> Markup {
         _ if group.phase != Phase::Running => 2,
         place => u8::from(*place != group.home),
     };
-    let names: Vec<_> = status.hosts.iter().map(|host| host.id.as_str()).collect();
+    let mut names: Vec<_> = status.hosts.iter().map(|host| host.id.as_str()).collect();
+    names.sort_by_cached_key(|name| NaturalKey::of(name));
     let rows: Vec<_> = status
         .groups
         .iter()
@@ -78,7 +81,7 @@ fn placement(status: &Status) -> Markup {
                 }
             }
             (Map {
-                rows: &rows, columns: Columns::Names(&names), levels: &levels, link: (&Address::new("/ha"), "groups")
+                rows: &rows, columns: Columns::Names(&names), levels: &levels, link: (page, "groups")
             })
         }
     }

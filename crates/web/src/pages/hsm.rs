@@ -10,6 +10,7 @@ use crate::actions::{self, Scope};
 use crate::address::Address;
 use crate::auth::Role;
 use crate::events::Subsystem;
+use crate::natural_order::NaturalKey;
 use crate::site::daemon::oldest;
 use crate::time::{format_time, seconds, span};
 use crate::units::Unit;
@@ -172,7 +173,9 @@ impl Hsm<'_> {
             ],
         );
         let mut movers: Vec<_> = self.status.movers.iter().filter(|mover| mover.is_mover).collect();
-        movers.sort_by_key(|mover| (mover.quarantined.is_none(), mover.connected, &mover.id));
+        movers.sort_by_cached_key(|mover| {
+            (mover.quarantined.is_none(), mover.connected, NaturalKey::of(&mover.id))
+        });
         table.of(
             movers,
             |mover| format!("{} {}", mover.id, mover.state()),

@@ -3,25 +3,10 @@
 use maud::{DOCTYPE, Markup, html};
 
 use super::parts::post;
-use super::{Page, View};
+use super::{Page, View, keep_range, navigation, search};
 use crate::address::Address;
-use crate::alerts::severity_name;
 use crate::auth::User;
 use crate::time;
-
-const MENU: [(&str, &str); 11] = [
-    ("/", "Dashboard"),
-    ("/heat", "Heat maps"),
-    ("/servers", "Servers"),
-    ("/storage", "Storage"),
-    ("/hsm", "HSM"),
-    ("/ha", "High availability"),
-    ("/configure", "Configure"),
-    ("/commands", "Commands"),
-    ("/jobs", "Users and jobs"),
-    ("/events", "Events"),
-    ("/alerts", "Alerts"),
-];
 
 /// Renders a complete page for one user. If `revision` is given, the page receives live updates.
 pub fn full_page(view: &View<'_>, user: &User, page: &Page, revision: Option<u64>) -> String {
@@ -30,39 +15,46 @@ pub fn full_page(view: &View<'_>, user: &User, page: &Page, revision: Option<u64
         p #offline role="alert" {}
         (shared(view, page, revision))
         footer {
-            (post(user, &Address::new("/logout"), html! { (user.name) ", " (user.role) " " button { "Log out" } }))
+            (post(user, &Address::new("/logout"), html! {
+                (user.name) ", " (user.role) " "
+                @if user.has_password { a.button href="/password" { "Change password" } " " }
+                button { "Log out" }
+            }))
             p { "coordinatool " (coordinatool_base::VERSION) ". Times are in " (time::show(time::now(), "%Z")) "." }
         }
     };
-    document(&page.title, body)
+    document(&page.title, keep_range::in_page(body, &chosen_range(view)))
 }
 
 /// Renders the HTML that replaces the content of a live page.
 pub fn update(view: &View<'_>, page: &Page, revision: u64) -> String {
-    printable(shared(view, page, Some(revision)).0)
+    printable(keep_range::in_page(shared(view, page, Some(revision)), &chosen_range(view)).0)
+}
+
+fn chosen_range(view: &View<'_>) -> Address {
+    time::chosen_range(view.address, time::now())
 }
 
 fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
-    let new: Vec<_> = view.alerts.iter().filter(|alert| alert.silence.is_none()).collect();
-    let section = match view.address.path() {
-        "/command" => "/commands",
-        path if path.starts_with("/configure/") => "/configure",
-        path => path,
-    };
     html! {
         div #live data-revision=[revision] data-assets=(env!("ASSETS")) {
-            nav aria-label="Pages" {
-                b { "coordinatool" } " "
-                @for (path, title) in MENU {
-                    a href=(path) aria-current=[(path == section).then_some("page")] {
-                        (title)
-                        @if let ("/alerts", Some(worst)) = (path, new.first()) {
-                            " " span.badge.(severity_name(worst.severity)) { (new.len()) }
-                        }
-                    } " "
-                }
+            (navigation::menu(view))
+            main #main {
+                header { h1 { (page.title) } (past_range_note(view)) (search::form(view)) }
+                (page.content)
             }
-            main #main { h1 { (page.title) } (page.content) }
+        }
+    }
+}
+
+/// A range with an end follows the user from page to page. This note keeps old charts from being read as live.
+fn past_range_note(view: &View<'_>) -> Markup {
+    html! {
+        @if let Some(end) = chosen_range(view).number("to").filter(|end| *end < time::now()) {
+            p.note {
+                span.warning { "Charts and history end at " (time::format_time(end)) ". " }
+                a.button href=(view.address.without(time::RANGE_PARAMETERS)) data-range="own" { "Back to now" }
+            }
         }
     }
 }

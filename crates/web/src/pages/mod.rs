@@ -1,5 +1,6 @@
 //! Renders the pages as HTML that is usable without JavaScript.
 
+pub mod accounts;
 pub mod action;
 pub mod alerts;
 pub mod commands;
@@ -13,10 +14,15 @@ pub mod heat;
 pub mod hsm;
 pub mod incidents;
 pub mod jobs;
+pub mod keep_range;
 pub mod layout;
+mod markup;
+mod navigation;
 mod parts;
 pub mod requests;
+pub mod search;
 pub mod servers;
+mod sort_key;
 pub mod storage;
 mod table;
 pub mod target;

@@ -51,7 +51,8 @@ pub fn choice<'a>(
     html! {
         p.choice {
             @for (value, title) in all {
-                a href=(address.with(parameter, value)) aria-current=[(value == chosen).then_some("true")] {
+                a href=(address.with(parameter, value)) data-range=[(parameter == "span").then_some("own")]
+                    aria-current=[(value == chosen).then_some("true")] {
                     @if value == chosen { b { (title) } } @else { (title) }
                 } " "
             }
@@ -70,10 +71,14 @@ pub fn post(user: &User, address: &Address, fields: Markup) -> Markup {
 pub fn get_form(address: &Address, fields: Markup) -> Markup {
     html! {
         form.row action=(address.path()) {
-            @for (name, value) in address.parameters() { input type="hidden" name=(name) value=(value); }
+            (hidden_fields(address))
             (fields)
         }
     }
+}
+
+pub fn hidden_fields(address: &Address) -> Markup {
+    html! { @for (name, value) in address.parameters() { input type="hidden" name=(name) value=(value); } }
 }
 
 /// Renders a warning that the data is outdated if the connection to its source is lost.

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 
 use super::parts::{badge, link, list, or_dash, stale_warning, usage_bar};
 use super::{Page, View, target};
+use crate::natural_order::NaturalKey;
 use crate::site::{ConnectionState, Server};
 use crate::time::span;
 
@@ -41,7 +42,9 @@ pub fn one(view: &View<'_>) -> Option<Page> {
 /// Renders the servers that match the filter. Unresponsive servers come first.
 pub fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Markup {
     let mut servers: Vec<_> = view.site.servers.iter().filter(|(name, _)| is_selected(name)).collect();
-    servers.sort_by_key(|(_, server)| server.contact == ConnectionState::Responding);
+    servers.sort_by_cached_key(|(name, server)| {
+        (server.contact == ConnectionState::Responding, NaturalKey::of(name))
+    });
     view.table("Servers", &["Server", "State", "Lustre", "LNet", "CPU", "Memory", "#Targets"]).of(
         servers,
         |(name, server)| format!("{name} {}", server.host.version.as_deref().unwrap_or("")),

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::parts::{badge, link, list};
 use super::{Page, View};
 use crate::actions::{self, Scope};
+use crate::natural_order::NaturalKey;
 use crate::site::report::{Component, ComponentState};
 use crate::site::storage::Node;
 use crate::site::target::Target;
@@ -33,8 +34,11 @@ pub fn of_target(view: &View<'_>, target: &Target) -> Markup {
 }
 
 fn worst_first(mut nodes: Vec<Node<'_>>) -> Vec<Node<'_>> {
-    nodes.sort_by_key(|node| {
-        std::cmp::Reverse(node.component().state.filter(|state| *state != ComponentState::Ok))
+    nodes.sort_by_cached_key(|node| {
+        (
+            std::cmp::Reverse(node.component().state.filter(|state| *state != ComponentState::Ok)),
+            NaturalKey::of(node.server),
+        )
     });
     nodes
 }

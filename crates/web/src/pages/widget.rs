@@ -76,12 +76,17 @@ impl View<'_> {
     /// chart.
     pub(super) fn range_choice(&self) -> Markup {
         let range = time::range(self.address, self.site.recorded);
-        let plain = self.address.with_parameters_from(RANGE_PARAMETERS, &Address::default());
+        let plain = self.address.without(RANGE_PARAMETERS);
         let half = (range.end - range.start) / 2;
-        let is_fixed = !self.address.get("to").is_empty();
+        let is_fixed = time::is_fixed(self.address);
+        let span = match self.address.get("span") {
+            _ if is_fixed => "fixed",
+            "1h" => "",
+            span => span,
+        };
         let between = |from: u64, to: u64| plain.with("from", from).with("to", to);
         html! {
-            (choice(&plain, "span", if is_fixed { "fixed" } else { self.address.get("span") }, SPANS))
+            (choice(&plain, "span", span, SPANS))
             p.choice {
                 a href=(between(range.start.saturating_sub(half), range.end - half)) { "Earlier" } " "
                 @if is_fixed {
@@ -90,7 +95,29 @@ impl View<'_> {
                     a href=(between(range.start.saturating_sub(half), range.end + half)) { "Zoom out" }
                 }
             }
-            @if is_fixed { p.note { (time::format_time(range.start)) " to " (time::format_time(range.end)) } }
+            (self.range_form())
+        }
+    }
+
+    /// Renders the fields in which the start and end of the time range can be typed.
+    pub(super) fn range_form(&self) -> Markup {
+        let problem = time::range_problem(self.address, time::now());
+        let value = |name| match self.address.number(name) {
+            Some(at) if problem.is_none() => time::show(at, "%Y-%m-%d %H:%M:%S"),
+            _ => self.address.get(name).to_owned(),
+        };
+        html! {
+            (get_form(&self.address.without(RANGE_PARAMETERS), html! {
+                input.time name="from" value=(value("from")) aria-label="Start time" placeholder="YYYY-MM-DD hh:mm";
+                " to " input.time name="to" value=(value("to")) aria-label="End time" placeholder="now";
+                " " button { "Set range" }
+            }))
+            @if let Some(problem) = &problem {
+                @let range = time::range(self.address, self.site.recorded);
+                p.critical role="alert" {
+                    (problem) " Showing the " (time::span(range.end - range.start)) " before " (time::format_time(range.end)) "."
+                }
+            }
         }
     }
 }

@@ -32,6 +32,10 @@ fn unauthenticated_clients_can_only_reach_the_login() {
     let others = [
         "/requests",
         "/order",
+        "/search",
+        "/accounts",
+        "/account?name=admin",
+        "/password",
         "/alert",
         "/dashboard",
         "/forget",
@@ -119,4 +123,82 @@ fn the_proxy_header_identifies_the_user() {
             assert_contains(&String::from_utf8_lossy(&curl.output().unwrap().stdout), &[wanted]);
         }
     }
+}
+
+fn submit(page: &WebUi, (cookie, token): &(String, String), path: &str, form: &str) -> String {
+    page.request(path, &["-b", cookie, "-d", token, "-d", form])
+}
+
+#[test]
+fn administrators_manage_accounts() {
+    let page = start("");
+    let [admin, operator, viewer] = ["admin", "operator", "viewer"].map(|name| log_in(&page, name));
+    let add = |name: &str| {
+        format!("do=add&name={name}&role=admin&method=password&password={PASSWORD}&repeated={PASSWORD}")
+    };
+    assert_contains(&page.request("/accounts", &["-b", &operator.0]), &["requires the role admin"]);
+    assert_contains(&submit(&page, &operator, "/accounts", &add("anna")), &["requires the role admin"]);
+    assert_contains(&page.post("/accounts", &add("anna")), &["Tokens cannot change accounts"]);
+    page.user("add bert");
+    for (path, form, wanted) in [
+        ("/accounts", &*add("bert"), "already exists"),
+        ("/accounts", &add("a%0Ab"), "invalid account name"),
+        ("/account?name=admin", "do=role&role=viewer", "last administrator"),
+        ("/account?name=admin", "do=remove&typed=admin", "last administrator"),
+        ("/account?name=admin", "do=password", "checks your current password"),
+        ("/account?name=bert", "do=token", "has no token"),
+        ("/account?name=bert", "do=password&password=0123456789&repeated=0123456789", "HTTP/2 303"),
+        ("/account?name=operator", "do=remove", "type operator to confirm"),
+        ("/account?name=operator", "do=remove&typed=operator", "HTTP/2 303"),
+        // Restoring the role must not restore the session.
+        ("/account?name=viewer", "do=role&role=operator", "HTTP/2 303"),
+        ("/account?name=viewer", "do=role&role=viewer", "HTTP/2 303"),
+        ("/accounts", &add("anna"), "HTTP/2 303"),
+        ("/account?name=admin", "do=remove&typed=admin", "HTTP/2 303"),
+    ] {
+        assert_contains(&submit(&page, &admin, path, form), &[wanted]);
+    }
+    for (cookie, _) in [admin, operator, viewer] {
+        assert_contains(&page.request("/", &["-b", &cookie]), &["HTTP/2 401"]);
+    }
+    assert_contains(&page.request("/login", &["-d", "name=bert&password=0123456789"]), &["set-cookie"]);
+    assert_eq!(page.user("list"), "script\tadmin\nbert\tviewer\nviewer\tviewer\nanna\tadmin");
+    page.wait_for_text("/events.csv?events=anna", "added with the role admin");
+
+    let answer = submit(&page, &log_in(&page, "anna"), "/account?name=script", "do=token");
+    let token = between(&answer, "id=\"token\">", "<");
+    assert_contains(&page.get("/"), &["HTTP/2 401"]);
+    assert_contains(&page.request("/password", &["--oauth2-bearer", token]), &["has no password"]);
+    let log = page.process.as_ref().unwrap().log();
+    assert!(!log.contains(token) && !log.contains(PASSWORD), "{log}");
+}
+
+#[test]
+fn a_password_change_ends_the_other_sessions() {
+    let page = start("");
+    let [here, elsewhere, operator] = ["viewer", "viewer", "operator"].map(|name| log_in(&page, name));
+    let change = |session, current: &str, new: &str, repeated: &str| {
+        submit(&page, session, "/password", &format!("current={current}&password={new}&repeated={repeated}"))
+    };
+    let new = "battery-staple";
+    assert_contains(&change(&here, PASSWORD, new, "battery"), &["passwords differ"]);
+    assert_contains(&change(&here, PASSWORD, "short", "short"), &["must have at least 10"]);
+    let answer = change(&here, PASSWORD, new, new);
+    for (cookie, wanted) in [
+        (between(&answer, "set-cookie: ", ";"), "HTTP/2 200"),
+        (&here.0, "HTTP/2 401"),
+        (&elsewhere.0, "HTTP/2 401"),
+    ] {
+        assert_contains(&page.request("/", &["-b", cookie]), &[wanted]);
+    }
+    for (password, wanted) in [(PASSWORD, "HTTP/2 403"), (new, "HTTP/2 303")] {
+        assert_contains(
+            &page.request("/login", &["-d", &format!("name=viewer&password={password}")]),
+            &[wanted],
+        );
+    }
+    for _ in 0..5 {
+        assert_contains(&change(&operator, "guess", new, new), &["current password is incorrect"]);
+    }
+    assert_contains(&change(&operator, PASSWORD, new, new), &["HTTP/2 429"]);
 }

@@ -2,10 +2,12 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may panic on any error")]
 
 mod access;
+mod accessibility;
 mod actions;
 mod configure;
 mod daemons;
 mod managers;
+mod navigation;
 #[path = "../../../observer/tests/printed/mod.rs"]
 mod printed;
 mod real_files;

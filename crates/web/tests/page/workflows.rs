@@ -1,7 +1,7 @@
 //! Tests an administrator's typical workflows in a browser.
 
 use crate::support::browser::{Browser, Input};
-use crate::support::site::{PAGES, SLOW_OST, Site};
+use crate::support::site::{SLOW_OST, Site};
 use crate::support::wait;
 use crate::{HOSTILE, PLAN};
 
@@ -29,18 +29,6 @@ fn on_call_workflow_works_with_the_mouse() {
             "the selected range is {length} s, not 15 minutes"
         );
 
-        browser.screen(380, 800, "dark");
-        for (_, path) in PAGES {
-            browser.open(path);
-            let state = browser
-                .eval("[document.documentElement.scrollWidth <= 380, document.scripts.length].join()", "");
-            let too_wide = browser.eval(
-                "[...document.querySelectorAll('main *')].filter(e => e.getBoundingClientRect().right > 380)\
-                 .slice(0, 8).map(e => e.outerHTML.slice(0, 200))",
-                "",
-            );
-            assert_eq!(state, "true,1", "{path} must fit a phone screen and load only live.js: {too_wide}");
-        }
         browser.open("/jobs");
         browser.wait_for_text("#jobs", &HOSTILE.replace('\u{1b}', "␛"));
         browser.wait_for_text("#users th", "1041");

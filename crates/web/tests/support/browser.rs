@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use harness::{Process, TestDirectory, Value, json};
+use harness::{Process, Programs, TestDirectory, Value, json};
 
 use super::page::{PASSWORD, WebUi};
 use super::{curl, logged, spawn, wait};
@@ -48,15 +48,20 @@ impl Browser {
             "--window-size=1440,1000",
         ];
         arguments.extend(rustix::process::geteuid().is_root().then_some("--no-sandbox"));
-        let wanted = json!({"acceptInsecureCerts": true, "goog:chromeOptions": {"args": arguments}});
+        let wanted = json!({"acceptInsecureCerts": true, "timeouts": {"script": 120_000}, "goog:chromeOptions": {"args": arguments}});
         let id = browser.call("", json!({"capabilities": {"alwaysMatch": wanted}}))["sessionId"].take();
         browser.session += &format!("/{}", id.as_str().unwrap());
         browser
     }
 
     fn try_call(&self, path: &str, body: &Value) -> Result<Value, Value> {
-        let output =
-            curl().args(["-d", &body.to_string(), &format!("{}{path}", self.session)]).output().unwrap();
+        // The body goes through a file, because axe-core is too large for a command-line argument.
+        let file = self.directory.join("request.json");
+        std::fs::write(&file, body.to_string()).unwrap();
+        let output = curl()
+            .args(["-d", &format!("@{}", file.display()), &format!("{}{path}", self.session)])
+            .output()
+            .unwrap();
         let value = serde_json::from_slice::<Value>(&output.stdout).unwrap()["value"].take();
         if value["error"].is_null() { Ok(value) } else { Err(value["message"].clone()) }
     }
@@ -144,7 +149,7 @@ impl Browser {
     pub fn press(&self, name: &str) {
         self.eval("window.left = true", "");
         self.reach(
-            &format!(r#"(//a|//button[not(@disabled)])[normalize-space()="{name}" or @aria-label="{name}"]"#),
+            &format!(r#"(//a|//button[not(@disabled)])[(normalize-space()="{name}" and not(ancestor::thead)) or (@aria-label|@title)="{name}"]"#),
             self.input,
         );
         if self.input == Input::Keyboard {
@@ -209,6 +214,25 @@ impl Browser {
         );
         let picture = self.devtools("Page.captureScreenshot", json!({}));
         std::fs::write(path, BASE64_STANDARD.decode(picture["data"].as_str().unwrap()).unwrap()).unwrap();
+    }
+
+    /// Returns the serious findings of axe-core and the controls that are off the screen, for a light desktop
+    /// screen and a dark phone screen. The page gets no live updates afterwards.
+    pub fn accessibility_problems(&self) -> Vec<String> {
+        let axe = Programs::find_ha().path("../axe-core/node_modules/axe-core/axe.min.js");
+        let axe =
+            std::fs::read_to_string(axe).expect("axe-core is missing: run tests/run.sh, which installs it");
+        self.devtools("Runtime.evaluate", json!({"expression": axe}));
+        let mut problems = Vec::new();
+        for (width, scheme) in [(380, "dark"), (1440, "light")] {
+            self.screen(width, 1000, scheme);
+            let found =
+                self.call("/execute/sync", json!({"script": include_str!("accessibility.js"), "args": []}));
+            for problem in found.as_array().unwrap() {
+                problems.push(format!("{} at {width} px, {scheme}: {problem}", self.address()));
+            }
+        }
+        problems
     }
 
     /// Returns JavaScript errors and content security policy violations.

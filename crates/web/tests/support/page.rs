@@ -73,6 +73,11 @@ impl WebUi {
         std::fs::write(&path, format!("listen: 127.0.0.1:0\n{config}")).unwrap();
         let mut command = program("coordinatool");
         command.args(["web", "--config"]).arg(path).arg("--state-dir").arg(self.state());
+        // Tests put mock programs into `bin`.
+        command.env(
+            "PATH",
+            format!("{}:{}", self.directory.join("bin").display(), std::env::var("PATH").unwrap()),
+        );
         let process = self.process.insert(spawn("web", command, self.directory.path()));
         self.url = logged(process, "listening on ", "/\n");
     }

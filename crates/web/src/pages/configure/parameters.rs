@@ -11,6 +11,7 @@ use super::{Cluster, incomplete_data_warnings, query_time_note, tabbed};
 use crate::actions::{self, Scope};
 use crate::address::Address;
 use crate::collect::Query;
+use crate::natural_order::NaturalKey;
 use crate::pages::parts::{badge, get_form, list, or_dash};
 use crate::pages::{Page, View};
 use crate::time::{format_time, seconds};
@@ -145,12 +146,14 @@ fn facts(parameter: &ParameterStatus) -> Markup {
 fn tables(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
     let settings = view.table("Settings on the MGS", &["Name", "Value", "Name in conf_param"]).short();
     let values = view.table("Values on the servers", &["Server", "Name", "Value"]).short();
+    let mut by_host: Vec<_> = parameter.values.iter().collect();
+    by_host.sort_by_cached_key(|one| NaturalKey::of(one.host.as_str()));
     let changes = view.table("Changes", &["Time", "Old value", "New value", "User", "Reason"]).short();
     html! {
         (settings.of(&parameter.settings, |one| one.name.clone(), |one| html! {
             th { (one.name) } td { (one.value) } td { (or_dash(one.conf_param.as_ref())) }
         }))
-        (values.of(&parameter.values, |one| format!("{} {} {}", one.host, one.name, one.value), |one| html! {
+        (values.of(by_host, |one| format!("{} {} {}", one.host, one.name, one.value), |one| html! {
             th { (one.host) } td.name { (one.name) } td { (one.value) }
         }))
         (changes.of(parameter.changes.iter().rev(), |one| one.by.clone(), |one| html! {

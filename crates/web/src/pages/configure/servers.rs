@@ -11,6 +11,7 @@ use super::{query_time_note, tabbed};
 use crate::actions::Scope;
 use crate::address::Address;
 use crate::collect::Query;
+use crate::natural_order::NaturalKey;
 use crate::pages::parts::{link, list, or_dash};
 use crate::pages::{Page, View, ha};
 
@@ -29,8 +30,9 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         for target in listing.file_systems.iter().flat_map(|system| &system.targets) {
             mounted.entry(target.location.as_ref()).or_default().push(&target.name);
         }
-        let hosts = &cluster.status.hosts;
-        let rows = hosts.iter().map(|host| {
+        let mut hosts: Vec<_> = cluster.status.hosts.iter().collect();
+        hosts.sort_by_cached_key(|host| NaturalKey::of(host.id.as_str()));
+        let rows = hosts.iter().map(|&host| {
             let reported = surveys.hosts.iter().find(|reported| reported.host == host.id);
             (host, reported, mounted.remove(&Some(&host.id)).unwrap_or_default())
         });

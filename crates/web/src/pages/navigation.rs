@@ -1,0 +1,58 @@
+//! The menu at the top of every page.
+
+use maud::{Markup, html};
+
+use super::View;
+use crate::alerts::severity_name;
+use crate::auth::Role;
+
+/// The title of each group, with the path and title of its pages.
+const MENU: [(&str, &[(&str, &str)]); 5] = [
+    ("Status", &[("/", "Dashboard"), ("/incidents", "Incidents"), ("/alerts", "Alerts")]),
+    ("Usage", &[("/heat", "Heat maps"), ("/jobs", "Users and jobs"), ("/quotas", "Quotas")]),
+    (
+        "Systems",
+        &[("/servers", "Servers"), ("/storage", "Storage"), ("/hsm", "HSM"), ("/ha", "High availability")],
+    ),
+    ("History", &[("/logs", "Logs"), ("/events", "Events"), ("/commands", "Commands")]),
+    ("Setup", &[("/configure", "Configure"), ("/accounts", "Accounts")]),
+];
+
+pub fn menu(view: &View<'_>) -> Markup {
+    let new: Vec<_> = view.alerts.iter().filter(|alert| alert.silence.is_none()).collect();
+    let current = menu_entry(view.address.path());
+    let is_allowed = |path: &str| path != "/accounts" || view.role == Role::Administrator;
+    html! {
+        nav aria-label="Pages" {
+            b { "coordinatool" }
+            @for (group, pages) in MENU {
+                div role="group" aria-label=(group) {
+                    small aria-hidden="true" { (group) } " "
+                    @for &(path, title) in pages.iter().filter(|(path, _)| is_allowed(path)) {
+                        a href=(path) aria-current=[(path == current).then_some("page")] {
+                            (title)
+                            @if let ("/alerts", Some(worst)) = (path, new.first()) {
+                                " " span.badge.(severity_name(worst.severity)) { (new.len()) }
+                            }
+                        } " "
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the path of the menu entry that a page belongs to.
+fn menu_entry(path: &str) -> &str {
+    match path {
+        "/account" => "/accounts",
+        "/alert" => "/alerts",
+        "/command" => "/commands",
+        "/incident" => "/incidents",
+        "/job" | "/user" | "/client" => "/jobs",
+        "/requests" => "/hsm",
+        "/server" => "/servers",
+        _ if path.starts_with("/configure/") => "/configure",
+        _ => path,
+    }
+}
