@@ -3,7 +3,7 @@
 
 use coordinatool_observer::component::Component;
 use coordinatool_observer::formats::{
-    histogram, job_stats, multipath, network, quota, recovery, stats, zpool,
+    block_stat, changelog, histogram, job_stats, multipath, network, quota, recovery, stats, zpool,
 };
 use coordinatool_observer::metrics::{Family, Metrics};
 use coordinatool_observer::plugins;
@@ -37,11 +37,17 @@ pub fn statistics(data: &[u8]) {
             add(&[("job", &job.id), ("name", &operation.name)], operation.samples);
         }
     }
-    for (id, [first, _]) in quota::records(&text, ["hard", "inodes"]) {
+    for (id, [first, _]) in quota::records(&text, ["kbytes", "inodes"]) {
         add(&[("id", &id.to_string())], first);
     }
     for interface in network::interfaces(&text) {
-        add(&[("nid", &interface.nid)], interface.send_count);
+        add(&[("nid", &interface.nid)], interface.send_count.unwrap_or(0));
+    }
+    for user in changelog::parse(&text).users {
+        add(&[("user", &user.id)], user.index);
+    }
+    if let Some(disk) = block_stat::parse(&text) {
+        add(&[("name", "completed")], disk.completed);
     }
     for (name, number) in network::numbers(&text) {
         add(&[("name", name)], number);

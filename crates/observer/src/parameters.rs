@@ -69,11 +69,14 @@ impl Parameters {
         }
     }
 
-    /// Reads a numeric parameter. Returns 0 for a value that is not an unsigned integer; `lnet_memused` can
-    /// briefly be negative.
+    /// Reads a numeric parameter. Returns `None` unless the value is an unsigned integer.
     pub fn number(&self, parameter: &str) -> Option<u64> {
-        let text = self.text(parameter)?;
-        Some(text.trim().parse().unwrap_or(0))
+        let Ok(number) = self.text(parameter)?.trim().parse::<i128>() else {
+            self.note_problem(format!("cannot read {parameter}: the value is not a number"));
+            return None;
+        };
+        // A negative value is not an error: `lnet_memused` can briefly be negative.
+        number.try_into().ok()
     }
 
     /// Returns the first few errors recorded so far. A missing file is not an error.

@@ -1,5 +1,7 @@
 //! Line-based parsers for Lustre statistics files and for the output of storage tools.
 
+pub mod block_stat;
+pub mod changelog;
 pub mod histogram;
 pub mod job_stats;
 pub mod multipath;

@@ -11,11 +11,13 @@ pub struct Interface {
     /// `up` or `down`.
     pub status: String,
     /// Messages sent.
-    pub send_count: u64,
+    pub send_count: Option<u64>,
     /// Messages received.
-    pub recv_count: u64,
+    pub recv_count: Option<u64>,
     /// Messages dropped.
-    pub drop_count: u64,
+    pub drop_count: Option<u64>,
+    /// Failed sends: the sum of the error counters under `health stats`.
+    pub error_count: Option<u64>,
     /// LNet health value; 1000 means fully healthy.
     pub health: Option<u64>,
 }
@@ -31,13 +33,17 @@ pub fn interfaces(text: &str) -> Vec<Interface> {
             continue;
         }
         let Some(interface) = found.last_mut() else { continue };
-        let number = || value.parse().unwrap_or(0);
+        let number = || value.parse::<u64>().ok();
         match name {
             "status" => value.clone_into(&mut interface.status),
             "send_count" => interface.send_count = number(),
             "recv_count" => interface.recv_count = number(),
             "drop_count" => interface.drop_count = number(),
-            "health value" => interface.health = value.parse().ok(),
+            "health value" => interface.health = number(),
+            "interrupts" | "dropped" | "aborted" | "no route" | "timeouts" | "error" => {
+                interface.error_count =
+                    interface.error_count.into_iter().chain(number()).reduce(u64::saturating_add);
+            }
             _ => {}
         }
     }
@@ -62,11 +68,12 @@ mod tests {
     fn parses_interfaces() {
         let text = "net:\n-     net type: lo\n      local NI(s):\n      -     nid: 0@lo\n            status: up\n\
             \x20           statistics:\n                  send_count: 78394\n                  recv_count: 5\n\
-            \x20           health stats:\n                  health value: 1000\n\
+            \x20           health stats:\n                  health value: 1000\n timeouts: 3\n error: 4\n\
             -     net type: tcp\n      local NI(s):\n      -     nid: 192.168.77.1@tcp\n            status: down\n";
         let found = interfaces(text);
         assert_eq!(found.len(), 2);
-        assert_eq!((&*found[0].nid, found[0].send_count, found[0].health), ("0@lo", 78394, Some(1000)));
+        assert_eq!((found[0].error_count, found[1].error_count, found[1].drop_count), (Some(7), None, None));
+        assert_eq!((&*found[0].nid, found[0].send_count, found[0].health), ("0@lo", Some(78394), Some(1000)));
         assert_eq!((&*found[1].nid, &*found[1].status, found[1].health), ("192.168.77.1@tcp", "down", None));
     }
 

@@ -17,8 +17,11 @@ pub struct Operation<'a> {
     pub samples: u64,
     /// Unit of `values`: `usecs`, `bytes` or `reqs`.
     pub unit: &'a str,
-    /// `None` if Lustre only counts the calls of this operation.
+    /// `None` if Lustre only counts the calls of this operation, or if one of the values is unreadable.
     pub values: Option<Values>,
+    /// The sum of the sizes or durations, even if the minimum is unreadable. `None` for the unit `reqs`,
+    /// whose sum in Lustre 2.12 only repeats the number of calls.
+    pub sum: Option<u64>,
 }
 
 /// Minimum, maximum and sum of an operation's samples, in the operation's unit.
@@ -40,9 +43,9 @@ fn operation(line: &str) -> Option<Operation<'_>> {
     let samples = words.next()?.parse().ok()?;
     words.next().filter(|word| *word == "samples")?;
     let unit = words.next()?.strip_prefix('[')?.strip_suffix(']')?;
-    let mut number = || words.next()?.parse().ok();
-    let values = (|| Some(Values { min: number()?, max: number()?, sum: number()? }))();
-    Some(Operation { name, samples, unit, values })
+    let [min, max, sum] = std::array::from_fn(|_| words.next()?.parse::<u64>().ok());
+    let values = min.zip(max).zip(sum).map(|((min, max), sum)| Values { min, max, sum });
+    Some(Operation { name, samples, unit, values, sum: sum.filter(|_| !unit.starts_with("req")) })
 }
 
 /// Returns the Unix time at which the counters were last reset. Older Lustre versions do not report it.
@@ -52,9 +55,10 @@ pub fn start_time(text: &str) -> Option<u64> {
     time.split('.').next()?.parse().ok()
 }
 
-/// Returns the name, the number of samples and the sum of the samples for each operation.
+/// Returns the name, the number of samples and the sum of the samples for each operation. The sum is 0 for
+/// an operation that Lustre only counts.
 pub fn totals(text: &str) -> impl Iterator<Item = (&str, u64, u64)> {
-    operations(text).map(|line| (line.name, line.samples, line.values.map_or(0, |values| values.sum)))
+    operations(text).map(|line| (line.name, line.samples, line.sum.unwrap_or(0)))
 }
 
 #[cfg(test)]
@@ -75,9 +79,19 @@ mod tests {
             ("open 219", None),
             ("", None),
         ] {
-            let expected =
-                expected.map(|(name, samples, unit, values)| Operation { name, samples, unit, values });
-            assert_eq!(operation(line), expected, "{line}");
+            let found = operation(line).map(|found| (found.name, found.samples, found.unit, found.values));
+            assert_eq!(found, expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn only_sizes_and_durations_have_a_sum() {
+        for (line, sum) in [
+            ("punch 7 samples [usecs] -3 80 210 9", Some(210)),
+            ("punch 7 samples [usecs] 3 80 -210 9", None),
+            ("mkdir 7 samples [reqs] 1 1 7", None),
+        ] {
+            assert_eq!(operation(line).unwrap().sum, sum, "{line}");
         }
     }
 

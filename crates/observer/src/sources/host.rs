@@ -100,7 +100,10 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
             metrics.add(family, &[("operation", operation.name)], operation.samples);
         }
     }
-    let health = parameters.text("health_check").map(|text| health(&text, metrics));
+    let health = parameters
+        .text("health_check")
+        .filter(|text| !text.trim().is_empty())
+        .map(|text| health(&text, metrics));
     let version = parameters.text("version").map(|text| version(&text).to_owned());
     let proc = |name| fs::read_to_string(root.join("proc").join(name)).unwrap_or_default();
     json!({

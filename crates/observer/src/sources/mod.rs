@@ -1,12 +1,15 @@
 //! The data sources. Each source is read by its own child process.
 
+mod allocation;
 mod clients;
 mod cluster;
 mod command;
+mod disks;
 mod host;
 mod jobs;
 mod network;
 mod operations;
+mod quotas;
 mod storage;
 mod targets;
 mod usage;
@@ -32,6 +35,8 @@ pub enum Source {
     Host,
     /// Operations, space, recovery and locks of each target.
     Targets,
+    /// I/O counters of the block device under each target.
+    Disks,
     /// Number of connected clients, and statistics of the busiest ones.
     Clients,
     /// Statistics of the busiest jobs.
@@ -102,6 +107,7 @@ impl Source {
         match self {
             Self::Host => "host",
             Self::Targets => "targets",
+            Self::Disks => "disks",
             Self::Clients => "clients",
             Self::Jobs => "jobs",
             Self::Usage => "usage",
@@ -115,7 +121,7 @@ impl Source {
     /// minute.
     pub fn period(self) -> Duration {
         Duration::from_secs(match self {
-            Self::Host | Self::Targets | Self::Network => 10,
+            Self::Host | Self::Targets | Self::Disks | Self::Network => 10,
             Self::Clients | Self::Jobs | Self::Usage | Self::Storage | Self::Cluster => 60,
         })
     }
@@ -126,6 +132,7 @@ impl Source {
         let mut metrics = Metrics::default();
         let mut facts = match self {
             Self::Host => host::read(&parameters, root, &mut metrics),
+            Self::Disks => disks::read(&parameters, root),
             Self::Targets => targets::read(&parameters, root, &mut metrics),
             Self::Clients => clients::read(&parameters, &mut metrics),
             Self::Jobs => jobs::read(&parameters, &mut metrics),

@@ -57,12 +57,15 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
 
 fn measure(interface: &Interface, metrics: &mut Metrics) {
     let labels = [("nid", &*interface.nid)];
-    let counts =
-        [(&SENT, interface.send_count), (&RECEIVED, interface.recv_count), (&DROPPED, interface.drop_count)];
+    let counts = [
+        (&SENT, interface.send_count),
+        (&RECEIVED, interface.recv_count),
+        (&DROPPED, interface.drop_count),
+        (&HEALTH, interface.health),
+    ];
     for (family, count) in counts {
-        metrics.add(family, &labels, count);
-    }
-    if let Some(health) = interface.health {
-        metrics.add(&HEALTH, &labels, health);
+        if let Some(count) = count {
+            metrics.add(family, &labels, count);
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! Operation and I/O metrics of targets, their backing devices and this host's client mounts.
 
+use serde::Serialize;
+
 use crate::formats::{histogram, stats};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
@@ -65,12 +67,16 @@ static CACHE: [(&str, Family); 5] = [
     ("many_credits", Family::counter("lustre_many_credits_total", "Writes that needed many journal credits")),
 ];
 
+const REQUEST_PAGES: &str = "pages per bulk r/w";
+const DISK_TIME: &str = "I/O time (1/1000s)";
+const DISK_BYTES: &str = "disk I/O size";
+
 static DISK_START: Family =
     Family::gauge("lustre_brw_stats_start_time", "Unix time at which the bulk I/O counters started");
 /// The metric for each histogram in `brw_stats`, by histogram title.
 static HISTOGRAMS: [(&str, Family); 8] = [
     (
-        "pages per bulk r/w",
+        REQUEST_PAGES,
         Family::counter("lustre_pages_per_bulk_rw_total", "Bulk I/O requests by number of pages"),
     ),
     (
@@ -96,10 +102,10 @@ static HISTOGRAMS: [(&str, Family); 8] = [
     ),
     ("disk I/Os in flight", Family::counter("lustre_disk_io", "Disk I/Os by number of I/Os in flight")),
     (
-        "I/O time (1/1000s)",
+        DISK_TIME,
         Family::counter("lustre_io_time_milliseconds_total", "Disk I/Os by duration in milliseconds"),
     ),
-    ("disk I/O size", Family::counter("lustre_disk_io_total", "Disk I/Os by size in bytes")),
+    (DISK_BYTES, Family::counter("lustre_disk_io_total", "Disk I/Os by size in bytes")),
     (
         "block maps msec",
         Family::counter(
@@ -151,10 +157,11 @@ pub fn add_mdt_metrics(text: &str, target: &str, metrics: &mut Metrics) {
     for operation in stats::operations(text) {
         let labels = [("component", "mdt"), ("operation", operation.name), ("target", target)];
         metrics.add(&OPERATIONS, &labels, operation.samples);
+        let Some(sum) = operation.sum else { continue };
+        metrics.add(&TIME_TOTAL, &labels, sum);
         if let Some(values) = operation.values {
             metrics.add(&TIME_MIN, &labels, values.min);
             metrics.add(&TIME_MAX, &labels, values.max);
-            metrics.add(&TIME_TOTAL, &labels, values.sum);
         }
     }
 }
@@ -165,18 +172,48 @@ fn start(text: &str, component: &str, target: &str, metrics: &mut Metrics) {
     }
 }
 
+/// The JSON representation of `brw_stats`. A bucket is its upper bound, its reads and its writes.
+#[derive(Debug, Default, Serialize)]
+pub struct BulkIo {
+    request_pages: Vec<[u64; 3]>,
+    disk_bytes: Vec<[u64; 3]>,
+    /// An estimate of the total time that writes have waited for the disk. The `write` time in `stats` ends
+    /// before that wait begins (`ofd_commitrw`, lustre/ofd/ofd_io.c).
+    write_wait_microseconds: u64,
+}
+
+impl BulkIo {
+    fn add(&mut self, bucket: histogram::Bucket<'_>) {
+        /// A bucket spans from half of its bound to its bound, so its middle is 750 µs per millisecond.
+        const MIDDLE_MICROSECONDS: u64 = 750;
+        let histogram::Bucket { title, size, reads, writes } = bucket;
+        match title {
+            REQUEST_PAGES => self.request_pages.push([size, reads, writes]),
+            DISK_BYTES => self.disk_bytes.push([size, reads, writes]),
+            // The first bucket starts at 0. Counting it would overstate the latency of flash.
+            DISK_TIME if size > 1 => {
+                let wait = writes.saturating_mul(size).saturating_mul(MIDDLE_MICROSECONDS);
+                self.write_wait_microseconds = self.write_wait_microseconds.saturating_add(wait);
+            }
+            _ => {}
+        }
+    }
+}
+
 /// Adds the bulk I/O histograms of a target's backing device (OSD).
 pub fn add_bulk_io_metrics(
     parameters: &Parameters,
     directory: &str,
     target: &[(&str, &str); 2],
     metrics: &mut Metrics,
-) {
-    let text = parameters.text(&format!("{directory}/brw_stats")).unwrap_or_default();
+) -> Option<BulkIo> {
+    let text = parameters.text(&format!("{directory}/brw_stats"))?;
+    let mut bulk_io = BulkIo::default();
     if let Some(time) = stats::start_time(&text) {
         metrics.add(&DISK_START, target, time);
     }
     for bucket in histogram::buckets(&text) {
+        bulk_io.add(bucket);
         let Some((_, family)) = HISTOGRAMS.iter().find(|(title, _)| *title == bucket.title) else { continue };
         let size = bucket.size.to_string();
         let [component, target] = *target;
@@ -185,6 +222,7 @@ pub fn add_bulk_io_metrics(
             metrics.add(family, &labels, count);
         }
     }
+    Some(bulk_io)
 }
 
 /// Adds the operation counts of this host's client mounts.

@@ -8,7 +8,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::storage::{Mount, lustre_mounts};
-use super::{component, operations};
+use super::{allocation, component, operations};
+use crate::formats::changelog::{self, Changelog};
 use crate::formats::recovery::Recovery;
 use crate::formats::stats;
 use crate::metrics::{Family, Metrics};
@@ -120,6 +121,13 @@ struct Target {
     /// The sample count and the sum (bytes or microseconds) of each operation, by name.
     operations: Option<BTreeMap<String, [u64; 2]>>,
     recovery: Option<Recovery>,
+    /// Data that clients have cached and not yet sent.
+    dirty_bytes: Option<u64>,
+    /// Writes that the target has accepted and not yet committed.
+    pending_bytes: Option<u64>,
+    flags: allocation::Flags,
+    bulk_io: Option<operations::BulkIo>,
+    changelog: Option<Changelog>,
 }
 
 /// Adds the target metrics and returns the JSON of this source.
@@ -143,18 +151,22 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
         let labels = [("component", component), ("target", target)];
         numbers(parameters, &format!("ldlm/namespaces/{namespace}"), &LOCKS, &labels, metrics);
     }
+    let mut restrictions = Vec::new();
     for name in parameters.names("osp") {
         // A name such as testfs0-OST0001-osc-MDT0000 is an MDT's connection to an OST.
         let Some(component) = name.rsplit('-').nth(2).and_then(component) else { continue };
         let labels = [("component", component), ("target", &*name)];
-        numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
+        let [active, max_create_count] =
+            numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
+        restrictions.extend(allocation::restriction(parameters, &name, active, max_create_count));
     }
     operations::add_client_mount_metrics(parameters, metrics);
     // This directory has one file per file system (`lproc_mgs_add_live`, lustre/mgs/lproc_mgs.c), and two for
     // the MGS's own logs.
     let mut file_systems = parameters.names("mgs/MGS/live");
     file_systems.retain(|name| !["params", "nodemap"].contains(&name.as_str()));
-    json!({ "targets": targets, "mgs_of": file_systems })
+    let pools = allocation::pools(parameters);
+    json!({ "targets": targets, "mgs_of": file_systems, "restrictions": restrictions, "pools": pools })
 }
 
 /// Exports the `wanted` parameters of `directory` as metrics, and returns their values in the same order.
@@ -183,7 +195,7 @@ fn target(
     let labels = [("component", component), ("target", &*name)];
     let disk = format!("osd-{backend}/{name}");
     let [available, free, size, free_inodes, inodes] = numbers(parameters, &disk, &SPACE, &labels, metrics);
-    operations::add_bulk_io_metrics(parameters, &disk, &labels, metrics);
+    let bulk_io = operations::add_bulk_io_metrics(parameters, &disk, &labels, metrics);
 
     // The parameter directory of the service that clients connect to.
     let service = match component {
@@ -212,7 +224,6 @@ fn target(
         }
         "mdt" => {
             operations::add_mdt_metrics(text.as_deref().unwrap_or_default(), &name, metrics);
-            changelog(parameters, &name, metrics);
         }
         _ => {}
     }
@@ -235,12 +246,23 @@ fn target(
         free_inodes,
         exports,
         evictions,
-        operations: text.map(|text| {
-            stats::totals(&text).map(|(name, samples, sum)| (name.to_owned(), [samples, sum])).collect()
-        }),
+        operations: text.as_deref().and_then(operation_totals),
+        dirty_bytes: parameters.number(&format!("{service}/tot_dirty")),
+        pending_bytes: parameters.number(&format!("{service}/tot_pending")),
+        flags: allocation::flags(parameters, &service, &disk),
+        bulk_io,
+        changelog: if component == "mdt" { read_changelog(parameters, &name, metrics) } else { None },
         recovery,
         name,
     }
+}
+
+/// Returns `None` if a byte count is unreadable, because a sum of 0 would look like an idle target.
+fn operation_totals(text: &str) -> Option<BTreeMap<String, [u64; 2]>> {
+    if stats::operations(text).any(|operation| operation.unit == "bytes" && operation.sum.is_none()) {
+        return None;
+    }
+    Some(stats::totals(text).map(|(name, samples, sum)| (name.to_owned(), [samples, sum])).collect())
 }
 
 /// Returns the mount point of a target's device.
@@ -248,30 +270,24 @@ fn mount_point(mounts: &[Mount], device: &str) -> Option<String> {
     mounts.iter().find(|mount| mount.source == device).map(|mount| mount.path.clone())
 }
 
-/// Adds the metrics from `changelog_users`. The file has a line like `current_index: 12`, then one line per
-/// user, like `cl1   10 (327) mask`.
-fn changelog(parameters: &Parameters, mdt: &str, metrics: &mut Metrics) {
+/// Reads `changelog_users` and adds its metrics.
+fn read_changelog(parameters: &Parameters, mdt: &str, metrics: &mut Metrics) -> Option<Changelog> {
     // The MDD device of testfs0-MDT0000 is named testfs0-MDD0000. Its directory can have either name.
     let text = [mdt.to_owned(), mdt.replace("-MDT", "-MDD")]
         .iter()
         .find_map(|name| parameters.text(&format!("mdd/{name}/changelog_users")));
-    let text = text.unwrap_or_default();
-    for line in text.lines() {
-        // Lustre 2.12 prints a space instead of the underscore (`mdd_changelog_users_seq_show`,
-        // lustre/mdd/mdd_lproc.c).
-        let current = line.strip_prefix("current_index:").or_else(|| line.strip_prefix("current index:"));
-        if let Some(index) = current.and_then(|index| index.trim().parse().ok()) {
-            metrics.add(&CHANGELOG, &[("target", mdt)], index);
-            continue;
-        }
-        let mut words = line.split_ascii_whitespace();
-        let (Some(user), Some(Ok(index))) = (words.next(), words.next().map(str::parse)) else { continue };
-        metrics.add(&CHANGELOG_USER, &[("target", mdt), ("user", user)], index);
-        let idle = words.next().and_then(|idle| idle.trim_matches(['(', ')']).parse().ok());
-        if let Some(idle) = idle {
-            metrics.add(&CHANGELOG_IDLE, &[("target", mdt), ("user", user)], idle);
+    let changelog = changelog::parse(&text?);
+    if let Some(index) = changelog.current_index {
+        metrics.add(&CHANGELOG, &[("target", mdt)], index);
+    }
+    for user in &changelog.users {
+        let labels = [("target", mdt), ("user", &*user.id)];
+        metrics.add(&CHANGELOG_USER, &labels, user.index);
+        if let Some(idle) = user.idle_seconds {
+            metrics.add(&CHANGELOG_IDLE, &labels, idle);
         }
     }
+    Some(changelog)
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! The `usage` source: quota usage and limits of users, groups and projects.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::component;
+use super::quotas::Quotas;
 use crate::formats::quota::records;
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
@@ -27,8 +28,9 @@ static GRANTED: Family = Family::gauge(
 /// The quota types: the abbreviation in limit file names, and the label value.
 const KINDS: [(&str, &str); 3] = [("usr", "user"), ("grp", "group"), ("prj", "project")];
 
-/// Adds the quota metrics. This source has no JSON data.
+/// Adds the quota metrics and returns the JSON of this source.
 pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
+    let mut quotas = Quotas::default();
     for directory in parameters.names("") {
         if !directory.starts_with("osd-") {
             continue;
@@ -38,6 +40,7 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
             for (_, kind) in KINDS {
                 let path = format!("{directory}/{target}/quota_slave/acct_{kind}");
                 let text = parameters.text(&path).unwrap_or_default();
+                quotas.add_usage(&target, kind, &text);
                 for (id, [inodes, kilobytes]) in records(&text, ["inodes", "kbytes"]) {
                     let id = id.to_string();
                     let labels =
@@ -50,15 +53,21 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
     }
     for master in parameters.names("qmt") {
         for pool in parameters.names(&format!("qmt/{master}")) {
-            limits(parameters, &master, &pool, metrics);
+            limits(parameters, &master, &pool, &mut quotas, metrics);
         }
     }
-    json!({})
+    quotas.into_json()
 }
 
 /// Adds the quota limits of one pool. `directory` is `dt-0x0` for space on all OSTs, `md-0x0` for inodes, or
 /// for example `dt-flash` for an OST pool.
-fn limits(parameters: &Parameters, master: &str, directory: &str, metrics: &mut Metrics) {
+fn limits(
+    parameters: &Parameters,
+    master: &str,
+    directory: &str,
+    quotas: &mut Quotas,
+    metrics: &mut Metrics,
+) {
     let Some((manager, pool)) =
         directory.split_once('-').filter(|(manager, _)| ["dt", "md"].contains(manager))
     else {
@@ -67,6 +76,7 @@ fn limits(parameters: &Parameters, master: &str, directory: &str, metrics: &mut 
     let pool = if pool == "0x0" { "" } else { pool };
     for (file, kind) in KINDS {
         let text = parameters.text(&format!("qmt/{master}/{directory}/glb-{file}")).unwrap_or_default();
+        quotas.add_limits(master, directory, kind, &text);
         for (id, limits) in records(&text, ["hard", "soft", "granted"]) {
             let id = id.to_string();
             let labels = [
