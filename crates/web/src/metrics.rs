@@ -135,6 +135,10 @@ impl Accumulator {
         }
     }
 
+    pub fn count(self) -> usize {
+        self.count as usize
+    }
+
     /// Returns the aggregate, or NaN if no value was added.
     pub fn get(self, aggregation: Aggregation) -> f32 {
         match aggregation {

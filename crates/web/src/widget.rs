@@ -96,7 +96,7 @@ pub struct Widget {
 }
 
 /// The values of one file system, server or target.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Group {
     pub name: String,
     /// The position among all objects of this type in the site, which selects the color in every chart. `None`
@@ -104,6 +104,8 @@ pub(crate) struct Group {
     pub position: Option<usize>,
     /// One series per metric, with one value per grid point.
     pub values: Vec<Vec<f32>>,
+    /// The grid points at which the values are sums over only some of the targets.
+    pub partial_points: Vec<usize>,
 }
 
 impl Group {
@@ -207,7 +209,7 @@ impl Widget {
             members.sort_unstable();
             members.dedup();
             let mut accumulators = vec![vec![Accumulator::default(); grid.points]; metrics.len()];
-            for member in members {
+            for member in &members {
                 for (accumulators, values) in accumulators.iter_mut().zip(history.read(
                     self.metrics.kind,
                     member,
@@ -223,10 +225,15 @@ impl Widget {
             let values = accumulators.iter().map(|accumulators| {
                 accumulators.iter().map(|accumulator| accumulator.get(metrics[0].aggregation)).collect()
             });
+            let is_sum = metrics[0].aggregation == Aggregation::Sum && self.metrics.kind != Kind::Hsm;
+            let is_partial =
+                |point: &usize| is_sum && (1..members.len()).contains(&accumulators[0][*point].count());
+            let partial_points = (0..grid.points).filter(is_partial).collect();
             Group {
                 name: name.to_owned(),
                 position: all_names.binary_search(&name).ok(),
                 values: values.collect(),
+                partial_points,
             }
         };
         let mut groups: Vec<_> = members.into_iter().map(group).collect();

@@ -2,6 +2,7 @@
 //! who has acknowledged it.
 
 mod fault;
+mod health;
 mod outage;
 pub mod rules;
 mod storage;

@@ -223,11 +223,7 @@ mod tests {
     fn cells_are_pixels() {
         let values = [vec![0.0, 4.0, 1.0, f32::NAN]];
         let scale = Scale::of(&values, Unit::Count);
-        let address = image(
-            &scale.rows(&[Group { name: String::new(), position: None, values: vec![] }], &values),
-            &scale.levels(),
-        )
-        .unwrap();
+        let address = image(&scale.rows(&[Group::default()], &values), &scale.levels()).unwrap();
         let bytes = BASE64_STANDARD.decode(address.split_once(',').unwrap().1).unwrap();
         let mut pixels = [0; 4];
         png::Decoder::new(std::io::Cursor::new(bytes)).read_info().unwrap().next_frame(&mut pixels).unwrap();

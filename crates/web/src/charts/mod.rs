@@ -4,6 +4,7 @@
 pub mod heat;
 mod line;
 pub mod marks;
+mod partial;
 
 use maud::{Markup, html};
 
@@ -45,9 +46,10 @@ pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> M
     if groups.iter().flat_map(|group| &group.values).flatten().all(|value| value.is_nan()) {
         return html! { p.empty { "No data for this time range." } };
     }
+    let partial = partial::marker(widget.chart, groups, grid);
     match widget.chart {
-        Chart::Heat => return heat::over_time(groups, unit, grid, page),
-        Chart::Matrix => return heat::of_means(groups, metrics, page),
+        Chart::Heat => return html! { (partial) (heat::over_time(groups, unit, grid, page)) },
+        Chart::Matrix => return html! { (partial) (heat::of_means(groups, metrics, page)) },
         _ => {}
     }
     let mut all = series(widget, groups);
@@ -72,6 +74,7 @@ pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> M
         });
     }
     html! {
+        (partial)
         @match widget.chart {
             Chart::Bars => (bars(&all, unit, page)),
             Chart::Number => dl.numbers {

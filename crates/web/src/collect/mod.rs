@@ -2,6 +2,7 @@
 
 mod connection;
 mod daemon;
+mod health;
 mod manager;
 mod observer;
 mod queries;
@@ -78,6 +79,7 @@ pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io:
         }
     }
     state.publish();
+    tokio::spawn(health::assess_forever(state.clone()));
     tokio::spawn(state.clone().keep_publishing());
     let state = state.clone();
     let history = history.clone();

@@ -118,6 +118,7 @@ fn router(app: App) -> Router {
         .route("/servers", page(pages::servers::all))
         .route("/server", page(pages::servers::one))
         .route("/storage", page(pages::storage::page))
+        .route("/quotas", page(pages::quotas::page))
         .route("/heat", page(pages::heat::page))
         .route("/widget", page(pages::widget::page))
         .route("/hsm", page(pages::hsm::page))

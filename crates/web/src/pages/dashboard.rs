@@ -2,15 +2,14 @@
 
 use maud::{Markup, html};
 
-use super::file_system::space;
+use super::file_system::{space, sum};
 use super::parts::{badge, choice, link, post};
 use super::{Page, View, incidents};
 use crate::address::Address;
 use crate::alerts::severity_name;
 use crate::auth::{Role, User};
 use crate::metrics::Kind;
-use crate::site::target::{Target, total};
-use crate::units::Unit;
+use crate::site::target::Target;
 use crate::widget::Widget;
 
 pub fn page(view: &View<'_>) -> Option<Page> {
@@ -65,9 +64,9 @@ fn line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
             }
             dl {
                 div { dt { "Space used" } dd { (space(targets)) } }
-                div { dt { "Read" } dd { (Unit::BytesPerSecond.show(total(targets, "read"))) } }
-                div { dt { "Write" } dd { (Unit::BytesPerSecond.show(total(targets, "write"))) } }
-                div { dt { "Metadata" } dd { (Unit::PerSecond.show(total(targets, "operations"))) } }
+                div { dt { "Read" } dd { (sum(targets, "read")) } }
+                div { dt { "Write" } dd { (sum(targets, "write")) } }
+                div { dt { "Metadata" } dd { (sum(targets, "operations")) } }
             }
         }
     }

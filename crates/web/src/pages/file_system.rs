@@ -2,11 +2,11 @@
 
 use maud::{Markup, html};
 
-use super::parts::{link, list, or_dash, usage_bar};
-use super::{Page, View, servers, target};
+use super::parts::{badge, link, list, or_dash, usage_bar};
+use super::{Page, View, servers, target, target_health};
 use crate::address::Address;
 use crate::metrics::{Aggregation, Kind};
-use crate::site::target::{Target, space_used, total};
+use crate::site::target::{State, Target, inodes, round_like_df, space_used, total};
 use crate::units::{Unit, bytes};
 
 pub fn page(view: &View<'_>) -> Option<Page> {
@@ -27,7 +27,10 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             div {
                 dt { "Imbalance" } dd { (or_dash(imbalance(osts.clone().filter_map(|target| target.space_used())))) }
             }
-            div { dt { "Files" } dd { (Unit::Count.show(total(&targets, "files"))) } }
+            div { dt { "Files" } dd { (sum(&targets, "files")) } }
+            div { dt { "Inodes used" } dd { (inode_usage(&targets)) } }
+            div { dt { "Read" } dd { (sum(&targets, "read")) } }
+            div { dt { "Write" } dd { (sum(&targets, "write")) } }
             div {
                 dt { "Clients" }
                 dd { (Unit::Count.show(Aggregation::Max.of(targets.iter().map(|target| target.metric("clients"))))) }
@@ -37,7 +40,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             div {
                 dt { "See also" }
                 dd {
-                    (list([("/heat", "heat maps"), ("/jobs", "jobs")].map(|(path, title)| html! {
+                    (list([("/heat", "heat maps"), ("/jobs", "jobs"), ("/quotas", "quotas")].map(|(path, title)| html! {
                         a href=(Address::new(path).with("only", name)) { (title) }
                     })))
                 }
@@ -46,6 +49,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         (view.widgets(name, &["bandwidth", "each_operation&chart=area", "used&chart=area"]))
         (target::table(view, &targets))
         (servers::table(view, |server| hosts.contains(server)))
+        (target_health::io_sizes(&targets))
         (target::volumes(view, &targets))
     };
     Some(Page::new(name, content))
@@ -55,7 +59,44 @@ pub fn page(view: &View<'_>) -> Option<Page> {
 pub fn space(targets: &[&Target]) -> Markup {
     let osts = targets.iter().filter(|target| target.kind == Kind::Ost);
     let size = osts.clone().filter_map(|target| target.facts.size_kilobytes).sum::<f64>() * 1024.0;
-    html! { (usage_bar(space_used(osts.copied()))) @if size > 0.0 { " of " (bytes(size)) } }
+    let Some(used) = space_used(osts.clone().copied()) else { return usage_bar(None) };
+    html! {
+        (usage_bar(Some(round_like_df(used)))) " of " (bytes(size))
+        (partial(osts.copied(), Target::space_used))
+    }
+}
+
+fn inode_usage(targets: &[&Target]) -> Markup {
+    let Some((used, all)) = inodes(targets) else { return usage_bar(None) };
+    html! {
+        (usage_bar(Some(round_like_df(used / all)))) " of " (Unit::Count.show(all as f32))
+        (partial(targets.iter().copied(), Target::inodes_used))
+    }
+}
+
+/// Renders the sum of a metric over the targets that have this metric.
+pub fn sum(targets: &[&Target], metric: &str) -> Markup {
+    let total = total(targets, metric);
+    let definition = Kind::ALL.into_iter().find_map(|kind| Some((kind, kind.column(metric)?)));
+    let Some((kind, column)) = definition.filter(|_| !total.is_nan()) else { return html! { "–" } };
+    let summed = targets.iter().copied().filter(|target| target.kind == kind);
+    html! { (kind.metrics()[column].unit.show(total)) (partial(summed, |target| target.known_metric(metric))) }
+}
+
+/// Marks a sum as partial unless all its targets have a current value.
+fn partial<'a>(
+    targets: impl Iterator<Item = &'a Target> + Clone,
+    value: impl Fn(&Target) -> Option<f64>,
+) -> Markup {
+    let all = targets.clone().count();
+    let current = targets.filter(|target| target.state == State::Mounted && value(target).is_some()).count();
+    html! {
+        @if current < all {
+            br; span title={ "Only " (current) " of " (all) " targets have current data." } {
+                (badge("warning", format!("partial: {current} of {all}")))
+            }
+        }
+    }
 }
 
 /// Describes the range of space usage from the emptiest to the fullest OST.

@@ -19,6 +19,7 @@ pub mod layout;
 mod markup;
 mod navigation;
 mod parts;
+pub mod quotas;
 pub mod requests;
 pub mod search;
 pub mod servers;
@@ -26,6 +27,7 @@ mod sort_key;
 pub mod storage;
 mod table;
 pub mod target;
+mod target_health;
 pub mod widget;
 
 use maud::Markup;

@@ -5,8 +5,9 @@ use maud::{Markup, html};
 use super::parts::{badge, link, list, or_dash, stale_warning, usage_bar};
 use super::{Page, View, target};
 use crate::natural_order::NaturalKey;
+use crate::site::health::burst::{Burst, WINDOW_SECONDS};
 use crate::site::{ConnectionState, Server};
-use crate::time::span;
+use crate::time::{now, span};
 
 pub fn all(view: &View<'_>) -> Option<Page> {
     let content = html! {
@@ -30,9 +31,10 @@ pub fn one(view: &View<'_>) -> Option<Page> {
         (view.widgets(name, &["cpu", "memory", "load"]))
         (target::table(view, &targets))
         (target::volumes(view, &targets))
+        (lnet_table(view, name, server))
         (view.table("Observer readings", &["Source", "#Age", "Problems"]).of(&server.sources, |(name, _)| (*name).clone(), |(name, source)| html! {
             th { (name) }
-            td.number { (or_dash(source.age.map(span))) }
+            td.number { (or_dash(server.age(source, now()).map(span))) }
             td.text { (list(source.stuck.iter().chain(&source.problems))) }
         }))
     };
@@ -60,6 +62,22 @@ pub fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Markup {
             }
         },
     )
+}
+
+fn lnet_table(view: &View<'_>, name: &str, server: &Server) -> Markup {
+    let recent_title = format!("#Errors in the last {}", span(WINDOW_SECONDS));
+    let columns = ["NID", "State", "#Health (of 1000)", "#Failed sends", "#Dropped messages", &recent_title];
+    view.table("LNet interfaces", &columns).of(&server.network.interfaces, |interface| interface.nid.clone(), |interface| {
+        let recent = view.site.health.lnet_errors.get(&(name.to_owned(), interface.nid.clone()));
+        let recent = recent.filter(|_| server.is_fresh("network") && interface.errors().is_some());
+        html! {
+            th { (interface.nid) }
+            td { (interface.status) }
+            @for value in [interface.health, interface.error_count, interface.drop_count, recent.map(Burst::count)] {
+                td.number { (or_dash(value)) }
+            }
+        }
+    })
 }
 
 fn state(server: &Server) -> Markup {

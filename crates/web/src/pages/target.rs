@@ -3,13 +3,14 @@
 use maud::{Markup, html};
 
 use super::parts::{badge, link, list, or_dash, post, usage_bar};
-use super::{Page, View, storage};
+use super::{Page, View, storage, target_health};
 use crate::address::Address;
 use crate::auth::{Role, User};
 use crate::metrics::Kind;
+use crate::site::health::Impairment;
 use crate::site::target::{State, Target};
-use crate::time::span;
-use crate::units::bytes;
+use crate::time::{now, span};
+use crate::units::{Unit, bytes};
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     let name = view.address.get("name");
@@ -35,12 +36,19 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             }
             div { dt { "Mount point" } dd { (or_dash(target.facts.mounted_on.as_ref())) } }
             div { dt { "Space used" } dd { (usage_bar(target.space_used())) } }
+            div { dt { "Inodes used" } dd { (usage_bar(target.inodes_used())) } }
+            @if target.state != State::Mounted && target.read_at > 0 {
+                div { dt { "Last reading" } dd { (span(now().saturating_sub(target.read_at))) " ago" } }
+            }
             div { dt { "Projected full" } dd { (forecast(view, &[target])) } }
             div { dt { "See also" } dd { a href=(Address::new("/events").with("events", name)) { "events" } } }
         }
+        (target_health::comparison(view, target))
         (view.widgets(name, &metrics))
         (volumes(view, &[target]))
         (storage::of_target(view, target))
+        (target_health::io_sizes(&[target]))
+        (target_health::changelog(view, target))
         @if target.state != State::Mounted && view.role == Role::Administrator {
             p { a.button href=(Address::of("/forget", name)) { "Forget this target…" } }
         }
@@ -63,18 +71,23 @@ pub fn forget(view: &View<'_>, user: &User) -> Option<Page> {
     Some(Page::new("Forget a target", content))
 }
 
-/// Renders a table of targets. Targets that are unmounted or in recovery come first.
+/// Renders a table of targets. Targets that are unmounted, in recovery or unhealthy come first.
 pub fn table(view: &View<'_>, targets: &[&Target]) -> Markup {
     let mut targets = targets.to_vec();
-    targets.sort_by_key(|target| (target.state == State::Mounted, target.recovery().is_none()));
+    targets.sort_by_cached_key(|target| {
+        (target.state == State::Mounted, target.recovery().is_none(), findings(view, target).is_empty())
+    });
     view.table(
         "Targets",
         &[
             "Target",
             "State",
             "Server",
+            "#Read",
+            "#Write",
+            "#Requests",
+            "#Latency",
             "Failover servers",
-            "Device",
             "Space used",
             "Inodes used",
             "Projected full",
@@ -85,8 +98,11 @@ pub fn table(view: &View<'_>, targets: &[&Target]) -> Markup {
             th { (link("/target", target.name())) }
             td { (state(view, target)) }
             td { (server(target)) }
+            td.number { (Unit::BytesPerSecond.show(target.metric("read"))) }
+            td.number { (Unit::BytesPerSecond.show(target.metric("write"))) }
+            td.number { (or_dash(target.request_rate().map(|rate| Unit::PerSecond.show(rate as f32)))) }
+            td.number { (Unit::Microseconds.show(target.metric(target.latency_metric()))) }
             td { (standby(view, target)) }
-            td.name { (or_dash(target.facts.device.as_ref())) }
             td { (usage_bar(target.space_used())) }
             td { (usage_bar(target.inodes_used())) }
             td.name { (forecast(view, &[target])) }
@@ -146,7 +162,26 @@ fn standby(view: &View<'_>, target: &Target) -> Markup {
     list(view.site.standby(target).into_iter().map(|name| link("/server", name)))
 }
 
+/// Returns the tone and the label of each health finding.
+fn findings(view: &View<'_>, target: &Target) -> Vec<(&'static str, &'static str)> {
+    let health = &view.site.health;
+    let impairment = health.impairment(target.name()).map(|impairment| match impairment {
+        Impairment::Stalled(_) => ("critical", "stalled"),
+        Impairment::Slow(..) => ("warning", "slow"),
+    });
+    let verdicts = health
+        .verdicts_on(target.name())
+        .map(|verdict| (if verdict.is_critical() { "critical" } else { "warning" }, verdict.label()));
+    let mut findings: Vec<_> = impairment.into_iter().chain(verdicts).collect();
+    findings.dedup();
+    findings
+}
+
 fn state(view: &View<'_>, target: &Target) -> Markup {
+    html! { @for (tone, label) in findings(view, target) { (badge(tone, label)) } (mount_state(view, target)) }
+}
+
+fn mount_state(view: &View<'_>, target: &Target) -> Markup {
     match (target.state, target.recovery()) {
         _ if view.site.is_stopped_deliberately(target) => badge("plain", "stopped"),
         (State::Unmounted, _) => badge("critical", "not mounted"),

@@ -3,8 +3,11 @@
 
 pub(crate) mod activity;
 pub(crate) mod daemon;
+pub(crate) mod health;
+mod interval;
 pub(crate) mod manager;
 pub(crate) mod outage;
+pub(crate) mod quotas;
 pub(crate) mod report;
 mod server;
 pub(crate) mod storage;
@@ -19,6 +22,7 @@ use std::sync::Arc;
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_model::status::{GroupStatus, Status};
 use coordinatool_hsm_core::ops;
+pub use health::Health;
 pub use server::Server;
 
 use self::daemon::Daemon;
@@ -44,6 +48,7 @@ pub(crate) struct Site {
     pub servers: BTreeMap<String, Arc<Server>>,
     /// Targets by name, including those that are not currently mounted on any server.
     pub targets: BTreeMap<String, Arc<Target>>,
+    pub health: Arc<Health>,
     /// HA managers by address.
     pub managers: BTreeMap<String, Manager>,
     /// HSM daemons by address.

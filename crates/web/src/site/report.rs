@@ -1,6 +1,7 @@
 //! The parts of an observer's response at `/api/v1/observer` that the web UI uses (`docs/web/observer.md`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -43,6 +44,8 @@ pub struct Host {
 #[derive(Debug, Clone, Deserialize)]
 pub struct Health {
     pub state: String,
+    #[serde(default)]
+    pub unhealthy_targets: Vec<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -50,6 +53,29 @@ pub struct Health {
 pub struct Targets {
     pub targets: Vec<Target>,
     pub mgs_of: Vec<String>,
+    pub restrictions: Vec<Restriction>,
+    pub pools: Pools,
+}
+
+/// The OSTs of each pool, by `FSNAME.POOL`.
+pub type Pools = BTreeMap<String, Arc<[String]>>;
+
+/// A target on which an MDT creates no objects.
+#[derive(Debug, Deserialize)]
+pub struct Restriction {
+    pub target: String,
+    pub reason: RestrictionReason,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestrictionReason {
+    Deactivated,
+    NoCreate,
+    NoSpace,
+    /// A reason that a newer observer reports.
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -68,6 +94,67 @@ pub struct Target {
     /// The sample count and sum of each operation. Operations that have never occurred are missing.
     pub operations: Option<BTreeMap<String, [u64; 2]>>,
     pub recovery: Option<Recovery>,
+    /// Data that clients have cached and not yet sent.
+    pub dirty_bytes: Option<u64>,
+    /// Writes that the target has accepted and not yet committed.
+    pub pending_bytes: Option<u64>,
+    #[serde(default)]
+    pub flags: Flags,
+    pub bulk_io: Option<BulkIo>,
+    pub changelog: Option<Changelog>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+pub struct Flags {
+    pub degraded: Option<bool>,
+    pub no_create: Option<bool>,
+    pub read_only: Option<bool>,
+    pub disk_read_only: Option<bool>,
+    pub flash: Option<bool>,
+}
+
+/// The data from `brw_stats`. A histogram bucket is its upper bound, its reads and its writes.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct BulkIo {
+    pub request_pages: Box<[[u64; 3]]>,
+    pub disk_bytes: Box<[[u64; 3]]>,
+    pub write_wait_microseconds: u64,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Changelog {
+    pub current_index: Option<u64>,
+    pub users: Vec<ChangelogUser>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct ChangelogUser {
+    pub id: String,
+    pub index: u64,
+    pub idle_seconds: Option<u64>,
+}
+
+impl Changelog {
+    /// Returns each consumer with the number of records that it has not cleared.
+    pub fn backlogs(&self) -> impl Iterator<Item = (&ChangelogUser, Option<u64>)> {
+        self.users.iter().map(|user| (user, self.current_index.map(|index| index.saturating_sub(user.index))))
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Disks {
+    /// By target name.
+    pub disks: BTreeMap<String, Disk>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Disk {
+    pub completed: u64,
+    pub wait_ms: u64,
+    pub in_flight: u64,
+    pub journal_blocked: Option<bool>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -114,6 +201,17 @@ pub struct Network {
 pub struct Interface {
     pub nid: String,
     pub status: String,
+    pub drop_count: Option<u64>,
+    pub error_count: Option<u64>,
+    /// From 0 to 1000, which means fully healthy.
+    pub health: Option<u64>,
+}
+
+impl Interface {
+    /// Returns the number of failed and dropped messages.
+    pub fn errors(&self) -> Option<u64> {
+        self.drop_count.into_iter().chain(self.error_count).reduce(u64::saturating_add)
+    }
 }
 
 /// The device and pool lists of the `storage` source. They are used in addition to the components, because

@@ -7,7 +7,9 @@ use serde_json::from_str;
 
 use super::ConnectionState;
 use super::activity::Activity;
-use super::report::{Host, Network, Pacemaker, Problems, Report, Storage, Targets};
+use super::interval::Disks;
+use super::quotas::Quotas;
+use super::report::{Host, Network, Pacemaker, Pools, Problems, Report, Restriction, Storage, Targets};
 use super::storage::{self, Components};
 use super::target::{State, Target};
 use crate::metrics::Kind;
@@ -20,6 +22,8 @@ const STALE_AFTER_SECONDS: u64 = 35;
 #[derive(Debug, Clone, Default)]
 pub struct Server {
     pub(crate) contact: ConnectionState,
+    /// The Unix time of the observer's last response.
+    pub(crate) responded_at: u64,
     /// The status of each source, by source name.
     pub(crate) sources: BTreeMap<String, Source>,
     pub(crate) host: Host,
@@ -28,6 +32,11 @@ pub struct Server {
     pub(crate) targets: BTreeMap<String, Arc<Target>>,
     /// The Unix time at which the observer read `targets`.
     pub(crate) targets_read_at: u64,
+    pub(crate) disks: Arc<Disks>,
+    /// The targets that the MDTs of this server avoid.
+    pub(crate) restrictions: Arc<[Restriction]>,
+    pub(crate) pools: Pools,
+    pub(crate) quotas: Arc<Quotas>,
     /// The file systems whose MGS runs on this server.
     pub(crate) mgs_of: Vec<String>,
     pub(crate) jobs: Arc<Activity>,
@@ -69,6 +78,7 @@ impl Server {
     pub fn next(&self, name: &str, answer: &[u8], now: u64) -> serde_json::Result<Self> {
         let mut next =
             Self { contact: ConnectionState::Responding, sources: BTreeMap::new(), ..self.clone() };
+        next.responded_at = now;
         for (part, reported) in serde_json::from_slice::<Report<'_>>(answer)?.sources {
             let before = self.sources.get(&part).cloned().unwrap_or_default();
             let waiting = reported
@@ -95,16 +105,15 @@ impl Server {
                 source.problems = from_str::<Problems>(facts.get())?.problems;
                 source.failed_readings =
                     if source.problems.is_empty() { 0 } else { before.failed_readings.saturating_add(1) };
+                let read_at = now.saturating_sub(source.age.unwrap_or(0));
                 match part.as_str() {
                     "host" => next.take_host(from_str(facts.get())?),
-                    "targets" => {
-                        next.take_targets(
-                            from_str(facts.get())?,
-                            name,
-                            now.saturating_sub(source.age.unwrap_or(0)),
-                            seconds,
-                        );
+                    "targets" => next.take_targets(from_str(facts.get())?, name, read_at, seconds),
+                    "disks" => {
+                        next.disks =
+                            self.disks.next(from_str(facts.get())?, read_at, seconds.is_some()).into()
                     }
+                    "usage" => next.quotas = from_str(facts.get())?,
                     "jobs" => next.jobs = self.jobs.next(from_str(facts.get())?, seconds).into(),
                     "clients" => next.clients = self.clients.next(from_str(facts.get())?, seconds).into(),
                     "network" => next.network = from_str(facts.get())?,
@@ -141,12 +150,19 @@ impl Server {
         }
         self.targets_read_at = read_at;
         self.mgs_of = reported.mgs_of;
+        self.restrictions = reported.restrictions.into();
+        self.pools = reported.pools;
+    }
+
+    /// Returns the age of a source's reading in seconds. It keeps growing while the observer is silent.
+    pub(crate) fn age(&self, source: &Source, now: u64) -> Option<u64> {
+        Some(source.age?.saturating_add(now.saturating_sub(self.responded_at)))
     }
 
     /// Returns whether the observer is responding and the latest reading of `source` is recent enough to
     /// count as current.
     pub(crate) fn is_fresh(&self, source: &str) -> bool {
-        let oldest = if matches!(source, "host" | "targets" | "network") {
+        let oldest = if matches!(source, "host" | "targets" | "disks" | "network") {
             STALE_AFTER_SECONDS
         } else {
             6 * STALE_AFTER_SECONDS

@@ -1,7 +1,6 @@
 //! The state of an MDT or OST, and the computation of its metrics from two readings.
 
-use std::collections::BTreeMap;
-
+use super::interval::{Increase, Period, TargetInterval, is_operation, is_transfer};
 use super::report::{self, Recovery};
 use crate::events::{Event, Subsystem};
 use crate::metrics::{Aggregation, Kind};
@@ -23,6 +22,7 @@ pub struct Target {
     pub facts: report::Target,
     /// The current metric values, in the order of [`Kind::values`].
     pub values: Vec<f32>,
+    pub interval: Option<TargetInterval>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,36 +58,33 @@ impl Target {
             state: State::Unknown,
             facts,
             values,
+            interval: None,
         })
     }
 
     /// Computes the metric values. `before` is the previous reading from the same server and the seconds
     /// since then.
     pub fn measure(&mut self, before: Option<(&Self, f64)>, clients: Option<f64>) {
-        let rates = before.and_then(|(before, seconds)| rates(&before.facts, &self.facts, seconds));
-        let sum = |is_selected: &dyn Fn(&str) -> bool, part: usize| {
-            let selected = rates.as_ref()?.iter().filter(|(name, _)| is_selected(name));
-            Some(selected.fold(0.0, |sum, (_, rate)| sum + rate[part]))
-        };
-        let mean_time =
-            |is_selected: &dyn Fn(&str) -> bool| Some(sum(is_selected, 1)? / sum(is_selected, 0)?);
-        // Avoid double counting: Lustre counts transfers again by size, and renames again by type
-        // (`mdt_stats`, lustre/mdt/mdt_lproc.c).
-        let is_operation =
-            |name: &str| !name.ends_with("_bytes") && (name == "rename" || !name.contains("rename"));
+        let increase = before.and_then(|(before, _)| Increase::between(&before.facts, &self.facts));
+        let increase = increase.as_ref();
+        self.interval = before.zip(increase).map(|((before, _), increase)| {
+            let period = Period { from: before.read_at, to: self.read_at };
+            TargetInterval::new(period, increase, &before.facts, &self.facts)
+        });
+        let per_second = |amount: f64| before.map(|(_, seconds)| amount / seconds);
         self.values = self.kind.values(|metric| match metric {
-            "read" => sum(&|name| name == "read_bytes", 1),
-            "write" => sum(&|name| name == "write_bytes", 1),
-            "requests" => sum(&|name| name.ends_with("_bytes"), 0),
-            "latency" => mean_time(&|name| name == "read" || name == "write"),
-            "operations" => sum(&is_operation, 0),
-            "mdt_latency" => mean_time(&is_operation).filter(|time| *time > 0.0),
+            "read" => per_second(increase?.bytes("read_bytes")),
+            "write" => per_second(increase?.bytes("write_bytes")),
+            "requests" => per_second(increase?.calls(is_transfer)),
+            "latency" => increase?.timing(|name| name == "read" || name == "write").mean(),
+            "operations" => per_second(increase?.calls(is_operation)),
+            "mdt_latency" => increase?.timing(is_operation).mean(),
             "used" => Some(self.used_kilobytes()? * 1024.0),
             "files" => Some(self.facts.inodes? - self.facts.free_inodes?),
-            "space" | "mdt_space" => self.space_used(),
-            "objects" | "inodes" => self.inodes_used(),
+            "space" | "mdt_space" => space_used([&*self]),
+            "objects" | "inodes" => self.exact_inodes_used(),
             "clients" => clients,
-            operation => sum(&|name| name == operation, 0),
+            operation => per_second(increase?.calls(|name| name == operation)),
         });
     }
 
@@ -100,19 +97,44 @@ impl Target {
         self.kind.column(name).map_or(f32::NAN, |column| self.values[column])
     }
 
+    pub fn known_metric(&self, name: &str) -> Option<f64> {
+        Some(f64::from(self.metric(name))).filter(|value| !value.is_nan())
+    }
+
+    /// Returns the I/O requests of an OST, or the operations of an MDT, per second.
+    pub fn request_rate(&self) -> Option<f64> {
+        self.known_metric(if self.kind == Kind::Ost { "requests" } else { "operations" })
+    }
+
+    pub fn latency_metric(&self) -> &'static str {
+        if self.kind == Kind::Ost { "latency" } else { "mdt_latency" }
+    }
+
+    /// Returns the space that clients see as available, which excludes data that is on its way to the disk
+    /// (`ofd_statfs`, lustre/ofd/ofd_obd.c).
+    fn available_kilobytes(&self) -> Option<f64> {
+        let unwritten = [self.facts.dirty_bytes, self.facts.pending_bytes];
+        let unwritten_bytes: f64 = unwritten.into_iter().flatten().map(|bytes| bytes as f64).sum();
+        Some((self.facts.available_kilobytes? - unwritten_bytes / 1024.0).max(0.0))
+    }
+
     /// Returns the used space. It excludes the space reserved for root, unless the observer is too old to
     /// report the free space.
     fn used_kilobytes(&self) -> Option<f64> {
         Some(self.facts.size_kilobytes? - self.facts.free_kilobytes.or(self.facts.available_kilobytes)?)
     }
 
-    /// See [`space_used`].
+    /// Returns the `Use%` of `lfs df`, from 0 to 1.
     pub fn space_used(&self) -> Option<f64> {
-        space_used([self])
+        space_used([self]).map(round_like_df)
     }
 
-    /// Returns the used fraction of the inodes, from 0 to 1.
+    /// Returns the `IUse%` of `lfs df -i`, from 0 to 1.
     pub fn inodes_used(&self) -> Option<f64> {
+        self.exact_inodes_used().map(round_like_df)
+    }
+
+    fn exact_inodes_used(&self) -> Option<f64> {
         Some(1.0 - self.facts.free_inodes? / self.facts.inodes.filter(|inodes| *inodes > 0.0)?)
     }
 
@@ -150,7 +172,7 @@ pub fn space_used<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Option<f
     let mut used = 0.0;
     let mut usable = 0.0;
     for target in targets {
-        if let Some((own, available)) = target.used_kilobytes().zip(target.facts.available_kilobytes) {
+        if let Some((own, available)) = target.used_kilobytes().zip(target.available_kilobytes()) {
             used += own;
             usable += own + available;
         }
@@ -163,18 +185,21 @@ pub fn total(targets: &[&Target], metric: &str) -> f32 {
     Aggregation::Sum.of(targets.iter().map(|target| target.metric(metric)))
 }
 
-/// Returns the increase of each counter per second. Returns `None` if a counter decreased, which means that
-/// the target was remounted or its counters were cleared.
-fn rates<'a>(
-    before: &report::Target,
-    now: &'a report::Target,
-    seconds: f64,
-) -> Option<BTreeMap<&'a str, [f64; 2]>> {
-    let before = before.operations.as_ref()?;
-    let rate = |(name, now): (&'a String, &[u64; 2])| {
-        let before = before.get(name).unwrap_or(&[0; 2]);
-        let grown = [now[0].checked_sub(before[0])?, now[1].checked_sub(before[1])?];
-        Some((name.as_str(), grown.map(|grown| grown as f64 / seconds)))
+/// Returns the used and the total inodes of a file system. As in the summary of `lfs df -i`, the free objects
+/// of the OSTs limit the free inodes (`mntdf`, lustre/utils/lfs.c).
+pub fn inodes(targets: &[&Target]) -> Option<(f64, f64)> {
+    let free = |kind| {
+        let of_kind = targets.iter().filter(|target| target.kind == kind);
+        of_kind.filter_map(|target| target.facts.free_inodes).reduce(|sum, free| sum + free)
     };
-    now.operations.as_ref()?.iter().map(rate).collect()
+    let used =
+        targets.iter().filter_map(|target| target.known_metric("files")).reduce(|sum, used| sum + used)?;
+    Some((used, used + free(Kind::Mdt)?.min(free(Kind::Ost).unwrap_or(f64::INFINITY))))
+}
+
+/// Rounds a fraction up to a whole percentage (`obd_statfs_ratio`, lustre/utils/lfs.c).
+pub fn round_like_df(fraction: f64) -> f64 {
+    /// Keeps a floating-point error from turning exactly 7 % into 8 %.
+    const TOLERANCE: f64 = 1e-12;
+    (fraction * 100.0 * (1.0 - TOLERANCE)).ceil() / 100.0
 }

@@ -67,3 +67,56 @@ fn reserved_space_counts_as_neither_used_nor_available() {
     assert_eq!(site.targets[OST].metric("used"), 1000.0 * 1024.0);
     assert_eq!(target::space_used(site.targets.values().map(|target| &**target)), Some(0.505));
 }
+
+#[test]
+fn usage_agrees_with_lfs_df() {
+    // From a real Lustre, where `lfs df -i` printed the summary "261971 629 261342 1%".
+    let inodes = [
+        ("a-MDT0000", 838_864, 838_510),
+        ("a-MDT0001", 838_864, 838_589),
+        (OST, 131_072, 130_673),
+        ("a-OST0001", 131_072, 130_669),
+    ];
+    let targets = inodes.map(|(name, all, free)| json!({"name": name, "inodes": all, "free_inodes": free}));
+    let mut site = Site::default();
+    receive_targets(&mut site, "x", 1, 1, json!(targets));
+    assert_eq!(target::inodes(&site.file_systems()["a"]), Some((629.0, 261_971.0)));
+    assert_eq!(site.targets[OST].inodes_used(), Some(0.01));
+
+    for (now, dirty_bytes, used) in [(2, 0, 0.07), (3, 1024, 0.08), (4, 1 << 20, 1.0)] {
+        let ost = json!({"name": OST, "size_kilobytes": 100, "available_kilobytes": 93, "dirty_bytes": dirty_bytes});
+        receive_targets(&mut site, "x", now, now, json!([ost]));
+        assert_eq!(site.targets[OST].space_used(), Some(used));
+    }
+}
+
+#[test]
+fn a_latency_needs_durations_in_both_readings() {
+    for (before, now, latency) in [
+        ([5, 50], [9, 130], Some(20.0)),
+        ([5, 5], [9, 9], None),
+        ([5, 0], [9, 0], None),
+        ([5, 0], [9, 130], None),
+    ] {
+        let mut site = Site::default();
+        for (at, mkdir) in [(1, before), (2, now)] {
+            receive_targets(
+                &mut site,
+                "x",
+                at,
+                at,
+                json!([{"name": "a-MDT0000", "operations": {"mkdir": mkdir}}]),
+            );
+        }
+        let mdt = &site.targets["a-MDT0000"];
+        assert_eq!((mdt.known_metric("mdt_latency"), mdt.request_rate()), (latency, Some(4.0)), "{now:?}");
+    }
+}
+
+#[test]
+fn the_age_of_a_reading_grows_between_responses() {
+    let mut site = Site::default();
+    receive_targets(&mut site, "x", 100, 96, ost(0));
+    let server = &site.servers["x"];
+    assert_eq!(server.age(&server.sources["targets"], 700), Some(604));
+}

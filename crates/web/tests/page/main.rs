@@ -6,6 +6,8 @@ mod accessibility;
 mod actions;
 mod configure;
 mod daemons;
+mod false_alarms;
+mod health;
 mod managers;
 mod navigation;
 #[path = "../../../observer/tests/printed/mod.rs"]

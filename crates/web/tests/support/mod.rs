@@ -5,6 +5,7 @@ pub mod browser;
 pub mod job_files;
 pub mod lustre_files;
 pub mod page;
+mod quota_files;
 pub mod site;
 
 use std::path::Path;

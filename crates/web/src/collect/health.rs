@@ -1,0 +1,25 @@
+//! Runs the health assessment.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::State;
+use crate::history::SLOT_SECONDS;
+use crate::site::Health;
+use crate::time::now;
+
+/// Assess this long after the observers were polled, so that targets are compared with current peers.
+const DELAY_SECONDS: u64 = 2;
+/// A second assessment in each slot covers the observers that responded late.
+const PERIOD_SECONDS: u64 = SLOT_SECONDS / 2;
+
+pub async fn assess_forever(state: Arc<State>) {
+    let mut health = Health::default();
+    loop {
+        let elapsed = now().saturating_sub(DELAY_SECONDS) % PERIOD_SECONDS;
+        tokio::time::sleep(Duration::from_secs(PERIOD_SECONDS - elapsed)).await;
+        health.assess(&state.snapshot().site.servers, now());
+        let result = Arc::new(health.clone());
+        state.change_metrics(|site| site.health = result);
+    }
+}

@@ -1,0 +1,86 @@
+//! Hysteresis: turns a series of good and bad intervals into a condition with a start time.
+
+use crate::site::interval::Period;
+
+/// Bad intervals must span this time. With a reading every 10 s, that takes two intervals.
+const RAISE_AFTER_SECONDS: u64 = 15;
+/// A good interval ends a confirmed episode only this long after the last bad one.
+const CLEAR_AFTER_SECONDS: u64 = 30;
+/// Without any evidence, as on an idle target, an episode ends after these times.
+const SUSPICION_EXPIRY_SECONDS: u64 = 35;
+const CONFIRMED_EXPIRY_SECONDS: u64 = 120;
+
+/// The period spans from the start of the first bad interval to the end of the last one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Episode {
+    #[default]
+    Healthy,
+    Suspected(Period),
+    Confirmed(Period),
+}
+
+impl Episode {
+    /// Adds an interval. Adding the same bad interval again does not confirm an episode.
+    pub fn observe(&mut self, period: Period, is_bad: bool) {
+        *self = match (*self, is_bad) {
+            (Self::Healthy, true) => Self::Suspected(period),
+            (Self::Suspected(bad), true)
+                if bad.to == period.to || period.to < bad.from + RAISE_AFTER_SECONDS =>
+            {
+                Self::Suspected(Period { to: period.to, ..bad })
+            }
+            (Self::Suspected(bad) | Self::Confirmed(bad), true) => {
+                Self::Confirmed(Period { to: period.to, ..bad })
+            }
+            (Self::Confirmed(bad), false) if period.to.abs_diff(bad.to) < CLEAR_AFTER_SECONDS => *self,
+            (_, false) => Self::Healthy,
+        };
+    }
+
+    pub fn expire(&mut self, now: u64) {
+        let (bad, expiry_seconds) = match *self {
+            Self::Healthy => return,
+            Self::Suspected(bad) => (bad, SUSPICION_EXPIRY_SECONDS),
+            Self::Confirmed(bad) => (bad, CONFIRMED_EXPIRY_SECONDS),
+        };
+        if now.abs_diff(bad.to) > expiry_seconds {
+            *self = Self::Healthy;
+        }
+    }
+
+    /// Returns the onset of a confirmed episode.
+    pub fn since(self) -> Option<u64> {
+        match self {
+            Self::Confirmed(bad) => Some(bad.from),
+            Self::Healthy | Self::Suspected(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hysteresis() {
+        // One character per interval: bad (x), good (.) or idle (_). The result is the number of the first one.
+        for (intervals, expected) in [
+            ("x.x.x.", "------"),
+            (".xx..x...", "--111111-"),
+            ("x_x", "--0"),
+            ("x____x", "------"),
+            ("xx_____________", "-0000000000000-"),
+        ] {
+            let mut episode = Episode::default();
+            let mut found = String::new();
+            for (from, interval) in (0..).step_by(10).zip(intervals.chars()) {
+                episode.expire(from + 10);
+                if interval != '_' {
+                    episode.observe(Period { from, to: from + 10 }, interval == 'x');
+                }
+                found += &episode.since().map_or("-".to_owned(), |since| (since / 10).to_string());
+            }
+            assert_eq!(found, expected, "{intervals}");
+        }
+    }
+}

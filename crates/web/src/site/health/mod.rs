@@ -1,0 +1,202 @@
+//! Assesses the health of targets and LNet interfaces from consecutive readings. `docs/web/health.md`
+//! publishes the rules.
+//!
+//! An assessment runs after each round of polls. The alert rules and the pages only read its results.
+
+pub(crate) mod burst;
+mod episode;
+pub(crate) mod peers;
+pub(crate) mod slow;
+pub(crate) mod stall;
+#[cfg(test)]
+mod tests;
+pub(crate) mod verdict;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use self::burst::Burst;
+use self::peers::PeerGroup;
+use self::slow::{Comparison, LatencyCheck, Measure};
+use self::stall::{Stall, StallCheck};
+use self::verdict::{Verdict, Verdicts};
+use super::Server;
+use super::interval::{DiskInterval, Period, TargetInterval};
+use super::report::Pools;
+use super::target::Target;
+use crate::metrics::Kind;
+use crate::time::HOUR;
+
+/// Evictions by one target within [`burst::WINDOW_SECONDS`] that make a storm. A crashed client causes one.
+const EVICTION_THRESHOLD: u64 = 10;
+/// Failed or dropped messages of one interface within the same window that raise an alert.
+const LNET_ERROR_THRESHOLD: u64 = 50;
+/// The usual latency of an unmounted target is kept for this long, so that it survives a failover.
+const KEEP_UNMOUNTED_SECONDS: u64 = HOUR;
+
+type Servers = BTreeMap<String, Arc<Server>>;
+
+/// The result of the latest assessment, and the state for the next one.
+#[derive(Debug, Clone, Default)]
+pub struct Health {
+    pub(crate) targets: BTreeMap<String, TargetHealth>,
+    /// By target name. Targets without a verdict are missing.
+    pub(crate) verdicts: BTreeMap<String, Verdicts>,
+    /// By server name and NID.
+    pub(crate) lnet_errors: BTreeMap<(String, String), Burst>,
+    pools: Pools,
+}
+
+impl Health {
+    /// Checks the readings that are new since the last call.
+    pub fn assess(&mut self, servers: &Servers, now: u64) {
+        self.verdicts = verdict::find(servers);
+        peers::update_pools(&mut self.pools, servers);
+        for (group, members) in peers::groups(readings(servers), &self.pools) {
+            let group = Arc::new(group);
+            for reading in members {
+                let name = reading.target.name();
+                let is_deactivated = self
+                    .verdicts
+                    .get(name)
+                    .is_some_and(|verdicts| verdicts.contains_key(&Verdict::Deactivated));
+                self.targets.entry(name.to_owned()).or_default().observe(
+                    reading,
+                    &group,
+                    is_deactivated,
+                    now,
+                );
+            }
+        }
+        self.targets.retain(|_, target| now.abs_diff(target.seen_at) < KEEP_UNMOUNTED_SECONDS);
+        self.targets.values_mut().filter(|target| target.seen_at != now).for_each(TargetHealth::restart);
+        self.count_lnet_errors(servers, now);
+    }
+
+    fn count_lnet_errors(&mut self, servers: &Servers, now: u64) {
+        let mut before = std::mem::take(&mut self.lnet_errors);
+        for (name, server) in servers {
+            for interface in &server.network.interfaces {
+                let key = (name.clone(), interface.nid.clone());
+                let mut burst = before.remove(&key).unwrap_or_default();
+                let errors = interface.errors().filter(|_| server.is_fresh("network"));
+                burst.observe(errors, LNET_ERROR_THRESHOLD, now);
+                self.lnet_errors.insert(key, burst);
+            }
+        }
+    }
+
+    /// Returns the names of the targets that are slow or stalled.
+    pub fn impaired_targets(&self) -> impl Iterator<Item = &str> {
+        self.targets.iter().filter(|(_, target)| target.impairment().is_some()).map(|(name, _)| name.as_str())
+    }
+
+    pub(crate) fn impairment(&self, target: &str) -> Option<Impairment> {
+        Some(self.targets.get(target)?.impairment()?.1)
+    }
+
+    pub(crate) fn verdicts_on(&self, target: &str) -> impl Iterator<Item = Verdict> {
+        self.verdicts.get(target).into_iter().flat_map(|verdicts| verdicts.keys().copied())
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Impairment {
+    Stalled(Stall),
+    Slow(Measure, Comparison),
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TargetHealth {
+    server: String,
+    seen_at: u64,
+    latencies: [LatencyCheck; Measure::ALL.len()],
+    stall: StallCheck,
+    pub evictions: Burst,
+    /// Includes this target.
+    pub peers: Arc<PeerGroup>,
+}
+
+impl TargetHealth {
+    fn observe(&mut self, reading: Reading<'_>, peers: &Arc<PeerGroup>, is_deactivated: bool, now: u64) {
+        let target = reading.target;
+        if self.server != target.server {
+            self.server.clone_from(&target.server);
+            self.restart();
+        }
+        self.seen_at = now;
+        self.peers = peers.clone();
+        for (measure, check) in Measure::ALL.into_iter().zip(&mut self.latencies) {
+            let sample = reading.latency(measure);
+            check.observe(sample, peers.latency(measure, sample.map(|(_, latency)| latency)), now);
+        }
+        let is_polled = target.kind == Kind::Ost && !is_deactivated && peers.is_polled();
+        self.stall.observe(reading.interval, reading.disk, is_polled, now);
+        self.evictions.observe(reading.interval.and(target.facts.evictions), EVICTION_THRESHOLD, now);
+    }
+
+    /// Discards the findings about a mount that has ended.
+    fn restart(&mut self) {
+        self.latencies.iter_mut().for_each(LatencyCheck::restart);
+        self.stall = StallCheck::default();
+        self.evictions = Burst::default();
+    }
+
+    pub fn latency(&self, measure: Measure) -> &LatencyCheck {
+        &self.latencies[measure as usize]
+    }
+
+    /// Returns the onset and the evidence if the target is stalled or slow.
+    pub fn impairment(&self) -> Option<(u64, Impairment)> {
+        if let Some((since, stall)) = self.stall.stalled() {
+            return Some((since, Impairment::Stalled(stall)));
+        }
+        Measure::ALL.into_iter().find_map(|measure| {
+            let (since, comparison) = self.latency(measure).slow()?;
+            Some((since, Impairment::Slow(measure, comparison)))
+        })
+    }
+}
+
+/// A target with its latest intervals, unless they are stale.
+#[derive(Debug, Clone, Copy)]
+struct Reading<'a> {
+    target: &'a Target,
+    interval: Option<&'a TargetInterval>,
+    disk: Option<&'a DiskInterval>,
+}
+
+impl Reading<'_> {
+    fn latency(&self, measure: Measure) -> Option<(Period, f64)> {
+        let (period, timing) = match (measure, self.target.kind) {
+            (Measure::Read, Kind::Ost) => self.interval.map(|interval| (interval.period, interval.reads)),
+            (Measure::Write, Kind::Ost) => self.interval.map(|interval| (interval.period, interval.writes)),
+            (Measure::Metadata, Kind::Mdt) => {
+                self.interval.map(|interval| (interval.period, interval.metadata))
+            }
+            (Measure::Disk, _) => self.disk.map(|disk| (disk.period, disk.timing)),
+            _ => None,
+        }?;
+        Some((period, timing.significant_mean()?))
+    }
+}
+
+/// Returns one reading per target. After a failover two servers list the target, and the newer mount counts.
+fn readings(servers: &Servers) -> impl Iterator<Item = Reading<'_>> {
+    let mut newest = HashMap::<&str, Reading<'_>>::new();
+    for server in servers.values() {
+        let are_targets_fresh = server.is_fresh("targets");
+        let are_disks_fresh = server.is_fresh("disks");
+        for (name, target) in &server.targets {
+            if newest.get(name.as_str()).is_some_and(|other| other.target.since > target.since) {
+                continue;
+            }
+            // A target in recovery delays requests by design.
+            let interval =
+                target.interval.as_ref().filter(|_| are_targets_fresh && target.recovery().is_none());
+            let disk = server.disks.intervals.get(name).filter(|_| are_disks_fresh);
+            newest.insert(name, Reading { target, interval, disk });
+        }
+    }
+    newest.into_values()
+}

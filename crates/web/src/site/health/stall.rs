@@ -1,0 +1,64 @@
+//! The rules for stalled targets. An idle target also completes nothing, so each rule needs evidence that
+//! requests are waiting.
+
+use super::episode::Episode;
+use crate::site::interval::{DiskInterval, Period, TargetInterval};
+
+/// `statfs` requests are expected once they have arrived in this many consecutive intervals.
+const REGULAR_STATFS_INTERVALS: u32 = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stall {
+    /// The block device has waiting I/O and completes none.
+    Disk,
+    /// The target has accepted writes and commits none.
+    Writes,
+    /// The OST handles no requests at all. Even an idle OST receives a `statfs` from each MDT every 5 s
+    /// (`osp_statfs_interpret`, lustre/osp/osp_precreate.c).
+    Silent,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct StallCheck {
+    disk: Episode,
+    writes: Episode,
+    silence: Episode,
+    checked: Option<Period>,
+    statfs_intervals: u32,
+}
+
+impl StallCheck {
+    /// `is_polled` tells whether the MDTs should currently be sending `statfs` to this target.
+    pub fn observe(
+        &mut self,
+        target: Option<&TargetInterval>,
+        disk: Option<&DiskInterval>,
+        is_polled: bool,
+        now: u64,
+    ) {
+        for episode in [&mut self.disk, &mut self.writes, &mut self.silence] {
+            episode.expire(now);
+        }
+        if let Some(disk) = disk {
+            self.disk.observe(disk.period, disk.is_stuck);
+        }
+        let Some(target) = target.filter(|target| self.checked != Some(target.period)) else { return };
+        self.checked = Some(target.period);
+        self.writes.observe(target.period, target.are_writes_stuck);
+
+        let expects_statfs = is_polled && self.statfs_intervals >= REGULAR_STATFS_INTERVALS;
+        self.silence.observe(target.period, expects_statfs && !target.has_requests);
+        if target.has_statfs {
+            self.statfs_intervals = self.statfs_intervals.saturating_add(1);
+        } else if !expects_statfs {
+            self.statfs_intervals = 0;
+        }
+    }
+
+    /// Returns the onset and the most specific evidence if the target is stalled.
+    pub fn stalled(&self) -> Option<(u64, Stall)> {
+        [(self.disk, Stall::Disk), (self.writes, Stall::Writes), (self.silence, Stall::Silent)]
+            .into_iter()
+            .find_map(|(episode, stall)| Some((episode.since()?, stall)))
+    }
+}

@@ -1,0 +1,166 @@
+//! Combines the quota usage from all servers with the limits from the quota master.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::Site;
+
+/// Lustre keeps flags above the lower 48 bits of a limit's `time` (`LQUOTA_GRACE_BITS`, lustre_user.h).
+const GRACE_BITS: u32 = 48;
+/// `LQUOTA_FLAG_DEFAULT`: the default limits apply.
+const USES_DEFAULT: u64 = 1 << GRACE_BITS;
+
+/// A user, group or project id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+pub struct QuotaId(pub u64);
+
+/// Id 0 is never limited. Its record holds the default limits.
+const ROOT: QuotaId = QuotaId(0);
+
+/// The data of one server's `usage` source.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Quotas {
+    quotas: Vec<Table>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Table {
+    file_system: String,
+    kind: String,
+    targets: Vec<String>,
+    /// KiB and files, summed over `targets`.
+    usage: Vec<(QuotaId, [u64; 2])>,
+    truncated: bool,
+    /// The soft limit, the hard limit and the `time` field.
+    space_limits: Option<Vec<(QuotaId, [u64; 3])>>,
+    file_limits: Option<Vec<(QuotaId, [u64; 3])>>,
+}
+
+/// The usage and limits of one id, in KiB or in files.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Quota {
+    pub used: u64,
+    pub soft: Option<u64>,
+    pub hard: Option<u64>,
+    grace_ends_at: Option<u64>,
+}
+
+/// Ordered from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum QuotaState {
+    Unlimited,
+    WithinLimits,
+    OverSoftLimit { grace_seconds_left: Option<u64> },
+    GraceExpired,
+    AtHardLimit,
+}
+
+impl Quota {
+    fn new(id: QuotaId, used: u64, limits: &BTreeMap<QuotaId, [u64; 3]>) -> Self {
+        if id == ROOT {
+            return Self { used, ..Self::default() };
+        }
+        let own = limits.get(&id);
+        let effective = own.filter(|[_, _, time]| time & USES_DEFAULT == 0).or(limits.get(&ROOT));
+        let [soft, hard, _] = effective.copied().unwrap_or_default();
+        let if_set = |value: u64| (value > 0).then_some(value);
+        let grace_ends_at = own.and_then(|[_, _, time]| if_set(time % (1 << GRACE_BITS)));
+        Self { used, soft: if_set(soft), hard: if_set(hard), grace_ends_at }
+    }
+
+    /// Returns the used fraction of the lower limit.
+    pub fn share(self) -> Option<f64> {
+        Some(self.used as f64 / self.soft.or(self.hard)? as f64)
+    }
+
+    pub fn state(self, now: u64) -> QuotaState {
+        match (self.soft, self.hard) {
+            (None, None) => QuotaState::Unlimited,
+            (_, Some(hard)) if self.used >= hard => QuotaState::AtHardLimit,
+            (Some(soft), _) if self.used > soft => match self.grace_ends_at {
+                Some(end) if end <= now => QuotaState::GraceExpired,
+                end => QuotaState::OverSoftLimit { grace_seconds_left: end.map(|end| end - now) },
+            },
+            _ => QuotaState::WithinLimits,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Account {
+    pub id: QuotaId,
+    pub space: Quota,
+    pub files: Quota,
+}
+
+/// The quotas of one file system and quota type.
+#[derive(Debug)]
+pub struct Summary {
+    /// The ids that own data.
+    pub accounts: Vec<Account>,
+    /// The targets that the usage includes.
+    pub targets: Vec<String>,
+    /// Whether an observer has omitted the smallest ids.
+    pub is_truncated: bool,
+    pub are_limits_known: bool,
+}
+
+/// `kind` is `user`, `group` or `project`.
+pub fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
+    let mut tables = Vec::new();
+    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("usage")) {
+        // A sum from before a failover would count the moved target twice.
+        let is_still_here =
+            |target: &String| site.targets.get(target).is_some_and(|target| target.server == *name);
+        tables.extend(server.quotas.quotas.iter().filter(|table| {
+            table.file_system == file_system && table.kind == kind && table.targets.iter().all(is_still_here)
+        }));
+    }
+    let mut usage = BTreeMap::<QuotaId, [u64; 2]>::new();
+    for (id, used) in tables.iter().flat_map(|table| &table.usage) {
+        for (sum, used) in usage.entry(*id).or_default().iter_mut().zip(used) {
+            *sum = sum.saturating_add(*used);
+        }
+    }
+    let limits = tables.iter().find_map(|table| table.space_limits.as_ref().zip(table.file_limits.as_ref()));
+    let space_limits = limits.into_iter().flat_map(|(space, _)| space).copied().collect();
+    let file_limits = limits.into_iter().flat_map(|(_, files)| files).copied().collect();
+    let accounts = usage.into_iter().map(|(id, [space, files])| Account {
+        id,
+        space: Quota::new(id, space, &space_limits),
+        files: Quota::new(id, files, &file_limits),
+    });
+    Summary {
+        accounts: accounts.collect(),
+        targets: tables.iter().flat_map(|table| &table.targets).cloned().collect(),
+        is_truncated: tables.iter().any(|table| table.truncated),
+        are_limits_known: limits.is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::QuotaState::*;
+    use super::*;
+
+    #[test]
+    fn limits_defaults_and_grace() {
+        let limits =
+            [(0, [10, 20, 604_800]), (1, [0, 0, 0]), (2, [0, 0, USES_DEFAULT + 1060]), (3, [50, 90, 999])];
+        let limits = limits.map(|(id, limits)| (QuotaId(id), limits)).into();
+        for (id, used, expected) in [
+            (0, 99, Unlimited),
+            (1, 99, Unlimited),
+            (2, 15, OverSoftLimit { grace_seconds_left: Some(60) }),
+            (3, 50, WithinLimits),
+            (3, 51, GraceExpired),
+            (4, 15, OverSoftLimit { grace_seconds_left: None }),
+            (4, 20, AtHardLimit),
+        ] {
+            assert_eq!(Quota::new(QuotaId(id), used, &limits).state(1000), expected, "id {id} uses {used}");
+        }
+    }
+}
