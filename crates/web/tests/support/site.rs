@@ -28,7 +28,7 @@ pub const HOSTS: [&str; 4] = ["mds1", "mds2", "oss1", "oss2"];
 /// The home host of each group is the entry of `HOSTS` with the same index.
 pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OST0000", "testfs0-OST0001"];
 /// A name and a URL for each type of page.
-pub const PAGES: [(&str, &str); 17] = [
+pub const PAGES: [(&str, &str); 18] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
     ("heat", "/heat"),
@@ -38,6 +38,7 @@ pub const PAGES: [(&str, &str); 17] = [
     ("servers", "/servers"),
     ("server", "/server?name=oss1"),
     ("storage", "/storage"),
+    ("quotas", "/quotas"),
     ("widget", "/widget?figure=write&chart=area&by=server"),
     ("hsm", "/hsm"),
     ("ha", "/ha"),
