@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Alert;
 use super::Severity::{Critical, Warning};
+use super::fault::Fault;
 use super::rules::AlertSubject;
 use crate::events::Subsystem;
 use crate::metrics::Kind;
@@ -31,8 +32,10 @@ pub fn find(site: &Site) -> Vec<Alert> {
         let Some((since, impairment)) = health.impairment() else { continue };
         let Some(target) = site.targets.get(name) else { continue };
         let alert = match impairment {
-            Impairment::Stalled(stall) => stalled(target, stall),
-            Impairment::Slow(measure, comparison) => slow(target, health, measure, comparison),
+            Impairment::Stalled(stall) => stalled(target, stall).reporting(Fault::TargetStalled),
+            Impairment::Slow(measure, comparison) => {
+                slow(target, health, measure, comparison).reporting(Fault::TargetSlow)
+            }
         };
         add(target, Alert { since, ..alert });
     }
@@ -109,7 +112,7 @@ fn reported(target: &Target, verdict: Verdict, servers: &str) -> Option<Alert> {
     let undo = "If this is intended, mute the alert. Otherwise";
     let (kind, text, advice, command) = match verdict {
         Verdict::DiskReadOnly => (
-            "read-only",
+            "disk-read-only",
             "target is read-only: its backing file system rejects writes",
             "The usual cause is a disk error, which requires a file system check. To find the error",
             "journalctl -k".to_owned(),
@@ -155,10 +158,12 @@ fn reported(target: &Target, verdict: Verdict, servers: &str) -> Option<Alert> {
         // The alerts for space and inode usage cover this state.
         Verdict::NoSpace => return None,
     };
-    let severity = if verdict.is_critical() { Critical } else { Warning };
+    let (severity, fault) =
+        if verdict.is_critical() { (Critical, Fault::TargetFailed) } else { (Warning, Fault::TargetAvoided) };
     Some(
         about(target)
             .alert(severity, kind, text.to_owned())
+            .reporting(fault)
             .advise(&format!("{advice}, run on {servers}:"), &command),
     )
 }
@@ -175,7 +180,9 @@ fn changelog_backlogs(target: &Target) -> impl Iterator<Item = Alert> {
              longer used. To list the consumers, run on {}:",
             target.server
         );
-        let alert = about(target).alert(Warning, &format!("changelog {}", user.id), text);
+        let alert = about(target)
+            .alert(Warning, &format!("changelog {}", user.id), text)
+            .reporting(Fault::ChangelogBacklog);
         Some(alert.advise(&advice, "lctl get_param 'mdd.*.changelog_users'"))
     })
 }
@@ -206,9 +213,17 @@ fn eviction_storms(site: &Site) -> impl Iterator<Item = Alert> {
              the clients, run on {}:",
             worst.server
         );
-        let alert =
-            AlertSubject { part: Subsystem::Lustre, subject, page: "/fs" }.alert(Warning, "evictions", text);
-        Some(Alert { since, ..alert.advise(&advice, "journalctl -k | grep -i evict").of([subject]) })
+        let alert = AlertSubject { part: Subsystem::Lustre, subject, page: "/fs" }
+            .alert(Warning, "evictions", text)
+            .reporting(Fault::Evictions);
+        let servers = vec![worst.server.clone()];
+        let targets = targets.iter().map(|(target, _)| target.name().to_owned()).collect();
+        Some(Alert {
+            since,
+            servers,
+            targets,
+            ..alert.advise(&advice, "journalctl -k | grep -i evict").of([subject])
+        })
     })
 }
 
@@ -222,6 +237,7 @@ fn lnet_errors(site: &Site) -> impl Iterator<Item = Alert> {
         );
         let alert = AlertSubject { part: Subsystem::Lustre, subject, page: "/server" }
             .alert(Warning, &format!("lnet-errors {nid}"), text)
+            .reporting(Fault::Network)
             .advise("Check the cable and the switch port. On that server, run:", "lnetctl net show -v 4")
             .of(site.servers.get(subject)?.targets.values().map(|target| &*target.file_system));
         Some(Alert { since, ..alert })
