@@ -2,8 +2,9 @@
 //! untrusted input.
 
 use coordinatool_observer::component::Component;
+use coordinatool_observer::ranking::{Baseline, Ranker};
 use coordinatool_observer::formats::{
-    block_stat, changelog, histogram, job_stats, multipath, network, quota, recovery, stats, zpool,
+    block_stat, changelog, histogram, job_id, job_stats, multipath, network, quota, recovery, stats, zpool,
 };
 use coordinatool_observer::metrics::{Family, Metrics};
 use coordinatool_observer::plugins;
@@ -30,8 +31,15 @@ pub fn statistics(data: &[u8]) {
     for bucket in histogram::buckets(&text) {
         add(&[("title", bucket.title)], bucket.reads);
     }
-    let (jobs, all) = job_stats::busiest(data, 3).unwrap();
-    assert!(jobs.len() <= all.min(3));
+    let mut baseline = Baseline::decode(data);
+    let mut jobs = Vec::new();
+    for seconds in [1, 2] {
+        let mut ranker = Ranker::new(baseline, text.lines().next().and_then(job_id::UserField::of));
+        let now = std::time::Duration::from_secs(seconds);
+        jobs = ranker.rank_target("a", now, job_stats::entries(data)).unwrap().busiest;
+        baseline = ranker.finish();
+    }
+    assert!(jobs.iter().all(|job| jobs.iter().filter(|other| other.id == job.id).count() == 1));
     for job in &jobs {
         for operation in &job.operations {
             add(&[("job", &job.id), ("name", &operation.name)], operation.samples);

@@ -1,10 +1,13 @@
 //! Measures the observer on a server with 32 OSTs and 100 MB of `job_stats`. If `LUSTREFS_EXPORTER` is the
-//! path of lustrefs-exporter, also measures that program for comparison.
+//! path of lustrefs-exporter, also measures that program for comparison. Before that, measures the ranking
+//! of 100,000 job ids.
 //!
 //! The input files come from a real OST. The exporter's `lctl` is replaced by `cat`, which uses less CPU than
 //! the real `lctl`.
 #![allow(clippy::unwrap_used, reason = "a benchmark may panic on any error")]
 
+#[path = "../tests/many_jobs/mod.rs"]
+mod many_jobs;
 #[path = "../tests/printed/mod.rs"]
 mod printed;
 
@@ -21,6 +24,7 @@ use harness::{Process, TestDirectory, poll, wait_limit, write_program};
 const OSTS: usize = 32;
 
 fn main() {
+    measure_ranking();
     let directory = TestDirectory::new("observer");
     let root = directory.path();
     write_server(root);
@@ -67,6 +71,16 @@ fn main() {
         "slowest of 100 responses while a file read is blocked: {:.1?}",
         (0..100).map(answer).max().unwrap()
     );
+}
+
+fn measure_ranking() {
+    const TARGETS: usize = 8;
+    let parameters = printed::parameters();
+    let (_, text) = parameters.iter().find(|(name, _)| name.ends_with("OST0000.job_stats")).unwrap();
+    let real_job = text.split("- job_id:").nth(1).unwrap().split_inclusive('\n').skip(1);
+    let other_lines: String = real_job.filter(|line| !line.contains("write_bytes")).collect();
+    let cost = many_jobs::check_ranking(TARGETS, &other_lines);
+    println!("{} active job ids on each of {TARGETS} OSTs: {cost}", many_jobs::JOBS);
 }
 
 struct Server(Process, u16);

@@ -11,6 +11,7 @@
 //!
 //! The metric names and labels are the same as in lustrefs-exporter.
 
+mod baseline_file;
 pub mod component;
 pub mod formats;
 pub mod hsm_lists;
@@ -19,6 +20,7 @@ pub mod metrics;
 pub mod options;
 pub mod parameters;
 pub mod plugins;
+pub mod ranking;
 pub mod reader;
 pub mod server;
 pub mod sources;

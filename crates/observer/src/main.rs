@@ -17,7 +17,9 @@ use tokio::signal::unix::{SignalKind, signal};
 fn main() -> ExitCode {
     let options = Options::parse();
     let result = match &options.command {
-        Some(Command::Read { source }) => reader::print(*source, &options.root, options.run_dir.as_deref()),
+        Some(Command::Read { source, baseline }) => {
+            reader::print(*source, *baseline, &options.root, options.run_dir.as_deref())
+        }
         Some(Command::Hsm { fsname, list }) => {
             reader::print_hsm(fsname, *list, &options.root, options.run_dir.as_deref())
         }

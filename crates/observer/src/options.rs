@@ -57,6 +57,9 @@ pub enum Command {
     Read {
         /// Source to read
         source: Source,
+        /// Standard input is a file with the counters of the previous reading; compute rates and update it
+        #[arg(long, hide = true)]
+        baseline: bool,
     },
     /// Print the HSM settings and lists of a file system's MDTs on this server, as `lctl get_param` does
     Hsm {

@@ -19,6 +19,7 @@ use serde_json::value::RawValue;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
+use crate::baseline_file;
 use crate::hsm_lists::{self, HsmList};
 use crate::options::Options;
 use crate::plugins;
@@ -171,14 +172,15 @@ async fn find_plugins(readings: Readings, options: Options) {
 
 /// Polls one source periodically. Returns only if the source is a plugin whose file was removed.
 async fn poll_source(readings: Readings, origin: Origin, options: Options) {
+    let mut baseline = None;
     loop {
         let since = Instant::now();
-        let uptime = clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default();
+        let uptime = uptime();
         readings.change(&origin, |state| state.reading = Some(since));
         // A process that is blocked in the kernel cannot be killed until its system call returns. Wait for it
         // to exit, so that readers never pile up.
         let result = match &origin {
-            Origin::Source(source) => read(*source, &options, since).await,
+            Origin::Source(source) => read(*source, &mut baseline, &options, since).await,
             Origin::Plugin(name) if options.plugins.join(name).symlink_metadata().is_err() => break,
             Origin::Plugin(name) => query(name, &options).await,
         };
@@ -201,6 +203,11 @@ async fn poll_source(readings: Readings, origin: Origin, options: Options) {
     readings.0.lock().remove(&origin);
 }
 
+/// Returns the time on the monotonic clock, which all processes of this machine share.
+pub(crate) fn uptime() -> Duration {
+    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
+}
+
 /// The JSON line and the Prometheus text of one reading.
 type ReaderOutput = (Box<RawValue>, Arc<str>);
 
@@ -211,9 +218,14 @@ async fn query(plugin: &str, options: &Options) -> Result<ReaderOutput, String> 
     Ok((facts, reading.metrics.text().into()))
 }
 
-async fn read(source: Source, options: &Options, since: Instant) -> Result<ReaderOutput, String> {
-    let mut child =
-        start(source, options).map_err(|error| format!("cannot start a reader process: {error}"))?;
+async fn read(
+    source: Source,
+    baseline: &mut Option<File>,
+    options: &Options,
+    since: Instant,
+) -> Result<ReaderOutput, String> {
+    let mut child = start(source, baseline, options)
+        .map_err(|error| format!("cannot start a reader process: {error}"))?;
     let deadline = Duration::from_secs(options.deadline);
     let mut output = Vec::new();
     let mut error_output = String::new();
@@ -247,8 +259,18 @@ async fn read(source: Source, options: &Options, since: Instant) -> Result<Reade
     Ok((facts, metrics.into()))
 }
 
-fn start(source: Source, options: &Options) -> io::Result<Child> {
-    command(options).args(["read", source.name()]).spawn()
+/// Starts a reader process. Creates the source's `baseline` file when it is first needed.
+fn start(source: Source, baseline: &mut Option<File>, options: &Options) -> io::Result<Child> {
+    let mut command = command(options);
+    command.args(["read", source.name()]);
+    if source.uses_baseline() {
+        let file = match baseline {
+            Some(file) => file,
+            None => baseline.insert(baseline_file::create()?),
+        };
+        command.arg("--baseline").stdin(file.try_clone()?);
+    }
+    command.spawn()
 }
 
 /// Returns the command for a reader process, without its subcommand.
@@ -266,9 +288,13 @@ pub(crate) fn command(options: &Options) -> Command {
 ///
 /// # Errors
 /// Fails if another process is still reading the same source, or if standard output is closed.
-pub fn print(source: Source, root: &Path, run_dir: Option<&Path>) -> Result<(), String> {
+pub fn print(source: Source, has_baseline: bool, root: &Path, run_dir: Option<&Path>) -> Result<(), String> {
     let _lock = become_reader(source.name(), run_dir)?;
-    source.read(root).print()
+    if !has_baseline {
+        return source.read(root).print();
+    }
+    let reading = baseline_file::update(|baseline| source.read_since(root, baseline));
+    reading.map_err(|error| format!("cannot keep the counters for the next reading: {error}"))?.print()
 }
 
 /// Runs in the reader process: prints the HSM settings and lists of the MDTs of `fsname`.

@@ -1,5 +1,5 @@
 //! Parses `job_stats`, the per-job operation counters of a target. The file can reach 100 MB, so it is
-//! streamed and only the busiest jobs are kept.
+//! streamed.
 //!
 //! ```text
 //! job_stats:
@@ -7,15 +7,12 @@
 //!   write_bytes:     { samples: 82, unit: bytes, min: 524288, max: 524288, sum: 42991616, sumsq: 22539988369408 }
 //! ```
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::io::{self, BufRead};
 
-use super::quota::field;
-use super::stats::Values;
+use super::stats::{self, Values};
 
 /// The counters of one operation type for one job.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     pub name: String,
     /// Number of calls; at least 1.
@@ -24,77 +21,111 @@ pub struct Operation {
     pub values: Values,
 }
 
-/// The activity of one job on one target.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Job {
-    /// Sort key for finding the busiest jobs: bytes read and written, then the number of other operations.
-    pub weight: (u64, u64),
-    /// The job id, without quotes.
+/// The counters of one job on one target. A client's counters have the same form.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Entry {
+    /// The job id without quotes, or the NID.
     pub id: String,
-    /// The operations that the job has performed at least once.
+    /// When Lustre started the counters, in seconds. Lustre 2.12 reports neither this nor `elapsed_seconds`.
+    pub start_time: Option<u64>,
+    /// The time that the counters cover.
+    pub elapsed_seconds: Option<u64>,
+    /// The operations that were performed at least once.
     pub operations: Vec<Operation>,
 }
 
-/// Returns up to `limit` jobs, busiest first, and the total number of jobs in the file.
-///
-/// # Errors
-/// Fails if the file cannot be read.
-pub fn busiest(mut file: impl BufRead, limit: usize) -> io::Result<(Vec<Job>, usize)> {
-    let mut kept = BinaryHeap::new();
-    let mut jobs = 0;
-    let mut job: Option<Job> = None;
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        let ended = file.read_until(b'\n', &mut line)? == 0;
-        // Fast path: most lines describe an operation that the job never performed, so the first field,
-        // `samples`, is 0.
-        if memchr::memchr(b',', &line).is_some_and(|comma| line[0] == b' ' && line[..comma].ends_with(b" 0"))
-        {
-            continue;
-        }
-        let text = String::from_utf8_lossy(&line);
-        let next = text.strip_prefix("- job_id:");
-        if ended || next.is_some() {
-            if let Some(job) = job.take().filter(|job| job.weight > (0, 0)) {
-                kept.push(Reverse(job));
-                if kept.len() > limit {
-                    kept.pop();
-                }
-            }
-            if ended {
-                break;
-            }
-        }
-        if let Some(id) = next {
-            jobs += 1;
-            job = Some(Job { id: id.trim().trim_matches('"').to_owned(), ..Job::default() });
-        } else if let Some(job) = &mut job
-            && let Some(operation) = operation(&text)
-        {
-            match &*operation.name {
-                "read_bytes" | "write_bytes" => {
-                    job.weight.0 = job.weight.0.saturating_add(operation.values.sum)
-                }
-                _ => job.weight.1 = job.weight.1.saturating_add(operation.samples),
-            }
-            job.operations.push(operation);
+impl Entry {
+    /// Parses the `stats` file of a client's export.
+    pub fn of_client(nid: &str, text: &str) -> Self {
+        let operations = stats::operations(text).map(|line| Operation {
+            name: line.name.to_owned(),
+            samples: line.samples,
+            values: line.values.unwrap_or(Values { min: 0, max: 0, sum: 0 }),
+        });
+        let mut entry = Self { id: nid.to_owned(), operations: operations.collect(), ..Self::default() };
+        text.lines().for_each(|line| entry.parse_time(line));
+        entry
+    }
+
+    /// Adds the counters of another entry that has the same id.
+    pub fn merge(&mut self, other: Self) {
+        for operation in other.operations {
+            let Some(known) = self.operations.iter_mut().find(|known| known.name == operation.name) else {
+                self.operations.push(operation);
+                continue;
+            };
+            known.samples = known.samples.saturating_add(operation.samples);
+            known.values = Values {
+                min: known.values.min.min(operation.values.min),
+                max: known.values.max.max(operation.values.max),
+                sum: known.values.sum.saturating_add(operation.values.sum),
+            };
         }
     }
-    Ok((kept.into_sorted_vec().into_iter().map(|Reverse(job)| job).collect(), jobs))
+
+    fn parse_time(&mut self, line: &str) {
+        let Some((name, value)) = line.trim_start().split_once([':', ' ']) else { return };
+        let seconds = || value.trim_start().split('.').next()?.parse().ok();
+        match name {
+            "start_time" => self.start_time = seconds(),
+            "elapsed_time" => self.elapsed_seconds = seconds(),
+            _ => {}
+        }
+    }
+}
+
+/// Returns the entries in the order of the file. An id can occur more than once: Lustre 2.12 prints every
+/// unprintable character as `?` (`lprocfs_jobstats_seq_show`, lustre/obdclass/lprocfs_jobstats.c).
+pub fn entries(mut file: impl BufRead) -> impl Iterator<Item = io::Result<Entry>> {
+    let mut current: Option<Entry> = None;
+    let mut line = Vec::new();
+    std::iter::from_fn(move || {
+        loop {
+            line.clear();
+            match file.read_until(b'\n', &mut line) {
+                Ok(0) => return current.take().map(Ok),
+                Ok(_) => {}
+                Err(error) => return Some(Err(error)),
+            }
+            // Fast path: most lines describe an operation that the job never performed, so the first field,
+            // `samples`, is 0.
+            if memchr::memchr(b',', &line)
+                .is_some_and(|comma| line[0] == b' ' && line[..comma].ends_with(b" 0"))
+            {
+                continue;
+            }
+            let text = String::from_utf8_lossy(&line);
+            if let Some(id) = text.strip_prefix("- job_id:") {
+                let next = Entry { id: id.trim().trim_matches('"').to_owned(), ..Entry::default() };
+                if let Some(complete) = current.replace(next) {
+                    return Some(Ok(complete));
+                }
+            } else if let Some(entry) = &mut current {
+                match operation(&text) {
+                    Some(operation) => entry.operations.push(operation),
+                    None => entry.parse_time(&text),
+                }
+            }
+        }
+    })
 }
 
 /// Parses an operation line. Returns `None` if it has no samples.
 fn operation(line: &str) -> Option<Operation> {
     let (name, fields) = line.split_once('{')?;
-    let samples = field(fields, "samples").filter(|samples| *samples > 0)?;
-    let value = |name| field(fields, name).unwrap_or(0);
-    let name = name.trim().trim_end_matches(':').to_owned();
-    Some(Operation {
-        name,
-        samples,
-        values: Values { min: value("min"), max: value("max"), sum: value("sum") },
-    })
+    let mut samples = 0;
+    let mut values = Values { min: 0, max: 0, sum: 0 };
+    for (key, number) in fields.split(',').filter_map(|field| field.split_once(':')) {
+        let value = match key.trim_ascii() {
+            "samples" => &mut samples,
+            "min" => &mut values.min,
+            "max" => &mut values.max,
+            "sum" => &mut values.sum,
+            _ => continue,
+        };
+        *value = number.trim_ascii_end().trim_end_matches('}').trim_ascii().parse().ok()?;
+    }
+    (samples > 0).then(|| Operation { name: name.trim().trim_end_matches(':').to_owned(), samples, values })
 }
 
 #[cfg(test)]
@@ -115,14 +146,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_busiest_jobs_are_kept() {
-        let text = file(&[("a", 3), ("\"SLURM:1\"", 9), ("b", 1), ("c", 7)]);
-        let (jobs, all) = busiest(text.as_bytes(), 2).unwrap();
-        assert_eq!(all, 4);
-        assert_eq!(
-            jobs.iter().map(|job| (&*job.id, job.weight)).collect::<Vec<_>>(),
-            [("SLURM:1", (9, 1)), ("c", (7, 1))]
-        );
+    fn parses_ids_and_operations() {
+        let text = file(&[("\"SLURM:1\"", 9), ("", 1), ("c", 7)]);
+        let jobs: Vec<_> = entries(text.as_bytes()).map(Result::unwrap).collect();
+        assert_eq!(jobs.iter().map(|job| &*job.id).collect::<Vec<_>>(), ["SLURM:1", "", "c"]);
         let written = &jobs[0].operations[0];
         assert_eq!(
             (&*written.name, written.samples, written.values),
@@ -133,7 +160,7 @@ mod tests {
 
     #[test]
     fn parses_a_file_without_jobs() {
-        assert_eq!(busiest("job_stats:\n".as_bytes(), 2).unwrap(), (vec![], 0));
-        assert_eq!(busiest("".as_bytes(), 2).unwrap(), (vec![], 0));
+        assert_eq!(entries("job_stats:\n".as_bytes()).count(), 0);
+        assert_eq!(entries("".as_bytes()).count(), 0);
     }
 }

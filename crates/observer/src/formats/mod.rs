@@ -3,6 +3,7 @@
 pub mod block_stat;
 pub mod changelog;
 pub mod histogram;
+pub mod job_id;
 pub mod job_stats;
 pub mod multipath;
 pub mod network;

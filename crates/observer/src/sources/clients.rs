@@ -1,11 +1,15 @@
 //! The `clients` source: the clients that are connected to this server's targets.
 
-use serde_json::{Value, json};
+use std::convert::Infallible;
 
-use super::{Activity, MAX_BUSIEST_PER_TARGET};
+use serde_json::Value;
+
+use super::ranked::{self, Target};
+use crate::formats::job_stats::Entry;
 use crate::formats::stats::{self, Operation};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
+use crate::ranking::Baseline;
 
 static CONNECTED: Family =
     Family::gauge("lustre_connected_clients", "Clients that have mounted the file system");
@@ -20,35 +24,30 @@ static BYTES: Family =
     Family::counter("lustre_client_export_bytes_total", "Bytes transferred by each of the busiest clients");
 
 /// Adds the client metrics and returns the JSON of this source.
-pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
-    let mut targets = Vec::new();
-    for (component, kind) in [("mdt", "mdt"), ("ost", "obdfilter")] {
-        for target in parameters.names(kind) {
-            let exports = format!("{kind}/{target}/exports");
-            let nids = parameters.names(&exports);
-            let connected = (component == "mdt")
-                .then(|| nids.iter().map(|nid| clients(parameters, &format!("{exports}/{nid}"))).sum());
-            if let Some(clients) = connected {
-                metrics.add(&CONNECTED, &[("component", component), ("target", &target)], clients);
-            }
-            let mut busy: Vec<(u64, String, String)> = Vec::new();
-            for nid in nids {
-                let Some(text) = parameters.text(&format!("{exports}/{nid}/stats")) else { continue };
-                busy.push((stats::operations(&text).map(weight).sum(), nid, text));
-            }
-            busy.sort_by(|a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
-            busy.truncate(MAX_BUSIEST_PER_TARGET);
-            for (_, nid, text) in &busy {
-                for operation in stats::operations(text) {
-                    add(operation, component, nid, &target, metrics);
-                }
-            }
-            let busy: Vec<_> =
-                busy.iter().map(|(_, nid, text)| Activity::of(nid, stats::totals(text))).collect();
-            targets.push(json!({ "target": target, "clients": connected, "busiest": busy }));
+pub fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &mut Metrics) -> Value {
+    ranked::read(parameters, baseline, None, |Target { name, component, directory }, ranker, now| {
+        let exports = format!("{directory}/exports");
+        let nids = parameters.names(&exports);
+        let connected = (*component == "mdt")
+            .then(|| nids.iter().map(|nid| clients(parameters, &format!("{exports}/{nid}"))).sum());
+        if let Some(clients) = connected {
+            metrics.add(&CONNECTED, &[("component", component), ("target", name)], clients);
         }
-    }
-    json!({ "targets": targets })
+        let read_stats = |nid: &str| parameters.text(&format!("{exports}/{nid}/stats"));
+        let entries = nids.iter().filter_map(|nid| Some(Entry::of_client(nid, &read_stats(nid)?)));
+        let Ok(mut ranked) = ranker.rank_target(name, now, entries.map(Ok::<_, Infallible>));
+        if ranked.exceeds_limit {
+            parameters.note_problem(format!("too many clients on {name} to rank all of them"));
+        }
+        // The metrics also need the units. Reading a few files again is cheaper than keeping all of them.
+        for client in &ranked.busiest {
+            for operation in stats::operations(&read_stats(&client.id).unwrap_or_default()) {
+                add(operation, component, &client.id, name, metrics);
+            }
+        }
+        ranked.facts["clients"] = connected.into();
+        Some(ranked.facts)
+    })
 }
 
 /// Counts the client mounts of one NID. UUIDs that end in `_UUID` belong to other servers and are not
@@ -56,15 +55,6 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
 fn clients(parameters: &Parameters, export: &str) -> u64 {
     let text = parameters.text(&format!("{export}/uuid")).unwrap_or_default();
     text.lines().filter(|uuid| !uuid.is_empty() && !uuid.ends_with("_UUID")).count() as u64
-}
-
-/// Returns an operation's contribution to the ranking of clients: bytes for transfers, the call count
-/// otherwise.
-fn weight(operation: Operation<'_>) -> u64 {
-    match (operation.unit, operation.values) {
-        ("bytes", Some(values)) => values.sum,
-        _ => operation.samples,
-    }
 }
 
 fn add(operation: Operation<'_>, component: &str, nid: &str, target: &str, metrics: &mut Metrics) {

@@ -2,13 +2,15 @@
 
 use std::io::BufReader;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::operations::Transfers;
-use super::{Activity, MAX_BUSIEST_PER_TARGET};
-use crate::formats::job_stats::{self, Job};
+use super::ranked;
+use crate::formats::job_id::{DEFAULT_FORMAT, UserField};
+use crate::formats::job_stats::{self, Entry};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
+use crate::ranking::Baseline;
 
 static READS: Transfers = Transfers {
     samples: Family::counter("lustre_job_read_samples_total", "Number of reads by a job"),
@@ -28,34 +30,36 @@ static OPERATIONS: Family = Family::counter("lustre_job_stats_total", "Number of
 const READ_BUFFER_BYTES: usize = 256 << 10;
 
 /// Adds the job metrics and returns the JSON of this source.
-pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
-    let mut targets = Vec::new();
-    for (component, kind) in [("ost", "obdfilter"), ("mdt", "mdt")] {
-        for target in parameters.names(kind) {
-            let Some(file) = parameters.open(&format!("{kind}/{target}/job_stats")) else { continue };
-            match job_stats::busiest(
-                BufReader::with_capacity(READ_BUFFER_BYTES, file),
-                MAX_BUSIEST_PER_TARGET,
-            ) {
-                Ok((jobs, all)) => {
-                    for job in &jobs {
-                        add(job, component, &target, metrics);
-                    }
-                    let busiest: Vec<_> = jobs.iter().map(activity).collect();
-                    targets.push(json!({ "target": target, "jobs": all, "busiest": busiest }));
-                }
-                Err(error) => parameters.note_problem(format!("cannot read job_stats of {target}: {error}")),
-            }
+pub fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &mut Metrics) -> Value {
+    ranked::read(parameters, baseline, user_field(parameters), |target, ranker, now| {
+        let name = &target.name;
+        let file = parameters.open(&format!("{}/job_stats", target.directory))?;
+        let entries = job_stats::entries(BufReader::with_capacity(READ_BUFFER_BYTES, file));
+        let mut ranked = ranker
+            .rank_target(name, now, entries)
+            .inspect_err(|error| parameters.note_problem(format!("cannot read job_stats of {name}: {error}")))
+            .ok()?;
+        if ranked.exceeds_limit {
+            parameters.note_problem(format!(
+                "too many job ids on {name} to rank all of them; lower job_cleanup_interval"
+            ));
         }
-    }
-    json!({ "targets": targets })
+        for job in &ranked.busiest {
+            add(job, target.component, name, metrics);
+        }
+        ranked.facts["jobs"] = ranked.entry_count.into();
+        Some(ranked.facts)
+    })
 }
 
-fn activity(job: &Job) -> Activity<'_> {
-    Activity::of(&job.id, job.operations.iter().map(|line| (&*line.name, line.samples, line.values.sum)))
+/// The clients build the job ids, but `lctl set_param -P` sets their format on the servers too.
+fn user_field(parameters: &Parameters) -> Option<UserField> {
+    let is_fixed = parameters.text("jobid_var").is_some_and(|text| text.trim() == "procname_uid");
+    let format = parameters.text("jobid_name").filter(|format| !is_fixed && format.contains('%'));
+    UserField::of(format.as_deref().map_or(DEFAULT_FORMAT, str::trim))
 }
 
-fn add(job: &Job, component: &str, target: &str, metrics: &mut Metrics) {
+fn add(job: &Entry, component: &str, target: &str, metrics: &mut Metrics) {
     for operation in &job.operations {
         let name = &*operation.name;
         let labels = [("component", component), ("jobid", &*job.id), ("operation", name), ("target", target)];

@@ -10,6 +10,7 @@ mod jobs;
 mod network;
 mod operations;
 mod quotas;
+mod ranked;
 mod storage;
 mod targets;
 mod usage;
@@ -19,11 +20,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use serde::Serialize;
 use serde_json::Value;
 
 use crate::metrics::Metrics;
 use crate::parameters::Parameters;
+use crate::ranking::Baseline;
 
 /// Number of jobs, and of clients, that are reported per target. A server can have tens of thousands.
 pub const MAX_BUSIEST_PER_TARGET: usize = 100;
@@ -72,35 +73,6 @@ impl Reading {
     }
 }
 
-/// The totals of one job or client on one target since Lustre started counting for it.
-#[derive(Debug, Default, Serialize)]
-struct Activity<'a> {
-    id: &'a str,
-    operations: u64,
-    read_bytes: u64,
-    write_bytes: u64,
-}
-
-impl<'a> Activity<'a> {
-    /// Sums up statistics lines. Each line is an operation name, a sample count and the sum of the samples.
-    fn of(id: &'a str, lines: impl Iterator<Item = (&'a str, u64, u64)>) -> Self {
-        let mut activity = Self { id, ..Self::default() };
-        for (name, samples, sum) in lines {
-            match name {
-                "read_bytes" => activity.read_bytes = sum,
-                "write_bytes" => activity.write_bytes = sum,
-                // Avoid double counting: `read` and `write` repeat the `*_bytes` lines with times, and the
-                // `rename` variants are included in `rename`.
-                "read" | "write" => continue,
-                _ if name != "rename" && name.contains("rename") => continue,
-                _ => {}
-            }
-            activity.operations = activity.operations.saturating_add(samples);
-        }
-        activity
-    }
-}
-
 impl Source {
     /// Returns the name used on the command line, in the JSON and in metric labels.
     pub fn name(self) -> &'static str {
@@ -126,16 +98,26 @@ impl Source {
         })
     }
 
+    /// Returns whether the source computes rates from the counters of its previous reading.
+    pub fn uses_baseline(self) -> bool {
+        matches!(self, Self::Clients | Self::Jobs)
+    }
+
     /// Reads the source from the files under `root`. This can block forever.
     pub fn read(self, root: &Path) -> Reading {
+        self.read_since(root, &mut Baseline::default())
+    }
+
+    /// Like [`Self::read`], but also computes the rates since `baseline`, and updates it.
+    pub fn read_since(self, root: &Path, baseline: &mut Baseline) -> Reading {
         let parameters = Parameters::below(root);
         let mut metrics = Metrics::default();
         let mut facts = match self {
             Self::Host => host::read(&parameters, root, &mut metrics),
             Self::Disks => disks::read(&parameters, root),
             Self::Targets => targets::read(&parameters, root, &mut metrics),
-            Self::Clients => clients::read(&parameters, &mut metrics),
-            Self::Jobs => jobs::read(&parameters, &mut metrics),
+            Self::Clients => clients::read(&parameters, baseline, &mut metrics),
+            Self::Jobs => jobs::read(&parameters, baseline, &mut metrics),
             Self::Usage => usage::read(&parameters, &mut metrics),
             Self::Network => network::read(&parameters, root, &mut metrics),
             Self::Storage => storage::read(&parameters, root, &mut metrics),

@@ -1,0 +1,32 @@
+//! Passes the [`Baseline`] of a source from one reader process to the next.
+//!
+//! The server creates a file in memory, and each reader inherits it as its standard input. This needs no
+//! writable directory, and the server never handles the content.
+
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::fd::AsFd;
+
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use crate::ranking::Baseline;
+
+pub fn create() -> io::Result<File> {
+    Ok(memfd_create("baseline", MemfdFlags::CLOEXEC)?.into())
+}
+
+/// Runs in the reader process: loads the baseline, calls `read`, and stores the changed baseline.
+pub fn update<T>(read: impl FnOnce(&mut Baseline) -> T) -> io::Result<T> {
+    let mut file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let mut bytes = Vec::new();
+    file.rewind()?;
+    file.read_to_end(&mut bytes)?;
+    // Free each copy at once: the file also counts against the memory limit of the service.
+    file.set_len(0)?;
+    let mut baseline = Baseline::decode(&bytes);
+    drop(bytes);
+    let result = read(&mut baseline);
+    file.rewind()?;
+    baseline.write(file)?;
+    Ok(result)
+}

@@ -1,0 +1,58 @@
+//! Finds the uid in a job id, from the format in the parameter `jobid_name` (`jobid_interpret_string`,
+//! lustre/obdclass/jobid.c).
+
+/// Lustre's default `jobid_name`, and the format of `jobid_var=procname_uid`.
+pub const DEFAULT_FORMAT: &str = "%e.%u";
+
+/// The position of `%u` among the fields of a job id.
+#[derive(Debug, Clone, Copy)]
+pub struct UserField {
+    separator: char,
+    fields_before: usize,
+    fields_after: usize,
+    counts_from_start: bool,
+}
+
+impl UserField {
+    /// Returns `None` if `%u` is not a field of `format`.
+    pub fn of(format: &str) -> Option<Self> {
+        let (before, after) = format.split_once("%u")?;
+        let separator = before.chars().next_back().or(after.chars().next()).unwrap_or('.');
+        format.split(separator).any(|field| field == "%u").then(|| Self {
+            separator,
+            fields_before: before.matches(separator).count(),
+            fields_after: after.matches(separator).count(),
+            // Program names and full host names can contain the separator.
+            counts_from_start: after.contains("%e") || after.contains("%h"),
+        })
+    }
+
+    pub fn user(self, job_id: &str) -> Option<&str> {
+        let mut fields = job_id.split(self.separator);
+        let extra_fields = fields.clone().count().checked_sub(self.fields_before + 1 + self.fields_after)?;
+        let position = self.fields_before + if self.counts_from_start { 0 } else { extra_fields };
+        fields.nth(position).filter(|field| field.parse::<u32>().is_ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users() {
+        for (format, job_id, user) in [
+            ("%e.%u", "python3.11.500", Some("500")),
+            ("%e.%u", "8812345", None),
+            ("%e.%u", "wrf.exe", None),
+            ("%j:%u:%H", "8812345:500:n01", Some("500")),
+            ("%j.%u.%h", "8812345.500.n01.example.org", Some("500")),
+            ("%u-%e", "500-git-gc", Some("500")),
+            ("%u", "500", Some("500")),
+            ("%e.%p", "dd.4711", None),
+            ("%e.%u%p", "dd.5004711", None),
+        ] {
+            assert_eq!(UserField::of(format).and_then(|field| field.user(job_id)), user, "{format} {job_id}");
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! Ranks jobs, users and clients by their rates since the previous reading, without I/O.
+//!
+//! Every entry of every target is compared with the [`Baseline`], and the sums per user and per file system
+//! are computed before any list is shortened. A new job, a job that is spread over many targets and a user with
+//! many small jobs are therefore all ranked correctly.
+
+mod baseline;
+mod counts;
+#[cfg(test)]
+mod tests;
+mod top;
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::time::Duration;
+
+pub use baseline::Baseline;
+use baseline::TargetBaseline;
+use counts::{Counts, Rates};
+use serde_json::{Value, json};
+use top::Sums;
+
+use crate::formats::job_id::UserField;
+use crate::formats::job_stats::Entry;
+use crate::sources::MAX_BUSIEST_PER_TARGET;
+
+const MAX_RATES_PER_TARGET: usize = 20;
+const MAX_RATES_PER_FILE_SYSTEM: usize = 100;
+
+// These limits keep the observer below `MemoryMax` of its systemd unit.
+const MAX_BASELINE_BYTES: usize = 48 << 20;
+const MAX_ENTRIES_PER_TARGET: usize = 400_000;
+const MAX_ACTIVE_IDS: usize = 200_000;
+const MAX_ACTIVE_USERS: usize = 50_000;
+const MAX_CANDIDATES: usize = 2000;
+
+/// An entry can be read this long after the reading of its target has started.
+const READ_DELAY_SECONDS: f32 = 30.0;
+
+/// Ranks the entries of one reading of the `jobs` or `clients` source.
+#[derive(Debug)]
+pub struct Ranker {
+    before: Baseline,
+    next: Baseline,
+    free_baseline_bytes: usize,
+    user_field: Option<UserField>,
+    /// The sums over the targets of the current file system. `None` until one of them has rates.
+    file_system: Option<FileSystemSums>,
+}
+
+#[derive(Debug, Default)]
+struct FileSystemSums {
+    total: Rates,
+    ids: Sums<MAX_ACTIVE_IDS>,
+    users: Sums<MAX_ACTIVE_USERS>,
+}
+
+#[derive(Debug)]
+pub struct RankedTarget {
+    /// The busiest entries, each id once. Idle entries with the highest totals fill the list.
+    pub busiest: Vec<Entry>,
+    pub entry_count: usize,
+    /// Whether the target has more entries than the next reading can compute rates for.
+    pub exceeds_limit: bool,
+    /// The JSON of the target.
+    pub facts: Value,
+}
+
+impl Ranker {
+    pub fn new(before: Baseline, user_field: Option<UserField>) -> Self {
+        Self {
+            before,
+            next: Baseline::default(),
+            free_baseline_bytes: MAX_BASELINE_BYTES,
+            user_field,
+            file_system: None,
+        }
+    }
+
+    /// Ranks the entries of a target. `now` is the time on the monotonic clock.
+    ///
+    /// # Errors
+    /// Returns the first error in `entries`. The target then has no rates in the next reading either.
+    pub fn rank_target<E>(
+        &mut self,
+        target: &str,
+        now: Duration,
+        entries: impl Iterator<Item = Result<Entry, E>>,
+    ) -> Result<RankedTarget, E> {
+        let before = self.before.0.remove(target).filter(|before| before.read_at < now);
+        let interval = before.as_ref().map(|before| Interval {
+            counts: before.index(),
+            is_truncated: before.is_truncated,
+            seconds: (now - before.read_at).as_secs_f32(),
+        });
+        let mut next = TargetBaseline { read_at: now, ..TargetBaseline::default() };
+        let mut keys = Keys::default();
+        let mut candidates = Candidates::default();
+        let mut users = Sums::<MAX_ACTIVE_USERS>::default();
+        let mut total = Rates::default();
+        let mut entry_count = 0;
+        for entry in entries {
+            let entry = entry?;
+            entry_count += 1;
+            let key = keys.assign(&entry);
+            let counts = Counts::of(&entry.operations);
+            if entry_count <= MAX_ENTRIES_PER_TARGET && next.entries.len() < self.free_baseline_bytes {
+                next.push(key, &counts);
+            } else {
+                next.is_truncated = true;
+            }
+            let rates = interval.as_ref().and_then(|interval| interval.rates(key, &entry, &counts));
+            if let Some(rates) = rates.filter(|rates| rates.operations() > 0.0) {
+                let file_system = self.file_system.get_or_insert_default();
+                total.add(&rates);
+                file_system.ids.add(&entry.id, &rates);
+                if let Some(user) = self.user_field.and_then(|field| field.user(&entry.id)) {
+                    users.add(user, &rates);
+                    file_system.users.add(user, &rates);
+                }
+            }
+            candidates.add(entry, rates.unwrap_or_default());
+        }
+
+        let busiest = candidates.take_busiest();
+        let totals = busiest.iter().map(|(entry, _)| Counts::of(&entry.operations).to_json(&entry.id));
+        let mut facts = json!({ "target": target, "busiest": totals.collect::<Value>() });
+        if let Some(interval) = interval {
+            self.file_system.get_or_insert_default().total.add(&total);
+            let active =
+                busiest.iter().filter(|(_, rates)| rates.operations() > 0.0).take(MAX_RATES_PER_TARGET);
+            facts["current"] = json!({
+                "seconds": interval.seconds,
+                "total": total.summary(),
+                "top": active.map(|(entry, rates)| row(&entry.id, rates)).collect::<Value>(),
+                "users": users.top(MAX_RATES_PER_TARGET).map(|(id, rates)| row(id, rates)).collect::<Value>(),
+            });
+        }
+        let exceeds_limit = next.is_truncated;
+        self.free_baseline_bytes = self.free_baseline_bytes.saturating_sub(next.entries.len());
+        next.entries.shrink_to_fit();
+        self.next.0.insert(target.to_owned(), next);
+        let busiest = busiest.into_iter().map(|(entry, _)| entry).collect();
+        Ok(RankedTarget { busiest, entry_count, exceeds_limit, facts })
+    }
+
+    /// Returns the JSON of the sums over the targets since the last call, or `None` if none of them has rates.
+    pub fn finish_file_system(&mut self) -> Option<Value> {
+        let sums = self.file_system.take()?;
+        let detailed_row = |(id, rates): (&str, &Rates), user_field: Option<UserField>| {
+            let mut row = row(id, rates);
+            row["by_operation"] = rates.by_operation().into();
+            if let Some(user) = user_field.and_then(|field| field.user(id)) {
+                row["user"] = user.into();
+            }
+            row
+        };
+        let top = sums.ids.top(MAX_RATES_PER_FILE_SYSTEM).map(|sum| detailed_row(sum, self.user_field));
+        let users = sums.users.top(MAX_RATES_PER_FILE_SYSTEM).map(|sum| detailed_row(sum, None));
+        Some(
+            json!({ "total": sums.total.summary(), "top": top.collect::<Value>(), "users": users.collect::<Value>() }),
+        )
+    }
+
+    /// Returns the baseline for the next reading.
+    pub fn finish(self) -> Baseline {
+        self.next
+    }
+}
+
+fn row(id: &str, rates: &Rates) -> Value {
+    json!({ "id": id, "rates": rates.summary() })
+}
+
+/// The time since the previous reading of a target, and the counters at its start.
+struct Interval<'a> {
+    counts: baseline::Index<'a>,
+    is_truncated: bool,
+    seconds: f32,
+}
+
+impl Interval<'_> {
+    /// Returns `None` if the entry's counters at the start of the interval are unknown.
+    fn rates(&self, key: u64, entry: &Entry, counts: &Counts) -> Option<Rates> {
+        if let Some(rates) = self.counts.get(key).and_then(|before| counts.rates_since(&before, self.seconds))
+        {
+            return Some(rates);
+        }
+        // The previous reading may have missed an old entry. Its totals must not appear as a spike.
+        let is_new =
+            entry.elapsed_seconds.is_none_or(|elapsed| elapsed as f32 <= self.seconds + READ_DELAY_SECONDS);
+        counts.rates_since(&Counts::default(), self.seconds).filter(|_| is_new && !self.is_truncated)
+    }
+}
+
+/// Assigns each entry a key that is the same in the next reading. Different entries can print as the same id.
+/// Their start times, or else their order, tell them apart.
+#[derive(Default)]
+struct Keys {
+    occurrences: HashMap<u64, u64>,
+}
+
+impl Keys {
+    fn assign(&mut self, entry: &Entry) -> u64 {
+        let key = stable_hash((&entry.id, entry.start_time));
+        if self.occurrences.len() >= MAX_ENTRIES_PER_TARGET {
+            return key;
+        }
+        key.wrapping_add(*self.occurrences.entry(key).and_modify(|count| *count += 1).or_default())
+    }
+}
+
+/// Returns a hash that is the same in every process of this executable.
+fn stable_hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+}
+
+/// The entries that may be among the busiest of a target, by id.
+#[derive(Default)]
+struct Candidates(BTreeMap<String, (Entry, Rates)>);
+
+impl Candidates {
+    fn add(&mut self, entry: Entry, rates: Rates) {
+        if let Some((known, sum)) = self.0.get_mut(&entry.id) {
+            known.merge(entry);
+            sum.add(&rates);
+        } else if !entry.operations.is_empty() {
+            self.0.insert(entry.id.clone(), (entry, rates));
+        }
+        if self.0.len() >= MAX_CANDIDATES {
+            self.0 = self.take_busiest().into_iter().map(|kept| (kept.0.id.clone(), kept)).collect();
+        }
+    }
+
+    fn take_busiest(&mut self) -> Vec<(Entry, Rates)> {
+        let mut all: Vec<_> = std::mem::take(&mut self.0).into_values().collect();
+        let weight = |(entry, rates): &(Entry, Rates)| {
+            let [by_operations, by_bytes] = top::weights(rates);
+            let totals = Counts::of(&entry.operations);
+            [(by_operations, totals.operations()), (by_bytes, totals.bytes())]
+        };
+        let weights: Vec<_> = all.iter().map(weight).collect();
+        let busiest = top::busiest(&weights, MAX_BUSIEST_PER_TARGET);
+        busiest.into_iter().map(|index| std::mem::take(&mut all[index])).collect()
+    }
+}

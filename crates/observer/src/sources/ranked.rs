@@ -1,0 +1,46 @@
+//! The loop over the targets that the `jobs` and `clients` sources share.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+
+use crate::formats::job_id::UserField;
+use crate::parameters::Parameters;
+use crate::ranking::{Baseline, Ranker};
+use crate::reader::uptime;
+
+pub struct Target {
+    pub name: String,
+    /// `mdt` or `ost`.
+    pub component: &'static str,
+    /// The directory of the target's parameters.
+    pub directory: String,
+}
+
+/// Returns the JSON of a source and updates its baseline. `read_target` is called with the time on the
+/// monotonic clock, and returns the JSON of one target.
+pub fn read(
+    parameters: &Parameters,
+    baseline: &mut Baseline,
+    user_field: Option<UserField>,
+    mut read_target: impl FnMut(&Target, &mut Ranker, Duration) -> Option<Value>,
+) -> Value {
+    let mut by_file_system = BTreeMap::<String, Vec<Target>>::new();
+    for (component, kind) in [("mdt", "mdt"), ("ost", "obdfilter")] {
+        for name in parameters.names(kind) {
+            let Some((file_system, _)) = name.rsplit_once('-') else { continue };
+            let targets = by_file_system.entry(file_system.to_owned()).or_default();
+            targets.push(Target { directory: format!("{kind}/{name}"), name, component });
+        }
+    }
+    let mut ranker = Ranker::new(std::mem::take(baseline), user_field);
+    let mut targets = Vec::new();
+    let mut file_systems = Map::new();
+    for (name, members) in by_file_system {
+        targets.extend(members.iter().filter_map(|target| read_target(target, &mut ranker, uptime())));
+        file_systems.extend(ranker.finish_file_system().map(|sums| (name, sums)));
+    }
+    *baseline = ranker.finish();
+    json!({ "targets": targets, "file_systems": file_systems })
+}
