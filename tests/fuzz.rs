@@ -202,6 +202,7 @@ targets! {
     agent_answers
     storage_answers
     page_config
+    activity_record
     page_address
     observer_answer
 }

@@ -74,6 +74,7 @@ pub const TARGETS: &[Target] = &[
     ("agent_answers", agent::answers),
     ("storage_answers", observer::storage),
     ("page_config", observer::page_config),
+    ("activity_record", observer::activity_record),
     ("page_address", observer::page_address),
     ("observer_answer", observer::answer),
 ];

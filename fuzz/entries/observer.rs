@@ -2,12 +2,14 @@
 //! untrusted input.
 
 use coordinatool_observer::component::Component;
-use coordinatool_observer::ranking::{Baseline, Ranker};
 use coordinatool_observer::formats::{
     block_stat, changelog, histogram, job_id, job_stats, multipath, network, quota, recovery, stats, zpool,
 };
 use coordinatool_observer::metrics::{Family, Metrics};
 use coordinatool_observer::plugins;
+use coordinatool_observer::ranking::{Baseline, Ranker};
+use coordinatool_web::activity::ranking::Selection;
+use coordinatool_web::activity::record::Record;
 use coordinatool_web::address::Address;
 use coordinatool_web::config::Config;
 use coordinatool_web::site::Server;
@@ -104,6 +106,14 @@ pub fn page_address(data: &[u8]) {
     assert_eq!(Widget::of(&Address::new(&address.to_string())), Widget::of(&address));
     let range = coordinatool_web::time::range(&address, 1_800_000_000);
     assert!((60..=366 * 86_400).contains(&(range.end - range.start)));
+}
+
+/// Decodes the body of an activity history record, and checks that encoding it gives a valid record.
+pub fn activity_record(data: &[u8]) {
+    let Some(record) = Record::decode_body(data, Selection::All) else { return };
+    let slot = record.encode(256);
+    assert!(slot.len() <= 256);
+    assert_eq!(Record::decode(&slot, Selection::All).unwrap().encode(256), slot);
 }
 
 /// Returns whether a line has the form `name{label="text",...} number`, with every quote and backslash in a

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
@@ -12,7 +13,7 @@ use coordinatool_http_client::address::{self, HA_PORT, HSM_PORT};
 use crate::auth::Role;
 use crate::files::at;
 
-pub(crate) const KEYS: &str = "observe, observe_tls, ha, hsm, certificate, listen, https_certificate, https_key, proxy_socket, proxy_role";
+pub(crate) const KEYS: &str = "observe, observe_tls, reverse_dns, storm_rate, ha, hsm, certificate, listen, https_certificate, https_key, proxy_socket, proxy_role";
 /// The default port of the observer, which is also that of lustrefs-exporter.
 pub(crate) const OBSERVER_PORT: u16 = 32221;
 /// Maximum number of servers in all `observe` lines together.
@@ -51,6 +52,8 @@ pub struct Config {
     /// Observer addresses by server name.
     pub(crate) observe: BTreeMap<String, HostPort>,
     pub(crate) observe_tls: bool,
+    pub(crate) reverse_dns: bool,
+    pub(crate) storm_rate: Option<NonZeroU32>,
     /// One entry per cluster, with the addresses of all its managers.
     pub(crate) ha: BTreeSet<Vec<HostPort>>,
     /// One entry per file system, with the addresses of all its daemons.
@@ -111,6 +114,11 @@ impl Config {
                 value.split_whitespace().try_for_each(|word| self.add_servers(word.trim_matches(',')))?
             }
             "observe_tls" => self.observe_tls = parse_switch(value)?,
+            "reverse_dns" => self.reverse_dns = parse_switch(value)?,
+            "storm_rate" => {
+                let invalid = |_| format!("{value:?} is not a positive number of operations per second");
+                self.storm_rate = Some(value.parse().map_err(invalid)?);
+            }
             "ha" => {
                 for cluster in words() {
                     self.ha.insert(parse_peers(cluster, HA_PORT)?);

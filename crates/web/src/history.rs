@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
+use crate::activity::history::ActivityHistory;
 use crate::files::at;
 use crate::metrics::{Accumulator, Aggregation, Kind};
 
@@ -80,6 +81,8 @@ impl Grid {
 /// The history files in a state directory. Files are kept open, because one chart can read thousands of them.
 #[derive(Debug)]
 pub struct History {
+    /// The history of the busiest jobs, users and clients.
+    pub activity: ActivityHistory,
     directory: PathBuf,
     open: Mutex<HashMap<(Kind, String), Arc<Rings>>>,
 }
@@ -94,7 +97,7 @@ impl History {
         for kind in Kind::ALL {
             fs::create_dir_all(directory.join(kind.name())).map_err(at(&directory))?;
         }
-        Ok(Self { directory, open: Mutex::default() })
+        Ok(Self { activity: ActivityHistory::open(&directory)?, directory, open: Mutex::default() })
     }
 
     fn path(&self, kind: Kind, name: &str) -> PathBuf {

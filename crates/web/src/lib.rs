@@ -11,6 +11,7 @@
 //! Items are public only for this crate's binary, tests and benchmark.
 
 mod actions;
+pub mod activity;
 pub mod address;
 mod alerts;
 mod auth;

@@ -2,6 +2,7 @@
 
 use coordinatool_hsm_core::ops::FidText;
 
+use crate::activity::Actor;
 use crate::address::Address;
 use crate::natural_order::NaturalKey;
 use crate::site::Site;
@@ -26,7 +27,7 @@ impl Hit {
 }
 
 /// Returns the objects whose names contain all words of the query, ignoring case. Exact matches come first.
-pub fn by_name(site: &Site, query: &str) -> Vec<Hit> {
+pub fn by_name(site: &Site, actors: impl IntoIterator<Item = Actor>, query: &str) -> Vec<Hit> {
     let mut words: Vec<_> = query.split_whitespace().map(str::to_lowercase).collect();
     words.sort_unstable();
     words.dedup();
@@ -35,7 +36,13 @@ pub fn by_name(site: &Site, query: &str) -> Vec<Hit> {
     }
     let matches =
         |hit: &Hit| words.iter().all(|word| hit.names().any(|name| name.to_lowercase().contains(word)));
-    let mut hits: Vec<_> = objects(site).filter(matches).collect();
+    let actors = actors.into_iter().map(|actor| Hit {
+        kind: actor.kind.title(),
+        aliases: site.names.get(&actor).into_iter().collect(),
+        page: actor.page(),
+        name: actor.id,
+    });
+    let mut hits: Vec<_> = objects(site).chain(actors).filter(matches).collect();
     hits.sort_by_cached_key(|hit| (!hit.is_exact(query), NaturalKey::of(&hit.name)));
     hits
 }
@@ -90,7 +97,7 @@ mod tests {
             ("oss3", ""),
             (" ", ""),
         ] {
-            let names: Vec<_> = by_name(&site, query).into_iter().map(|hit| hit.name).collect();
+            let names: Vec<_> = by_name(&site, [], query).into_iter().map(|hit| hit.name).collect();
             assert_eq!(names.join(" "), wanted, "{query}");
         }
     }

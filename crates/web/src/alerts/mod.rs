@@ -1,6 +1,7 @@
 //! The combined alert list. [`rules`] detects the alerts, and the [`Ledger`] stores when each was raised and
 //! who has acknowledged it.
 
+mod activity;
 mod fault;
 mod health;
 mod outage;

@@ -48,6 +48,7 @@ pub fn find(site: &Site) -> Vec<Alert> {
     }
     found.extend(super::storage::find(site));
     found.extend(super::health::find(site));
+    found.extend(super::activity::find(site));
     let is_complete = site.is_complete();
     for target in site.targets.values().filter(|target| is_complete || !target.server.is_empty()) {
         found.extend(target_alerts(site, target).into_iter().map(|alert| alert.of([&*target.file_system])));

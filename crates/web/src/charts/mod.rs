@@ -116,6 +116,21 @@ fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     all
 }
 
+/// Renders named series as stacked areas, colored by their position.
+pub fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Markup {
+    if named.iter().flat_map(|(_, values)| values).all(|value| value.is_nan()) {
+        return html! { p.empty { "No data for this time range." } };
+    }
+    let all = named.iter().take(MAX_SERIES).enumerate().map(|(color, (name, values))| Series {
+        color,
+        name: name.clone(),
+        group: "",
+        values,
+        mean: 0.0,
+    });
+    line::chart(&all.collect::<Vec<_>>(), unit, grid, true)
+}
+
 fn bars(all: &[Series<'_>], unit: Unit, page: &Address) -> Markup {
     let top = unit.round_up(Aggregation::Max.of(all.iter().map(|series| series.mean)));
     html! {

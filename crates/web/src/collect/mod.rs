@@ -22,6 +22,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 pub use state::{Snapshot, State};
 
+use crate::activity::names::Names;
 use crate::config::Config;
 use crate::history::History;
 use crate::site::report;
@@ -56,7 +57,10 @@ pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io:
     // alert.
     let known =
         history.targets().filter_map(|name| Target::new(report::Target { name, ..Default::default() }));
+    let names = Names::start(config.reverse_dns)?;
     state.change(|site| {
+        site.names = names;
+        site.storms.min_rate = config.storm_rate;
         site.targets.extend(known.map(|target| (target.name().to_owned(), target.into())));
         site.recorded = crate::time::now();
     });

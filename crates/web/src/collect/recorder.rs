@@ -7,6 +7,7 @@ use std::time::Duration;
 use coordinatool_tls::pki::Endpoint;
 
 use super::State;
+use crate::activity;
 use crate::history::{Grid, History, SLOT_SECONDS};
 use crate::metrics::Kind;
 use crate::site::{ConnectionState, Site, daemon};
@@ -32,6 +33,8 @@ pub fn run(state: &State, history: &History, tls: Option<&Endpoint>) {
         let snapshot = state.snapshot();
         let end = now() / SLOT_SECONDS * SLOT_SECONDS;
         let result = record(&snapshot.site, &before.site, history, end.saturating_sub(SLOT_SECONDS));
+        let result =
+            result.and(activity::recorder::record(&snapshot.site, &before.site, &history.activity, now()));
         state.set_internal_problem(
             "history",
             result.err().map(|error| format!("cannot write the metric history: {error}")),
@@ -41,6 +44,7 @@ pub fn run(state: &State, history: &History, tls: Option<&Endpoint>) {
         // Advance `recorded` only after all files are written. A partially written slot would show as a dip
         // in the charts.
         state.change(|site| site.recorded = end);
+        activity::names::prefetch(&snapshot.site);
         before = snapshot;
     }
 }

@@ -29,6 +29,7 @@ pub use listen::listen;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use crate::activity::ActorKind;
 use crate::address::Address;
 use crate::auth::{Accounts, LoginLimits, Role, Sessions};
 use crate::cache::Cache;
@@ -139,6 +140,9 @@ fn router(app: App) -> Router {
         .route("/alerts", page(pages::alerts::page))
         .route("/events", page(pages::events::page))
         .route("/jobs", page(pages::jobs::page))
+        .route("/job", page(|view| pages::actor::page(view, ActorKind::Job)))
+        .route("/user", page(|view| pages::actor::page(view, ActorKind::User)))
+        .route("/client", page(|view| pages::actor::page(view, ActorKind::Client)))
         .route("/requests", get(action::requests))
         .route("/order", get(action::preview).post(action::submit))
         .route("/alert", get(|call| live::form(call, pages::alerts::form)).post(edit::alert))

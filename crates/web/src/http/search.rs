@@ -9,6 +9,7 @@ use coordinatool_system::program::{self, Keep};
 use super::guard::Call;
 use super::live::static_page;
 use super::{HandlerResult, work};
+use crate::activity::scope::known_actors;
 use crate::auth::Role;
 use crate::{pages, search};
 
@@ -18,7 +19,8 @@ const MAX_LFS_OUTPUT_BYTES: usize = 8192;
 /// Handles `GET /search?find=`. If the query is the full name of exactly one object, redirects to its page.
 pub async fn page(call: Call) -> HandlerResult {
     let (mut hits, call) = work(call.app.rendering.clone(), move || {
-        Ok((search::by_name(&call.snapshot.site, query(&call)), call))
+        let actors = known_actors(&call.snapshot.site, &call.app.history.activity);
+        Ok((search::by_name(&call.snapshot.site, actors, query(&call)), call))
     })
     .await?;
     let query = query(&call).to_owned();

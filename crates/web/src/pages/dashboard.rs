@@ -38,6 +38,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
                 @if view.role >= Role::Operator { a.button href=(Address::of("/dashboard", name)) { "Edit" } }
             }
         }
+        (view.load_in_range(""))
         div.grid { @for widget in widgets.filter(|widget| !is_idle(widget)) { (view.widget(&widget)) } }
     };
     Some(Page::new("Dashboard", content))

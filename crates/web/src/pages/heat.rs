@@ -34,6 +34,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             }
         } @else {
             div.row { (view.file_system_choice()) (view.range_choice()) }
+            (view.load_in_range(view.address.get("only")))
             (view.widget(&view.address.with("figure", metric).with("chart", chart).with("by", "target")))
         }
     };

@@ -5,74 +5,73 @@ use std::collections::HashMap;
 use maud::{Markup, html};
 
 use super::parts::{choice, link, or_dash};
+use super::rankings::{Measure, OPERATIONS, THROUGHPUT, Timing, chart};
 use super::{Page, View};
-use crate::site::activity::{Rates, user_of};
+use crate::activity::ActorKind;
+use crate::activity::ranking::{Ranking, Selection};
+use crate::activity::scope::{Past, Scope};
 use crate::time::format_time;
-use crate::units::Unit;
+
+const MAX_CHART_JOBS: usize = 9;
+const ORDERS: [(&str, &str); 3] =
+    [("", "Rank by largest share"), ("operations", "By operations"), ("bytes", "By throughput")];
 
 pub fn page(view: &View<'_>) -> Option<Page> {
+    let only = view.address.get("only");
+    let scope = Scope::new(view.site, only);
+    let timing = view.timing(Timing::Current);
+    let past = view.past(&scope, ActorKind::Job, Selection::WithoutDetails);
     let content = html! {
+        (view.alerts_about(|alert| alert.page.starts_with("/job?") && scope.targets.iter().any(|target| target.name() == alert.subject)))
+        div.row { (view.file_system_choice()) (view.range_choice()) }
+        div.grid.wide { @for measure in [OPERATIONS, THROUGHPUT] { (chart_by_job(view, &past, &measure)) } }
         div.row {
-            (view.file_system_choice())
-            (choice(view.address, "sort", view.address.get("sort"), [("", "Sort by throughput"), ("operations", "Sort by operations")]))
-            p.note { "Rates over the last minute, from the 100 busiest jobs and clients on each target." }
+            (choice(view.address, "sort", view.address.get("sort"), ORDERS))
+            (view.timing_choice(&scope, timing))
         }
         div.grid.wide {
-            (top(view, ["Top jobs", "Job"], "jobs", |job| Some(job)))
-            (top(view, ["Top users", "UID"], "jobs", user_of))
-            (top(view, ["Top clients", "NID"], "clients", |nid| Some(nid)))
-            (evictions(view))
+            @for kind in ActorKind::ALL { (view.ranking_table(kind, view.ranking(&scope, kind, timing))) }
+            (evictions(view, &scope))
         }
         p.note {
-            "Lustre collects job statistics only if " code { "jobid_var" }
-            " is set. Users can be identified only if job ids end with " code { ".%u" } ", as they do with " code { "procname_uid" } "."
+            "Current rates are averages over each server's last reported minute. Lustre collects job statistics only if "
+            code { "jobid_var" } " is set. Users can be identified only if job ids contain " code { "%u" }
+            ", as they do with " code { "procname_uid" } "."
         }
     };
-    Some(Page::new("Users and jobs", content))
+    let title =
+        if only.is_empty() { "Users and jobs".to_owned() } else { format!("Users and jobs on {only}") };
+    Some(Page::new(title, content))
 }
 
-/// Renders a ranking of `source`, summed over all servers. `key` maps each job id or NID to the row that it
-/// counts for.
-fn top(view: &View<'_>, [title, column]: [&str; 2], source: &str, key: fn(&str) -> Option<&str>) -> Markup {
-    let only = view.address.get("only");
-    let mut sums = HashMap::<&str, Rates>::new();
-    for server in view.site.servers.values().filter(|server| server.is_fresh(source)) {
-        for ((file_system, id), rates) in
-            if source == "jobs" { &server.jobs.rates } else { &server.clients.rates }
-        {
-            if let Some(key) = key(id).filter(|_| only.is_empty() || only == file_system) {
-                sums.entry(key).or_default().iter_mut().zip(rates).for_each(|(sum, rate)| *sum += rate);
-            }
-        }
-    }
-    let by_operations = view.address.get("sort") == "operations";
-    let weight = |[operations, read, written]: Rates| if by_operations { operations } else { read + written };
-    let mut rows: Vec<_> = sums.into_iter().collect();
-    rows.sort_unstable_by(|one, other| weight(other.1).total_cmp(&weight(one.1)).then(one.0.cmp(other.0)));
-    view.table(title, &[column, "#Operations", "#Read", "#Write"]).short().of(
-        rows,
-        |(id, _)| (*id).to_owned(),
-        |(id, [operations, read, written])| {
-            html! {
-                th { (id) }
-                td.number { (Unit::PerSecond.show(*operations)) }
-                td.number { (Unit::BytesPerSecond.show(*read)) }
-                td.number { (Unit::BytesPerSecond.show(*written)) }
-            }
-        },
-    )
+fn chart_by_job(view: &View<'_>, past: &Past, measure: &Measure) -> Markup {
+    let grid = view.activity_grid();
+    // Both charts show the same jobs, so that a job has one color.
+    let average = past.average().unwrap_or_default();
+    let jobs: Vec<_> = average.rows.iter().take(MAX_CHART_JOBS).map(|row| &*row.id).collect();
+    let rate = |ranking: &Ranking, job: &str| ranking.row(job).map_or(0.0, |row| (measure.of)(row.rates));
+    let mut series: Vec<_> = jobs
+        .iter()
+        .map(|job| ((*job).to_owned(), past.series(&grid, |ranking| rate(ranking, job))))
+        .collect();
+    let others = past.series(&grid, |ranking| {
+        let total = (measure.of)(ranking.total);
+        let rest = total - jobs.iter().map(|job| rate(ranking, job)).sum::<f32>();
+        // A smaller rest is a rounding error.
+        if rest > total / 10_000.0 { rest } else { 0.0 }
+    });
+    series.push(("other jobs".to_owned(), others));
+    chart(&format!("{} by job", measure.title), &series, measure.unit, &grid)
 }
 
-fn evictions(view: &View<'_>) -> Markup {
-    let only = view.address.get("only");
+fn evictions(view: &View<'_>, scope: &Scope<'_>) -> Markup {
     let last: HashMap<_, _> = view
         .events
         .iter()
         .filter(|event| event.what == "evicted")
         .map(|event| (&*event.subject, event.at))
         .collect();
-    let targets = view.site.targets.values().filter(|target| only.is_empty() || target.file_system == only);
-    let mut rows: Vec<_> = targets.filter(|target| target.facts.evictions > Some(0)).collect();
+    let mut rows: Vec<_> = scope.targets.iter().filter(|target| target.facts.evictions > Some(0)).collect();
     rows.sort_by_key(|target| std::cmp::Reverse((last.get(target.name()), target.facts.evictions)));
     view.table("Evictions", &["Target", "Server", "#Evictions since mount", "Last eviction"]).short().of(
         rows,

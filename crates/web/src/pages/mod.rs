@@ -2,6 +2,7 @@
 
 pub mod accounts;
 pub mod action;
+pub mod actor;
 pub mod alerts;
 pub mod commands;
 pub mod configure;
@@ -20,6 +21,7 @@ mod markup;
 mod navigation;
 mod parts;
 pub mod quotas;
+mod rankings;
 pub mod requests;
 pub mod search;
 pub mod servers;

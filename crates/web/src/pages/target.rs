@@ -45,6 +45,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         }
         (target_health::comparison(view, target))
         (view.widgets(name, &metrics))
+        (view.top_of_target(name))
         (volumes(view, &[target]))
         (storage::of_target(view, target))
         (target_health::io_sizes(&[target]))

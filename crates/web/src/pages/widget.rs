@@ -64,6 +64,7 @@ impl View<'_> {
     pub(super) fn widgets(&self, only: &str, metrics: &[&str]) -> Markup {
         html! {
             div.row { (self.range_choice()) }
+            (self.load_in_range(only))
             div.grid.wide[metrics.len() == 4] {
                 @for metric in metrics {
                     (self.widget(&Address::new(&format!("?figure={metric}&by=site")).with("only", only)))
@@ -156,6 +157,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         div.card { (get_form(&Address::new("/widget").with_parameters_from(RANGE_PARAMETERS, view.address), fields)) }
         div.row { (view.range_choice()) }
         (view.widget(&own))
+        (view.load_in_range(view.address.get("only")))
         p.row {
             @if view.role >= Role::Operator {
                 a.button href=(Address::new("/dashboard").with("do", "add").with("widget", &own)) {

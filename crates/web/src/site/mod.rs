@@ -11,6 +11,7 @@ pub(crate) mod quotas;
 pub(crate) mod report;
 mod server;
 pub(crate) mod storage;
+pub(crate) mod storms;
 pub(crate) mod target;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -29,6 +30,7 @@ use self::daemon::Daemon;
 use self::manager::Manager;
 use self::report::Pacemaker;
 use self::target::{State, Target};
+use crate::activity::names::Names;
 use crate::address::Address;
 use crate::events::{Event, Subsystem};
 
@@ -55,6 +57,9 @@ pub(crate) struct Site {
     pub daemons: BTreeMap<String, Daemon>,
     /// The growth of each OST's used space over the last week, in bytes per second.
     pub growth: Arc<HashMap<String, f64>>,
+    pub storms: storms::Storms,
+    /// The cached names of users and clients.
+    pub names: Names,
     /// The time up to which the history has been written.
     pub recorded: u64,
     /// Internal problems of the web UI, by affected part, such as `history` or `certificate`.
@@ -100,6 +105,7 @@ impl Site {
             let before = self.targets.insert(id.clone(), target.clone());
             events.extend(before.and_then(|before| target.recovery_event(&before)));
         }
+        self.storms.update(name, &server);
         self.servers.insert(name.to_owned(), server);
         events
     }

@@ -168,29 +168,6 @@ pub struct Recovery {
     pub total_clients: Option<u64>,
 }
 
-/// The data of the `jobs` and `clients` sources.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Busiest {
-    pub targets: Vec<BusiestOfTarget>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct BusiestOfTarget {
-    pub target: String,
-    pub clients: Option<f64>,
-    pub busiest: Vec<Counters>,
-}
-
-#[derive(Debug, Deserialize)]
-pub struct Counters {
-    pub id: String,
-    pub operations: u64,
-    pub read_bytes: u64,
-    pub write_bytes: u64,
-}
-
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Network {

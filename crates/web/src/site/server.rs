@@ -114,8 +114,10 @@ impl Server {
                             self.disks.next(from_str(facts.get())?, read_at, seconds.is_some()).into()
                     }
                     "usage" => next.quotas = from_str(facts.get())?,
-                    "jobs" => next.jobs = self.jobs.next(from_str(facts.get())?, seconds).into(),
-                    "clients" => next.clients = self.clients.next(from_str(facts.get())?, seconds).into(),
+                    "jobs" | "clients" => {
+                        let activity = if part == "jobs" { &mut next.jobs } else { &mut next.clients };
+                        *activity = activity.next(&part, from_str(facts.get())?, read_at, seconds).into();
+                    }
                     "network" => next.network = from_str(facts.get())?,
                     "storage" => next.storage = from_str(facts.get())?,
                     "cluster" => next.pacemaker = from_str(facts.get())?,

@@ -4,6 +4,7 @@
 mod access;
 mod accessibility;
 mod actions;
+mod activity;
 mod configure;
 mod daemons;
 mod false_alarms;

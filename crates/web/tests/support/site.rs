@@ -19,6 +19,7 @@ use harness::{
 };
 use parking_lot::Mutex;
 
+use super::job_files;
 use super::lustre_files::{Target, load, write};
 use super::page::WebUi;
 use super::{logged, program, spawn};
@@ -28,7 +29,7 @@ pub const HOSTS: [&str; 4] = ["mds1", "mds2", "oss1", "oss2"];
 /// The home host of each group is the entry of `HOSTS` with the same index.
 pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OST0000", "testfs0-OST0001"];
 /// A name and a URL for each type of page.
-pub const PAGES: [(&str, &str); 18] = [
+pub const PAGES: [(&str, &str); 21] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
     ("heat", "/heat"),
@@ -45,6 +46,9 @@ pub const PAGES: [(&str, &str); 18] = [
     ("configure", "/configure"),
     ("commands", "/commands"),
     ("jobs", "/jobs"),
+    ("job", "/job?name=wrf.exe.1041"),
+    ("user", "/user?name=1041"),
+    ("client", "/client?name=10.1.0.2@o2ib"),
     ("events", "/events"),
     ("alerts", "/alerts"),
 ];
@@ -247,6 +251,12 @@ impl Servers {
 
     fn write_history(&self, history: &History) {
         let end = now();
+        job_files::write_history(
+            &history.activity,
+            &self.targets,
+            &job_files::site_jobs(self.plan.text),
+            end,
+        );
         for at in
             (end - self.plan.hours * 3600..end - 3600).step_by(300).chain((end - 3600..end + 30).step_by(10))
         {
@@ -292,15 +302,7 @@ impl Servers {
                 self.all.iter().find(|server| active.contains(&(target.name.clone(), server.name.clone())));
             target.place(host.map(|host| host.root.clone()), now());
         }
-        let jobs = [
-            self.plan.text,
-            "wrf.exe.1041",
-            "python3.1041",
-            "gmx_mpi.2210",
-            "bwa.3307",
-            "rsync.0",
-            "find.2210",
-        ];
+        let jobs = job_files::site_jobs(self.plan.text);
         self.targets.iter_mut().for_each(|target| target.work(now(), seconds, &jobs));
         for Server { name, address, root, observer, ticks: [busy, idle] } in &mut self.all {
             let load = load(name, now());

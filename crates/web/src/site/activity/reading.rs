@@ -1,0 +1,125 @@
+//! The JSON of the observer's `jobs` and `clients` sources (`docs/web/jobs.md`).
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde::Deserialize;
+
+use crate::activity::ranking::Rates;
+use crate::site::target::split_name;
+
+/// The observer lists at most this many totals per target, so a list of this length may be truncated.
+const OBSERVER_LIST_LIMIT: usize = 100;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Reading {
+    pub targets: Vec<TargetReading>,
+    /// `None` if the observer is too old to compute rates.
+    pub file_systems: Option<BTreeMap<String, Current>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct TargetReading {
+    pub target: String,
+    pub clients: Option<f64>,
+    pub busiest: Vec<Totals>,
+    pub current: Option<Current>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Totals {
+    id: String,
+    operations: u64,
+    read_bytes: u64,
+    write_bytes: u64,
+}
+
+/// The rates since the observer's previous reading.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Current {
+    pub seconds: f64,
+    pub total: Rates,
+    pub top: Vec<Entry>,
+    pub users: Vec<Entry>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Entry {
+    pub id: String,
+    pub rates: Rates,
+    pub user: Option<String>,
+    pub by_operation: BTreeMap<String, f32>,
+}
+
+impl Reading {
+    /// Fills in the rates for an older observer, which reports only the highest totals.
+    pub fn compute_rates(&mut self, before: &[TargetReading], seconds: f64) {
+        let mut by_file_system = BTreeMap::<&str, Vec<_>>::new();
+        for now in &mut self.targets {
+            let Some(before) = before.iter().find(|before| before.target == now.target) else { continue };
+            let Some((_, file_system)) = split_name(&now.target) else { continue };
+            let rates = rates_between(&before.busiest, &now.busiest, seconds);
+            now.current = Some(Current::of(&rates, seconds));
+            by_file_system.entry(file_system).or_default().extend(rates);
+        }
+        let sums =
+            by_file_system.into_iter().map(|(name, rates)| (name.to_owned(), Current::of(&rates, seconds)));
+        self.file_systems = Some(sums.collect());
+    }
+}
+
+fn rates_between<'a>(before: &[Totals], now: &'a [Totals], seconds: f64) -> Vec<(&'a str, Rates)> {
+    // An id that was missing from a complete list is new, so its counters started at 0. An id that was missing
+    // from a truncated list may have been active for days, so its rate is unknown.
+    let unlisted = (before.len() < OBSERVER_LIST_LIMIT).then_some(&[0; 3]);
+    let before = totals_by_id(before);
+    let rates = totals_by_id(now).into_iter().filter_map(|(id, now)| {
+        let before = before.get(id).or(unlisted)?;
+        let [operations, read_bytes, write_bytes] = std::array::from_fn(|column| {
+            (now[column].saturating_sub(before[column]) as f64 / seconds) as f32
+        });
+        (operations > 0.0).then_some((id, Rates { operations, read_bytes, write_bytes }))
+    });
+    rates.collect()
+}
+
+fn totals_by_id(list: &[Totals]) -> HashMap<&str, [u64; 3]> {
+    let mut sums = HashMap::<&str, [u64; 3]>::new();
+    for totals in list {
+        let counts = [totals.operations, totals.read_bytes, totals.write_bytes];
+        for (sum, count) in sums.entry(&totals.id).or_default().iter_mut().zip(counts) {
+            *sum = sum.saturating_add(count);
+        }
+    }
+    sums
+}
+
+impl Current {
+    fn of(all: &[(&str, Rates)], seconds: f64) -> Self {
+        let mut total = Rates::default();
+        all.iter().for_each(|(_, rates)| total.add_weighted(*rates, 1.0));
+        let sum_by = |key: fn(&str) -> Option<&str>| {
+            let mut sums = BTreeMap::<&str, Rates>::new();
+            for (id, rates) in all.iter().filter_map(|(id, rates)| Some((key(id)?, *rates))) {
+                sums.entry(id).or_default().add_weighted(rates, 1.0);
+            }
+            let entry = |(id, rates): (&str, Rates)| Entry {
+                id: id.to_owned(),
+                rates,
+                user: user_of(id).map(str::to_owned),
+                ..Entry::default()
+            };
+            sums.into_iter().map(entry).collect()
+        };
+        Self { seconds, total, top: sum_by(|id| Some(id)), users: sum_by(user_of) }
+    }
+}
+
+/// Returns the uid from a job id that ends with `.%u`, as Lustre's default format does (`obd_jobid_name`,
+/// lustre/obdclass/jobid.c).
+fn user_of(job: &str) -> Option<&str> {
+    job.rsplit_once('.').map(|(_, user)| user).filter(|user| user.parse::<u32>().is_ok())
+}

@@ -1,0 +1,149 @@
+//! Detects metadata storms: one job that sends most of an MDT's operations, at a high rate.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::Server;
+use super::activity::{KEPT_SECONDS, Window};
+use super::target::Target;
+use crate::activity::ActorKind;
+use crate::activity::ranking::Row;
+use crate::metrics::{Aggregation, Kind};
+
+/// Operations per second. A single process waits for each reply, so it would need round trips below 50 µs to
+/// reach this rate.
+const DEFAULT_MIN_RATE: u32 = 20_000;
+const MIN_SHARE: f32 = 0.5;
+/// A rise of an MDT's rate is attributed to a job if it lasts for this many readings, and the job has sent
+/// [`MIN_EXPLAINED_PART`] of the added operations. The rest allows for the error of the onset.
+const MIN_LASTING_SAMPLES: usize = 2;
+const MIN_EXPLAINED_PART: f32 = 0.75;
+/// If a window contains less of a rise, any job could account for it.
+const MIN_OBSERVED_SECONDS: u64 = 20;
+/// A storm lasts until its rate or share falls below this fraction of the threshold.
+const CLEAR_FACTOR: f32 = 0.5;
+
+#[derive(Debug, Clone)]
+pub struct Storm {
+    pub job: Arc<str>,
+    pub user: Option<u32>,
+    /// Operations per second.
+    pub rate: f32,
+    /// The job's fraction of the MDT's operations.
+    pub share: f32,
+    pub onset: u64,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Storms {
+    /// `storm_rate` in `web.conf`.
+    pub min_rate: Option<NonZeroU32>,
+    /// By server name, and then by MDT name.
+    mdts: BTreeMap<String, BTreeMap<String, Mdt>>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Mdt {
+    /// The MDT's own recent operation rates, by the end of their interval. They are more frequent than job
+    /// statistics, and include requests without a job id.
+    rates: BTreeMap<u64, f32>,
+    storm: Option<Storm>,
+}
+
+impl Storms {
+    pub fn update(&mut self, name: &str, server: &Server) {
+        let min_rate = self.min_rate.map_or(DEFAULT_MIN_RATE, NonZeroU32::get) as f32;
+        let mut before = self.mdts.remove(name).unwrap_or_default();
+        for target in server.targets.values().filter(|target| target.kind == Kind::Mdt) {
+            let mut mdt = before.remove(target.name()).unwrap_or_default();
+            mdt.rates.insert(target.read_at, target.metric("operations"));
+            mdt.rates.retain(|at, rate| at + KEPT_SECONDS > target.read_at && !rate.is_nan());
+            mdt.storm = mdt.detect(target, server, min_rate);
+            self.mdts.entry(name.to_owned()).or_default().insert(target.name().to_owned(), mdt);
+        }
+    }
+
+    /// Returns the current storms, each with the name of its MDT.
+    pub fn all(&self) -> impl Iterator<Item = (&str, &Storm)> {
+        self.mdts.values().flatten().filter_map(|(name, mdt)| Some((name.as_str(), mdt.storm.as_ref()?)))
+    }
+}
+
+impl Mdt {
+    fn detect(&self, target: &Target, server: &Server, min_rate: f32) -> Option<Storm> {
+        let window = server.current_window(ActorKind::Job)?;
+        let ranking = window.targets.get(target.name())?;
+        let previous =
+            server.jobs.previous(ActorKind::Job).and_then(|window| window.targets.get(target.name()));
+        let storms = ranking.rows.iter().filter_map(|job| {
+            let previous_rate =
+                previous.map(|ranking| ranking.row(&job.id).map_or(0.0, |row| row.rates.operations));
+            let storm = self.measure(job, previous_rate, ranking.total.operations, window)?;
+            let factor = if self.storm_of(job).is_some() { CLEAR_FACTOR } else { 1.0 };
+            (storm.rate >= min_rate * factor && storm.share >= MIN_SHARE * factor).then_some(storm)
+        });
+        let storm = storms.max_by(|a, b| a.rate.total_cmp(&b.rate))?;
+        let user = window.file_systems.get(&target.file_system).and_then(|sums| sums.row(&storm.job)?.user);
+        Some(Storm { user, ..storm })
+    }
+
+    fn storm_of(&self, job: &Row) -> Option<&Storm> {
+        self.storm.as_ref().filter(|storm| storm.job == job.id)
+    }
+
+    /// Estimates the load of a job. Returns `None` if the MDT's own statistics contradict it.
+    fn measure(
+        &self,
+        job: &Row,
+        previous_rate: Option<f32>,
+        rate_of_all_jobs: f32,
+        window: &Window,
+    ) -> Option<Storm> {
+        let average = job.rates.operations;
+        // The MDT's own rates are NaN if they are unknown. The comparison and `max` then ignore them.
+        if Aggregation::Max.of(self.rates_in(window.time.start..u64::MAX)) < average / 2.0 {
+            return None;
+        }
+        let total = Aggregation::Mean.of(self.rates_in(window.time.clone())).max(rate_of_all_jobs);
+        let onset = self
+            .storm_of(job)
+            .map(|storm| storm.onset)
+            .or_else(|| self.rise(window, average))
+            .unwrap_or(window.time.start);
+        let since_onset = previous_rate.and_then(|previous| {
+            Some(previous + self.explained_rise(onset, &window.time, average - previous)?)
+        });
+        let rate = since_onset.map_or(average, |rate| rate.max(average));
+        Some(Storm { job: job.id.clone(), user: None, rate, share: rate / (total - average + rate), onset })
+    }
+
+    /// The average over a window understates a job that started within it, and the next window comes a
+    /// minute later. Returns the lasting rise of the MDT's own rate, if the `increase` of the job's average
+    /// accounts for it.
+    fn explained_rise(&self, onset: u64, window: &Range<u64>, increase: f32) -> Option<f32> {
+        // The intervals next to the onset contain a part of the rise.
+        let (_, before) = self.rates.range(..onset).next_back()?;
+        let after: Vec<_> = self.rates_in(onset..u64::MAX).skip(1).take(MIN_LASTING_SAMPLES).collect();
+        let rise = after.iter().copied().reduce(f32::min)? - before;
+        let added_operations =
+            rise * window.end.checked_sub(onset).filter(|seconds| *seconds >= MIN_OBSERVED_SECONDS)? as f32;
+        let job_operations = increase * (window.end - window.start) as f32;
+        let is_explained = job_operations >= added_operations * MIN_EXPLAINED_PART;
+        (after.len() == MIN_LASTING_SAMPLES && is_explained).then_some(rise)
+    }
+
+    fn rates_in(&self, time: Range<u64>) -> impl Iterator<Item = f32> {
+        self.rates.range(time.start + 1..).take_while(move |(at, _)| **at <= time.end).map(|(_, rate)| *rate)
+    }
+
+    /// Returns the last time before the MDT's peak at which its rate was too low to include the storm.
+    fn rise(&self, window: &Window, job_rate: f32) -> Option<u64> {
+        let (peak_at, _) = self.rates.range(window.time.start..).max_by(|a, b| a.1.total_cmp(b.1))?;
+        let earlier = self.rates.range(..*peak_at);
+        let limit = earlier.clone().map(|(_, rate)| *rate).reduce(f32::min)? + job_rate / 2.0;
+        let (at, _) = earlier.rev().find(|(_, rate)| **rate < limit)?;
+        (self.rates[peak_at] >= limit).then_some(*at)
+    }
+}
