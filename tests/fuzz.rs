@@ -203,6 +203,7 @@ targets! {
     storage_answers
     page_config
     activity_record
+    journal_entry
     page_address
     observer_answer
 }

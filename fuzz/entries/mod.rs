@@ -75,6 +75,7 @@ pub const TARGETS: &[Target] = &[
     ("storage_answers", observer::storage),
     ("page_config", observer::page_config),
     ("activity_record", observer::activity_record),
+    ("journal_entry", observer::journal_entry),
     ("page_address", observer::page_address),
     ("observer_answer", observer::answer),
 ];

@@ -5,6 +5,7 @@ use coordinatool_observer::component::Component;
 use coordinatool_observer::formats::{
     block_stat, changelog, histogram, job_id, job_stats, multipath, network, quota, recovery, stats, zpool,
 };
+use coordinatool_observer::logs::entry::{Entry, MAX_TEXT_BYTES, Stream};
 use coordinatool_observer::metrics::{Family, Metrics};
 use coordinatool_observer::plugins;
 use coordinatool_observer::ranking::{Baseline, Ranker};
@@ -12,6 +13,7 @@ use coordinatool_web::activity::ranking::Selection;
 use coordinatool_web::activity::record::Record;
 use coordinatool_web::address::Address;
 use coordinatool_web::config::Config;
+use coordinatool_web::logs::explain;
 use coordinatool_web::site::Server;
 use coordinatool_web::widget::Widget;
 
@@ -90,6 +92,16 @@ pub fn answer(data: &[u8]) {
     let mut server = Server::default();
     for answer in data.split(|byte| *byte == b'\n') {
         server = server.next("oss1", answer, 1000).unwrap_or(server);
+    }
+}
+
+/// Parses an entry of the systemd journal and explains its message.
+pub fn journal_entry(data: &[u8]) {
+    let Ok(entry) = serde_json::from_slice::<Entry>(data) else { return };
+    for line in [Stream::Kernel, Stream::Daemons].into_iter().filter_map(|stream| entry.line(stream)) {
+        assert!(line.text.len() <= MAX_TEXT_BYTES);
+        assert!(explain::message(&line.text).is_none_or(|text| !text.contains("{nid}")));
+        assert!(explain::errno(&line.text).is_none_or(|text| text.starts_with('-')));
     }
 }
 

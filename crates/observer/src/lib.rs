@@ -16,6 +16,7 @@ pub mod component;
 pub mod formats;
 pub mod hsm_lists;
 pub mod hsm_stream;
+pub mod logs;
 pub mod metrics;
 pub mod options;
 pub mod parameters;

@@ -55,6 +55,7 @@ fn run(options: &Options) -> Result<(), String> {
         let mut stop = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
         let readings = Readings::default();
         let hsm = HsmStreams::new(options);
+        let logs = server::LogService::start(options);
         let mut first = None;
         for address in &options.listen {
             let failed = |error| format!("cannot listen on {address}: {error}; check --listen");
@@ -68,7 +69,7 @@ fn run(options: &Options) -> Result<(), String> {
                 ),
             }
             first.get_or_insert(address);
-            tokio::spawn(server::serve(listener, tls.clone(), readings.clone(), hsm.clone()));
+            tokio::spawn(server::serve(listener, tls.clone(), readings.clone(), hsm.clone(), logs.clone()));
         }
         readings.start_polling(options);
         if let (Some(path), Some(address)) = (&options.address_file, first) {

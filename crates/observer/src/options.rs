@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::hsm_lists::HsmList;
 use crate::sources::Source;
@@ -28,6 +28,9 @@ pub struct Options {
     /// (role agent); NAME.key and ca.crt must be in the same directory
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
+    /// Who may read this server's Lustre, LNet and storage messages and the logs of its coordinatool services
+    #[arg(long, value_name = "ACCESS", default_value = "certificate")]
+    pub logs: LogAccess,
     /// Kill a reader process or storage plugin that runs for longer than this. An HSM list may take longer, but must
     /// not stall for this long
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..), global = true)]
@@ -39,7 +42,7 @@ pub struct Options {
     /// hangs
     #[arg(long, value_name = "DIR", global = true)]
     pub run_dir: Option<PathBuf>,
-    /// Read /proc and /sys under this directory instead of under /
+    /// Read /proc, /sys and the journal under this directory instead of under /
     #[arg(long, value_name = "DIR", default_value = "/", global = true, hide = true)]
     pub root: PathBuf,
     /// Override the interval between readings for all sources
@@ -48,6 +51,17 @@ pub struct Options {
     /// Write the first listening address to this file after binding it
     #[arg(long, value_name = "FILE", hide = true)]
     pub address_file: Option<PathBuf>,
+}
+
+/// The clients that may read the logs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum LogAccess {
+    /// Clients whose certificate has the role web or admin; requires --certificate
+    Certificate,
+    /// Every client that may read the metrics
+    Public,
+    /// No client
+    Off,
 }
 
 /// One-shot commands that run instead of the HTTP server.

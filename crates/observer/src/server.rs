@@ -22,7 +22,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::hsm_stream::{self, HsmStreams, ListingBody};
+use crate::logs::{self, Cursor, Logs};
 use crate::metrics::{Family, Metrics, merge};
+use crate::options::{LogAccess, Options};
 use crate::reader::Readings;
 
 /// Maximum number of concurrent connections. Further clients wait.
@@ -49,6 +51,57 @@ static FAILING: Family = Family::gauge(
 struct Content {
     readings: Readings,
     hsm: HsmStreams,
+    logs: LogService,
+}
+
+/// The logs, and the rule for who may read them.
+#[derive(Debug, Clone)]
+pub struct LogService {
+    access: LogAccess,
+    /// `None` if no client can get access. The journal is then not read.
+    logs: Option<Logs>,
+}
+
+impl LogService {
+    pub fn start(options: &Options) -> Self {
+        let highest_role = options.certificate.as_ref().map(|_| Role::Admin);
+        let logs = may_read_logs(options.logs, highest_role).then(|| Logs::start(&options.root));
+        Self { access: options.logs, logs }
+    }
+
+    async fn respond(&self, query: Option<&str>, role: Option<Role>) -> Response<Full<Bytes>> {
+        let refuse = |code, text: &str| {
+            response(code, "application/json", serde_json::json!({"errors": [text]}).to_string())
+        };
+        let Some(logs) = self.logs.as_ref().filter(|_| may_read_logs(self.access, role)) else {
+            let text = match (self.access, role) {
+                (LogAccess::Off, _) => "the observer runs with --logs off",
+                (_, Some(_)) => "the logs require a certificate with the role web or admin",
+                (_, None) => {
+                    "the observer does not serve logs without authentication; start it with --certificate, or on \
+                     a trusted network with --logs public"
+                }
+            };
+            return refuse(StatusCode::FORBIDDEN, text);
+        };
+        let cursor = query.and_then(|query| Cursor::parse(query.strip_prefix("after=")?));
+        if query.is_some() && cursor.is_none() {
+            return refuse(
+                StatusCode::BAD_REQUEST,
+                "the query must be after=CURSOR, with the cursor of a response",
+            );
+        }
+        response(StatusCode::OK, "application/json", logs.json_after(cursor).await)
+    }
+}
+
+/// `role` is `None` on a connection without TLS.
+fn may_read_logs(access: LogAccess, role: Option<Role>) -> bool {
+    match access {
+        LogAccess::Certificate => matches!(role, Some(Role::Web | Role::Admin)),
+        LogAccess::Public => matches!(role, None | Some(Role::Web | Role::Admin | Role::ReadOnly)),
+        LogAccess::Off => false,
+    }
 }
 
 /// The paths that a client may request.
@@ -72,8 +125,14 @@ impl Access {
 }
 
 /// Accepts and serves connections until the process exits.
-pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readings, hsm: HsmStreams) {
-    let content = Content { readings, hsm };
+pub async fn serve(
+    listener: TcpListener,
+    tls: Option<Endpoint>,
+    readings: Readings,
+    hsm: HsmStreams,
+    logs: LogService,
+) {
+    let content = Content { readings, hsm, logs };
     let mut incoming = accept::Incoming::new(listener, "cannot accept a client").max_connections(MAX_CLIENTS);
     loop {
         let (stream, _, slot) = incoming.accept().await;
@@ -90,7 +149,7 @@ pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readi
 
 async fn serve_client(stream: TcpStream, tls: Option<Endpoint>, content: &Content) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let Some(tls) = tls else { return serve_http(stream, Access::Metrics, content).await };
+    let Some(tls) = tls else { return serve_http(stream, Access::Metrics, None, content).await };
     let (stream, peer) = tokio::time::timeout(HEADER_TIMEOUT, tls.accept_any_role(stream)).await??;
     let Some(access) = Access::of(peer.role) else {
         tracing::warn!(
@@ -99,12 +158,13 @@ async fn serve_client(stream: TcpStream, tls: Option<Endpoint>, content: &Conten
         );
         return Ok(());
     };
-    serve_http(stream, access, content).await
+    serve_http(stream, access, peer.role, content).await
 }
 
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     access: Access,
+    role: Option<Role>,
     content: &Content,
 ) -> io::Result<()> {
     let respond = service_fn(|request: Request<Incoming>| async move {
@@ -118,6 +178,8 @@ async fn serve_http(
         } else if access == Access::HsmLists {
             let text = "Forbidden. A certificate with the role server may only read the HSM lists.\n";
             plain(StatusCode::FORBIDDEN, text.into()).map(Either::Left)
+        } else if request.uri().path() == logs::PATH && request.method() == Method::GET {
+            content.logs.respond(request.uri().query(), role).await.map(Either::Left)
         } else {
             respond(&request, &content.readings).map(Either::Left)
         };
@@ -164,10 +226,10 @@ fn respond<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>
     match request.uri().path() {
         "/metrics" => response(StatusCode::OK, prometheus::CONTENT_TYPE, metrics(readings)),
         "/api/v1/observer" => response(StatusCode::OK, "application/json", facts(readings)),
-        "/" => plain(StatusCode::OK, "/metrics\n/api/v1/observer\n".into()),
+        "/" => plain(StatusCode::OK, "/metrics\n/api/v1/observer\n/api/v1/logs\n".into()),
         _ => plain(
             StatusCode::NOT_FOUND,
-            "Not found. The available paths are /metrics and /api/v1/observer.\n".into(),
+            "Not found. The available paths are /metrics, /api/v1/observer and /api/v1/logs.\n".into(),
         ),
     }
 }
@@ -249,6 +311,15 @@ struct SourceReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn by_default_only_the_web_ui_and_administrators_get_the_logs() {
+        for role in Role::ALL.map(Some).into_iter().chain([None]) {
+            let is_trusted = [Some(Role::Web), Some(Role::Admin)].contains(&role);
+            assert_eq!(may_read_logs(LogAccess::Certificate, role), is_trusted);
+            assert!(!may_read_logs(LogAccess::Off, role));
+        }
+    }
 
     #[test]
     fn the_hsm_daemon_gets_only_the_hsm_lists() {

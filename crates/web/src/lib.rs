@@ -26,6 +26,7 @@ mod files;
 pub mod history;
 mod http;
 mod incidents;
+pub mod logs;
 pub mod metrics;
 mod natural_order;
 mod pages;

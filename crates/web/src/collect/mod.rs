@@ -3,6 +3,7 @@
 mod connection;
 mod daemon;
 mod health;
+mod logs;
 mod manager;
 mod observer;
 mod queries;
@@ -64,8 +65,11 @@ pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io:
         site.targets.extend(known.map(|target| (target.name().to_owned(), target.into())));
         site.recorded = crate::time::now();
     });
-    let observers =
-        observer::Observers { state: state.clone(), tls: tls.clone().filter(|_| config.observe_tls) };
+    let observers = observer::Observers {
+        state: state.clone(),
+        tls: tls.clone().filter(|_| config.observe_tls),
+        log_writer: logs::start_writer(state.clone())?,
+    };
     config.observe.iter().for_each(|(name, address)| observers.add(name, address.clone()));
     let mut apis = Apis::default();
     let all = config.ha.iter().chain(&config.hsm);

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_tls::pki::Endpoint;
+use tokio::sync::mpsc::Sender;
 
-use super::{Connection, Security, State};
+use super::{Connection, Security, State, logs};
 use crate::config::HostPort;
 use crate::history::SLOT_SECONDS;
+use crate::logs::Update;
 use crate::site::{ConnectionState, Server};
 use crate::time::now;
 
@@ -16,6 +18,7 @@ use crate::time::now;
 pub struct Observers {
     pub state: Arc<State>,
     pub tls: Option<Endpoint>,
+    pub log_writer: Sender<Update>,
 }
 
 impl Observers {
@@ -25,11 +28,13 @@ impl Observers {
             if site.server(name).is_none() {
                 let security =
                     self.tls.clone().map_or(Security::None, |tls| Security::Agent(tls, name.to_owned()));
-                tokio::spawn(poll_forever(
+                let connection = Connection::new(address, security);
+                tokio::spawn(logs::poll_forever(
                     name.to_owned(),
-                    Connection::new(address, security),
-                    self.state.clone(),
+                    connection.new_to_same_peer(),
+                    self.log_writer.clone(),
                 ));
+                tokio::spawn(poll_forever(name.to_owned(), connection, self.state.clone()));
                 site.servers.insert(name.to_owned(), Arc::default());
             }
         });

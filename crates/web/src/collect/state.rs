@@ -11,6 +11,7 @@ use tokio::sync::{Notify, watch};
 use crate::alerts::{Alert, Ledger, Silence, rules};
 use crate::events::{Event, EventLog, Events};
 use crate::incidents::{self, Incidents, Journal};
+use crate::logs::Logs;
 use crate::site::Site;
 use crate::{files, time};
 
@@ -52,6 +53,7 @@ struct Records {
 
 #[derive(Debug)]
 pub struct State {
+    pub logs: Logs,
     draft: Mutex<Draft>,
     records: Mutex<Records>,
     changed: Notify,
@@ -73,6 +75,7 @@ impl State {
         let revision = time::now() * 1000;
         let first = Snapshot { revision, hsm_revision: revision, ..Snapshot::default() };
         Ok(Self {
+            logs: Logs::open(directory)?,
             draft: Mutex::default(),
             records: records.into(),
             changed: Notify::new(),

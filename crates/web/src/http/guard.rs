@@ -160,6 +160,7 @@ impl Call {
                 alerts: &self.snapshot.alerts,
                 incidents: &self.snapshot.incidents,
                 events: &self.snapshot.events,
+                logs: &self.app.state.logs,
                 history: &self.app.history,
                 charts: &self.app.charts,
                 dashboards: &dashboards,

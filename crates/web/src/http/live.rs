@@ -28,7 +28,7 @@ const WAIT_HEADER: &str = "coordinatool-wait";
 const MAX_WAIT_SECONDS: u64 = 20;
 /// Limit for a whole update request, including queries to a slow manager. The browser gives up after 30 s.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(25);
-/// How often a page that uses manager queries checks whether a cached reply has expired.
+/// How often a page checks for expired replies to its manager queries, or for new log lines.
 const REPLY_CHECK_INTERVAL: Duration = Duration::from_millis(350);
 
 /// Renders a page. Returns `None` if the object in the URL does not exist.
@@ -44,8 +44,10 @@ pub async fn page(mut call: Call, queries_for: QueriesFn, make: RenderFn) -> Han
         // Do not compress a full page. It contains both the CSRF token and text from the URL, so its
         // compressed length could reveal the token (BREACH).
         let full_page = call.work(move |call, view| {
+            // Read the revision first, because log lines can arrive during rendering.
+            let revision = revision(call);
             let page = make(view).ok_or_else(ErrorPage::not_found)?;
-            Ok(Html(layout::full_page(view, &call.user, &page, Some(revision(call)))).into_response())
+            Ok(Html(layout::full_page(view, &call.user, &page, Some(revision))).into_response())
         });
         return full_page.await;
     };
@@ -73,7 +75,12 @@ pub async fn page(mut call: Call, queries_for: QueriesFn, make: RenderFn) -> Han
 fn revision(call: &Call) -> u64 {
     let site =
         if call.address.path() == "/hsm" { call.snapshot.hsm_revision } else { call.snapshot.revision };
-    site + call.replies.iter().map(|reply| reply.revision).sum::<u64>()
+    let logs = if shows_logs(call) { call.app.state.logs.revision() } else { 0 };
+    site + logs + call.replies.iter().map(|reply| reply.revision).sum::<u64>()
+}
+
+fn shows_logs(call: &Call) -> bool {
+    call.address.path() == "/logs"
 }
 
 /// Refreshes the data in `call` until its revision differs from `shown` or the deadline passes. Returns
@@ -87,8 +94,11 @@ async fn wait_for_change(call: &mut Call, queries: &[Query], shown: u64, deadlin
         if has_changed || Instant::now() >= deadline {
             return has_changed;
         }
-        let next_check =
-            if queries.is_empty() { deadline } else { deadline.min(Instant::now() + REPLY_CHECK_INTERVAL) };
+        let next_check = if queries.is_empty() && !shows_logs(call) {
+            deadline
+        } else {
+            deadline.min(Instant::now() + REPLY_CHECK_INTERVAL)
+        };
         // Check again after either a change or the timeout. `changed` cannot fail, because `call` keeps the
         // sender alive.
         let _ = timeout_at(next_check, snapshots.changed()).await;

@@ -138,6 +138,7 @@ fn router(app: App) -> Router {
         .route("/incident", page(pages::incidents::one))
         .route("/incident/silence", get(|call| live::form(call, pages::incidents::form)).post(edit::incident))
         .route("/alerts", page(pages::alerts::page))
+        .route("/logs", page(pages::logs::page))
         .route("/events", page(pages::events::page))
         .route("/jobs", page(pages::jobs::page))
         .route("/job", page(|view| pages::actor::page(view, ActorKind::Job)))

@@ -17,6 +17,7 @@ pub mod incidents;
 pub mod jobs;
 pub mod keep_range;
 pub mod layout;
+pub mod logs;
 mod markup;
 mod navigation;
 mod parts;
@@ -44,6 +45,7 @@ use crate::dashboards::Dashboards;
 use crate::events::Events;
 use crate::history::{Grid, History};
 use crate::incidents::Incidents;
+use crate::logs::Logs;
 use crate::site::Site;
 use crate::widget::Widget;
 
@@ -57,6 +59,7 @@ pub struct View<'a> {
     pub alerts: &'a [Alert],
     pub incidents: &'a Incidents,
     pub events: &'a Events,
+    pub logs: &'a Logs,
     pub history: &'a History,
     pub charts: &'a Charts,
     pub dashboards: &'a Dashboards,

@@ -4,6 +4,7 @@ use maud::{Markup, html};
 
 use super::parts::{badge, link, list, or_dash, stale_warning, usage_bar};
 use super::{Page, View, target};
+use crate::address::Address;
 use crate::natural_order::NaturalKey;
 use crate::site::health::burst::{Burst, WINDOW_SECONDS};
 use crate::site::{ConnectionState, Server};
@@ -27,6 +28,7 @@ pub fn one(view: &View<'_>) -> Option<Page> {
             div { dt { "State" } dd { (state(server)) } }
             div { dt { "Lustre" } dd { (or_dash(server.host.version.as_ref())) } }
             div { dt { "LNet" } dd { (interfaces(server)) } }
+            div { dt { "See also" } dd { a href=(Address::new("/logs").with("server", name)) { "logs" } } }
         }
         (view.widgets(name, &["cpu", "memory", "load"]))
         (target::table(view, &targets))

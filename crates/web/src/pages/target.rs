@@ -41,7 +41,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
                 div { dt { "Last reading" } dd { (span(now().saturating_sub(target.read_at))) " ago" } }
             }
             div { dt { "Projected full" } dd { (forecast(view, &[target])) } }
-            div { dt { "See also" } dd { a href=(Address::new("/events").with("events", name)) { "events" } } }
+            div { dt { "See also" } dd { a href=(Address::new("/events").with("events", name)) { "events" } ", " a href=(Address::new("/logs").with("target", name)) { "logs" } } }
         }
         (target_health::comparison(view, target))
         (view.widgets(name, &metrics))

@@ -9,6 +9,7 @@ mod configure;
 mod daemons;
 mod false_alarms;
 mod health;
+mod logs;
 mod managers;
 mod navigation;
 #[path = "../../../observer/tests/printed/mod.rs"]

@@ -212,6 +212,7 @@ impl Servers {
             authority.issue(&Issue::new(&name, Role::Agent)).unwrap();
             let root = page.directory.subdirectory(format!("{name}/bin")).with_file_name("");
             write(root.join("sys/fs/lustre/health_check"), "healthy");
+            super::journal::install(&root);
             write(root.join("sys/fs/lustre/version"), "2.15.5");
             write(root.join("proc/meminfo"), "MemTotal: 1000 kB\nMemAvailable: 600 kB");
             write_program(
@@ -232,6 +233,7 @@ impl Servers {
                 if number < HOSTS.len() { number } else { HOSTS.len() + number % (all.len() - HOSTS.len()) };
             [home, home ^ 1].into_iter().for_each(|server| target.attach(&all[server].root, number));
             target.place(Some(all[home].root.clone()), now());
+            super::journal::write_history(&all[home].root, &target.name, number);
             let id = &target.name;
             let node = &all[home].name;
             resources[home / 2] += &format!(

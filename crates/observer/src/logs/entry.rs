@@ -1,0 +1,197 @@
+//! Parses the entries that `journalctl --output=json` prints, and selects those that the observer serves.
+//! systemd.journal-fields(7) describes the fields.
+
+use serde::{Deserialize, Serialize};
+
+/// Longer messages are cut. The kernel has about the same limit.
+pub const MAX_TEXT_BYTES: usize = 1024;
+/// The fields of [`Entry`] that journalctl does not always print.
+pub(super) const FIELDS: &str = "MESSAGE,PRIORITY,SYSLOG_IDENTIFIER,UNIT,_PID,_SYSTEMD_UNIT";
+
+/// The kernel messages to serve, by source and by the start of their text. Other messages, such as those of
+/// the firewall and of auditing, stay on the server. Lustre's prefixes come from `cfs_vprint_to_console`
+/// (tracefile.c).
+#[rustfmt::skip]
+const KERNEL_PREFIXES: [(&str, &[&str]); 4] = [
+    ("lustre", &["Lustre"]),
+    ("lnet", &["LNet", "mlx4_", "mlx5_", "hfi1", "infiniband ", "bnxt_re", "cxi_"]),
+    ("storage", &[
+        "LDISKFS", "JBD2", "Aborting journal", "Quota error", "ZFS", "SPL", "zio ", "WARNING: Pool",
+        "WARNING: MMP", "sd ", "scsi ", "ses ", "nvme", "ata", "md:", "md/", "device-mapper:", "Buffer I/O error",
+        "blk_update_request:", "print_req_error:", "mpt3sas", "mpi3mr", "megaraid_sas", "smartpqi", "qla2xxx",
+        "lpfc", "rport-",
+    ]),
+    ("kernel", &[
+        "Linux version ", "Kernel panic", "BUG:", "kernel BUG", "watchdog:", "INFO: task ", "Out of memory",
+        "mce:", "EDAC ",
+    ]),
+];
+
+/// A part of the journal. Each has its own reader and rate limit, so a noisy daemon cannot hide the kernel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stream {
+    Kernel,
+    Daemons,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    Info,
+    Warning,
+    Error,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Line {
+    /// Unix time in microseconds.
+    pub time_us: u64,
+    /// `lustre`, `lnet`, `storage`, `kernel`, or the name of a systemd service.
+    pub source: String,
+    pub severity: Severity,
+    pub text: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Entry {
+    #[serde(rename = "__CURSOR")]
+    pub cursor: String,
+    #[serde(rename = "__REALTIME_TIMESTAMP")]
+    time_us: String,
+    #[serde(rename = "MESSAGE")]
+    message: Message,
+    #[serde(rename = "PRIORITY")]
+    priority: Option<String>,
+    #[serde(rename = "SYSLOG_IDENTIFIER")]
+    identifier: Option<String>,
+    #[serde(rename = "_PID")]
+    pid: Option<String>,
+    #[serde(rename = "_SYSTEMD_UNIT")]
+    sender_unit: Option<String>,
+    /// The unit that a message of systemd is about.
+    #[serde(rename = "UNIT")]
+    subject_unit: Option<String>,
+}
+
+/// journalctl prints a message with control characters or invalid UTF-8 as an array of bytes.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Message {
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
+impl Entry {
+    /// Returns `None` if the observer does not serve this entry.
+    pub fn line(&self, stream: Stream) -> Option<Line> {
+        let mut text = match &self.message {
+            Message::Text(text) => text.trim().to_owned(),
+            Message::Bytes(bytes) => String::from_utf8_lossy(bytes).trim().to_owned(),
+        };
+        let mut severity = match self.priority.as_deref() {
+            Some("0" | "1" | "2" | "3") => Severity::Error,
+            Some("4") => Severity::Warning,
+            _ => Severity::Info,
+        };
+        let source = match stream {
+            Stream::Kernel => {
+                // journald splits the first word off a line that root writes to /dev/kmsg.
+                if let Some(word) = self.identifier.as_ref().filter(|word| *word != "kernel") {
+                    text = format!("{word}: {text}");
+                }
+                kernel_source(&text)?
+            }
+            Stream::Daemons => {
+                if let Some((level, rest)) = split_level(&text) {
+                    severity = level;
+                    text = rest.to_owned();
+                }
+                self.own_service()?
+            }
+        };
+        Some(Line {
+            time_us: self.time_us.parse().ok()?,
+            source: source.to_owned(),
+            severity,
+            text: cut(text),
+        })
+    }
+
+    /// Any user can log under any identifier, but only journald sets the fields that start with `_`.
+    fn own_service(&self) -> Option<&str> {
+        let unit = if self.pid.as_deref() == Some("1") { &self.subject_unit } else { &self.sender_unit };
+        unit.as_ref()?.strip_suffix(".service").filter(|name| name.starts_with("coordinatool"))
+    }
+}
+
+fn kernel_source(text: &str) -> Option<&'static str> {
+    let known = KERNEL_PREFIXES.iter().find(|(_, all)| all.iter().any(|prefix| text.starts_with(prefix)));
+    // Recent kernels start block layer errors with their kind: `critical medium error, dev sdb, sector 8`.
+    known.map(|(source, _)| *source).or_else(|| text.contains(" error, dev ").then_some("storage"))
+}
+
+/// The daemons log to standard error, where every line has the same priority. The level is the first word.
+fn split_level(text: &str) -> Option<(Severity, &str)> {
+    match text.split_once(' ')? {
+        ("ERROR", rest) => Some((Severity::Error, rest)),
+        ("WARN", rest) => Some((Severity::Warning, rest)),
+        ("INFO", rest) => Some((Severity::Info, rest)),
+        _ => None,
+    }
+}
+
+pub(super) fn cut(text: String) -> String {
+    if text.len() <= MAX_TEXT_BYTES {
+        return text;
+    }
+    let start = (0..=MAX_TEXT_BYTES - '…'.len_utf8()).rev().find_map(|end| text.get(..end));
+    format!("{}…", start.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn line(stream: Stream, mut fields: Value) -> Option<Line> {
+        fields["__CURSOR"] = "c".into();
+        fields["__REALTIME_TIMESTAMP"] = "7".into();
+        serde_json::from_value::<Entry>(fields).unwrap().line(stream)
+    }
+
+    #[test]
+    fn only_relevant_kernel_messages_are_served() {
+        for (text, wanted) in [
+            ("LustreError: 137-5: a-OST0000: not available for connect", Some("lustre")),
+            ("LNetError: Timed out tx", Some("lnet")),
+            ("critical medium error, dev sdb, sector 8", Some("storage")),
+            (" rport-1:0-2: blocked FC remote port time out", Some("storage")),
+            ("INFO: task txg_sync:91 blocked for more than 120 seconds.", Some("kernel")),
+            ("audit: type=1400 comm=\"Lustre\"", None),
+            ("IN=eth0 OUT= SRC=10.0.0.1", None),
+        ] {
+            let source = line(Stream::Kernel, json!({"MESSAGE": text})).map(|line| line.source);
+            assert_eq!(source.as_deref(), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_user_cannot_log_in_the_name_of_a_daemon() {
+        let from = |pid: &str, unit: &str| {
+            let fields = json!({"MESSAGE": " WARN late", "_PID": pid, "_SYSTEMD_UNIT": unit, "UNIT": "coordinatool.service"});
+            line(Stream::Daemons, fields)
+                .map(|line| format!("{} {:?} {}", line.source, line.severity, line.text))
+        };
+        assert_eq!(from("9", "coordinatool-ha.service").unwrap(), "coordinatool-ha Warning late");
+        assert_eq!(from("1", "init.scope").unwrap(), "coordinatool Warning late");
+        assert_eq!(from("9", "user@1000.service"), None);
+    }
+
+    #[test]
+    fn binary_and_long_messages_become_bounded_text() {
+        let bytes = [b"Lustre: \xff".as_slice(), &[0xfe; 2000]].concat();
+        let text = line(Stream::Kernel, json!({"MESSAGE": bytes})).unwrap().text;
+        assert!(text.starts_with("Lustre: \u{fffd}") && text.ends_with('…') && text.len() <= MAX_TEXT_BYTES);
+    }
+}

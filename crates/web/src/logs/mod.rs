@@ -1,0 +1,100 @@
+//! The log lines of all servers. The web UI keeps its own copy, because the most important lines are those
+//! of a server that no longer responds.
+
+pub mod explain;
+mod file;
+pub(crate) mod search;
+pub(crate) mod store;
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use serde::{Deserialize, Serialize};
+
+use self::file::LogFile;
+use self::store::Store;
+
+pub(crate) const MICROS_PER_SECOND: u64 = 1_000_000;
+/// The memory for the lines of all servers together.
+const MAX_BYTES: usize = 32 << 20;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Severity {
+    #[default]
+    Info,
+    Warning,
+    Error,
+}
+
+/// A log line as the observer sends it. Lines are ordered by time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Line {
+    /// Unix time in microseconds, on the server's clock.
+    pub time_us: u64,
+    pub source: String,
+    pub severity: Severity,
+    pub text: String,
+}
+
+impl Line {
+    pub fn is_from_kernel(&self) -> bool {
+        matches!(&*self.source, "lustre" | "lnet" | "storage" | "kernel")
+    }
+
+    pub fn seconds(&self) -> u64 {
+        self.time_us / MICROS_PER_SECOND
+    }
+}
+
+/// The result of one poll of a server.
+#[derive(Debug)]
+pub(crate) struct Update {
+    pub server: String,
+    pub lines: Vec<Line>,
+    /// The reasons why the server's log may be incomplete.
+    pub problems: Vec<String>,
+}
+
+/// The logs are not part of the site's snapshot, so a log storm neither evaluates alert rules nor refreshes
+/// other pages.
+#[derive(Debug)]
+pub(crate) struct Logs {
+    store: RwLock<Store>,
+    file: Mutex<LogFile>,
+    revision: AtomicU64,
+}
+
+impl Logs {
+    pub fn open(directory: &Path) -> io::Result<Self> {
+        let mut store = Store::new(MAX_BYTES);
+        let file = LogFile::open(directory, &mut store)?;
+        Ok(Self { store: store.into(), file: file.into(), revision: AtomicU64::new(0) })
+    }
+
+    pub fn read(&self) -> RwLockReadGuard<'_, Store> {
+        self.store.read()
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
+    }
+
+    /// Blocks on disk I/O. If writing fails, the lines stay in memory and the next call writes them.
+    pub fn add(&self, updates: &[Update]) -> io::Result<()> {
+        let mut new = Vec::new();
+        for Update { server, lines, problems } in updates {
+            let mut store = self.store.write();
+            store.set_problems(server, problems.clone());
+            for line in lines {
+                if store.insert(server, line.clone()) {
+                    new.push((server.as_str(), line));
+                }
+            }
+        }
+        self.revision.fetch_add(1, Ordering::Release);
+        self.file.lock().save(&new, &self.read())
+    }
+}
