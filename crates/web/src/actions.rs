@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::address::Address;
 use crate::auth::Role::{self, Administrator, Operator};
 use crate::collect::Apis;
+use crate::disk_choice::DiskChoice;
 use crate::site::{Site, manager};
 
 /// The type of object that an action applies to. The lowercase variant name is the `on` parameter of the URL.
@@ -100,7 +101,7 @@ static VERBS: &[Verb] = &[
              no longer running."),
     verb(&[Cluster], "clear_events", "Clear events", Administrator, "Empties the list shown by `ctool ha events`. The history is kept."),
     verb(&[FileSystem], "create", "Create", Administrator,
-        "Formats the devices listed in the file system's file in ha.d, mounts the targets in order \
+        "Formats the devices of the new file system, mounts the targets in order \
              and keeps them running."),
     verb(&[FileSystem], "extend", "Extend", Administrator, "Formats the devices of the file system's new targets and puts those targets into service."),
     verb(&[FileSystem], "start", "Start", Administrator, "Mounts all targets of the file system in order."),
@@ -203,6 +204,8 @@ pub struct Action {
     pub is_urgent: bool,
     /// The name of the cluster (HA actions) or of the file system (HSM actions).
     pub owner: String,
+    /// The disks of a new file system. `None` if `create` uses an existing draft, and for other verbs.
+    pub disks: Option<Vec<DiskChoice>>,
 }
 
 impl Action {
@@ -265,7 +268,21 @@ impl Action {
             choices.push((value.clone(), value.clone()));
         }
         let [is_forced, is_urgent] = ["force", "urgent"].map(|name| address.get(name) == "yes");
-        Some(Self { at, scope, name, part, verb, value, choices, is_forced, is_urgent, owner: owner.clone() })
+        let has_disks = verb.name == "create" && !address.get("disks").is_empty();
+        let disks = has_disks.then(|| DiskChoice::all_in(address));
+        Some(Self {
+            at,
+            scope,
+            name,
+            part,
+            verb,
+            value,
+            choices,
+            is_forced,
+            is_urgent,
+            owner: owner.clone(),
+            disks,
+        })
     }
 
     /// Returns whether the action stops entire file systems.
@@ -363,6 +380,7 @@ impl Action {
                 let (plugin, component) = self.part.split_once('/').unwrap_or_default();
                 json!({"plugin": plugin, "component": component, "action": value})
             }
+            (_, "create") if self.disks.is_some() => json!({"disks": self.disks}),
             (_, "nids") => json!({"writeconf": value == "writeconf"}),
             (_, "check") => json!({"repair": value == "repair"}),
             (_, "move" | "switchover") if !value.is_empty() => json!({"to": value}),

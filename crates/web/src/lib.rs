@@ -21,6 +21,7 @@ mod cli;
 mod collect;
 pub mod config;
 mod dashboards;
+mod disk_choice;
 mod events;
 mod files;
 pub mod history;

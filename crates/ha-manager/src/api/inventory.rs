@@ -210,7 +210,11 @@ fn known(engine: &Engine, drafted: &Config) -> Vec<FileSystemStatus> {
 
 /// Merges the configuration files into the active configuration. The files alone are not enough, because a
 /// manager that took over may not have all of them.
-async fn with_drafts(context: &Context, Sent(sent): Sent, active: &Config) -> Result<Config, Vec<String>> {
+pub(super) async fn with_drafts(
+    context: &Context,
+    Sent(sent): Sent,
+    active: &Config,
+) -> Result<Config, Vec<String>> {
     let written = match sent {
         Some(sent) => {
             blocking(move || sent.config().map_err(invalid)).await.map_err(|problem| problem.errors)?
@@ -225,7 +229,12 @@ async fn with_drafts(context: &Context, Sent(sent): Sent, active: &Config) -> Re
 }
 
 /// Surveys all hosts concurrently, and returns the results in configuration order.
-async fn surveys(manager: &Manager, config: &Config, signatures: bool, timeout: Duration) -> Vec<HostSurvey> {
+pub(super) async fn surveys(
+    manager: &Manager,
+    config: &Config,
+    signatures: bool,
+    timeout: Duration,
+) -> Vec<HostSurvey> {
     let mut hosts: Vec<_> = config.hosts.values().collect();
     hosts.sort_by_key(|host| host.position);
     let hosts = hosts.into_iter().map(|host| host.id.clone());

@@ -22,7 +22,8 @@ use serde::Deserialize;
 use super::Operator;
 use super::commands::{Notes, check_reason, order_with_notes, respond};
 use super::sent_files::Sent;
-use crate::api::parameters;
+use crate::api::{new_file_system, parameters};
+use crate::configuration::new_file_system::DiskChoice;
 use crate::configuration::{Change, Proposal};
 use crate::handle::Manager;
 
@@ -45,6 +46,8 @@ struct Body {
     remove: bool,
     repair: bool,
     except: Vec<HostId>,
+    /// Only for `create`: the disks of a file system that has no file yet.
+    disks: Option<Vec<DiskChoice>>,
 }
 
 /// A command that is being prepared for the engine.
@@ -248,6 +251,14 @@ pub async fn file_system(
     bytes: Bytes,
 ) -> Answer {
     let mut pending = PendingCommand::new(&operator, &bytes).await?;
+    if let Some(disks) = pending.body.disks.take() {
+        if verb != "create" {
+            return Err(Problem::new(ErrorKind::InvalidBody, "the body: `disks` is only valid for `create`"));
+        }
+        let Body { reason, dry_run, .. } = pending.body;
+        let change = Change { by: operator.1.0.to_string(), reason, dry_run, force: false };
+        return new_file_system::create(&operator.0, &name, disks, change).await;
+    }
     let order = match verb.as_str() {
         "create" => JobOrder::Create(name.clone()),
         "extend" => JobOrder::Extend(name.clone()),

@@ -10,6 +10,7 @@ mod inventory;
 mod job_orders;
 mod jobs;
 mod metrics;
+mod new_file_system;
 mod openapi;
 mod parameters;
 mod refusals;

@@ -67,7 +67,13 @@ const OPERATIONS: &[Operation] = &[
     command("/api/v1/ha/commands/{id}/resume", "Resume a paused command"),
     command("/api/v1/ha/commands/{id}/cancel", "Cancel a command and kill its running steps"),
     command("/api/v1/ha/commands/{id}/retry", "Retry the failed or cancelled jobs of a command"),
-    jobs("/api/v1/ha/file-systems/{name}/create", "Reload the configuration and create a file system"),
+    act(
+        "/api/v1/ha/file-systems/{name}/create",
+        "Reload the configuration and create a file system; with `disks` (objects with `serial`, `role` and \
+         `home`), write its file in ha.d first",
+        &[("reason", "string"), ("dry_run", "boolean"), ("disks", "array")],
+    )
+    .accepted(),
     jobs(
         "/api/v1/ha/file-systems/{name}/extend",
         "Reload the configuration and add the new targets of a file system",

@@ -21,7 +21,7 @@ pub(super) type Stamps = BTreeMap<FileId, Stamp>;
 type Writes = BTreeMap<FileId, Option<String>>;
 
 /// The texts of all configuration files at one time.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct FileSet {
     path: PathBuf,
     metadata: Metadata,
@@ -45,6 +45,16 @@ impl FileSet {
         let further = further.into_iter().map(|file| (id_in_directory(Path::new(&file.name)), file.text));
         let texts = further.chain([(FileId::Main, main)]).collect();
         Ok(Self { path: path.to_owned(), metadata, texts, stamps })
+    }
+
+    /// Returns the set with one more file, which is not written. Fails if the file exists.
+    pub(super) fn with_file(&self, id: FileId, text: String) -> Result<Self, Vec<String>> {
+        if self.texts.contains_key(&id) {
+            return Err(vec![format!("{} already exists", self.path_of(&id).display())]);
+        }
+        let mut set = self.clone();
+        set.texts.insert(id, text);
+        Ok(set)
     }
 
     /// Validates the files and returns the configuration.

@@ -49,6 +49,7 @@ impl Current {
 }
 
 /// The details of an operator's request to load files.
+#[derive(Clone)]
 pub(crate) struct Change {
     pub by: String,
     pub reason: Option<String>,

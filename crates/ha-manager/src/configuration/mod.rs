@@ -5,6 +5,7 @@
 
 mod file_set;
 mod keeper;
+pub(crate) mod new_file_system;
 mod proposal;
 mod saved;
 mod working_copy;
@@ -14,7 +15,7 @@ use coordinatool_http::envelope::Problem;
 pub(crate) use file_set::FileSet;
 pub(crate) use keeper::{Change, Keeper};
 pub(crate) use proposal::{Proposal, SentFiles};
-pub(crate) use working_copy::WorkingCopy;
+pub(crate) use working_copy::{NewFile, WorkingCopy};
 
 /// Runs `work` on another thread. Files can block, and parsing a large configuration would delay heartbeats.
 pub(crate) async fn blocking<T: Send + 'static>(

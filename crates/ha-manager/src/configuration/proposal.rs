@@ -7,7 +7,7 @@ use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::config::replication::{Document, VersionNumber};
 use serde::{Deserialize, Serialize};
 
-use super::working_copy::{Files, Reading, WorkingCopy};
+use super::working_copy::{Files, NewFile, Reading, WorkingCopy};
 
 /// The files that a standby sends to the leader with a request.
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,8 +88,16 @@ pub(super) enum Owner {
 
 impl Proposal {
     pub(super) fn of_leader(copy: &WorkingCopy) -> Result<Self, Vec<String>> {
-        let Reading { loaded, files, origin } = copy.read()?;
-        Ok(Self {
+        Ok(Self::of_reading(copy, copy.read()?))
+    }
+
+    /// Proposes the leader's files and a new one, which is written unless this is a dry run.
+    pub fn with_new_file(copy: &WorkingCopy, file: NewFile, dry_run: bool) -> Result<Self, Vec<String>> {
+        Ok(Self::of_reading(copy, copy.add(file, dry_run)?))
+    }
+
+    fn of_reading(copy: &WorkingCopy, Reading { loaded, files, origin }: Reading) -> Self {
+        Self {
             config: loaded.config,
             warnings: loaded.warnings.iter().map(ToString::to_string).collect(),
             host: copy.host.clone(),
@@ -97,7 +105,7 @@ impl Proposal {
             document: Document::join(files.values().map(|file| &file.content)),
             origin,
             owner: Owner::Leader(files),
-        })
+        }
     }
 
     /// `active` supplies the settings that are local to the leader.

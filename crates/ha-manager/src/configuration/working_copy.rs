@@ -63,6 +63,13 @@ pub(super) struct Reading {
     pub origin: Document,
 }
 
+/// A file to add to `ha.d`.
+#[derive(Clone)]
+pub(crate) struct NewFile {
+    pub file_system: String,
+    pub text: String,
+}
+
 impl WorkingCopy {
     pub fn new(path: PathBuf, state_directory: &Path, host: String) -> Self {
         Self { path, host, state_directory: state_directory.to_owned(), memory: Mutex::default() }
@@ -70,7 +77,25 @@ impl WorkingCopy {
 
     pub(super) fn read(&self) -> Result<Reading, Vec<String>> {
         let _lock = self.memory.lock();
+        self.reading(&FileSet::read(&self.path)?)
+    }
+
+    /// Adds a file if the configuration is valid with it, and returns the resulting content.
+    pub(super) fn add(&self, file: NewFile, dry_run: bool) -> Result<Reading, Vec<String>> {
+        let _lock = self.memory.lock();
+        let id = FileId::FileSystem(file.file_system);
         let set = FileSet::read(&self.path)?;
+        let preview = self.reading(&set.with_file(id.clone(), file.text.clone())?)?;
+        if dry_run {
+            return Ok(preview);
+        }
+        set.write(&[(id, Some(file.text))].into(), AUTOMATIC_BACKUP_SUFFIX)
+            .map_err(|error| vec![format!("cannot write the new file: {error}")])?;
+        // Read again for the stamp of the new file.
+        self.reading(&FileSet::read(&self.path)?)
+    }
+
+    fn reading(&self, set: &FileSet) -> Result<Reading, Vec<String>> {
         let loaded = set.load()?;
         let files = set.parse()?;
         Ok(Reading { loaded, origin: self.base(&files).origin_of(&files), files })

@@ -131,6 +131,12 @@ pub async fn form(
     static_page(call, make).await
 }
 
+/// Like [`form`], for a page that needs replies from a manager.
+pub async fn form_with_queries(mut call: Call, queries_for: QueriesFn, make: RenderFn) -> HandlerResult {
+    call.replies = replies(&call, &queries_for(&call.address), RenderReason::Visit).await;
+    form(call, move |view, _| make(view)).await
+}
+
 /// Serves a page without live updates.
 pub async fn static_page(
     call: Call,

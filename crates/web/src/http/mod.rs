@@ -102,7 +102,7 @@ impl App {
 /// Builds the router. Every handler except login and assets takes a [`guard::Call`], which can only be
 /// extracted from an authenticated request.
 fn router(app: App) -> Router {
-    use pages::configure::{draft, file_systems, parameters, servers, volumes};
+    use pages::configure::{draft, file_systems, new_file_system, parameters, servers, volumes};
     let page_with_queries =
         |queries: live::QueriesFn, make: live::RenderFn| get(move |call| live::page(call, queries, make));
     let page = |make| page_with_queries(|_| Vec::new(), make);
@@ -111,6 +111,10 @@ fn router(app: App) -> Router {
     let drafting = |call: guard::Call| async {
         call.require(draft::REQUIRED_ROLE)?;
         live::page(call, draft::queries, draft::page).await
+    };
+    let choosing_disks = |call: guard::Call| async {
+        call.require(new_file_system::REQUIRED_ROLE)?;
+        live::form_with_queries(call, volumes::queries, new_file_system::page).await
     };
     Router::new()
         .route("/", page(pages::dashboard::page))
@@ -129,6 +133,7 @@ fn router(app: App) -> Router {
         .route("/configure/mgts", page_with_queries(file_systems::queries, file_systems::mgts))
         .route("/configure/volumes", page_with_queries(volumes::queries, volumes::page))
         .route("/configure/servers", page_with_queries(servers::queries, servers::page))
+        .route(new_file_system::PATH, get(choosing_disks))
         .route("/configure/draft", get(drafting))
         .route("/configure/parameters", page_with_queries(parameters::queries, parameters::all))
         .route("/configure/parameter", page_with_queries(parameters::queries, parameters::one))

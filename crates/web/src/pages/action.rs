@@ -2,6 +2,7 @@
 
 use maud::html;
 
+use super::configure::new_file_system;
 use super::parts::{choice, post};
 use super::{Page, View};
 use crate::actions::{Action, verbs};
@@ -26,7 +27,9 @@ pub fn page(
 ) -> Page {
     let others = verbs(action.scope, user.role).map(|verb| (verb.name, verb.title));
     let choices = action.choices.iter().map(|(value, title)| (&**value, &**title));
-    let back = html! { a.button href=(action.page()) { "Back" } };
+    let is_new = action.disks.is_some();
+    let previous = if is_new { view.address.at(new_file_system::PATH) } else { action.page() };
+    let back = html! { a.button href=(previous) { "Back" } };
     let fields = html! {
         div.card.stack {
             @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
@@ -63,7 +66,8 @@ pub fn page(
     };
     let content = html! {
         div.row {
-            (choice(&view.address.with("value", "").with("force", "").with("urgent", ""), "do", action.verb.name, others)) p.note { "in " (action.owner) }
+            @if !is_new { (choice(&view.address.with("value", "").with("force", "").with("urgent", ""), "do", action.verb.name, others)) }
+            p.note { "in " (action.owner) }
         }
         (post(user, view.address, fields))
     };

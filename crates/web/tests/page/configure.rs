@@ -5,11 +5,12 @@ use std::os::unix::fs::PermissionsExt;
 
 use coordinatool_tls::pki::authority::Request;
 use coordinatool_tls::pki::{Authority, Role};
-use harness::ha::{Cluster, Disk, Shape};
+use harness::ha::{Cluster, Disk, Etcd, Shape};
 use harness::{Daemon, FSNAME, FileSet, Gate, MoverSettings, Settings, Testbed};
 
 use crate::support::browser::{Browser, Input};
 use crate::support::page::WebUi;
+use crate::support::wait;
 use crate::{assert_contains, between};
 
 const PLUGIN: &str = r#"#!/bin/sh
@@ -33,6 +34,13 @@ struct Pair {
 impl Pair {
     /// Starts the cluster but not the web UI.
     fn new() -> Self {
+        let mut pair = Self::without_manager();
+        pair.cluster.start_manager();
+        pair.cluster.wait_connected();
+        pair
+    }
+
+    fn without_manager() -> Self {
         // Use long timeouts, because a browser can occupy the CPUs for several seconds.
         let settings =
             [("web", "administer"), ("detection_time", "6s"), ("fresh_time", "4s"), ("proof_age", "5s")];
@@ -57,8 +65,6 @@ impl Pair {
         let disks = [(1, ["h0", "h1"]), (8, ["h1", "h0"]), (8, ["h0", "h1"])]
             .map(|(size, hosts)| cluster.add_disk(size, &hosts));
         cluster.start_agents();
-        cluster.start_manager();
-        cluster.wait_connected();
         Self { page, cluster, disks, at }
     }
 
@@ -366,4 +372,99 @@ fn an_unmanaged_mounted_file_system_is_offered_for_import() {
     assert_contains(&pair.page.get(&import), &["ctool fs import old", &disk.serial, "/mnt/mdt"]);
     let viewer = pair.page.user("add other --token --role viewer");
     assert_contains(&pair.page.request(&import, &["--oauth2-bearer", &viewer]), &["HTTP/2 403"]);
+}
+
+/// Returns the parameters of the action that creates `name` on these disks, each with its `ROLE+HOME`.
+fn create_on(name: &str, disks: &[(&str, &Disk)]) -> String {
+    let disks: Vec<_> = disks.iter().map(|(role, disk)| format!("d={role}+{}", disk.serial)).collect();
+    format!("on=filesystem&name={name}&do=create&disks=chosen&{}", disks.join("&"))
+}
+
+#[test]
+fn a_file_system_is_created_without_a_shell() {
+    let mut pair = Pair::new();
+    pair.start_page("");
+    let browser = Browser::start(&pair.page, Input::Mouse);
+    browser.log_in("admin", "/configure");
+    browser.press("New file system…");
+    browser.fill("name", "fs");
+    browser.choose("d", "MDT on h1");
+    browser.press("Review…");
+    browser.wait_for_text("main", "at least one OST");
+    browser.press("Back");
+    browser.press("Make all unused disks OSTs");
+    browser.press("Review…");
+    browser.wait_for_text("#consequences", "fs-OST0001: format");
+    assert!(!pair.cluster.directory().join("ha.d").exists() && pair.cluster.site().ledger().is_empty());
+    browser.fill("typed", "fs");
+    browser.press("Confirm");
+    browser.wait_for_text("#command", "done");
+    assert_eq!(Vec::from_iter(pair.cluster.site().mounted().into_values()), ["h1", "h0", "h1"]);
+
+    // A second file system on the same servers shares the MGS.
+    let [mgt, mdt, ost] = [1, 1, 8].map(|size| pair.cluster.add_disk(size, &["h0", "h1"]));
+    let disks = [("mgt+h0", &mgt), ("mdt+h0", &mdt), ("ost+h1", &ost)];
+    assert_contains(&pair.page.get(&pair.action(&create_on("two", &disks))), &["choose no MGT"]);
+    pair.run_action(&create_on("two", &disks[1..]), "two");
+    pair.cluster.mount_client("two");
+    assert_eq!(pair.cluster.seen_by_client("two"), ["MDT0000", "OST0000"]);
+}
+
+#[test]
+fn a_new_file_system_reaches_the_standby_through_etcd() {
+    let mut pair = Pair::without_manager();
+    let cluster = &mut pair.cluster;
+    let mut etcd = Etcd::new(cluster.directory(), cluster.address(), 1);
+    etcd.start();
+    cluster.use_etcd(&etcd.urls());
+    let tls = format!("--tls-dir={}", pair.page.directory.join("ca").display());
+    cluster.join_manager("manager", &["--advertise=manager", "--api-listen", &pair.at, &tls]);
+    let standby = pair.page.directory.subdirectory("standby").join("ha.yaml");
+    fs::copy(cluster.configuration(), &standby).unwrap();
+    cluster.join_manager("standby", &["--advertise=standby", "--config", standby.to_str().unwrap()]);
+    pair.start_page("");
+
+    let [mgt, mdt, ost] = &pair.disks;
+    pair.run_action(&create_on("fs", &[("ost+h1", ost), ("mdt+h1", mdt), ("mgt+h0", mgt)]), "fs");
+    assert_eq!(
+        Vec::from_iter(pair.cluster.site().mounted().into_keys()),
+        ["MGS", "fs-MDT0000", "fs-OST0000"]
+    );
+    let copy = wait("the standby's file", || fs::read_to_string(standby.with_file_name("ha.d/fs.yaml")).ok());
+    assert_contains(&copy, &[&mgt.serial, &mdt.serial, &ost.serial]);
+}
+
+#[test]
+fn a_refused_choice_of_disks_changes_nothing() {
+    let mut pair = Pair::new();
+    pair.start_page("");
+    pair.write_draft(2);
+    let [drafted, _, free] = &pair.disks;
+    let [used, local] = [2, 2].map(|size| pair.cluster.add_disk(size, &["h1"]));
+    pair.cluster.site().sign(&used.serial, "xfs", "home");
+    let action = |name, second| pair.action(&create_on(name, &[("mdt+h0", free), second]));
+    for (name, second, error) in [
+        ("new", ("ost+h1", &used), "it contains home (xfs)"),
+        ("new", ("ost+h1", drafted), "it belongs to the target fs-MDT0000"),
+        ("new", ("ost+h1", free), "is chosen twice"),
+        ("new", ("ost+h0", &local), "does not report it"),
+        ("new", ("agent+h1", &local), "unknown variant"),
+        ("fs", ("ost+h1", &local), "already exists"),
+        ("a.b", ("ost+h1", &local), "cannot create"),
+        // The engine refuses this one: the shared MGS is only a draft.
+        ("new", ("ost+h1", &local), "MGS"),
+    ] {
+        assert_contains(
+            &pair.page.post(&action(name, second), &format!("typed={name}")),
+            &["HTTP/2 409", error],
+        );
+    }
+    // An empty choice must not create the draft of the same name.
+    assert_contains(&pair.page.post(&pair.action(&create_on("fs", &[])), "typed=fs"), &["HTTP/2 409"]);
+    let operator = pair.page.user("add other --token --role operator");
+    for path in ["/configure/new", &action("new", ("ost+h1", &local))] {
+        assert_contains(&pair.page.request(path, &["--oauth2-bearer", &operator]), &["HTTP/2 403"]);
+    }
+    assert_eq!(fs::read_dir(pair.cluster.directory().join("ha.d")).unwrap().count(), 1);
+    assert!(pair.cluster.site().ledger().is_empty());
 }

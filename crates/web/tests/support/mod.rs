@@ -2,6 +2,7 @@
 #![allow(dead_code, reason = "the tests, the demo and the benchmark each use only a part of this module")]
 
 pub mod browser;
+pub mod disks;
 pub mod job_files;
 pub mod journal;
 pub mod lustre_files;

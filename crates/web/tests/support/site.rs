@@ -77,7 +77,7 @@ impl Plan {
     /// Starts the site, calls `visit`, and stops the site.
     pub fn run(self, visit: impl FnOnce(&Site<'_>)) {
         let mut page = WebUi::new();
-        let mut cluster = Cluster::new(shape());
+        let mut cluster = Cluster::with_site(shape());
         let bed = TestbedSettings::new("web").mounts(3).start();
         let tls = page.directory.join("ca");
         let authority = Authority::create(&tls, "demo").unwrap();

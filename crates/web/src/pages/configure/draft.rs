@@ -1,5 +1,5 @@
-//! Shows a draft of a file for `ha.d`. An administrator must install it, because the web UI never writes a
-//! manager's files.
+//! Shows a draft of a file for `ha.d`. An administrator must install it, because the web UI cannot send
+//! configuration text to a manager.
 
 use coordinatool_ha_model::file_system::draft::Draft;
 use maud::html;

@@ -7,7 +7,7 @@ use coordinatool_ha_model::file_system::{Role, migration};
 use coordinatool_ha_model::ids::HostId;
 use maud::{Markup, html};
 
-use super::{Cluster, draft, incomplete_data_warnings, tabbed};
+use super::{Cluster, draft, incomplete_data_warnings, new_file_system, tabbed};
 use crate::actions::Scope;
 use crate::address::Address;
 use crate::collect::Query;
@@ -41,7 +41,7 @@ pub fn all(view: &View<'_>) -> Option<Page> {
         Ok(html! {
             (incomplete_data_warnings(&warnings))
             (table)
-            p.note { "To create a file system, generate a draft from the free " a href=(cluster.page("/configure/volumes")) { "volumes" } "." }
+            p { (new_file_system::button(view, cluster)) }
         })
     })
 }

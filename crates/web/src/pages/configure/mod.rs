@@ -3,6 +3,7 @@
 
 pub mod draft;
 pub mod file_systems;
+pub mod new_file_system;
 pub mod parameters;
 pub mod servers;
 pub mod volumes;

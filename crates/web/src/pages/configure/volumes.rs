@@ -5,7 +5,7 @@ use coordinatool_ha_model::file_system::draft::why_not;
 use coordinatool_ha_model::file_system::status::Listing;
 use maud::{Markup, html};
 
-use super::{Cluster, draft, incomplete_data_warnings, query_time_note, tabbed};
+use super::{Cluster, draft, incomplete_data_warnings, new_file_system, query_time_note, tabbed};
 use crate::address::Address;
 use crate::collect::Query;
 use crate::pages::parts::{badge, get_form, or_dash};
@@ -13,7 +13,7 @@ use crate::pages::{Page, View};
 use crate::site::volumes::{self, Volume};
 use crate::units::bytes;
 
-const SURVEY: Query = Query::Survey { signatures: true };
+pub(super) const SURVEY: Query = Query::Survey { signatures: true };
 /// The state of a volume that is not free for a reason that no other column shows. The reason is printed next
 /// to it.
 const UNSUITABLE: &str = "unsuitable";
@@ -30,17 +30,11 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         let mut volumes = volumes::find(&surveys, &listing.file_systems);
         volumes.sort_by_key(|volume| (!volume.is_free(), volume.target.is_none(), volume.target));
         let free = volumes.iter().filter(|volume| volume.is_free()).count();
-        let silent = surveys.hosts.iter().filter_map(|one| Some((&one.host, one.error.as_ref()?)));
-        let silences: Vec<_> = silent
-            .map(|(host, why)| {
-                format!("cannot query {host}, which may be using volumes that are shown as free: {why}")
-            })
-            .collect();
         Ok(html! {
-            (incomplete_data_warnings(&silences))
+            (silent_host_warnings(&surveys))
             section.card #free {
                 header {
-                    p { (free) " of " (volumes.len()) " volumes are free." }
+                    p { (free) " of " (volumes.len()) " volumes are free. " (new_file_system::button(view, cluster)) }
                     @if view.role >= draft::REQUIRED_ROLE {
                         (get_form(&cluster.page("/configure/draft"), html! {
                             label { "File system name " input name="name" size="10" maxlength="8" autocapitalize="none" required; }
@@ -53,6 +47,16 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             (query_time_note(view, &SURVEY))
         })
     })
+}
+
+pub(super) fn silent_host_warnings(surveys: &Surveys) -> Markup {
+    let silent = surveys.hosts.iter().filter_map(|one| Some((&one.host, one.error.as_ref()?)));
+    let silences: Vec<_> = silent
+        .map(|(host, why)| {
+            format!("cannot query {host}, which may be using volumes that are shown as free: {why}")
+        })
+        .collect();
+    incomplete_data_warnings(&silences)
 }
 
 /// Returns the badge tone and label for a volume's state.

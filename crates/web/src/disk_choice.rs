@@ -1,0 +1,42 @@
+//! The disks that a user has chosen for a new file system. Each is a URL parameter `d=ROLE HOME SERIAL`.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::address::Address;
+
+/// The name is short because the form sends it for every free disk, and the length of a URL is limited.
+pub const PARAMETER: &str = "d";
+
+/// An element of `disks` in the manager's API, which validates it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DiskChoice {
+    pub role: String,
+    pub home: String,
+    pub serial: String,
+}
+
+impl DiskChoice {
+    pub fn new(role: &str, home: &str, serial: &str) -> Self {
+        Self { role: role.to_owned(), home: home.to_owned(), serial: serial.to_owned() }
+    }
+
+    pub fn all_in(address: &Address) -> Vec<Self> {
+        let values = address.parameters().iter().filter(|(name, _)| name == PARAMETER);
+        values.map(|(_, value)| Self::parse(value)).collect()
+    }
+
+    /// Missing parts stay empty, so that the manager rejects the disk instead of omitting it.
+    fn parse(text: &str) -> Self {
+        let (role, rest) = text.split_once(' ').unwrap_or((text, ""));
+        let (home, serial) = rest.split_once(' ').unwrap_or((rest, ""));
+        Self::new(role, home, serial)
+    }
+}
+
+impl fmt::Display for DiskChoice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {}", self.role, self.home, self.serial)
+    }
+}
