@@ -59,6 +59,7 @@ fn save_dashboard_screenshot(site: &Site<'_>, file: &Path) {
 }
 
 fn simulate_failures(site: &Site<'_>) {
+    support::disks::add_file_system_and_free_disks(&site.cluster.lock());
     println!("\n  {}/\n  Log in as admin, operator or viewer with the password {PASSWORD}\n", site.page.url);
     println!("Your browser will warn about the newly generated certificate. Press Ctrl-C to stop the demo.");
     let pause = |seconds| std::thread::sleep(Duration::from_secs(seconds));
@@ -79,6 +80,7 @@ fn simulate_failures(site: &Site<'_>) {
 
 fn save_all_screenshots(site: &Site<'_>, directory: &Path) {
     std::fs::create_dir_all(directory).unwrap();
+    support::disks::add_file_system_and_free_disks(&site.cluster.lock());
     let browser = Browser::start(site.page, Input::Mouse);
     let screenshot = |name: &str, path: &str| {
         browser.open(path);

@@ -164,7 +164,7 @@ pub fn errno(text: &str) -> Option<String> {
 }
 
 /// Finds a NID, also inside `12345-10.0.0.1@tcp` and `o8->NAME@10.0.0.1@tcp:28/4`.
-fn first_nid(text: &str) -> Option<&str> {
+pub(crate) fn first_nid(text: &str) -> Option<&str> {
     text.match_indices('@').find_map(|(at, _)| {
         let address = text[..at].rsplit(|c: char| !c.is_ascii_hexdigit() && c != '.' && c != ':').next()?;
         let network = text[at + 1..].split(|c: char| !c.is_ascii_alphanumeric()).next()?;

@@ -1,5 +1,6 @@
 //! The Logs page, which merges the logs of all servers.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -7,6 +8,7 @@ use maud::{Markup, html};
 
 use super::parts::{badge, choice, get_form, link, list};
 use super::{Page, View};
+use crate::activity::ActorKind;
 use crate::address::Address;
 use crate::auth::Role;
 use crate::logs::search::{Filter, Row, search};
@@ -20,14 +22,15 @@ const DAEMON_LOGS_ROLE: Role = Role::Operator;
 const CONTEXT_SECONDS: u64 = 60;
 /// The number of servers that are named for one problem.
 const MAX_NAMED_SERVERS: usize = 8;
+const EXCERPT_ROWS: usize = 6;
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     let address = view.address;
-    let filter = filter(view);
+    let filter = filter(view, address);
     let store = view.logs.read();
     let found = search(&store, &filter);
     let content = html! {
-        (controls(address))
+        (controls(view))
         (problems(&store, &filter))
         section.card #lines {
             header {
@@ -54,7 +57,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             @if found.rows.is_empty() {
                 p.empty { "No messages match. " a.button data-range="" href="/logs" { "Clear the filters" } }
             } @else {
-                ol.log { @for one in &found.rows { (row(address, one)) } }
+                ol.log { @for one in &found.rows { (row(view, address, one)) } }
             }
             @if let Some(end) = found.older_than_us {
                 p { a.button href=(address.with("before", end)) { "Older messages" } }
@@ -64,8 +67,29 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new("Logs", content))
 }
 
-fn filter<'a>(view: &View<'a>) -> Filter<'a> {
-    let address = view.address;
+/// Renders the most severe messages of a server in the time range of `view`, for use on another page.
+pub fn excerpt(view: &View<'_>, server: &str) -> Markup {
+    let address = Address::new("/logs")
+        .with("server", server)
+        .with_parameters_from(time::RANGE_PARAMETERS, view.address);
+    let filter = Filter { min_severity: Severity::Warning, ..filter(view, &address) };
+    let store = view.logs.read();
+    let mut rows = search(&store, &filter).rows;
+    rows.sort_by_key(|row| Reverse(row.latest.severity));
+    html! {
+        section.card #log {
+            header { h2 { "Errors and warnings in the log of " (server) } a.button href=(address) { "All messages" } }
+            (problems(&store, &filter))
+            @if rows.is_empty() {
+                p.note { "None in this time range." }
+            } @else {
+                ol.log { @for one in rows.iter().take(EXCERPT_ROWS) { (row(view, &address, one)) } }
+            }
+        }
+    }
+}
+
+fn filter<'a>(view: &View<'a>, address: &'a Address) -> Filter<'a> {
     let server = address.get("server").trim();
     let target = address.get("target").trim();
     let current_server = view.site.targets.get(target).map_or("", |target| &target.server);
@@ -94,8 +118,9 @@ fn time_range_us(address: &Address, now: u64) -> Range<u64> {
     start..end.min(address.number("before").unwrap_or(u64::MAX))
 }
 
-fn controls(address: &Address) -> Markup {
+fn controls(view: &View<'_>) -> Markup {
     const FIELDS: [(&str, &str); 3] = [("server", "Server"), ("target", "Target"), ("text", "Text")];
+    let address = view.address;
     let without_fields =
         FIELDS.iter().fold(address.with("before", ""), |rest, (name, _)| rest.with(name, ""));
     let any_time = address.with("from", "").with("to", "").with("before", "");
@@ -110,6 +135,7 @@ fn controls(address: &Address) -> Markup {
         div.row {
             (choice(address, "severity", address.get("severity"), [("", "All severities"), ("warning", "Warnings and errors"), ("error", "Errors")]))
             (choice(&any_time, "span", span, [("", "Any time"), ("1h", "Last hour"), ("1d", "Last day"), ("7d", "Last week")]))
+            (view.range_form())
             (choice(address, "repeats", address.get("repeats"), [("", "Collapse repeats"), ("all", "Every line")]))
         }
     }
@@ -134,7 +160,7 @@ fn problems(store: &Store, filter: &Filter<'_>) -> Markup {
     }
 }
 
-fn row(address: &Address, row: &Row<'_>) -> Markup {
+fn row(view: &View<'_>, address: &Address, row: &Row<'_>) -> Markup {
     let line = row.latest;
     let at = line.seconds();
     let context = Address::new("/logs")
@@ -146,6 +172,10 @@ fn row(address: &Address, row: &Row<'_>) -> Markup {
         .with("to", at)
         .with("repeats", "all");
     let meaning = explain::message(&line.text).filter(|_| line.is_from_kernel());
+    let meaning = meaning.map(|text| match explain::first_nid(&line.text) {
+        Some(nid) => text.replace(nid, &view.site.names.label(&ActorKind::Client.actor(nid))),
+        None => text,
+    });
     let explanations: Vec<_> = meaning.into_iter().chain(explain::errno(&line.text)).collect();
     html! {
         li {

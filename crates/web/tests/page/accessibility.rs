@@ -7,6 +7,7 @@ use crate::{PLAN, between};
 #[test]
 fn no_page_has_a_serious_accessibility_problem() {
     PLAN.run(|site| {
+        crate::support::disks::add_file_system_and_free_disks(&site.cluster.lock());
         let browser = Browser::start(site.page, Input::Mouse);
         browser.open("/login");
         let mut problems = browser.accessibility_problems();

@@ -29,7 +29,7 @@ pub const HOSTS: [&str; 4] = ["mds1", "mds2", "oss1", "oss2"];
 /// The home host of each group is the entry of `HOSTS` with the same index.
 pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OST0000", "testfs0-OST0001"];
 /// A name and a URL for each type of page.
-pub const PAGES: [(&str, &str); 21] = [
+pub const PAGES: [(&str, &str); 23] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
     ("heat", "/heat"),
@@ -44,6 +44,8 @@ pub const PAGES: [(&str, &str); 21] = [
     ("hsm", "/hsm"),
     ("ha", "/ha"),
     ("configure", "/configure"),
+    ("new-file-system", "/configure/new"),
+    ("logs", "/logs"),
     ("commands", "/commands"),
     ("jobs", "/jobs"),
     ("job", "/job?name=wrf.exe.1041"),

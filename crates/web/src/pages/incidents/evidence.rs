@@ -7,7 +7,7 @@ use crate::alerts::Fault;
 use crate::events::Subsystem;
 use crate::incidents::Record;
 use crate::metrics::Kind;
-use crate::pages::{View, failovers, storage};
+use crate::pages::{View, failovers, logs, storage};
 use crate::site::target::Target;
 
 /// The charts begin this long before an incident, and end this long after it.
@@ -34,6 +34,7 @@ pub fn of(view: &View<'_>, record: &Record) -> Markup {
             }
             _ => {}
         }
+        @if let Some(server) = &record.cause.server { (logs::excerpt(view, server)) }
     }
 }
 
