@@ -99,6 +99,13 @@ fn shared_mgs<'a>(site: Site<'a>, first: &NewTarget<'_>) -> Result<Option<&'a Fi
             "the MGT's hosts already run the MGS of {}, and a server can run only one; choose no MGT",
             owner.name
         )),
+        // The disks would be formatted, but the targets could not register.
+        Some(owner) if !site.mounts().any(|mount| mount.is_mgs() && owner.mgs.hosts.contains(mount.host)) => {
+            Err(format!(
+                "it must share the MGS of {0}, which is not running; create or start {0} first",
+                owner.name
+            ))
+        }
         Some(owner) => Ok(Some(owner)),
         None => match site.mounts().find(|mount| mount.is_mgs() && overlaps(&site.hosts(mount))) {
             Some(mount) => Err(format!(

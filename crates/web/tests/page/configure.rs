@@ -197,7 +197,7 @@ fn a_file_system_is_created_from_empty_disks() {
     browser.fill("value", "0");
     browser.press("Set…");
     confirm("fs");
-    browser.wait_for_text("#command", "done");
+    browser.wait_for_text("#command .badge.ok", "done");
     assert_eq!(site.run("h0", "lctl get_param -n mdt.fs-MDT0000.hsm.max_requests").trim(), "770");
 
     browser.screen(380, 800, "dark");
@@ -398,7 +398,7 @@ fn a_file_system_is_created_without_a_shell() {
     assert!(!pair.cluster.directory().join("ha.d").exists() && pair.cluster.site().ledger().is_empty());
     browser.fill("typed", "fs");
     browser.press("Confirm");
-    browser.wait_for_text("#command", "done");
+    browser.wait_for_text("#command .badge.ok", "done");
     assert_eq!(Vec::from_iter(pair.cluster.site().mounted().into_values()), ["h1", "h0", "h1"]);
 
     // A second file system on the same servers shares the MGS.
@@ -451,8 +451,7 @@ fn a_refused_choice_of_disks_changes_nothing() {
         ("new", ("agent+h1", &local), "unknown variant"),
         ("fs", ("ost+h1", &local), "already exists"),
         ("a.b", ("ost+h1", &local), "cannot create"),
-        // The engine refuses this one: the shared MGS is only a draft.
-        ("new", ("ost+h1", &local), "MGS"),
+        ("new", ("ost+h1", &local), "the MGS of fs, which is not running"),
     ] {
         assert_contains(
             &pair.page.post(&action(name, second), &format!("typed={name}")),
