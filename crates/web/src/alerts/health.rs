@@ -41,7 +41,11 @@ pub fn find(site: &Site) -> Vec<Alert> {
     }
     for (name, verdicts) in &site.health.verdicts {
         // An OST that was removed stays deactivated on the MDTs forever.
-        let Some(target) = site.targets.get(name).filter(|target| target.state == State::Mounted) else {
+        let Some(target) = site
+            .targets
+            .get(name)
+            .filter(|target| target.state != State::Unmounted && !target.server.is_empty())
+        else {
             continue;
         };
         let alerts =

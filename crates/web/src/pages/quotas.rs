@@ -6,6 +6,7 @@ use maud::{Markup, html};
 
 use super::parts::{badge, choice, or_dash, usage_bar};
 use super::{Page, View};
+use crate::activity::ActorKind;
 use crate::metrics::Kind;
 use crate::site::quotas::{Account, Quota, QuotaState, Summary, summarize};
 use crate::site::target::split_name;
@@ -44,7 +45,10 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         Reverse((worst_state(account, now).0 > QuotaState::WithinLimits, account.space.used))
     });
     let has_mdt = summary.targets.iter().any(|name| matches!(split_name(name), Some((Kind::Mdt, _))));
-    let owner = |account: &&Account| account.id.0.to_string();
+    let owner = |account: &&Account| {
+        let id = account.id.0.to_string();
+        if kind == "user" { view.site.names.label(&ActorKind::User.actor(&id)) } else { id }
+    };
     let content = html! {
         div.row {
             (choice(view.address, "only", file_system, file_systems.keys().map(|name| (*name, *name))))

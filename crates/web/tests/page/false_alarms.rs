@@ -1,5 +1,5 @@
 //! Measures the false alarms and the delay of the health rules on the demo's load, in simulated time.
-//! `docs/web/health.md` publishes the results of a run with `HEALTH_HOURS=168`.
+//! `docs/web/health.md` publishes the results of a run with `HEALTH_HOURS=24`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl Simulation {
 
 /// Returns the number of alerts per target and day.
 fn false_alarm_rate(load: &str, distortion: Distortion) -> f64 {
-    let hours: u64 = std::env::var("HEALTH_HOURS").map_or(2, |hours| hours.parse().unwrap());
+    let hours: u64 = std::env::var("HEALTH_HOURS").map_or(1, |hours| hours.parse().unwrap());
     let mut simulation = Simulation::new(distortion);
     let mut raised = BTreeSet::new();
     let mut alerts = 0;

@@ -50,7 +50,7 @@ pub struct Health {
 impl Health {
     /// Checks the readings that are new since the last call.
     pub fn assess(&mut self, servers: &Servers, now: u64) {
-        self.verdicts = verdict::find(servers);
+        self.verdicts = verdict::find(servers, now);
         peers::update_pools(&mut self.pools, servers);
         for (group, members) in peers::groups(readings(servers), &self.pools) {
             let group = Arc::new(group);

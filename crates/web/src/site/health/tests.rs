@@ -203,3 +203,14 @@ fn eviction_storms_and_lnet_errors_raise_one_alert_each() {
     scenario.work(30, &[]);
     assert!(scenario.alerts().is_empty());
 }
+
+#[test]
+fn a_verdict_survives_a_short_gap_in_the_readings() {
+    let mut scenario = Scenario::new(1);
+    scenario.ost(0)["flags"] = json!({"degraded": true});
+    scenario.read(&["targets"]);
+    for expected in [true, false] {
+        (0..7).for_each(|_| scenario.read(&[]));
+        assert_eq!(scenario.alerts().concat().contains("degraded"), expected);
+    }
+}

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use super::Servers;
 use crate::site::report::RestrictionReason;
 
+/// A verdict outlasts its reading by this time, so that a failed poll does not clear its alert.
+const MAX_AGE_SECONDS: u64 = 120;
+
 /// Ordered from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
@@ -43,20 +46,24 @@ impl Verdict {
 /// The verdicts on one target, each with the servers that report it.
 pub type Verdicts = BTreeMap<Verdict, Vec<String>>;
 
-/// Returns the verdicts of all current readings, by target name.
-pub(super) fn find(servers: &Servers) -> BTreeMap<String, Verdicts> {
+/// Returns the verdicts of all recent readings, by target name.
+pub(super) fn find(servers: &Servers, now: u64) -> BTreeMap<String, Verdicts> {
     let mut found = BTreeMap::<String, Verdicts>::new();
     for (name, server) in servers {
+        let is_recent = |source: &str| {
+            let age = server.sources.get(source).and_then(|source| server.age(source, now));
+            age.is_some_and(|age| age <= MAX_AGE_SECONDS)
+        };
         let mut add = |target: &str, verdict| {
             let reporters = found.entry(target.to_owned()).or_default().entry(verdict).or_default();
             if !reporters.contains(name) {
                 reporters.push(name.clone());
             }
         };
-        if let Some(health) = server.host.health.as_ref().filter(|_| server.is_fresh("host")) {
+        if let Some(health) = server.host.health.as_ref().filter(|_| is_recent("host")) {
             health.unhealthy_targets.iter().for_each(|target| add(target, Verdict::Unhealthy));
         }
-        if !server.is_fresh("targets") {
+        if !is_recent("targets") {
             continue;
         }
         for restriction in server.restrictions.iter() {
