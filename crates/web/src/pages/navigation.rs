@@ -19,7 +19,8 @@ const MENU: [(&str, &[(&str, &str)]); 5] = [
 ];
 
 pub fn menu(view: &View<'_>) -> Markup {
-    let new: Vec<_> = view.alerts.iter().filter(|alert| alert.silence.is_none()).collect();
+    let new = view.incidents.open.iter().filter(|incident| incident.alerts.is_new());
+    let worst = new.clone().map(|incident| incident.alerts.severity()).max();
     let current = menu_entry(view.address.path());
     let is_allowed = |path: &str| path != "/accounts" || view.role == Role::Administrator;
     html! {
@@ -31,8 +32,8 @@ pub fn menu(view: &View<'_>) -> Markup {
                     @for &(path, title) in pages.iter().filter(|(path, _)| is_allowed(path)) {
                         a href=(path) aria-current=[(path == current).then_some("page")] {
                             (title)
-                            @if let ("/alerts", Some(worst)) = (path, new.first()) {
-                                " " span.badge.(severity_name(worst.severity)) { (new.len()) }
+                            @if let ("/incidents", Some(worst)) = (path, worst) {
+                                " " span.badge.(severity_name(worst)) { (new.clone().count()) }
                             }
                         } " "
                     }

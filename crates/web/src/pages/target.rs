@@ -106,7 +106,7 @@ pub fn table(view: &View<'_>, targets: &[&Target]) -> Markup {
             td { (standby(view, target)) }
             td { (usage_bar(target.space_used())) }
             td { (usage_bar(target.inodes_used())) }
-            td.name { (forecast(view, &[target])) }
+            td.name data-sort=[view.site.days_until_full(&[target])] { (forecast(view, &[target])) }
         }
     })
 }

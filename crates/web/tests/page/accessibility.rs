@@ -15,12 +15,12 @@ fn no_page_has_a_serious_accessibility_problem() {
         // A failover puts alerts, events and all status colors on the pages.
         site.page.wait_for_text("/server?name=oss2", "OST0001");
         site.crash("oss2");
-        site.page.wait_for_text("/ha", "oss2 → oss1");
+        site.page.wait_for_text("/ha", ">not on home host<");
         let mut check = |path: &str| {
             browser.open(path);
             problems.extend(browser.accessibility_problems());
         };
-        for (list, link) in [("/alerts", "/alert?key=")] {
+        for (list, link) in [("/alerts", "/alert?key="), ("/incidents", "/incident?id=")] {
             check(&format!("{link}{}", between(&site.page.wait_for_text(list, link), link, "\"")));
         }
         let others = [

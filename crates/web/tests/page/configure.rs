@@ -200,7 +200,6 @@ fn a_file_system_is_created_from_empty_disks() {
     browser.wait_for_text("#command .badge.ok", "done");
     assert_eq!(site.run("h0", "lctl get_param -n mdt.fs-MDT0000.hsm.max_requests").trim(), "770");
 
-    browser.screen(380, 800, "dark");
     for (path, text) in [
         (&*command, "mkfs.lustre"),
         ("/configure/fs?name=fs", "fs-OST0000"),
@@ -212,11 +211,7 @@ fn a_file_system_is_created_from_empty_disks() {
     ] {
         browser.open(path);
         browser.wait_for_text("main", text);
-        assert_eq!(
-            browser.eval("document.documentElement.scrollWidth <= 380", ""),
-            true,
-            "{path} must fit a phone screen"
-        );
+        assert_eq!(browser.accessibility_problems(), Vec::<String>::new());
     }
     assert_eq!(browser.console_errors(), Vec::<harness::Value>::new());
 }

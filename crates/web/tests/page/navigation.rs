@@ -40,6 +40,9 @@ fn the_time_range_stays_while_searching_and_sorting() {
         for (query, wanted) in [
             ("OSS1", "location: /server?name=oss1\r"),
             ("10.1.1.1@o2ib", "location: /server?name=mds1\r"),
+("wrf.exe.1041", "location: /job?name=wrf.exe.1041\r"),
+("1041", "location: /user?name=1041\r"),
+("10.1.0.2@o2ib", "location: /client?name="),
             ("%3Cb%3E", "value=\"&lt;b&gt;\""),
             ("[0x12", "Cannot look up the file"),
         ] {
