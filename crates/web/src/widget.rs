@@ -199,11 +199,14 @@ impl Widget {
             }
         }
         let metrics = self.metrics.each();
-        let all_names: Vec<&str> = match self.by {
-            Grouping::FileSystem => site.file_systems().into_keys().collect(),
-            Grouping::Server => site.servers.keys().map(String::as_str).collect(),
-            Grouping::Target => site.targets.keys().map(String::as_str).collect(),
-            Grouping::Site => Vec::new(),
+        let names_by_type: [Vec<&str>; 3] = [
+            site.file_systems().into_keys().collect(),
+            site.servers.keys().map(String::as_str).collect(),
+            site.targets.keys().map(String::as_str).collect(),
+        ];
+        let position = |group: &str| {
+            let object = if self.by == Grouping::Site { self.only.as_str() } else { group };
+            names_by_type.iter().find_map(|names| names.binary_search(&object).ok())
         };
         let group = |(name, mut members): (&str, Vec<&str>)| {
             members.sort_unstable();
@@ -231,7 +234,7 @@ impl Widget {
             let partial_points = (0..grid.points).filter(is_partial).collect();
             Group {
                 name: name.to_owned(),
-                position: all_names.binary_search(&name).ok(),
+                position: position(name),
                 values: values.collect(),
                 partial_points,
             }

@@ -1,6 +1,7 @@
 //! Renders charts on the server, so that they are visible without JavaScript. Coordinates are percentages, so
 //! text keeps its size at any width.
 
+mod colors;
 pub mod heat;
 mod line;
 pub mod marks;
@@ -25,7 +26,7 @@ const GRAY: usize = 9;
 struct Series<'a> {
     name: String,
     group: &'a str,
-    /// A color of the style sheet. It does not depend on which other series the chart shows.
+    /// A color of the style sheet.
     color: usize,
     values: &'a [f32],
     mean: f32,
@@ -116,12 +117,13 @@ fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     all
 }
 
-/// Renders named series as stacked areas, colored by their position.
+/// Renders named series as stacked areas.
 pub fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Markup {
     if named.iter().flat_map(|(_, values)| values).all(|value| value.is_nan()) {
         return html! { p.empty { "No data for this time range." } };
     }
-    let all = named.iter().take(MAX_SERIES).enumerate().map(|(color, (name, values))| Series {
+    let names: Vec<_> = named.iter().take(MAX_SERIES).map(|(name, _)| name.as_str()).collect();
+    let all = colors::by_name(&names).into_iter().zip(named).map(|(color, (name, values))| Series {
         color,
         name: name.clone(),
         group: "",

@@ -111,7 +111,7 @@ pub fn advice(alert: &Alert, role: Role) -> Markup {
             (alert.advice) " "
             @if let Some(command) = &alert.command { code { (command) } " " }
             @if let Some((action, _)) = alert.action.as_ref().filter(|(_, needs)| role >= *needs) {
-                a.button href=(action) aria-label=[&alert.command] { "Run…" }
+                a.button href=(action) aria-label=[alert.command.as_ref().map(|command| format!("Run {command}"))] { "Run…" }
             }
         }
         @if let Some(silence) = &alert.silence {

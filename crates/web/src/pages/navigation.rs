@@ -20,7 +20,7 @@ const MENU: [(&str, &[(&str, &str)]); 5] = [
 
 pub fn menu(view: &View<'_>) -> Markup {
     let new = view.incidents.open.iter().filter(|incident| incident.alerts.is_new());
-    let worst = new.clone().map(|incident| incident.alerts.severity()).max();
+    let worst = new.clone().map(|incident| incident.alerts.severity()).min();
     let current = menu_entry(view.address.path());
     let is_allowed = |path: &str| path != "/accounts" || view.role == Role::Administrator;
     html! {

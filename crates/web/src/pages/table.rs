@@ -76,7 +76,7 @@ impl Table<'_> {
         let is_numeric = self.columns[column].starts_with('#');
         let title = self.columns[column].trim_start_matches('#');
         if title.is_empty() {
-            return html! { td {} };
+            return html! { td.actions {} };
         }
         let direction = self.order().filter(|(sorted, _)| *sorted == column).map(|(_, direction)| direction);
         let next = match (direction, is_numeric) {

@@ -111,7 +111,7 @@ impl View<'_> {
             (get_form(&self.address.without(RANGE_PARAMETERS), html! {
                 input.time name="from" value=(value("from")) aria-label="Start time" placeholder="YYYY-MM-DD hh:mm";
                 " to " input.time name="to" value=(value("to")) aria-label="End time" placeholder="now";
-                " " button { "Set range" }
+                " " button aria-label="Set range" { "Set" }
             }))
             @if let Some(problem) = &problem {
                 @let range = time::range(self.address, self.site.recorded);

@@ -20,8 +20,15 @@ fn no_page_has_a_serious_accessibility_problem() {
             browser.open(path);
             problems.extend(browser.accessibility_problems());
         };
-        for (list, link) in [("/alerts", "/alert?key="), ("/incidents", "/incident?id=")] {
-            check(&format!("{link}{}", between(&site.page.wait_for_text(list, link), link, "\"")));
+        for (list, link) in [
+            ("/alerts", "/alert?key="),
+            ("/incidents", "/incident?id="),
+            ("/incidents", "/incident/silence?"),
+        ] {
+            check(&format!(
+                "{link}{}",
+                between(&site.page.wait_for_text(list, link), link, "\"").replace("&amp;", "&")
+            ));
         }
         let others = [
             "/accounts",

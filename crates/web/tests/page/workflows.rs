@@ -70,7 +70,7 @@ fn run_on_call_workflow(site: &Site<'_>, input: Input) -> Browser {
     browser.press("Log out");
 
     browser.log_in("admin", "/ha");
-    browser.press("ctool ha power on oss2");
+    browser.press("Run ctool ha power on oss2");
     browser.fill("typed", "oss2");
     browser.press("Confirm");
     browser.wait_for_text("#hosts", "oss2 connected");
