@@ -2,7 +2,7 @@
 # Runs the web UI for a simulated Lustre site: two file systems with generated metrics, HSM with simulated
 # users, and servers that fail occasionally. Prints the address and a login, and runs until you press Ctrl-C.
 #
-#     --osts N           number of OSTs (default 24); each uses 1.4 MB under /tmp
+#     --osts N           number of OSTs (default 24); each uses up to 2.8 MB under /tmp
 #     --shots DIR        save light, dark and phone screenshots of each page and exit (needs chromedriver)
 #     --dashboard FILE   save the README's screenshot (docs/web/dashboard.png) and exit (needs chromedriver)
 set -euo pipefail

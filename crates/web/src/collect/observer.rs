@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_tls::pki::Endpoint;
+use tokio::sync::Semaphore;
 use tokio::sync::mpsc::Sender;
 
 use super::{Connection, Security, State, logs};
@@ -13,6 +14,10 @@ use crate::history::SLOT_SECONDS;
 use crate::logs::Update;
 use crate::site::{ConnectionState, Server};
 use crate::time::now;
+
+/// Limits how many responses are parsed at once. All observers respond at the same time, and each parsing thread
+/// would keep its own free memory.
+static PARSING: Semaphore = Semaphore::const_new(2);
 
 #[derive(Debug, Clone)]
 pub struct Observers {
@@ -56,6 +61,8 @@ async fn poll_forever(name: String, mut connection: Connection, state: Arc<State
 
 async fn poll_once(connection: &mut Connection, name: String, before: Arc<Server>) -> io::Result<Server> {
     let answer = connection.fetch("/api/v1/observer").await?;
-    let next = tokio::task::spawn_blocking(move || before.next(&name, &answer, now())).await?;
+    let received = now();
+    let _permit = PARSING.acquire().await;
+    let next = tokio::task::spawn_blocking(move || before.next(&name, &answer, received)).await?;
     next.map_err(|error| io::Error::other(format!("the response is not valid observer data: {error}")))
 }

@@ -22,6 +22,7 @@ fn on_call_workflow_works_with_the_mouse() {
         });
         browser.point("[data-times]", [0.25, 0.5], Some(0.5));
         browser.wait_for_text("main", "Zoom out");
+        browser.wait_for_text(".causes", "Client 10.1.0.");
         let length = browser
             .eval("(query => query.get('to') - query.get('from'))(new URLSearchParams(location.search))", "");
         assert!(
