@@ -1,10 +1,10 @@
 //! Computes the current and past rankings of the site, a file system, a server or a target.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::history::{ActivityHistory, Period, Place};
-use super::ranking::{Ranking, Selection};
+use super::ranking::{Ranking, Rates, Selection};
 use super::{Actor, ActorKind};
 use crate::history::Grid;
 use crate::metrics::Aggregation;
@@ -107,6 +107,20 @@ impl Past {
     /// Returns the average over the time that has data.
     pub fn average(&self) -> Option<Ranking> {
         Ranking::sum(self.weighted(&self.range), Selection::All)
+    }
+
+    /// Returns the ids, ordered by their highest load in any period. An average would hide a short spike.
+    pub fn ids_by_peak(&self) -> Vec<&str> {
+        let mut total = Rates::default();
+        self.weighted(&self.range).for_each(|(ranking, weight)| total.add_weighted(ranking.total, weight));
+        let mut peaks = BTreeMap::<&str, f32>::new();
+        for row in self.by_place.iter().flatten().flat_map(|period| &period.ranking.rows) {
+            let peak = peaks.entry(&row.id).or_default();
+            *peak = peak.max(row.rates.largest_share(total));
+        }
+        let mut peaks: Vec<_> = peaks.into_iter().collect();
+        peaks.sort_by(|a, b| b.1.total_cmp(&a.1));
+        peaks.into_iter().map(|(id, _)| id).collect()
     }
 
     /// Returns the average of `value` at each point of `grid`. Points without data are NaN.

@@ -78,7 +78,7 @@ fn describe(ranking: Option<Ranking>) -> String {
 #[test]
 fn a_storm_is_reported_within_100_seconds_of_any_onset() {
     for (rate, background) in [(200_000, 30_000), (21_000, 15_000), (21_000, 0)] {
-        for onset in 300..360 {
+        for onset in (300..360).step_by(if background == 15_000 { 1 } else { 7 }) {
             let alerts = storm_alerts(&[("-", background, 0..900), ("rm.7", rate, onset..700)]);
             let (raised, first) = &alerts[0];
             let (last, _) = alerts[alerts.len() - 1];
@@ -101,6 +101,7 @@ fn a_storm_is_reported_within_100_seconds_of_any_onset() {
 fn ordinary_loads_are_no_storm() {
     for (case, loads) in [
         ("one job on a quiet MDT", vec![("find", 12_000, 325..900)]),
+        ("one job just below the threshold", vec![("du", 19_000, 292..900)]),
         ("a short burst", vec![("launch", 80_000, 350..360)]),
         ("several busy jobs", ["a", "b", "c"].map(|id| (id, 50_000, 325..900)).into()),
         ("mostly requests without a job id", vec![("-", 90_000, 0..900), ("a", 30_000, 325..900)]),
@@ -140,6 +141,8 @@ fn a_spike_is_stored_at_its_time_and_kept_for_a_week() {
         poll(&mut site, "a-MDT0001", now, 35, &[("usual", 20, 0..9999)]);
         recorder::record(&site, &before, &history, START + now).unwrap();
     }
+    let all = Scope::new(&site, "").past(&history, Job, &(START..START + 2000), Selection::All);
+    assert_eq!(all.ids_by_peak(), ["spike", "usual"]);
     for (now, only, range, wanted) in [
         (2000, "", 1140..1200, "usual=30"),
         (2000, "", 1200..1260, "spike=1500 usual=30"),

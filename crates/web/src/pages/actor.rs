@@ -82,8 +82,8 @@ fn charts(view: &View<'_>, past: &Past) -> Markup {
     }
     let bytes = [series("read", &|row| row.rates.read_bytes), series("write", &|row| row.rates.write_bytes)];
     html! {
-        (chart("Operations by type", &operations, Unit::PerSecond, &grid))
-        (chart("Throughput", &bytes, Unit::BytesPerSecond, &grid))
+        (chart(view, "Operations by type", &operations, Unit::PerSecond, &grid))
+        (chart(view, "Throughput", &bytes, Unit::BytesPerSecond, &grid))
     }
 }
 

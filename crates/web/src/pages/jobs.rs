@@ -47,8 +47,8 @@ pub fn page(view: &View<'_>) -> Option<Page> {
 fn chart_by_job(view: &View<'_>, past: &Past, measure: &Measure) -> Markup {
     let grid = view.activity_grid();
     // Both charts show the same jobs, so that a job has one color.
-    let average = past.average().unwrap_or_default();
-    let jobs: Vec<_> = average.rows.iter().take(MAX_CHART_JOBS).map(|row| &*row.id).collect();
+    let mut jobs = past.ids_by_peak();
+    jobs.truncate(MAX_CHART_JOBS);
     let rate = |ranking: &Ranking, job: &str| ranking.row(job).map_or(0.0, |row| (measure.of)(row.rates));
     let mut series: Vec<_> = jobs
         .iter()
@@ -61,7 +61,7 @@ fn chart_by_job(view: &View<'_>, past: &Past, measure: &Measure) -> Markup {
         if rest > total / 10_000.0 { rest } else { 0.0 }
     });
     series.push(("other jobs".to_owned(), others));
-    chart(&format!("{} by job", measure.title), &series, measure.unit, &grid)
+    chart(view, &format!("{} by job", measure.title), &series, measure.unit, &grid)
 }
 
 fn evictions(view: &View<'_>, scope: &Scope<'_>) -> Markup {

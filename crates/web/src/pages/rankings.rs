@@ -13,6 +13,7 @@ use crate::charts;
 use crate::history::Grid;
 use crate::time::{self, DAY, RANGE_PARAMETERS, format_time};
 use crate::units::Unit;
+use crate::widget::Widget;
 
 const MAX_TABLE_ROWS: usize = 500;
 const MAX_SUMMARY_ROWS: usize = 3;
@@ -52,8 +53,15 @@ pub fn rate_cells(rates: Rates, total: Rates) -> Markup {
 }
 
 /// Renders a stacked chart of named series in a card.
-pub fn chart(title: &str, series: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Markup {
-    html! { section.card.widget { h2 { (title) } (charts::stacked(series, unit, grid)) } }
+pub fn chart(view: &View<'_>, title: &str, series: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Markup {
+    let same_scope = Widget::of(&Address::default().with_parameters_from(&["only"], view.address));
+    html! {
+        section.card.widget {
+            h2 { (title) }
+            @if let Ok(widget) = same_scope { (charts::marks::draw(view.incidents, &widget, grid)) }
+            (charts::stacked(series, unit, grid))
+        }
+    }
 }
 
 fn top_title(kind: ActorKind) -> String {
@@ -166,6 +174,9 @@ impl View<'_> {
                     p.note { "No job or client statistics were recorded in this time range. They are kept for " (RETENTION_SECONDS / DAY) " days." }
                 } @else {
                     div.grid.wide { @for measure in [OPERATIONS, THROUGHPUT] { (self.summary(&rankings, &measure)) } }
+                    @if range.end + MINUTE > self.site.recorded {
+                        p.note { "Load that started within the last minute may not be attributed yet." }
+                    }
                 }
             }
         }

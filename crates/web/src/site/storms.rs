@@ -113,7 +113,9 @@ impl Mdt {
             .or_else(|| self.rise(window, average))
             .unwrap_or(window.time.start);
         let since_onset = previous_rate.and_then(|previous| {
-            Some(previous + self.explained_rise(onset, &window.time, average - previous)?)
+            // After an earlier onset, the previous rate already contains a part of the rise.
+            let base = if onset < window.time.start { 0.0 } else { previous };
+            Some(base + self.explained_rise(onset, &window.time, average - previous)?)
         });
         let rate = since_onset.map_or(average, |rate| rate.max(average));
         Some(Storm { job: job.id.clone(), user: None, rate, share: rate / (total - average + rate), onset })
