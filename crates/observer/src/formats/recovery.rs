@@ -121,6 +121,7 @@ mod tests {
             evicted_clients: Some(1),
             total_clients: Some(7),
             duration: None,
+            started_at: Some(1_620_920_843),
         };
         assert_eq!(Recovery::parse(text), expected);
         assert_eq!(expected.code(), 4);
