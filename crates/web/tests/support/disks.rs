@@ -10,7 +10,7 @@ pub fn add_file_system_and_free_disks(cluster: &Cluster) {
     let targets = [("MGT", &mgt), ("MDT0000", &mdt), ("OST0000", &osts[0]), ("OST0001", &osts[1])];
     cluster.write_file_system("home", &targets);
     cluster.run_client("fs create home --yes");
-    cluster.run_client("param set mdt.hsm.max_requests=16 --yes");
+    cluster.run_client("param set mdt.hsm.max_requests=16");
 
     cluster.add_disk(4, &["mds1", "mds2"]);
     for _ in 0..4 {
