@@ -4,7 +4,6 @@
 mod identify;
 pub(super) mod input;
 mod ipmitool_wrapper;
-pub(super) mod process;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -12,13 +11,13 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use coordinatool_ha_io::process_tree::{self, Program};
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Metadata, Unfencing};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_system::program::{Output, Run};
 use input::Values;
-use process::Program;
 
 /// The maximum length of a fence agent's output line in an error message.
 const MAX_MESSAGE_CHARS: usize = 200;
@@ -163,7 +162,7 @@ impl Agent<'_> {
             max_output_bytes,
             changes_state,
         };
-        process::run(program, self.timeout).await
+        process_tree::run(program, self.timeout).await
     }
 
     async fn act(&self, action: &str) -> DeviceAnswer {

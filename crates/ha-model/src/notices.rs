@@ -114,10 +114,15 @@ impl Notices {
     /// Takes the current status and the events since the last call. Returns a message if one is due.
     pub fn look(&mut self, now: Now, status: &Status, events: &[Event]) -> Option<Message> {
         self.record_happenings(now, status, events);
+        self.check_alerts(now, &status.cluster, &status.alerts)
+    }
+
+    /// Like [`Self::look`], for a sender that has alerts but no cluster. `sender` replaces the cluster's name.
+    pub fn check_alerts(&mut self, now: Now, sender: &str, alerts: &[Alert]) -> Option<Message> {
         if self.sent.is_some() {
             return None;
         }
-        let message = self.message(status);
+        let message = self.message(sender, alerts);
         if message.is_empty() {
             self.since = None;
             return None;
@@ -187,17 +192,17 @@ impl Notices {
         }
     }
 
-    fn message(&self, status: &Status) -> Message {
+    fn message(&self, sender: &str, alerts: &[Alert]) -> Message {
         let mut present: BTreeMap<Key, &Alert> = BTreeMap::new();
         if self.wants_topic(Topic::Alerts) {
             // `Critical` sorts before `Warning`, so `<=` means "at least as urgent".
-            let urgent = status.alerts.iter().filter(|alert| alert.severity <= self.wants.severity);
+            let urgent = alerts.iter().filter(|alert| alert.severity <= self.wants.severity);
             present.extend(urgent.map(|alert| (key(alert), alert)));
         }
         let new = present.iter().filter(|(key, _)| !self.notified.contains_key(*key));
         let over = self.notified.iter().filter(|(key, _)| !present.contains_key(*key));
         Message {
-            cluster: status.cluster.clone(),
+            cluster: sender.to_owned(),
             alerts: new.map(|(_, alert)| (*alert).clone()).collect(),
             over: over.map(|(_, alert)| alert.clone()).collect(),
             happened: self.happened.iter().cloned().collect(),

@@ -13,7 +13,7 @@ use coordinatool_http_client::address::{self, HA_PORT, HSM_PORT};
 use crate::auth::Role;
 use crate::files::at;
 
-pub(crate) const KEYS: &str = "observe, observe_tls, reverse_dns, storm_rate, ha, hsm, certificate, listen, https_certificate, https_key, proxy_socket, proxy_role";
+pub(crate) const KEYS: &str = "observe, observe_tls, reverse_dns, storm_rate, ha, hsm, certificate, notify, public_url, listen, https_certificate, https_key, proxy_socket, proxy_role";
 /// The default port of the observer, which is also that of lustrefs-exporter.
 pub(crate) const OBSERVER_PORT: u16 = 32221;
 /// Maximum number of servers in all `observe` lines together.
@@ -59,6 +59,9 @@ pub struct Config {
     /// One entry per file system, with the addresses of all its daemons.
     pub(crate) hsm: BTreeSet<Vec<HostPort>>,
     pub(crate) certificate: PathBuf,
+    /// The file that lists the receivers of notifications.
+    pub(crate) notify: Option<PathBuf>,
+    pub(crate) public_url: Option<String>,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) https_certificate: Option<PathBuf>,
     pub(crate) https_key: Option<PathBuf>,
@@ -130,6 +133,9 @@ impl Config {
                 }
             }
             "certificate" => self.certificate = file(),
+            "notify" => self.notify = Some(file()),
+            "public_url" if value.starts_with("https://") => self.public_url = Some(value.to_owned()),
+            "public_url" => return Err(format!("{value:?} does not begin with https://")),
             "listen" => {
                 self.listen = Some(value.parse().map_err(|_| format!("{value:?} is not ADDRESS:PORT"))?)
             }

@@ -30,6 +30,7 @@ mod incidents;
 pub mod logs;
 pub mod metrics;
 mod natural_order;
+mod notify;
 mod pages;
 mod search;
 mod service;

@@ -40,6 +40,7 @@ pub fn run(config: &Config, directory: &Path) -> io::Result<()> {
     let result = runtime.block_on(async {
         let mut stop = signal(SignalKind::terminate())?;
         let apis = collect::start(config, &state, &history)?;
+        crate::notify::start(config, &state)?;
         http::listen(config, directory, App::new(config, directory, state, history, apis)?).await?;
         // Ignore errors: the process may run without systemd.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);

@@ -5,11 +5,10 @@ use std::time::{Duration, Instant};
 
 use coordinatool_ha_core::election::authentication;
 use coordinatool_ha_core::election::etcd::Error;
+use coordinatool_ha_io::secret_file::read_secret;
 use coordinatool_ha_model::config::EtcdUser;
 use hyper::http::HeaderValue;
 use parking_lot::Mutex;
-
-use crate::fence_agent::input::read_secret;
 
 /// The time after a failed authentication before the next attempt. Each attempt costs etcd a bcrypt hash.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use coordinatool_ha_core::election::readiness::{Checklist, Published, Readiness, publish_readiness};
 use coordinatool_ha_core::engine::{ConnectError, Event};
+use coordinatool_ha_io::secret_file::read_secret;
 use coordinatool_ha_model::ids::{HostId, LinkId, ManagerId, ManagerRun};
 use coordinatool_ha_model::protocol::{FromAgent, Hello, Rejected, ToAgent, VERSION, frame};
 use coordinatool_system::fence_path::AgentPath;
@@ -16,7 +17,6 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
 use super::Client;
-use crate::fence_agent::input::read_secret;
 use crate::links::{Call, Link};
 
 /// The timeout for connecting to an agent, and again for its response.

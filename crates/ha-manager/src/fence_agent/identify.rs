@@ -4,14 +4,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use coordinatool_ha_io::process_tree::{self, Program};
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAnswer, guid_of_ipmitool};
 use coordinatool_system::fence_path::AgentPath;
 
 use super::input::Values;
-use super::process::Program;
 use super::{MAX_OUTPUT_BYTES, failure};
-use crate::fence_agent::process;
 
 /// The fence agents that are variants of `fence_ipmilan`, and whether each defaults to `lanplus`
 /// (fence-agents 4.12).
@@ -53,7 +52,7 @@ pub async fn identify(
         max_output_bytes: MAX_OUTPUT_BYTES,
         changes_state: false,
     };
-    match process::run(program, limit).await {
+    match process_tree::run(program, limit).await {
         Ok(run) if run.status.success() => {
             guid_of_ipmitool(&run.output.text()).map_or(DeviceAnswer::Unsupported, DeviceAnswer::Uuid)
         }

@@ -31,5 +31,6 @@ pub use fencing::is_secret;
 pub use host::DEFAULT_PORT;
 pub use load::{File, Loaded, load, load_with};
 pub use model::*;
+pub use notify::load_receivers;
 pub use on_server::{HostFiles, Installed, check_host, check_installed, check_mode, check_unique};
 pub use problem::Problem;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use super::keys;
 use super::model::{Notify, NotifyWay, Parameter, Topic};
+use super::problem::Problem;
 use super::read::{Field, Reader};
-use super::yaml::Node;
+use super::yaml::{self, Node};
 use crate::status::Severity;
 
 /// The conventional path of the mail submission program on Unix.
@@ -14,6 +15,41 @@ const DEFAULT_SENDMAIL: &str = "/usr/sbin/sendmail";
 const DEFAULT_MESSAGES_PER_HOUR: u32 = 20;
 const MAX_RECEIVERS: usize = 16;
 const MAX_WORDS: usize = 64;
+
+/// The top level of a file that has only receivers.
+const RECEIVERS_FILE: keys::Section =
+    keys::Section { path: "", keys: &[("notify", "Receivers of notifications.")] };
+
+/// Loads a file that has only the key `notify`, for a program that sends alerts. `file` is used only in messages.
+///
+/// # Errors
+/// Returns all errors. It is an error if the file has no receiver, or one that excludes alerts.
+pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Problem>> {
+    let mut reader = Reader::new(vec![file.to_owned()]);
+    let mut receivers = Vec::new();
+    match yaml::parse(text, 0) {
+        Ok(root) => {
+            if let Some(fields) = reader.fields(Field::new(&root, String::new()), &RECEIVERS_FILE) {
+                receivers = read(&mut reader, &fields.get("notify"));
+            }
+        }
+        Err(faults) => faults.into_iter().for_each(|fault| reader.fault(fault)),
+    }
+    if !reader.errors.is_empty() {
+        return Err(reader.errors);
+    }
+    if receivers.is_empty() {
+        return Err(vec![
+            Problem::of_file(file, "the file has no receiver").hint("write `notify: [{mail: root}]`"),
+        ]);
+    }
+    if receivers.iter().any(|receiver| !receiver.about.contains(&Topic::Alerts)) {
+        let problem =
+            Problem::of_file(file, "a receiver would get no messages, because its `about` lacks `alerts`");
+        return Err(vec![problem]);
+    }
+    Ok(receivers)
+}
 
 /// Parses the list of receivers.
 pub(super) fn read(reader: &mut Reader, notify: &Field<'_>) -> Vec<Arc<Notify>> {
@@ -183,6 +219,16 @@ mod tests {
         assert!(
             matches!(&all[3].way, NotifyWay::Webhook { url: Parameter::File(file), .. } if file == "/etc/url")
         );
+    }
+
+    #[test]
+    fn a_receivers_file_that_would_send_nothing_is_rejected() {
+        assert_eq!(load_receivers("notify:\r\n- mail: root\r\n", "f").expect("good").len(), 1);
+        for text in
+            ["", "notify: []", "notify: [", "notfy: [{mail: a}]", "notify: [{mail: a, about: [fencing]}]"]
+        {
+            assert!(!load_receivers(text, "f").expect_err(text).is_empty());
+        }
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub fn find(site: &Site) -> Vec<Alert> {
             "trouble",
             text.clone(),
         );
-        found.push(alert.advise("Check the affected file on the host that runs the web UI.", ""));
+        found.push(alert.advise("On the host that runs the web UI, run:", "journalctl -u coordinatool-web"));
     }
     found.iter_mut().for_each(|alert| add_involved_objects(site, alert));
     found

@@ -12,6 +12,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
+use super::Origin;
+
 fn severity_name(severity: Severity) -> &'static str {
     match severity {
         Severity::Critical => "critical",
@@ -44,7 +46,7 @@ fn local_time(at: i64) -> String {
     time.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
-fn body(message: &Message) -> String {
+fn body(message: &Message, origin: &Origin) -> String {
     let mut out = String::new();
     // Writing to a String does not fail.
     let mut line = |text: String| {
@@ -67,7 +69,7 @@ fn body(message: &Message) -> String {
         line(format!("resolved: {}", alert(over)));
     }
     line(String::new());
-    line("For the current status, run: ctool ha status".to_owned());
+    line(origin.footer.clone());
     out
 }
 
@@ -84,9 +86,9 @@ fn header(text: &str) -> String {
 
 /// Formats an email for `sendmail -t`. The body is base64-encoded if it has overlong lines or non-ASCII
 /// characters.
-pub fn mail(message: &Message, to: &[String], from: Option<&str>) -> String {
+pub fn mail(message: &Message, origin: &Origin, to: &[String], from: Option<&str>) -> String {
     const MAX_LINE_BYTES: usize = 900;
-    let body = body(message);
+    let body = body(message, origin);
     let plain = body.is_ascii() && body.lines().all(|line| line.len() <= MAX_LINE_BYTES);
     let (encoding, body) = if plain {
         ("7bit", body)
@@ -106,7 +108,7 @@ pub fn mail(message: &Message, to: &[String], from: Option<&str>) -> String {
 
 /// Formats the JSON that Alertmanager posts to webhook receivers (version 4; see its `webhook_config`).
 /// One-time events, such as a failover, have the same start and end time.
-pub fn webhook(message: &Message) -> String {
+pub fn webhook(message: &Message, origin: &Origin) -> String {
     let time = |at: i64| Timestamp::from_nanosecond(at.into()).unwrap_or_default().to_string();
     const NEVER: &str = "0001-01-01T00:00:00Z";
     let one = |name: &str, severity: &str, object: &str, text: &str, command: Option<&String>| {
@@ -130,7 +132,7 @@ pub fn webhook(message: &Message) -> String {
     };
     let alert = |alert: &Alert, status: &str, to: String| {
         let value = one(
-            "HighAvailability",
+            origin.alert_name,
             severity_name(alert.severity),
             &alert.object,
             &alert.text,
@@ -158,7 +160,7 @@ pub fn webhook(message: &Message) -> String {
         "groupLabels": common,
         "commonLabels": common,
         "commonAnnotations": {"summary": subject(message)},
-        "externalURL": "",
+        "externalURL": origin.url,
         "alerts": alerts,
     })
     .to_string()
@@ -213,7 +215,12 @@ mod tests {
 
     #[test]
     fn the_subject_shows_the_most_urgent_alert() {
-        let mail = mail(&message("it is lost"), &["a@x".to_owned(), "root".to_owned()], Some("ha@x"));
+        let mail = mail(
+            &message("it is lost"),
+            &Origin::ha_manager(),
+            &["a@x".to_owned(), "root".to_owned()],
+            Some("ha@x"),
+        );
         assert!(
             mail.starts_with("From: ha@x\nTo: a@x, root\nSubject: [lab] critical: oss1: it is lost (+1)\n"),
             "{mail}"
@@ -225,7 +232,8 @@ mod tests {
     /// Alert texts can come from agents, so they must not be able to inject headers or lines.
     #[test]
     fn alert_text_cannot_inject_headers() {
-        let mail = mail(&message("x\nBcc: all@x\r\n\r\né"), &["root".to_owned()], None);
+        let mail =
+            mail(&message("x\nBcc: all@x\r\n\r\né"), &Origin::ha_manager(), &["root".to_owned()], None);
         let (head, body) = mail.split_once("\n\n").expect("body");
         assert!(!head.contains("\nBcc") && head.is_ascii(), "{head}");
         let body = STANDARD.decode(body.replace('\n', "")).expect("base64");
@@ -234,7 +242,8 @@ mod tests {
 
     #[test]
     fn the_webhook_payload_has_alertmanagers_format() {
-        let value: Value = serde_json::from_str(&webhook(&message("it is \"lost\""))).expect("JSON");
+        let value: Value =
+            serde_json::from_str(&webhook(&message("it is \"lost\""), &Origin::ha_manager())).expect("JSON");
         assert_eq!((&value["version"], &value["status"]), (&json!("4"), &json!("firing")));
         let first = &value["alerts"][0];
         assert_eq!(first["startsAt"], "1970-01-01T00:00:01Z");

@@ -1,5 +1,5 @@
 //! Runs a program so that none of its processes survive, even if a child leaves the process group or the
-//! manager is killed.
+//! caller is killed.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -17,14 +17,14 @@ const CALL_VARIABLE: &str = "COORDINATOOL_FENCE_CALL";
 /// The time for which the pipes are still read after the program exits. An escaped child process may keep
 /// them open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
-/// The paths of coreutils' `timeout`, which kills the program if the manager is killed first.
+/// The paths of coreutils' `timeout`, which kills the program if the caller is killed first.
 const TIMEOUT_PROGRAMS: [&str; 2] = ["/usr/bin/timeout", "/bin/timeout"];
 
 /// The program to run, with its inputs.
 pub struct Program<'a> {
     pub path: &'a Path,
     pub arguments: &'a [OsString],
-    /// Variables that are added to the manager's environment.
+    /// Variables that are added to the caller's environment.
     pub environment: &'a [(&'static str, OsString)],
     /// The data for standard input.
     pub input: Vec<u8>,
@@ -38,7 +38,7 @@ pub struct Program<'a> {
 /// Runs a program to completion, and then kills its remaining processes. Dropping the future kills all of
 /// them immediately.
 ///
-/// `limit` matters only if the manager is killed: the program is then killed at most two seconds after the
+/// `limit` matters only if the caller is killed: the program is then killed at most two seconds after the
 /// limit. Fails if the program cannot be run.
 pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, String> {
     let Program { path, arguments, environment, input, max_output_bytes, changes_state } = program;
@@ -52,7 +52,7 @@ pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, String> {
         .env("LC_ALL", "C")
         .env(CALL_VARIABLE, &call)
         .process_group(0);
-    // These variables from systemd are meant for the manager only.
+    // These variables from systemd are meant for the caller only.
     for ours in
         ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"]
     {
