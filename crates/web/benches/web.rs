@@ -21,8 +21,9 @@ use support::site::{GROUPS, PAGES, Plan, Site};
 
 fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    Plan { osts: 1000, hours: 25, text: "tar.0" }.run(|site| runtime.block_on(dashboard(site.page)));
-    Plan { osts: 2000, hours: 1, text: "tar.0" }.run(|site| {
+    Plan { osts: 1000, hours: 25, text: "tar.0", short_periods: false }
+        .run(|site| runtime.block_on(dashboard(site.page)));
+    Plan { osts: 2000, hours: 1, text: "tar.0", short_periods: false }.run(|site| {
         runtime.block_on(open_pages(site.page));
         tabs(site);
     });

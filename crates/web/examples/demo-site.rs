@@ -17,6 +17,7 @@ use std::time::Duration;
 use clap::Parser;
 use harness::json;
 use support::browser::{Browser, Input};
+use support::incidents::{Incident, SUPPORTED_OSTS};
 use support::page::PASSWORD;
 use support::site::{HOSTS, PAGES, Plan, Site};
 
@@ -26,6 +27,9 @@ struct Options {
     /// Number of OSTs in the simulated site
     #[arg(long, value_name = "N", default_value_t = 24, value_parser = clap::value_parser!(u16).range(2..=4000))]
     osts: u16,
+    /// Play this incident instead of occasional crashes
+    #[arg(long, value_name = "NAME", conflicts_with = "shots")]
+    incident: Option<Incident>,
     /// Save screenshots of every page in this directory and exit
     #[arg(long, value_name = "DIR")]
     shots: Option<PathBuf>,
@@ -35,33 +39,55 @@ struct Options {
 }
 
 fn main() {
-    let Options { osts, shots, dashboard } = Options::parse();
+    let Options { osts, incident, shots, dashboard } = Options::parse();
+    if incident.is_some() && !SUPPORTED_OSTS.contains(&osts.into()) {
+        eprintln!("--incident needs {} to {} OSTs", SUPPORTED_OSTS.start(), SUPPORTED_OSTS.end());
+        std::process::exit(2);
+    }
     harness::demo::install_cleanup_handlers().unwrap();
     println!("Starting a simulated site with {osts} OSTs ...");
-    Plan { osts: osts.into(), hours: 24, text: "tar.3307" }.run(|site| match (shots, dashboard) {
-        (Some(directory), _) => save_all_screenshots(site, &directory),
-        (None, Some(file)) => save_dashboard_screenshot(site, &file),
-        (None, None) => simulate_failures(site),
+    let plan = Plan { osts: osts.into(), hours: 24, text: "tar.3307", short_periods: osts < 100 };
+    plan.run(|site| match (shots, dashboard, incident) {
+        (Some(directory), ..) => save_all_screenshots(site, &directory),
+        (None, Some(file), _) => save_dashboard_screenshot(site, incident, &file),
+        (None, None, Some(incident)) => play(site, incident),
+        (None, None, None) => simulate_failures(site),
     });
 }
 
-fn save_dashboard_screenshot(site: &Site<'_>, file: &Path) {
+fn save_dashboard_screenshot(site: &Site<'_>, incident: Option<Incident>, file: &Path) {
+    site.wait_for_rates();
+    incident.inspect(|incident| incident.start(site));
     let browser = Browser::start(site.page, Input::Mouse);
     browser.log_in("operator", "/");
-    browser.wait_for_text("#systems", "scratch healthy");
-    // Rates need two readings from each observer. Until then the dashboard shows a dash.
-    support::wait("the rates of all file systems", || {
-        let text = browser.text("#systems dl");
-        (text.contains("B/s") && !text.contains('–')).then_some(())
-    });
+    if let Some(incident) = incident {
+        support::wait("the incident", || browser.has(&incident.entry()).then_some(()));
+    }
     browser.screenshot(file, 1440, "light");
     println!("Saved the screenshot as {}", file.display());
 }
 
-fn simulate_failures(site: &Site<'_>) {
-    support::disks::add_file_system_and_free_disks(&site.cluster.lock());
+fn print_login(site: &Site<'_>) {
     println!("\n  {}/\n  Log in as admin, operator or viewer with the password {PASSWORD}\n", site.page.url);
     println!("Your browser will warn about the newly generated certificate. Press Ctrl-C to stop the demo.");
+}
+
+fn play(site: &Site<'_>, incident: Incident) {
+    print_login(site);
+    site.wait_for_rates();
+    incident.start(site);
+    println!(
+        "The incident has begun. The dashboard names its cause within {} s.",
+        incident.time_limit().as_secs()
+    );
+    loop {
+        std::thread::park();
+    }
+}
+
+fn simulate_failures(site: &Site<'_>) {
+    support::disks::add_file_system_and_free_disks(&site.cluster.lock());
+    print_login(site);
     let pause = |seconds| std::thread::sleep(Duration::from_secs(seconds));
     for host in HOSTS.iter().rev().cycle() {
         // Ignore errors: the user may already have run the same command in the web UI.

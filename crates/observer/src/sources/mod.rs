@@ -94,7 +94,8 @@ impl Source {
     pub fn period(self) -> Duration {
         Duration::from_secs(match self {
             Self::Host | Self::Targets | Self::Disks | Self::Network => 10,
-            Self::Clients | Self::Jobs | Self::Usage | Self::Storage | Self::Cluster => 60,
+            Self::Storage | Self::Cluster => 30,
+            Self::Clients | Self::Jobs | Self::Usage => 60,
         })
     }
 

@@ -20,6 +20,8 @@ use crate::events::{Event, Subsystem};
 
 /// Maximum number of objects that the text of an alert lists by name.
 const MAX_NAMES_LISTED: usize = 3;
+/// The time that the slowest rule needs to raise an alert after a restart.
+const REDETECTION_SECONDS: u64 = 120;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Alert {
@@ -103,9 +105,20 @@ fn abbreviated_list(all: impl ExactSizeIterator<Item = String>) -> String {
 pub struct Ledger {
     raised: BTreeMap<String, Event>,
     silenced: BTreeMap<String, Silence>,
+    /// Acknowledged alerts that have not been found again since the restart, each with the time until which it is kept.
+    #[serde(skip)]
+    awaited: BTreeMap<String, u64>,
 }
 
 impl Ledger {
+    /// Prepares a ledger that was loaded at startup. Rules that compare readings need time to find their
+    /// alerts again, and clearing those alerts in the meantime would discard their acknowledgements.
+    pub fn restarted(mut self, now: u64) -> Self {
+        let acknowledged = self.silenced.iter().filter(|(_, silence)| silence.muted_until.is_none());
+        self.awaited = acknowledged.map(|(key, _)| (key.clone(), now + REDETECTION_SECONDS)).collect();
+        self
+    }
+
     /// Fills in the start time and silence of the current `alerts`, and sorts them by urgency. Returns an
     /// event for each alert that was raised or cleared. Alerts are cleared only if `is_complete`, which means
     /// that all sources have been polled.
@@ -113,8 +126,9 @@ impl Ledger {
         alerts.iter().for_each(|alert| self.migrate_key(alert));
         let mut events = Vec::new();
         let present: BTreeSet<_> = alerts.iter().map(|alert| &alert.key).collect();
+        self.awaited.retain(|key, until| now < *until && !present.contains(key));
         self.raised.retain(|key, raised| {
-            let is_over = is_complete && !present.contains(key);
+            let is_over = is_complete && !present.contains(key) && !self.awaited.contains_key(key);
             events.extend(is_over.then(|| Event { at: now, what: "cleared".to_owned(), ..raised.clone() }));
             !is_over
         });
@@ -164,6 +178,25 @@ mod tests {
     use super::*;
     use crate::site::Site;
     use crate::site::tests::{ost, receive_targets};
+
+    #[test]
+    fn an_acknowledgement_survives_until_its_alert_is_detected_again_after_a_restart() {
+        for (absent_at, is_kept) in [(240, true), (400, false)] {
+            let mut alerts =
+                [crate::incidents::tests::alert("a", Fault::TargetSlow, Severity::Warning, "x/a")];
+            let mut ledger = Ledger::default();
+            ledger.update(&mut alerts, true, 100);
+            ledger.silence(
+                &alerts[0].key,
+                Some(Silence { by: "admin".into(), note: String::new(), muted_until: None }),
+            );
+            let mut ledger = ledger.restarted(200);
+            ledger.update(&mut [], true, absent_at);
+            ledger.update(&mut alerts, true, absent_at + 1);
+            assert_eq!(alerts[0].silence.is_some(), is_kept);
+            assert_eq!(ledger.update(&mut [], true, absent_at + 2)[0].what, "cleared");
+        }
+    }
 
     #[test]
     fn only_a_mute_outlasts_its_alert() {

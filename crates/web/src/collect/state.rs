@@ -65,7 +65,7 @@ impl State {
         let ledger_path = directory.join("alerts.json");
         let journal_path = directory.join("incidents.json");
         let records = Records {
-            ledger: files::load(&ledger_path)?,
+            ledger: files::load::<Ledger>(&ledger_path)?.restarted(time::now()),
             ledger_path,
             journal: files::load(&journal_path)?,
             journal_path,

@@ -66,6 +66,16 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new(format!("HSM of {name}"), content))
 }
 
+/// Renders the queues and movers of a file system's daemon.
+pub fn queues_and_movers(view: &View<'_>, name: &str) -> Markup {
+    html! {
+        @if let Some((at, status)) = view.site.hsm().find(|(_, status)| status.fsname == name) {
+            @let hsm = Hsm { view, at, status, requests: Address::of("/requests", name) };
+            (hsm.queues()) (hsm.movers())
+        }
+    }
+}
+
 fn load(load: &Load) -> Markup {
     html! {
         td.number { (load.waiting) }

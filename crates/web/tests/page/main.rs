@@ -9,9 +9,11 @@ mod configure;
 mod daemons;
 mod false_alarms;
 mod health;
+mod incidents;
 mod logs;
 mod managers;
 mod navigation;
+mod notifications;
 #[path = "../../../observer/tests/printed/mod.rs"]
 mod printed;
 mod real_files;
@@ -23,7 +25,8 @@ mod workflows;
 /// Untrusted text that must never be interpreted as HTML, a spreadsheet formula or a terminal escape
 /// sequence.
 const HOSTILE: &str = "=1<script>alert(\"x\")</script>'&\u{1b}[2J.77";
-const PLAN: support::site::Plan = support::site::Plan { osts: 12, hours: 1, text: HOSTILE };
+const PLAN: support::site::Plan =
+    support::site::Plan { osts: 12, hours: 1, text: HOSTILE, short_periods: true };
 
 #[track_caller]
 fn assert_contains(answer: &str, parts: &[&str]) {

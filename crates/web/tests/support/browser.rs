@@ -101,6 +101,10 @@ impl Browser {
         text.as_str().unwrap_or("").split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
+    pub fn has(&self, xpath: &str) -> bool {
+        self.eval(&format!("{FIND} !== null"), xpath) == true
+    }
+
     /// Waits until the elements that match `selector` contain `text`.
     #[track_caller]
     pub fn wait_for_text(&self, selector: &str, text: &str) {
@@ -147,9 +151,15 @@ impl Browser {
     /// Activates the first link or button with this label and waits for the next page to load.
     #[track_caller]
     pub fn press(&self, name: &str) {
+        self.press_in("", name);
+    }
+
+    /// Like [`Self::press`], within the element that the XPath `scope` selects.
+    #[track_caller]
+    pub fn press_in(&self, scope: &str, name: &str) {
         self.eval("window.left = true", "");
         self.reach(
-            &format!(r#"(//a|//button[not(@disabled)])[(normalize-space()="{name}" and not(ancestor::thead)) or (@aria-label|@title)="{name}"]"#),
+            &format!(r#"({scope}//a|{scope}//button[not(@disabled)])[(normalize-space()="{name}" and not(ancestor::thead)) or (@aria-label|@title)="{name}"]"#),
             self.input,
         );
         if self.input == Input::Keyboard {

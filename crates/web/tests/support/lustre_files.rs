@@ -240,7 +240,9 @@ impl Target {
             let back = (now - since) * CLIENTS as u64 / RECOVERY_SECONDS;
             let recovering =
                 format!("status: RECOVERING\ntime_remaining: {left}\nconnected_clients: {back}/{CLIENTS}");
-            write(service.join("recovery_status"), if left > 0 { &recovering } else { "status: COMPLETE" });
+            let complete =
+                format!("status: COMPLETE\nrecovery_start: {since}\nrecovery_duration: {RECOVERY_SECONDS}");
+            write(service.join("recovery_status"), if left > 0 { recovering } else { complete });
         }
         self.job_files.write(&service, jobs, self.counted[2], |part, line| self.lines(part, line));
     }

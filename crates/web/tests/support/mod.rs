@@ -3,6 +3,7 @@
 
 pub mod browser;
 pub mod disks;
+pub mod incidents;
 pub mod job_files;
 pub mod journal;
 pub mod lustre_files;

@@ -15,7 +15,8 @@ use coordinatool_web::time::now;
 use harness::demo::{PROJECTS, Users};
 use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{
-    Daemon, FileSet, MoverSettings, Process, Request, Settings, Testbed, TestbedSettings, write_program,
+    Daemon, FileSet, Mover, MoverSettings, Process, Request, Settings, Testbed, TestbedSettings,
+    write_program,
 };
 use parking_lot::Mutex;
 
@@ -28,6 +29,8 @@ pub const SLOW_OST: &str = super::lustre_files::SLOW_OST;
 pub const HOSTS: [&str; 4] = ["mds1", "mds2", "oss1", "oss2"];
 /// The home host of each group is the entry of `HOSTS` with the same index.
 pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OST0000", "testfs0-OST0001"];
+/// While a server's root directory has this file, its observer does not run.
+const OBSERVER_STOPPED_FILE: &str = "observer-stopped";
 /// A name and a URL for each type of page.
 pub const PAGES: [(&str, &str); 23] = [
     ("dashboard", "/"),
@@ -63,6 +66,8 @@ pub struct Plan {
     pub hours: u64,
     /// Text that is used as a job id and as the hint of the failed requests.
     pub text: &'static str,
+    /// Whether the observers read all sources every 5 s, instead of up to once a minute.
+    pub short_periods: bool,
 }
 
 pub struct Site<'a> {
@@ -73,6 +78,8 @@ pub struct Site<'a> {
     /// The manager's API address. `daemon` is the HSM daemon's.
     pub manager: String,
     pub daemon: String,
+    bed: &'a Testbed,
+    movers: Mutex<[Mover<'a>; 2]>,
 }
 
 impl Plan {
@@ -108,11 +115,7 @@ impl Plan {
         );
         let _daemon = Daemon::start(&bed, &Settings::new().line("max_archive 2").line(settings));
         let failed = fail_archives(&bed, self.text);
-        let _movers = [1, 2].map(|number| {
-            MoverSettings::new(&bed, &format!("mover{number}"), number)
-                .argument("--delay-ms=1000")
-                .start(&bed)
-        });
+        let movers = Mutex::new(start_movers(&bed, "--delay-ms=1000"));
         (0..).zip(PROJECTS).for_each(|(mdt, project)| bed.lustre().make_directory(project, mdt));
         let _users = Users::start(&bed);
 
@@ -136,7 +139,7 @@ impl Plan {
                     servers.step(cluster);
                 }
             });
-            visit(&Site { page: &page, cluster, failed, manager, daemon });
+            visit(&Site { page: &page, cluster, failed, manager, daemon, bed: &bed, movers });
         });
     }
 }
@@ -161,6 +164,12 @@ fn shape() -> Shape {
         });
     }
     shape
+}
+
+fn start_movers<'a>(bed: &'a Testbed, argument: &str) -> [Mover<'a>; 2] {
+    [1, 2].map(|number| {
+        MoverSettings::new(bed, &format!("mover{number}"), number).argument(argument).start(bed)
+    })
 }
 
 fn fail_archives<'a>(bed: &'a Testbed, hint: &str) -> FileSet<'a> {
@@ -314,14 +323,13 @@ impl Servers {
             write(root.join("proc/stat"), format!("cpu  0 0 {busy:.0} {idle:.0} 0 0 0 0"));
             write(root.join("proc/loadavg"), format!("{:.2} 0 0", 32.0 * load));
             let mut cluster = cluster.lock();
-            if cluster.is_off(name) {
+            if cluster.is_off(name) || root.join(OBSERVER_STOPPED_FILE).exists() {
                 *observer = None;
             } else if observer.is_none() {
                 let mut command = program("coordinatool-observer");
                 command.env("PATH", root.join("bin")).args(["--listen", address, "--root"]).arg(&root);
                 command.arg("--certificate").arg(self.directory.join(format!("ca/{name}.crt")));
-                // Shorten the period, which is one minute for job statistics by default.
-                command.args((self.plan.osts < 100).then_some("--period=5"));
+                command.args(self.plan.short_periods.then_some("--period=5"));
                 logged(observer.insert(spawn(name, command, &self.directory)), "listening", "\n");
             }
             if HOSTS.contains(&&**name)
@@ -335,6 +343,27 @@ impl Servers {
 }
 
 impl Site<'_> {
+    /// Waits until the web UI has two readings of every target, which it needs to compute rates.
+    pub fn wait_for_rates(&self) {
+        super::wait("the rates of all targets", || {
+            let targets = self.page.get("/api/v1/site");
+            (targets.contains("\"read\":") && !targets.contains("\"read\":null")).then_some(())
+        });
+    }
+
+    pub fn stop_observer(&self, server: &str) {
+        write(self.page.directory.join(server).join(OBSERVER_STOPPED_FILE), "");
+    }
+
+    /// Replaces the movers with ones that fail with ENOSPC.
+    pub fn fill_archive(&self) {
+        let mut movers = self.movers.lock();
+        for mover in &mut *movers {
+            mover.stop();
+        }
+        *movers = start_movers(self.bed, "--fail=28");
+    }
+
     /// Simulates a power failure of a host. The host boots again when it is powered on.
     pub fn crash(&self, host: &str) {
         let mut cluster = self.cluster.lock();

@@ -7,8 +7,9 @@ use crate::alerts::Fault;
 use crate::events::Subsystem;
 use crate::incidents::Record;
 use crate::metrics::Kind;
-use crate::pages::{View, failovers, logs, storage};
+use crate::pages::{self, View, failovers, hsm, logs, storage, target_health};
 use crate::site::target::Target;
+use crate::time;
 
 /// The charts begin this long before an incident, and end this long after it.
 const MARGIN_SECONDS: u64 = 600;
@@ -18,23 +19,45 @@ const MARGIN_SECONDS: u64 = 600;
 pub fn of(view: &View<'_>, record: &Record) -> Markup {
     let end = record.ended.map_or(view.site.recorded, |ended| ended.saturating_add(MARGIN_SECONDS));
     let begin = record.began.saturating_sub(MARGIN_SECONDS);
-    let address = match view.address.number::<u64>("from").zip(view.address.number::<u64>("to")) {
-        Some((from, to)) if from < end && begin < to => view.address.clone(),
-        _ => view.address.with("span", "").with("from", begin).with("to", end),
+    let chosen = time::range(view.address, view.site.recorded);
+    let range = if time::is_fixed(view.address) && chosen.start < end && begin < chosen.end {
+        view.address.clone()
+    } else if record.ended.is_some() {
+        record.address().with("from", begin).with("to", end)
+    } else {
+        record.address().with("span", format!("{}m", end.saturating_sub(begin).div_ceil(60)))
     };
+    let address = view.address.with_parameters_from(time::RANGE_PARAMETERS, &range);
     let view = &View { address: &address, ..*view };
-    let names = std::iter::once(&record.cause.subject).chain(&record.targets);
-    let target = names.filter_map(|name| view.site.targets.get(name)).next().map(|target| &**target);
+    let mut names = std::iter::once(&record.cause.subject).chain(&record.targets);
+    let target = names.find_map(|name| view.site.targets.get(name)).map(|target| &**target);
     html! {
         div.grid { @for widget in widgets(record, target) { (view.widget(&widget)) } }
+        @if record.ended.is_none() { (current_state(view, record, target)) }
         @match (record.cause.fault, target) {
             (Fault::ServerDown, _) => (failovers::of_server(view, &record.cause.subject)),
-            (Fault::Storage | Fault::TargetFailed | Fault::TargetStalled | Fault::TargetSlow, Some(target)) => {
-                (storage::of_target(view, target))
-            }
+            (Fault::JobStorm | Fault::TargetSlow | Fault::TargetFull, Some(target)) => (view.top_of_target(target.name())),
             _ => {}
         }
         @if let Some(server) = &record.cause.server { (logs::excerpt(view, server)) }
+    }
+}
+
+/// Renders the tables that have no history, and are therefore evidence only while the incident lasts.
+fn current_state(view: &View<'_>, record: &Record, target: Option<&Target>) -> Markup {
+    match (record.cause.fault, target) {
+        _ if record.cause.part == Subsystem::Hsm => hsm::queues_and_movers(view, &record.cause.subject),
+        (_, None) | (Fault::JobStorm, _) => Markup::default(),
+        (Fault::Storage | Fault::TargetFailed | Fault::TargetStalled | Fault::TargetSlow, Some(target)) => {
+            html! {
+                (target_health::comparison(view, target)) (storage::of_target(view, target))
+            }
+        }
+        (Fault::ChangelogBacklog, Some(target)) => target_health::changelog(view, target),
+        (_, Some(_)) => {
+            let known = record.targets.iter().filter_map(|name| view.site.targets.get(name));
+            pages::target::table(view, &known.map(|target| &**target).collect::<Vec<_>>())
+        }
     }
 }
 

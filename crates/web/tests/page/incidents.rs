@@ -1,0 +1,100 @@
+//! Checks in a browser that the dashboard names the cause of each demo incident in time, and that one click
+//! shows the evidence. The observers use their default periods. Four incidents are played at once, which also
+//! checks that unrelated incidents stay apart.
+
+use std::time::Instant;
+
+use harness::Value;
+
+use crate::PLAN;
+use crate::support::browser::{Browser, Input};
+use crate::support::incidents::Incident;
+use crate::support::site::{Plan, Site};
+
+const DEFAULT_PERIODS: Plan = Plan { short_periods: false, ..PLAN };
+
+#[test]
+fn the_dashboard_names_the_causes_of_slowdowns() {
+    DEFAULT_PERIODS.run(|site| {
+        let browser = play(
+            site,
+            [Incident::SlowOst, Incident::MetadataStorm, Incident::FailingDisk, Incident::ArchiveFull],
+        );
+        browser.wait_for_text("#incidents", "Likely effect on scratch-OST0005: target is slow");
+    });
+}
+
+#[test]
+fn the_dashboard_names_the_causes_of_outages() {
+    DEFAULT_PERIODS.run(|site| {
+        let browser = play(
+            site,
+            [Incident::ServerCrash, Incident::StalledOst, Incident::FullOst, Incident::SilentObserver],
+        );
+        assert!(
+            browser.text("#incidents li:first-child").contains("scratch-OST0003"),
+            "a stall has the highest impact"
+        );
+
+        browser.wait_for_text("#incidents", "testfs0-MDT0001 is serving clients on mds1");
+        browser.press_in(r#"//li[contains(., "mds2: the server")]"#, "Acknowledge…");
+        browser.press("Acknowledge");
+        let answer = site.page.get("/api/v1/site");
+        let answer: Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
+        let alerts = answer["response"]["alerts"].as_array().unwrap();
+        let acknowledged = alerts.iter().filter(|alert| alert["silence"]["by"] == "operator");
+        let mut faults: Vec<_> = acknowledged.map(|alert| alert["fault"].as_str().unwrap()).collect();
+        faults.sort_unstable();
+        assert_eq!(faults, ["host_state", "no_failover_host", "observer_silent", "server_down"]);
+        site.page.wait_for_all("/ha", &["detection <b>", "recovery <b>"]);
+    });
+}
+
+/// Plays the incidents and checks each one. Returns a browser that shows the dashboard.
+fn play(site: &Site<'_>, incidents: [Incident; 4]) -> Browser {
+    let browser = Browser::start(site.page, Input::Mouse);
+    browser.log_in("operator", "/");
+    browser.wait_for_text("#systems", "scratch healthy");
+    site.wait_for_rates();
+    let started = Instant::now();
+    incidents.iter().for_each(|incident| incident.start(site));
+    let mut pending = incidents.to_vec();
+    while let Some(limit) = pending.iter().map(|incident| incident.time_limit()).min() {
+        let shown = harness::poll(limit.saturating_sub(started.elapsed()), || {
+            pending.iter().position(|incident| browser.has(&incident.entry()))
+        });
+        let Some(shown) = shown else {
+            panic!("{pending:?} not shown in time: {}", browser.text("#incidents"))
+        };
+        let incident = pending.remove(shown);
+        println!("{incident:?} was named after {} s", started.elapsed().as_secs());
+        browser.press_in(&incident.entry(), "Evidence");
+        for (selector, text) in evidence(incident) {
+            browser.wait_for_text(selector, text);
+        }
+        assert!(
+            browser.has(r#"//div[@class="marks"]//*[name()="rect"]"#),
+            "{incident:?} is not marked on its charts"
+        );
+        browser.open("/");
+    }
+    browser
+}
+
+/// Returns the CSS selectors and texts that the incident's page must have.
+fn evidence(incident: Incident) -> &'static [(&'static str, &'static str)] {
+    match incident {
+        Incident::SlowOst => &[(".legend", "scratch-OST0002"), ("h2", "Comparison with peers")],
+        Incident::StalledOst => {
+            &[("h2", "Comparison with peers"), ("#log", "was inactive for 40.312 seconds")]
+        }
+        Incident::MetadataStorm => &[("#jobs tbody tr:first-child", crate::support::job_files::STORM_JOB)],
+        Incident::FullOst => &[(".legend", "scratch-OST0009 100 %")],
+        Incident::ServerCrash => &[("#timeline", "mds2 was fenced"), ("#failovers", "detection")],
+        Incident::SilentObserver => {
+            &[("#timeline", "Connection refused"), ("#targets", "scratch-OST0000 unknown")]
+        }
+        Incident::FailingDisk => &[("table", "/dev/md0"), ("#log", "critical medium error")],
+        Incident::ArchiveFull => &[("#movers", "mover1"), ("#timeline", "No space left")],
+    }
+}
