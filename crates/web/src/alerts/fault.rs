@@ -10,7 +10,6 @@ pub enum Fault {
     ServerDown,
     /// An HA manager or Pacemaker reports a host as lost, offline or fenced.
     HostState,
-    NoFailoverHost,
     ObserverSilent,
     /// A disk, path, array or pool is degraded or has failed.
     Storage,
@@ -20,6 +19,7 @@ pub enum Fault {
     ServerUnhealthy,
     JobStorm,
     TargetDown,
+    NoFailoverHost,
     Recovery,
     TargetStalled,
     TargetSlow,
@@ -60,15 +60,15 @@ pub enum Impact {
 
 impl Fault {
     /// Returns the faults that can cause this one, most likely first. A fault that lists itself is grouped
-    /// with others of its type, so that 200 full OSTs are one incident.
+    /// with others of its type that have no known cause, so that 200 full OSTs are one incident.
     pub fn causes(self) -> &'static [(Self, Shared)] {
         use Fault::*;
         use Shared::{FileSystem, Server, Target};
         match self {
-            DoubleMount | ServerDown | JobStorm | ChangelogBacklog | ArchivePaused | MoverUnavailable
-            | Other => &[],
-            HostState | NoFailoverHost => &[(ServerDown, Server), (HostState, Server)],
-            ObserverSilent => &[(ServerDown, Server)],
+            DoubleMount | ServerDown | JobStorm | ChangelogBacklog | ArchivePaused | Other => &[],
+            HostState => &[(ServerDown, Server), (HostState, Server)],
+            NoFailoverHost => &[(ServerDown, Server), (HostState, Server), (TargetDown, Server)],
+            ObserverSilent => &[(ServerDown, Server), (ObserverSilent, FileSystem)],
             Storage => &[(Storage, Target)],
             Network => &[(Network, Server)],
             TargetFailed => &[(Storage, Target), (TargetFailed, Server)],
@@ -77,6 +77,7 @@ impl Fault {
                 (DoubleMount, Target),
                 (ServerDown, Target),
                 (Storage, Target),
+                (HostState, Server),
                 (TargetDown, Target),
                 (TargetDown, Server),
             ],
@@ -109,6 +110,7 @@ impl Fault {
                 (TargetAvoided, Target),
             ],
             Evictions => &[(ServerDown, Target), (Network, Server), (Evictions, FileSystem)],
+            MoverUnavailable => &[(MoverUnavailable, FileSystem)],
             NoMover => &[(MoverUnavailable, FileSystem), (NoMover, FileSystem)],
             HsmDelayed => &[(ServerDown, Target), (TargetDown, Target), (Recovery, Target)],
         }

@@ -43,11 +43,14 @@ pub fn group(mut alerts: Vec<Alert>) -> Vec<AlertGroup> {
     let mut groups: Vec<AlertGroup> = Vec::new();
     // For each fault and object, the index of the group that contains the first such alert.
     let mut group_indexes = HashMap::new();
+    // The same for only the alerts at the root of a group. An alert does not inherit the cause of a similar one.
+    let mut root_indexes = HashMap::new();
     for alert in &alerts {
         let explained_by = alert.fault.causes().iter().find_map(|&(cause, shared)| {
+            let indexes = if cause == alert.fault { &root_indexes } else { &group_indexes };
             objects(alert, shared)
                 .into_iter()
-                .find_map(|object| group_indexes.get(&(cause, shared, object)).copied())
+                .find_map(|object| indexes.get(&(cause, shared, object)).copied())
         });
         let index = explained_by.unwrap_or(groups.len());
         match groups.get_mut(index) {
@@ -57,6 +60,9 @@ pub fn group(mut alerts: Vec<Alert>) -> Vec<AlertGroup> {
         for shared in [Shared::Server, Shared::Target, Shared::FileSystem] {
             for object in objects(alert, shared) {
                 group_indexes.entry((alert.fault, shared, object)).or_insert(index);
+                if explained_by.is_none() {
+                    root_indexes.insert((alert.fault, shared, object), index);
+                }
             }
         }
     }

@@ -69,7 +69,7 @@ pub struct Record {
     /// Oldest first.
     pub timeline: Vec<Step>,
     /// For each open alert's identity, the timeline entry to add when it clears.
-    open_alerts: BTreeMap<String, String>,
+    open_alerts: BTreeMap<String, Option<String>>,
 }
 
 impl Record {
@@ -117,11 +117,17 @@ impl Record {
                 }
             }
             if !self.open_alerts.contains_key(&alert.identity) {
-                let raised = alert.steps.first().map_or_else(|| alert.headline(), |step| step.text.clone());
-                self.open_alerts.insert(alert.identity.clone(), format!("Cleared: {raised}"));
-                if alert.steps.is_empty() {
-                    self.timeline.push(Step { at: alert.since, text: raised });
-                }
+                let raised = match alert.steps.first() {
+                    Some(first) => Some(first.text.clone()),
+                    // The steps of the cause already describe its effects.
+                    None if !group.cause.steps.is_empty() => None,
+                    None => {
+                        self.timeline.push(Step { at: alert.since, text: alert.headline() });
+                        Some(alert.headline())
+                    }
+                };
+                self.open_alerts
+                    .insert(alert.identity.clone(), raised.map(|text| format!("Cleared: {text}")));
             }
         }
     }
@@ -133,7 +139,7 @@ impl Record {
             match owners.get(identity.as_str()) {
                 Some(owner) if *owner == self.id => return true,
                 Some(owner) => successors.extend([owner]),
-                None => self.timeline.push(Step { at: now, text: std::mem::take(cleared) }),
+                None => self.timeline.extend(cleared.take().map(|text| Step { at: now, text })),
             }
             false
         });
@@ -185,15 +191,14 @@ impl Journal {
         Incidents { open: open.collect(), records: self.records.values().cloned().collect() }
     }
 
-    /// Returns whether a timeline differs from that in `earlier`. Numbers in the text of an alert change with
+    /// Returns whether a timeline or its end differs from that in `earlier`. Numbers in the text of an alert change with
     /// every reading, which is no reason to write the file.
     pub fn has_new_steps(&self, earlier: &Incidents) -> bool {
         self.records.len() != earlier.records.len()
-            || self
-                .records
-                .values()
-                .zip(&earlier.records)
-                .any(|(record, earlier)| !Arc::ptr_eq(record, earlier) && record.timeline != earlier.timeline)
+            || self.records.values().zip(&earlier.records).any(|(record, earlier)| {
+                !Arc::ptr_eq(record, earlier)
+                    && (&record.timeline, record.ended) != (&earlier.timeline, earlier.ended)
+            })
     }
 
     /// Returns an id for each group: that of an incident with which it shares an alert, or else a new one.

@@ -64,6 +64,26 @@ fn alerts_are_grouped_under_their_cause_and_ordered_by_impact_in_any_input_order
 }
 
 #[test]
+fn an_alert_does_not_inherit_the_cause_of_a_similar_one() {
+    let mut alerts = vec![alert("down", Fault::ServerDown, Critical, "x/")];
+    alerts
+        .extend(["x", "y", "z"].map(|name| alert(name, Fault::ObserverSilent, Warning, &format!("{name}/"))));
+    assert_eq!(subjects(&group(alerts)), ["down x", "y z"]);
+}
+
+#[test]
+fn a_stored_journal_of_format_1_loads_completely() {
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/formats/web-incidents-1.json");
+    let mut journal: Journal = crate::files::load(sample.as_ref()).unwrap();
+    let incidents = journal.update(group(vec![alert("new", Fault::Other, Warning, "x/")]), false, 100);
+    let crash = &incidents.records[2];
+    assert_eq!((crash.cause.fault, &*crash.cause.subject, crash.ended), (Fault::ServerDown, "oss2", None));
+    assert_eq!(crash.timeline.len(), 13);
+    assert_eq!(incidents.records[1].ended, Some(1_798_346_289));
+    assert_eq!(incidents.open[0].record.id, IncidentId(4));
+}
+
+#[test]
 fn a_muted_cause_does_not_hide_a_new_effect() {
     let disk = muted(alert("disk", Fault::Storage, Warning, "x/0"));
     assert!(group(vec![disk.clone()])[0].is_muted());
@@ -231,18 +251,16 @@ fn a_failover_is_one_incident_with_a_timeline() {
     assert_eq!((&*events[0].what, events[0].at), ("recovered", 127));
     let record = monitor.only_incident(130).record;
     assert_eq!(record.id, IncidentId(1));
-    for step in [
+    let expected = [
         "102 x stopped responding",
-        "113 x was fenced",
+        "113 x was fenced (powered off)",
         "120 a-MDT0000 is mounted on y",
-        "127 a-MDT0000 comp",
-    ] {
-        assert_eq!(
-            timeline(&record).iter().filter(|text| text.starts_with(step)).count(),
-            1,
-            "{step}: {record:?}"
-        );
-    }
+        "127 a-MDT0000 completed recovery and serves clients",
+    ];
+    assert_eq!(timeline(&record), expected);
+
+    monitor.site.managers.get_mut("m").unwrap().contact = ConnectionState::Lost("timeout".to_owned());
+    assert_eq!(monitor.site.outages()[0].since, Some(102), "the outage must outlast the manager");
 }
 
 #[test]

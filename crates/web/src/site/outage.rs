@@ -78,12 +78,26 @@ impl<'a> Placement<'a> {
 impl Site {
     /// Returns the servers that are down.
     pub fn outages(&self) -> Vec<Outage<'_>> {
+        let is_silent = |server: &Server| matches!(server.contact, ConnectionState::Lost(_));
         let mut outages = Vec::new();
-        for (at, status) in self.responding_clusters() {
-            outages.extend(status.hosts.iter().filter_map(|host| self.managed_outage(at, status, host)));
+        for (at, status) in self.clusters() {
+            // The last status of a manager that is down holds until the server's observer contradicts it.
+            let is_current = |outage: &Outage<'_>| {
+                self.managers[at].contact == ConnectionState::Responding
+                    || self.server(outage.server).is_some_and(|(_, server)| is_silent(server))
+            };
+            outages.extend(
+                status
+                    .hosts
+                    .iter()
+                    .filter_map(|host| self.managed_outage(at, status, host))
+                    .filter(is_current),
+            );
         }
-        for (name, server) in &self.servers {
-            if matches!(server.contact, ConnectionState::Lost(_)) && self.managed_host(name).is_none() {
+        for (name, server) in self.servers.iter().filter(|(_, server)| is_silent(server)) {
+            if self.managed_host(name).is_none()
+                && !outages.iter().any(|outage| is_same_host(outage.server, name))
+            {
                 outages.extend(self.unmanaged_outage(name, server));
             }
         }
@@ -92,7 +106,9 @@ impl Site {
 
     /// Returns a server's status in the HA manager, if that manager is responding.
     pub fn managed_host(&self, name: &str) -> Option<&HostStatus> {
-        let mut hosts = self.responding_clusters().flat_map(|(_, status)| &status.hosts);
+        let responding =
+            self.clusters().filter(|(at, _)| self.managers[*at].contact == ConnectionState::Responding);
+        let mut hosts = responding.flat_map(|(_, status)| &status.hosts);
         hosts.find(|host| is_same_host(host.id.as_str(), name))
     }
 
@@ -102,10 +118,6 @@ impl Site {
             .into_iter()
             .flat_map(|cluster| &cluster.hosts)
             .find(|host| is_same_host(&host.name, name))
-    }
-
-    fn responding_clusters(&self) -> impl Iterator<Item = (&str, &Status)> {
-        self.clusters().filter(|(at, _)| self.managers[*at].contact == ConnectionState::Responding)
     }
 
     fn managed_outage<'a>(

@@ -41,7 +41,9 @@ impl Incident {
             Self::MetadataStorm => start_storm(directory, "testfs0-MDT0000"),
             Self::FullOst => set_fault(directory, "scratch-OST0009", Some(Fault::Full)),
             Self::ServerCrash => {
-                site.crash("mds2");
+                // A crashed kernel closes no connections, so the manager notices only the missing heartbeats.
+                log("mds2", ERROR, "watchdog: BUG: soft lockup - CPU#3 stuck for 23s! [mdt00_004:7312]");
+                site.cluster.lock().agent("mds2").signal(harness::Signal::STOP);
             }
             Self::SilentObserver => site.stop_observer("oss11"),
             Self::FailingDisk => {
