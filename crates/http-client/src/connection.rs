@@ -99,14 +99,24 @@ impl Connection {
         Ok(self.sender.send_request(request.map(boxed)).await?)
     }
 
+    /// Sends a request. Both bodies are streamed. The connection can be used again once the response body has
+    /// been read to its end.
+    pub async fn stream<B>(&mut self, request: Request<B>) -> Result<Response<Incoming>, Error>
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<BoxError>,
+    {
+        self.sender.ready().await?;
+        Ok(self.sender.send_request(request.map(boxed)).await?)
+    }
+
     /// Sends a request and reads the whole response. After a success, the connection can be used again.
     pub async fn fetch(
         &mut self,
         request: Request<Bytes>,
         max_bytes: usize,
     ) -> Result<(StatusCode, Bytes), Error> {
-        self.sender.ready().await?;
-        let response = self.sender.send_request(request.map(|body| boxed(Full::new(body)))).await?;
+        let response = self.stream(request.map(Full::new)).await?;
         Ok((response.status(), read_body(response.into_body(), max_bytes).await?))
     }
 }

@@ -1,0 +1,1 @@
+//! An archive destination in an S3 bucket.
