@@ -1,0 +1,129 @@
+//! Descriptions of files and their copies.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use crate::checksum::parse_hex;
+use crate::{Checksum, Fid};
+
+/// Orders the copies of one file: nanoseconds since 1970 at the start of the archive, raised above every
+/// known generation. Written as 16 hexadecimal digits, which sort like the number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Generation(pub u64);
+
+impl fmt::Display for Generation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl FromStr for Generation {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        parse_hex(text)
+            .map(Self)
+            .ok_or_else(|| format!("invalid generation {text:?}: expected 16 hexadecimal digits"))
+    }
+}
+
+/// The content of a file at the time it was archived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Version {
+    pub generation: Generation,
+    pub size: u64,
+    pub checksum: Checksum,
+    /// Of the Lustre file, in seconds since 1970.
+    pub mtime: i64,
+}
+
+/// Times are whole seconds since 1970, as in Lustre.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Attributes {
+    pub size: u64,
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+    pub atime: i64,
+    pub mtime: i64,
+}
+
+impl From<&std::fs::Metadata> for Attributes {
+    fn from(stat: &std::fs::Metadata) -> Self {
+        Self {
+            size: stat.size(),
+            mode: stat.mode(),
+            uid: stat.uid(),
+            gid: stat.gid(),
+            atime: stat.atime(),
+            mtime: stat.mtime(),
+        }
+    }
+}
+
+/// The properties of a Lustre file that are stored with its data.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Metadata {
+    pub attributes: Attributes,
+    /// Relative to the root of the file system.
+    pub path: Option<PathBuf>,
+    /// The content of the `.lov` file, stored unchanged.
+    pub layout: Option<Vec<u8>>,
+    pub xattrs: Vec<(OsString, Vec<u8>)>,
+    /// The file's current stamp. It is not stored with the copy.
+    pub stamp: Option<Stamp>,
+}
+
+/// A copy as it is now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopyInfo {
+    pub fid: Fid,
+    /// A path or URL, for messages.
+    pub location: String,
+    /// The size is the actual length of the copy.
+    pub attributes: Attributes,
+    /// `None` if another tool wrote the copy.
+    pub version: Option<Version>,
+    /// The copy's mtime was set to another whole second after `version` was recorded. `lhsmtool_posix` does
+    /// that when it rewrites a copy in place.
+    pub retimed: bool,
+}
+
+/// The properties of the Lustre file that its copy must match. The default suits a deleted or dirty file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Expected {
+    pub size: Option<u64>,
+    /// Only decides between conflicting copies, because users can change it on a released file.
+    pub mtime: Option<i64>,
+    pub stamp: Option<Stamp>,
+}
+
+/// Kept on a Lustre file that was archived more than once. It exposes an outdated copy even if all newer
+/// copies are lost. Lustre's data version cannot do that, because restores and migrations change it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stamp {
+    pub generation: Generation,
+    pub checksum: Checksum,
+}
+
+impl Stamp {
+    pub const XATTR: &str = "trusted.coordinatool.stamp";
+
+    pub fn encode(&self, fid: Fid) -> String {
+        format!("1 {fid} {} {}", self.generation, self.checksum)
+    }
+
+    /// Returns `None` for the stamp of another file, which `cp -a` has copied along.
+    pub fn decode(fid: Fid, value: &[u8]) -> Result<Option<Self>, String> {
+        let text = String::from_utf8_lossy(value);
+        let ["1", owner, generation, checksum] = text.split(' ').collect::<Vec<_>>()[..] else {
+            return Err(format!("{} of {fid} has an unknown format", Self::XATTR));
+        };
+        let owner = owner.parse::<Fid>().map_err(|error| error.to_string())?;
+        let stamp = Self { generation: generation.parse()?, checksum: checksum.parse()? };
+        Ok((owner == fid).then_some(stamp))
+    }
+}

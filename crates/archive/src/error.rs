@@ -1,0 +1,70 @@
+//! Errors, classified by how the caller should react.
+
+use std::{fmt, io};
+
+use rustix::io::Errno;
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Each text is a complete message with the operation, the object and the cause.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The destination is not mounted or not reachable. Its copies may be intact.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The destination is available and has no copy of the file's current version.
+    #[error("{0}")]
+    Missing(String),
+    /// The copy has the wrong length or checksum.
+    #[error("{0}")]
+    Damaged(String),
+    /// The destination has no free space or quota.
+    #[error("{0}")]
+    Full(String),
+    #[error("the request was cancelled")]
+    Cancelled,
+    #[error("the file changed while it was copied")]
+    Changed,
+    /// Reading or writing the Lustre file failed. The destination is not at fault.
+    #[error("{message}")]
+    Lustre { errno: i32, message: String },
+    /// Any other failure of the destination, such as denied access.
+    #[error("{message}")]
+    Other { errno: i32, message: String },
+}
+
+impl Error {
+    /// Classifies an error of a destination. `operation` completes the sentence "cannot ...".
+    pub fn destination(operation: impl fmt::Display, error: impl Into<io::Error>) -> Self {
+        let error = error.into();
+        let message = format!("cannot {operation}: {error}");
+        match Errno::from_io_error(&error).unwrap_or(Errno::IO) {
+            Errno::NOSPC | Errno::DQUOT => Self::Full(message),
+            // A name that vanishes during an operation does not prove that a copy is lost.
+            Errno::NOENT
+            | Errno::STALE
+            | Errno::NOTCONN
+            | Errno::TIMEDOUT
+            | Errno::HOSTDOWN
+            | Errno::SHUTDOWN
+            | Errno::ROFS => Self::Unavailable(message),
+            errno => Self::Other { errno: errno.raw_os_error(), message },
+        }
+    }
+
+    /// Wraps an error of the Lustre file. `operation` completes the sentence "cannot ...".
+    pub fn lustre(operation: impl fmt::Display, error: impl Into<io::Error>) -> Self {
+        let error = error.into();
+        let errno = Errno::from_io_error(&error).unwrap_or(Errno::IO).raw_os_error();
+        Self::Lustre { errno, message: format!("cannot {operation}: {error}") }
+    }
+
+    pub(crate) fn other(errno: Errno, message: String) -> Self {
+        Self::Other { errno: errno.raw_os_error(), message }
+    }
+
+    /// Returns whether the copy is known to be unusable, so that a retry cannot help.
+    pub fn is_loss(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Damaged(_))
+    }
+}
