@@ -41,8 +41,8 @@ impl Error {
         match Errno::from_io_error(&error).unwrap_or(Errno::IO) {
             Errno::NOSPC | Errno::DQUOT => Self::Full(message),
             // A name that vanishes during an operation does not prove that a copy is lost.
-            Errno::NOENT
-            | Errno::STALE
+            _ if error.kind() == io::ErrorKind::NotFound => Self::Unavailable(message),
+            Errno::STALE
             | Errno::NOTCONN
             | Errno::TIMEDOUT
             | Errno::HOSTDOWN

@@ -12,6 +12,9 @@ mod destination;
 mod error;
 pub mod posix;
 mod selection;
+mod sys;
+#[cfg(test)]
+mod tests;
 pub mod transfer;
 
 pub use archive::{Archive, Depth, Finding, Located, Pending, Restored};

@@ -2,7 +2,7 @@
 
 use rustix::io::Errno;
 
-use crate::{Checksum, CopyInfo, Error, Expected, Result, Version};
+use crate::{Attributes, Checksum, CopyInfo, Error, Expected, Result, Version};
 
 /// A copy that may be restored if its data has the right checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,8 +28,10 @@ impl Candidate {
 /// Judges the copy of each destination.
 pub fn select(mut copies: Vec<Result<CopyInfo>>, expected: &Expected) -> Vec<Result<Candidate>> {
     for copy in copies.iter_mut().flatten() {
-        // Damage never gives a copy the new mtime of the Lustre file. A rewrite by another copytool does.
-        if copy.retimed && expected.mtime == Some(copy.attributes.mtime) {
+        // Damage never gives a copy the new mtime or size of the Lustre file. A rewrite in place does.
+        let Attributes { size, mtime, .. } = copy.attributes;
+        let resized = copy.version.is_some_and(|version| version.size != size);
+        if (copy.retimed && expected.mtime == Some(mtime)) || (resized && expected.size == Some(size)) {
             copy.version = None;
         }
     }
@@ -70,14 +72,17 @@ fn compare(copy: &CopyInfo, other: &CopyInfo, expected: &Expected) -> Result<Opt
         return if superseded { Err(outdated(copy)) } else { Ok(None) };
     }
     // Another tool's copy has no generation, so the mtime is the only evidence of its age.
-    let has_file_mtime = |copy: &CopyInfo| {
-        expected.mtime == Some(copy.version.map_or(copy.attributes.mtime, |version| version.mtime))
-    };
+    let mtime = |copy: &CopyInfo| copy.version.map_or(copy.attributes.mtime, |version| version.mtime);
+    let has_file_mtime = |copy| expected.mtime == Some(mtime(copy));
+    let other_is_usable = check_alone(other, expected).is_ok();
     match (has_file_mtime(copy), has_file_mtime(other)) {
         (true, false) => Ok(None),
         (false, true) => Err(outdated(copy)),
-        _ if check_alone(other, expected).is_err() => Ok(None),
-        _ => Ok(other.version.map(|version| version.checksum)),
+        _ if other_is_usable && (copy.version.is_some() || other.version.is_some()) => {
+            Ok(other.version.map(|version| version.checksum))
+        }
+        _ if mtime(copy) == mtime(other) || (!other_is_usable && mtime(copy) > mtime(other)) => Ok(None),
+        _ => Err(conflict(copy)),
     }
 }
 
@@ -87,8 +92,8 @@ fn outdated(copy: &CopyInfo) -> Error {
 
 fn conflict(copy: &CopyInfo) -> Error {
     let message = format!(
-        "the copy {} has no checksum and differs from the other destination's copy, and either could be \
-         current; compare them and delete the wrong one",
+        "the copy {} differs from the other destination's copy, and either could be current because \
+         one has no checksum; compare them and delete the wrong one",
         copy.location
     );
     Error::other(Errno::NOTUNIQ, message)

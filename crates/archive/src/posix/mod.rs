@@ -1,1 +1,370 @@
-//! Archives in the formats of `lhsmtool_posix`.
+//! A destination in a directory, in the formats of `lhsmtool_posix`.
+
+mod attempt;
+pub mod record;
+mod sync;
+mod tree;
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use rustix::io::Errno;
+
+use self::attempt::{Attempt, abort_attempts};
+use self::record::{Identity, Record, RecordError};
+pub use self::tree::Format;
+use self::tree::{LAYOUT, PARTS, RECORD, if_exists, with_suffix};
+use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS, Source};
+use crate::{Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, NewCopy, Result, Stored};
+
+/// The directory that marks a mounted archive. It holds the staging directories, so that no copy can be
+/// written without it.
+pub const MARKER: &str = ".coordinatool";
+/// Part of the format: all movers must stage a FID in the same directory.
+const STAGING_DIRECTORIES: u32 = 16;
+/// `XATTR_SIZE_MAX` of Linux.
+const MAX_LAYOUT_BYTES: usize = 65_536;
+const UPGRADE_BATCH_SIZE: usize = 10_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Options {
+    /// The format of new copies. Existing copies are found in either format.
+    pub format: Format,
+    /// Give copies the mode, owner and times of their files.
+    pub attributes: bool,
+    pub xattrs: bool,
+    pub shadow: bool,
+    pub chunk_bytes: usize,
+    /// The maximum number of threads that copy one file.
+    pub streams: usize,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            format: Format::default(),
+            attributes: true,
+            xattrs: true,
+            shadow: true,
+            chunk_bytes: DEFAULT_CHUNK_BYTES,
+            streams: DEFAULT_STREAMS,
+        }
+    }
+}
+
+/// Keeps no descriptor open, so the archive can be unmounted and mounted while the mover runs.
+#[derive(Debug, Clone)]
+pub struct Posix {
+    root: PathBuf,
+    name: String,
+    options: Options,
+    /// Tests clear this to simulate a file system without xattrs.
+    pub(crate) record_in_xattr: bool,
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    syncer: sync::Syncer,
+    failures_by_operation: Mutex<HashMap<&'static str, u64>>,
+}
+
+impl Posix {
+    pub fn new(root: &Path, options: Options) -> Self {
+        let name = root.display().to_string();
+        Self { root: root.to_owned(), name, options, record_in_xattr: true, shared: Arc::default() }
+    }
+
+    /// Returns the path of a copy in the configured format.
+    pub fn path(&self, fid: Fid) -> PathBuf {
+        self.root.join(self.options.format.path(fid))
+    }
+
+    /// Makes `source`, a file on the archive's file system, the copy of `fid` through a hard link.
+    pub fn import(&self, source: &Path, fid: Fid) -> Result<()> {
+        let path = self.path(fid);
+        let link = || {
+            self.shared.syncer.sync(&[File::open(source)?], &[])?;
+            tree::create_parents(&self.root, &path)?;
+            fs::hard_link(source.canonicalize()?, &path)?;
+            // The copy of a deleted file keeps its layout and checksum.
+            if source.file_name().is_some_and(|name| name.to_string_lossy().parse::<Fid>().is_ok()) {
+                for part in [LAYOUT, RECORD] {
+                    if_exists(fs::hard_link(with_suffix(source, part), with_suffix(&path, part)))?;
+                }
+            }
+            self.sync_parents(&path)
+        };
+        link().map_err(self.failure(&format!("import {} as", source.display()), fid))
+    }
+
+    /// Moves all copies to the configured format, and returns the number moved. No mover may be running.
+    pub fn upgrade(&self) -> Result<u64> {
+        let mut moved = 0;
+        let mut fids = self.list(None, UPGRADE_BATCH_SIZE)?;
+        while let Some(&last) = fids.last() {
+            // List ahead, because moving `last` changes its position.
+            let next = self.list(Some(last), UPGRADE_BATCH_SIZE)?;
+            for fid in std::mem::replace(&mut fids, next) {
+                let [new, old] = self.paths(fid);
+                if self.stat(fid)?.is_some_and(|copy| self.path_of(&copy) == old) {
+                    self.move_copy(&old, &new).map_err(self.failure("move the copy of", fid))?;
+                    moved += 1;
+                    for directory in tree::parents(&self.root, &old) {
+                        if directory == self.root || fs::remove_dir(directory).is_err() {
+                            break;
+                        }
+                    }
+                }
+            }
+        }
+        Ok(moved)
+    }
+
+    /// The path in the configured format comes first.
+    fn paths(&self, fid: Fid) -> [PathBuf; 2] {
+        [self.path(fid), self.root.join(self.options.format.other().path(fid))]
+    }
+
+    fn path_of(&self, copy: &CopyInfo) -> PathBuf {
+        let [configured, other] = self.paths(copy.fid);
+        if other.to_string_lossy() == copy.location { other } else { configured }
+    }
+
+    fn staging(&self, fid: Fid) -> PathBuf {
+        self.staging_directory(fid.oid % STAGING_DIRECTORIES)
+    }
+
+    fn staging_directory(&self, index: u32) -> PathBuf {
+        self.root.join(format!("{MARKER}/{index:x}"))
+    }
+
+    fn source<'a>(
+        &self,
+        file: &'a File,
+        size: u64,
+        read_error: &'a (dyn Fn(io::Error) -> Error + Sync),
+    ) -> Source<'a> {
+        Source {
+            file,
+            size,
+            chunk_bytes: self.options.chunk_bytes,
+            streams: self.options.streams,
+            read_error,
+        }
+    }
+
+    /// Syncs up to the root, because whoever created an existing directory may not have synced it yet.
+    fn sync_parents(&self, path: &Path) -> io::Result<()> {
+        match &tree::parents(&self.root, path)[..] {
+            [parent, ancestors @ ..] => self.shared.syncer.sync(&[File::open(parent)?], ancestors),
+            [] => Ok(()),
+        }
+    }
+
+    /// The data moves last, so that repeating an interrupted move completes it.
+    fn move_copy(&self, old: &Path, new: &Path) -> io::Result<()> {
+        tree::create_parents(&self.root, new)?;
+        // Otherwise a power loss could leave the copy in an unreachable directory.
+        self.sync_parents(new)?;
+        for part in PARTS {
+            if_exists(fs::rename(with_suffix(old, part), with_suffix(new, part)))?;
+        }
+        fs::metadata(new)?;
+        self.sync_parents(new)?;
+        self.sync_parents(old)
+    }
+
+    fn failure(&self, operation: &str, fid: Fid) -> impl Fn(io::Error) -> Error {
+        move |error| Error::destination(format_args!("{operation} {fid} in {}", self.name), error)
+    }
+
+    /// Such errors tend to affect every file, so only the 1st, 2nd, 4th, 8th ... of each kind is logged.
+    fn warn_on_error(&self, operation: &'static str, fid: Fid, result: io::Result<()>) {
+        let Err(error) = result else { return };
+        let mut failures = self.shared.failures_by_operation.lock();
+        let count = failures.entry(operation).or_default();
+        *count += 1;
+        if count.is_power_of_two() {
+            tracing::warn!("cannot {operation} of {fid} in {}: {error} (occurrence {count})", self.name);
+        }
+    }
+}
+
+impl Destination for Posix {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn probe(&self, adopt: Adopt) -> Result<()> {
+        let unavailable = |cause: io::Error| {
+            Error::Unavailable(format!("the archive {} is unavailable: {cause}", self.name))
+        };
+        let marker = self.root.join(MARKER);
+        if if_exists(fs::metadata(&marker)).map_err(unavailable)?.is_some() {
+            return Ok(());
+        }
+        self.root.read_dir().map_err(unavailable)?;
+        if adopt != Adopt::EvenIfEmpty && tree::list(&self.root, None, 1).map_err(unavailable)?.is_empty() {
+            let cause =
+                format!("it has neither copies nor the marker {MARKER}, so it is probably not mounted");
+            return Err(unavailable(io::Error::other(cause)));
+        }
+        if adopt == Adopt::Never {
+            return Ok(());
+        }
+        match tree::create_directory(&marker).and_then(|()| self.sync_parents(&marker)) {
+            // A read-only archive can still serve restores.
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => self.probe(Adopt::Never),
+            result => {
+                result.map_err(|error| Error::destination(format_args!("create {}", marker.display()), error))
+            }
+        }
+    }
+
+    fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<Box<dyn Stored>> {
+        Ok(Box::new(Attempt::run(self, new, control)?))
+    }
+
+    fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
+        let [configured, other] = self.paths(fid).map(|path| inspect(fid, &path));
+        match (configured?, other?) {
+            (None, None) => self.probe(Adopt::Never).map(|()| None),
+            (Some(configured), Some(other)) => {
+                let other_is_newer = match (configured.version, other.version) {
+                    (Some(configured), Some(other)) => other.generation > configured.generation,
+                    _ => {
+                        let changed =
+                            |path| fs::metadata(path).map(|stat| (stat.ctime(), stat.ctime_nsec())).ok();
+                        changed(self.path_of(&other)) > changed(self.path_of(&configured))
+                    }
+                };
+                Ok(Some(if other_is_newer { other } else { configured }))
+            }
+            (configured, other) => Ok(configured.or(other)),
+        }
+    }
+
+    fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
+        read_part(&self.path_of(copy), LAYOUT, MAX_LAYOUT_BYTES)
+            // `lhsmtool_posix` does not sync this file, so a crash can leave it empty.
+            .map(|layout| layout.filter(|layout| !layout.is_empty()))
+            .map_err(self.failure("read the layout of", copy.fid))
+    }
+
+    fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum> {
+        let location = &copy.location;
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => {
+                Error::Damaged(format!("the copy {location} is damaged: it ends early"))
+            }
+            _ => Error::destination(format_args!("read {location}"), error),
+        };
+        let open = |flags| {
+            File::options().read(true).custom_flags(libc::O_NOFOLLOW | flags).open(self.path_of(copy))
+        };
+        // Only the owner and root may use O_NOATIME.
+        let file = open(libc::O_NOATIME).or_else(|_| open(0)).map_err(failed)?;
+        let source = self.source(&file, copy.attributes.size, &failed);
+        let checksum = match target {
+            Some(target) => {
+                source.copy_to(target, &|error| Error::lustre("write the Lustre file", error), control)
+            }
+            None => source.for_each_chunk(control, &|_, data| control.advance(data.len() as u64)),
+        }?;
+        // The search for holes cannot tell a truncated end from a hole.
+        if file.metadata().map_err(failed)?.len() < copy.attributes.size {
+            return Err(failed(io::ErrorKind::UnexpectedEof.into()));
+        }
+        Ok(checksum)
+    }
+
+    fn remove(&self, fid: Fid) -> Result<bool> {
+        self.probe(Adopt::Never)?;
+        let failed = self.failure("delete the copy of", fid);
+        abort_attempts(self, fid, None).map_err(&failed)?;
+        let mut existed = false;
+        for path in self.paths(fid).iter().rev() {
+            if tree::remove_copy(path).map_err(&failed)? {
+                self.sync_parents(path).map_err(&failed)?;
+                existed = true;
+            }
+        }
+        Ok(existed)
+    }
+
+    fn list(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
+        let fids = tree::list(&self.root, after, limit);
+        self.probe(Adopt::Never)?;
+        fids.map_err(|error| Error::destination(format_args!("list {}", self.name), error))
+    }
+
+    fn rebind(&self, copy: &CopyInfo, new: Fid, _control: &Control) -> Result<()> {
+        let [configured, other] = self.paths(new);
+        abort_attempts(self, new, None)
+            .and_then(|()| self.move_copy(&self.path_of(copy), &configured))
+            .and_then(|()| tree::remove_copy(&other).map(drop))
+            .map_err(self.failure("rebind the copy of", copy.fid))
+    }
+
+    fn clean(&self, min_age: Duration) -> Result<u64> {
+        self.probe(Adopt::Never)?;
+        let failed = |error| Error::destination(format_args!("delete leftovers in {}", self.name), error);
+        let cutoff = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(min_age).as_secs();
+        let mut deleted = 0;
+        for directory in (0..STAGING_DIRECTORIES).map(|index| self.staging_directory(index)) {
+            for name in tree::names(&directory).map_err(failed)? {
+                let path = directory.join(name);
+                // Every write and link updates the ctime, whereas the mtime is that of the Lustre file.
+                let stat = if_exists(path.symlink_metadata()).map_err(failed)?;
+                if stat.is_some_and(|stat| stat.is_file() && stat.ctime() <= cutoff as i64) {
+                    deleted += u64::from(if_exists(fs::remove_file(path)).map_err(failed)?.is_some());
+                }
+            }
+        }
+        Ok(deleted)
+    }
+}
+
+/// Describes the copy at `path` without opening it, which could recall it from tape.
+fn inspect(fid: Fid, path: &Path) -> Result<Option<CopyInfo>> {
+    let location = path.display().to_string();
+    let failed = |error| Error::destination(format_args!("inspect {location}"), error);
+    let Some(stat) = if_exists(path.symlink_metadata()).map_err(failed)? else { return Ok(None) };
+    if !stat.is_file() {
+        return Err(Error::Damaged(format!("the copy {location} is not a regular file")));
+    }
+    let mut buffer = [0; record::MAX_BYTES];
+    let bytes = match rustix::fs::lgetxattr(path, record::XATTR, &mut buffer) {
+        Ok(length) => Some(buffer[..length].to_vec()),
+        Err(Errno::NODATA | Errno::OPNOTSUPP) => {
+            read_part(path, RECORD, record::MAX_BYTES).map_err(failed)?
+        }
+        Err(errno) => return Err(failed(errno.into())),
+    };
+    let record = bytes.as_deref().map(Record::parse).transpose().map_err(|error| match error {
+        RecordError::Malformed => Error::Damaged(format!("the checksum record of {location} is damaged")),
+        RecordError::NewerFormat => Error::other(
+            Errno::PROTO,
+            format!("the checksum record of {location} needs a newer coordinatool"),
+        ),
+    })?;
+    let version = record
+        .filter(|record| record.identity.is_none_or(|identity| identity.describes(&Identity::of(&stat))))
+        .map(|record| record.version);
+    let retimed = stat.mtime_nsec() == 0 && version.is_some_and(|version| version.mtime != stat.mtime());
+    Ok(Some(CopyInfo { fid, location, attributes: (&stat).into(), version, retimed }))
+}
+
+fn read_part(copy: &Path, part: &str, max_bytes: usize) -> io::Result<Option<Vec<u8>>> {
+    let Some(file) = if_exists(File::open(with_suffix(copy, part)))? else { return Ok(None) };
+    let mut bytes = Vec::with_capacity(record::MAX_BYTES);
+    file.take(max_bytes as u64).read_to_end(&mut bytes)?;
+    Ok(Some(bytes))
+}

@@ -1,0 +1,99 @@
+//! The record of a copy's length and checksum. Pure: no I/O.
+
+use std::fmt;
+use std::os::unix::fs::MetadataExt;
+use std::time::SystemTime;
+
+use crate::Version;
+
+/// Short, so that the record fits into an inode of 256 bytes and needs no block of its own.
+pub const XATTR: &str = "user.ctool";
+pub const MAX_BYTES: usize = 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Record {
+    pub version: Version,
+    /// Present in `.sum` files, which outlive a copy that another tool replaces. An xattr does not.
+    pub identity: Option<Identity>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecordError {
+    NewerFormat,
+    Malformed,
+}
+
+impl Record {
+    pub fn parse(bytes: &[u8]) -> Result<Self, RecordError> {
+        let text = String::from_utf8_lossy(bytes);
+        match &text.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+            ["1", fields @ ..] => Self::from_fields(fields).ok_or(RecordError::Malformed),
+            [format, ..] if format.parse::<u8>().is_ok_and(|format| format > 1) => {
+                Err(RecordError::NewerFormat)
+            }
+            _ => Err(RecordError::Malformed),
+        }
+    }
+
+    fn from_fields(fields: &[&str]) -> Option<Self> {
+        let [size, checksum, generation, mtime, rest @ ..] = fields else { return None };
+        let version = Version {
+            size: size.parse().ok()?,
+            checksum: checksum.parse().ok()?,
+            generation: generation.parse().ok()?,
+            mtime: mtime.parse().ok()?,
+        };
+        let identity = match rest {
+            [] => None,
+            [inode, birth_nanos, mtime, mtime_nanos] => Some(Identity {
+                inode: inode.parse().ok()?,
+                birth_nanos: birth_nanos.parse().ok()?,
+                mtime: mtime.parse().ok()?,
+                mtime_nanos: mtime_nanos.parse().ok()?,
+            }),
+            _ => return None,
+        };
+        Some(Self { version, identity })
+    }
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Version { size, checksum, generation, mtime } = self.version;
+        write!(f, "1 {size} {checksum} {generation} {mtime}")?;
+        if let Some(Identity { inode, birth_nanos, mtime, mtime_nanos }) = self.identity {
+            writeln!(f, " {inode} {birth_nanos} {mtime} {mtime_nanos}")?;
+        }
+        Ok(())
+    }
+}
+
+/// Tells a copy, even a damaged or moved one, from a file that has replaced it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Identity {
+    inode: u64,
+    /// Guards against reused inode numbers. Zero if the file system has no birth times.
+    birth_nanos: u128,
+    mtime: i64,
+    mtime_nanos: i64,
+}
+
+impl Identity {
+    pub fn of(stat: &std::fs::Metadata) -> Self {
+        let birth = stat.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+        let birth_nanos = birth.unwrap_or_default().as_nanos();
+        Self { inode: stat.ino(), birth_nanos, mtime: stat.mtime(), mtime_nanos: stat.mtime_nsec() }
+    }
+
+    /// Our copies have a fraction of a second in their mtime, which `rsync -a` keeps. `lhsmtool_posix` sets
+    /// whole seconds (`ct_copy_attr`). Damage keeps the inode or the mtime.
+    pub fn describes(&self, current: &Self) -> bool {
+        let same_inode = (self.inode, self.birth_nanos) == (current.inode, current.birth_nanos);
+        let same_mtime = (self.mtime, self.mtime_nanos) == (current.mtime, current.mtime_nanos);
+        if self.mtime_nanos == 0 {
+            // The file system stores no fractions.
+            return same_inode;
+        }
+        same_mtime || (same_inode && current.mtime_nanos != 0)
+    }
+}

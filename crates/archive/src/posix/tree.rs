@@ -1,0 +1,177 @@
+//! The names of copies, and the operations on the directory tree that holds them.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::path::{Component, Path, PathBuf};
+use std::str::FromStr;
+
+use crate::Fid;
+
+pub const DATA: &str = "";
+pub const LAYOUT: &str = ".lov";
+pub const RECORD: &str = ".sum";
+/// The suffixes of a copy's files, in the order in which they become visible.
+pub const PARTS: [&str; 3] = [LAYOUT, RECORD, DATA];
+const V1_LEVELS: usize = 6;
+
+/// The directory layouts of `ct_path_archive_v` in lustre/utils/lhsmtool_posix.c.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Format {
+    #[default]
+    V1,
+    V2,
+}
+
+impl Format {
+    /// Returns the path of a copy, relative to the root.
+    pub fn path(self, fid: Fid) -> PathBuf {
+        let oid = u64::from(fid.oid);
+        let levels: &[u64] = match self {
+            Self::V1 => &[oid, oid >> 16, fid.seq, fid.seq >> 16, fid.seq >> 32, fid.seq >> 48],
+            Self::V2 => &[oid ^ fid.seq],
+        };
+        levels.iter().map(|level| format!("{:04x}", level & 0xffff)).chain([fid.file_name()]).collect()
+    }
+
+    pub(super) fn other(self) -> Self {
+        if self == Self::V1 { Self::V2 } else { Self::V1 }
+    }
+}
+
+impl FromStr for Format {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "v1" => Ok(Self::V1),
+            "v2" => Ok(Self::V2),
+            _ => Err(format!("invalid archive format {text:?}: expected v1 or v2")),
+        }
+    }
+}
+
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut path = path.to_owned();
+    path.as_mut_os_string().push(suffix);
+    path
+}
+
+/// Turns the error for a missing file into `None`.
+pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Returns the sorted names in a directory, or none if it is missing.
+pub fn names(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in if_exists(directory.read_dir())?.into_iter().flatten() {
+        names.extend(entry?.file_name().into_string());
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+pub fn create_directory(path: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        result => result,
+    }
+}
+
+/// Returns the directories from the parent of `path` up to and including `root`.
+pub fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
+    path.ancestors().skip(1).take_while(|parent| parent.starts_with(root)).collect()
+}
+
+/// Never creates `root` itself, which is missing if the archive is not mounted.
+pub fn create_parents(root: &Path, path: &Path) -> io::Result<()> {
+    if path.parent().is_some_and(Path::is_dir) {
+        return Ok(());
+    }
+    parents(root, path).into_iter().rev().skip(1).try_for_each(create_directory)
+}
+
+/// Deletes the files of a copy, and returns whether its data existed.
+pub fn remove_copy(path: &Path) -> io::Result<bool> {
+    let existed = if_exists(fs::remove_file(path))?.is_some();
+    for part in [LAYOUT, RECORD] {
+        if_exists(fs::remove_file(with_suffix(path, part)))?;
+    }
+    Ok(existed)
+}
+
+/// Makes `ROOT/shadow/LUSTRE_PATH` a relative symbolic link to `ROOT/COPY`.
+pub fn link_shadow(root: &Path, lustre_path: &Path, copy: &Path) -> io::Result<()> {
+    let is_name = |component| matches!(component, Component::Normal(_));
+    if lustre_path.file_name().is_none() || !lustre_path.components().all(is_name) {
+        return Err(io::Error::other("the file's path is not relative to the root of the file system"));
+    }
+    let shadow = root.join("shadow");
+    let link = shadow.join(lustre_path);
+    let target = lustre_path.components().map(|_| "..").collect::<PathBuf>().join(copy);
+    if symlink(&target, &link).is_ok() || link.read_link().is_ok_and(|current| current == target) {
+        return Ok(());
+    }
+    for parent in parents(&shadow, &link).into_iter().rev() {
+        // The name of an archived file can have become the name of a directory.
+        if parent != shadow && parent.is_symlink() {
+            if_exists(fs::remove_file(parent))?;
+        }
+        create_directory(parent)?;
+    }
+    if_exists(fs::remove_file(&link))?;
+    symlink(target, link)
+}
+
+/// Lists the copies of both formats in the order of their paths. If the copy of `after` has been deleted,
+/// its format is unknown, and the list can repeat FIDs. It never skips one.
+pub fn list(root: &Path, after: Option<Fid>, limit: usize) -> io::Result<Vec<Fid>> {
+    let after = after.map(|fid| {
+        let [first, second] = sorted_paths(fid);
+        if !root.join(&first).exists() && root.join(&second).exists() { second } else { first }
+    });
+    let mut listing = Listing { root, after: after.unwrap_or_default(), limit, fids: Vec::new() };
+    listing.visit(Path::new(""))?;
+    Ok(listing.fids)
+}
+
+fn sorted_paths(fid: Fid) -> [PathBuf; 2] {
+    let mut paths = [Format::V1.path(fid), Format::V2.path(fid)];
+    paths.sort();
+    paths
+}
+
+struct Listing<'a> {
+    root: &'a Path,
+    after: PathBuf,
+    limit: usize,
+    fids: Vec<Fid>,
+}
+
+impl Listing<'_> {
+    fn visit(&mut self, directory: &Path) -> io::Result<()> {
+        for name in names(&self.root.join(directory))? {
+            if self.fids.len() >= self.limit {
+                break;
+            }
+            let path = directory.join(&name);
+            if name.len() == 4 && name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+                if path.iter().count() <= V1_LEVELS && (path > self.after || self.after.starts_with(&path)) {
+                    self.visit(&path)?;
+                }
+            } else if path > self.after
+                && let Ok(fid) = name.parse()
+            {
+                let [first, second] = sorted_paths(fid);
+                if path == first || (path == second && !self.root.join(first).exists()) {
+                    self.fids.push(fid);
+                }
+            }
+        }
+        Ok(())
+    }
+}

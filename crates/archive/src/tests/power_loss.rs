@@ -1,0 +1,113 @@
+//! Checks the order of writes and syncs against the weakest disk that POSIX allows.
+//!
+//! The real code runs on a real directory, and each `fsync` copies one inode into the model. After a power
+//! loss, a file has only its synced content, and each directory has its synced or its current entries.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap};
+use std::ffi::OsString;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+
+use super::*;
+
+const MISSING: &str = "missing";
+const TORN: &str = "torn";
+
+thread_local! {
+    static DISK: RefCell<Option<Disk>> = const { RefCell::new(None) };
+}
+
+#[derive(Default)]
+struct Disk {
+    root: PathBuf,
+    copy: PathBuf,
+    directories: HashMap<u64, HashMap<OsString, u64>>,
+    files: HashMap<u64, String>,
+    /// Keeps inode numbers from being reused.
+    open_files: Vec<File>,
+    /// Every content that a power loss could have left in the copy so far.
+    seen: BTreeSet<String>,
+}
+
+impl Disk {
+    /// Returns the contents that a power loss at this moment could leave at `path`.
+    fn outcomes(&self, path: &Path) -> BTreeSet<String> {
+        let content = |inode: Option<u64>| {
+            inode.map_or(MISSING, |inode| self.files.get(&inode).map_or(TORN, String::as_str))
+        };
+        self.inodes(path).into_iter().map(|inode| content(inode).to_owned()).collect()
+    }
+
+    fn inodes(&self, path: &Path) -> BTreeSet<Option<u64>> {
+        let mut inodes = BTreeSet::from([path.metadata().ok().map(|stat| stat.ino())]);
+        if path != self.root {
+            let synced =
+                |parent: Option<u64>| self.directories.get(&parent?)?.get(path.file_name()?).copied();
+            inodes.extend(self.inodes(path.parent().unwrap()).into_iter().map(synced));
+        }
+        inodes
+    }
+}
+
+/// Includes the record and the mtime, which must be durable with the data.
+fn content(path: &Path) -> String {
+    let record_bytes = rustix::fs::getxattr(path, posix::record::XATTR, &mut [0; 256]);
+    format!("{:?}", (fs::read_to_string(path).unwrap(), record_bytes, path.metadata().unwrap().modified()))
+}
+
+pub fn on_fsync(file: &File) {
+    DISK.with_borrow_mut(|disk| {
+        let Some(disk) = disk else { return };
+        disk.seen.extend(disk.outcomes(&disk.copy));
+        let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let inode = file.metadata().unwrap().ino();
+        if let Ok(entries) = path.read_dir() {
+            let entries = entries.flatten().map(|entry| (entry.file_name(), entry.metadata().unwrap().ino()));
+            disk.directories.insert(inode, entries.collect());
+        } else {
+            disk.files.insert(inode, content(&path));
+        }
+        disk.open_files.push(file.try_clone().unwrap());
+    });
+}
+
+/// Asserts that a power loss leaves the old or the new copy during `operation`, and the new one after it.
+fn assert_atomic_and_durable<T>(copy: &Path, operation: impl FnOnce() -> T) -> T {
+    let current = |path: &Path| if path.exists() { content(path) } else { MISSING.to_owned() };
+    let before = current(copy);
+    let result = operation();
+    DISK.with_borrow_mut(|disk| {
+        let disk = disk.as_mut().unwrap();
+        assert_eq!(std::mem::take(&mut disk.seen), [before, current(copy)].into());
+        for path in ["", "lov", "sum"].map(|part| copy.with_extension(part)) {
+            assert_eq!(disk.outcomes(&path), [current(&path)].into(), "{}", path.display());
+        }
+    });
+    result
+}
+
+#[test]
+fn every_change_is_atomic_and_durable_when_it_returns() {
+    for (format, xattrs) in [(Format::V1, true), (Format::V2, false)] {
+        let site = Site::with(1, format, xattrs);
+        let copy = site.copy(0);
+        DISK.set(Some(Disk { root: site.root(0).to_owned(), copy: copy.clone(), ..Disk::default() }));
+        // Another mover has created the directories and crashed before syncing them.
+        fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        assert_atomic_and_durable(&copy, || site.store(b"one")).confirm().unwrap();
+        assert_atomic_and_durable(&copy, || site.store(b"two")).confirm().unwrap();
+        let rejected = assert_atomic_and_durable(&copy, || site.store(b"three"));
+        assert_atomic_and_durable(&copy, || rejected.roll_back().unwrap());
+
+        let other = Fid::new(FID.seq, 7, 0);
+        for (old, new) in [(FID, other), (other, FID)] {
+            assert_atomic_and_durable(&copy, || site.archive.rebind(old, new, &Control::default()).unwrap());
+        }
+        assert_atomic_and_durable(&copy, || site.archive.remove(FID).unwrap());
+        let source = site.root(0).join("source");
+        fs::write(&source, b"four").unwrap();
+        assert_atomic_and_durable(&copy, || site.roots[0].import(&source, FID).unwrap());
+        DISK.set(None);
+    }
+}

@@ -1,0 +1,88 @@
+use super::*;
+
+fn good_copies(site: &Site) -> usize {
+    let findings = site.archive.verify(FID, &Expected::default(), Depth::Checksum, &Control::default());
+    findings.iter().filter(|finding| finding.result.is_ok()).count()
+}
+
+#[test]
+fn a_restore_uses_the_good_copy_and_repairs_the_other() {
+    let site = Site::new(2);
+    // Zeros are not written, so they reveal data that a failed attempt has left in the target.
+    site.store(&[0; 3]).confirm().unwrap();
+    for (index, damage) in [(0, Some("bad")), (0, Some("")), (0, None), (1, Some("")), (1, None)] {
+        let path = site.copy(index);
+        damage.map_or_else(|| fs::remove_file(&path), |data| fs::write(&path, data)).unwrap();
+        assert_eq!(good_copies(&site), 1);
+        assert_eq!(site.restore(sized(3)).unwrap(), [0; 3]);
+        assert_eq!(good_copies(&site), 2);
+    }
+}
+
+#[test]
+fn an_unavailable_destination_stops_archives_but_is_no_data_loss() {
+    let site = Site::new(2);
+    site.store(b"one").confirm().unwrap();
+    site.unmount(1);
+    assert!(matches!(site.store_if(b"two", &|| Ok(())), Err(Error::Unavailable(_))));
+    assert!(matches!(site.archive.remove(FID), Err(Error::Unavailable(_))));
+    assert_eq!(site.restore(sized(3)).unwrap(), b"one");
+    fs::write(site.copy(0), b"bad").unwrap();
+    assert!(matches!(site.restore(sized(3)), Err(Error::Unavailable(_))));
+}
+
+#[test]
+fn a_failure_of_the_second_destination_rolls_back_the_first() {
+    let site = Site::new(2);
+    site.store(b"one").confirm().unwrap();
+    let before = site.archive.stat(FID);
+    let unchanged = || if site.archive.stat(FID) == before { Ok(()) } else { Err(Error::Changed) };
+    assert_eq!(site.store_if(b"two", &unchanged).err(), Some(Error::Changed));
+    assert_eq!(site.archive.stat(FID), before);
+}
+
+#[test]
+fn an_outdated_copy_is_never_restored() {
+    for outdated in [0, 1] {
+        let site = Site::new(2);
+        let backup = site.directory.path().join("backup");
+        site.store(b"one").confirm().unwrap();
+        fs::hard_link(site.copy(outdated), &backup).unwrap();
+        let stamp = site.store(b"two").stamp();
+        let revert = || {
+            fs::remove_file(site.copy(outdated)).unwrap();
+            fs::hard_link(&backup, site.copy(outdated)).unwrap();
+        };
+        revert();
+        assert_eq!(site.restore(sized(3)).unwrap(), b"two");
+        revert();
+        fs::write(site.copy(1 - outdated), b"bad").unwrap();
+        assert!(site.restore(sized(3)).unwrap_err().is_loss());
+        fs::remove_file(site.copy(1 - outdated)).unwrap();
+        assert!(site.restore(Expected { stamp, ..sized(3) }).unwrap_err().is_loss());
+    }
+}
+
+#[test]
+fn the_mtime_decides_between_our_copy_and_another_tools() {
+    // Our copy holds "one" from MTIME. The columns: their data, their mtime, the file's mtime, the result.
+    let cases = [
+        ("two", MTIME + 1, MTIME + 1, Some("two")),
+        ("tw", MTIME + 1, MTIME + 1, None),
+        ("old", MTIME - 1, MTIME, Some("one")),
+        ("one", MTIME, MTIME + 2, Some("one")),
+        ("on", MTIME, MTIME, Some("one")),
+        ("two", MTIME, MTIME, None),
+        ("two", MTIME + 1, MTIME + 2, None),
+        ("tw", MTIME + 1, MTIME + 2, None),
+    ];
+    for index in [0, 1] {
+        for case @ (data, their_mtime, mtime, want) in cases {
+            let site = Site::with(2, Format::V2, true);
+            site.store(b"one").confirm().unwrap();
+            replace(&site.copy(index), data.as_bytes(), their_mtime);
+            let restored = site.restore(Expected { mtime: Some(mtime), ..sized(3) });
+            assert_eq!(restored.ok().as_deref(), want.map(str::as_bytes), "{index} {case:?}");
+        }
+    }
+}
