@@ -8,6 +8,7 @@
 
 pub mod agent;
 pub mod api;
+pub mod archive;
 pub mod coordinator;
 pub mod election;
 pub mod frames;
@@ -32,6 +33,7 @@ pub const TARGETS: &[Target] = &[
     ("wire_item", wire::item),
     ("daemon_claim", lustre::claim),
     ("election_records", election::records),
+    ("copy_records", archive::records),
     ("kuc_frames", lustre::frames),
     ("action_list", lustre::action_list),
     ("store_record", store::record),

@@ -212,8 +212,10 @@ impl Destination for Posix {
         }
         self.root.read_dir().map_err(unavailable)?;
         if adopt != Adopt::EvenIfEmpty && tree::list(&self.root, None, 1).map_err(unavailable)?.is_empty() {
-            let cause =
-                format!("it has neither copies nor the marker {MARKER}, so it is probably not mounted");
+            let cause = format!(
+                "it has neither copies nor the marker {MARKER}; mount it, or run \
+                 `coordinatool-mover --adopt` with the usual options if it is a new archive"
+            );
             return Err(unavailable(io::Error::other(cause)));
         }
         if adopt == Adopt::Never {

@@ -198,3 +198,32 @@ fn rebind_and_import_keep_the_checksum_and_the_layout() {
         assert!(site.copy(0).with_extension("lov").exists());
     }
 }
+
+#[test]
+fn records_of_format_1_are_read() {
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/formats/copy-records-1");
+    let sample = |name| fs::read(samples.join(name)).unwrap();
+    let stamp = Stamp::decode(FID, &sample("stamp")).unwrap().unwrap();
+    assert_eq!(Stamp::decode(Fid::default(), &sample("stamp")), Ok(None));
+    let version = Version { generation: stamp.generation, size: 9, checksum: stamp.checksum, mtime: MTIME };
+    let site = Site::new(1);
+    let copy = site.copy(0);
+    let stored = || site.roots[0].stat(FID).map(|copy| copy.unwrap().version);
+
+    replace(&copy, b"123456789", MTIME);
+    fs::write(copy.with_extension("sum"), sample("sum")).unwrap();
+    File::open(&copy)
+        .unwrap()
+        .set_modified(SystemTime::UNIX_EPOCH + Duration::new(MTIME as u64, 5000))
+        .unwrap();
+    assert_eq!(stored(), Ok(Some(version)));
+
+    let with_xattr = |value: &[u8]| {
+        rustix::fs::setxattr(&copy, "user.ctool", value, rustix::fs::XattrFlags::empty()).unwrap();
+        stored()
+    };
+    assert!(matches!(with_xattr(b"2 future"), Err(Error::Other { .. })));
+    assert!(matches!(with_xattr(b"1 9"), Err(Error::Damaged(_))));
+    assert_eq!(with_xattr(&sample("xattr")), Ok(Some(version)));
+    assert_eq!(site.restore(sized(9)).unwrap(), b"123456789");
+}
