@@ -1,1 +1,26 @@
-//! An archive destination in an S3 bucket.
+//! An archive destination in an S3 bucket. `docs/hsm/s3.md` describes its options and its objects.
+//!
+//! | layer | modules |
+//! |---|---|
+//! | operations | `destination`, `upload`, `multipart`, `download`, `parts` |
+//! | formats | [`settings`], [`credentials`], [`keys`], `metadata`, `failure` |
+//! | requests | `client` (retries), `session` (timeouts), `transport` (connections) |
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
+
+mod client;
+pub mod credentials;
+mod destination;
+mod download;
+mod failure;
+pub mod keys;
+mod metadata;
+mod multipart;
+mod parts;
+mod session;
+pub mod settings;
+mod transport;
+mod upload;
+
+pub use destination::S3;

@@ -92,7 +92,10 @@ impl Archive {
 
     /// Finds the copies to restore from. Fails if none can be right.
     pub fn locate(&self, fid: Fid, expected: &Expected) -> Result<Located<'_>> {
-        let copies = self.stat_all(fid);
+        let copies = self.stat_each(fid, |index, destination| match index {
+            0 => destination.stat_before_read(fid),
+            _ => destination.stat(fid),
+        });
         let candidates = select(copies.clone(), expected);
         if candidates.iter().all(Result::is_err) {
             return Err(overall_error(&candidates));
@@ -143,10 +146,21 @@ impl Archive {
     }
 
     fn stat_all(&self, fid: Fid) -> Vec<Result<CopyInfo>> {
+        self.stat_each(fid, |_, destination| destination.stat(fid))
+    }
+
+    fn stat_each(
+        &self,
+        fid: Fid,
+        stat: impl Fn(usize, &dyn Destination) -> Result<Option<CopyInfo>>,
+    ) -> Vec<Result<CopyInfo>> {
         let missing = |name| Error::Missing(format!("{name} has no copy of {fid}"));
         self.destinations
             .iter()
-            .map(|destination| destination.stat(fid)?.ok_or_else(|| missing(destination.name())))
+            .enumerate()
+            .map(|(index, destination)| {
+                stat(index, &**destination)?.ok_or_else(|| missing(destination.name()))
+            })
             .collect()
     }
 

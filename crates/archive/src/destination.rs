@@ -51,6 +51,11 @@ pub trait Destination: Send + Sync {
     /// Returns the copy with the highest generation.
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>>;
 
+    /// Like [`Self::stat`], when [`Self::layout`] and [`Self::read`] will follow. May fetch their data early.
+    fn stat_before_read(&self, fid: Fid) -> Result<Option<CopyInfo>> {
+        self.stat(fid)
+    }
+
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>>;
 
     /// Reads the whole copy and returns the checksum of the bytes read. `target` is empty, so zeros need not

@@ -28,6 +28,7 @@ mod random;
 mod redis;
 mod redis_group;
 pub mod resp;
+pub mod s3;
 pub mod standalone;
 mod testbed;
 mod wait;

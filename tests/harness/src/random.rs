@@ -18,6 +18,15 @@ impl Random {
         (z ^ (z >> 31)) % limit
     }
 
+    /// Returns content for a file. For speed it repeats, with a period that divides no block size.
+    pub fn bytes(&mut self, length: usize) -> Vec<u8> {
+        const PERIOD: usize = 4099;
+        let pattern: Vec<u8> = (0..PERIOD).map(|_| self.below(256) as u8).collect();
+        let mut bytes = pattern.repeat(length.div_ceil(PERIOD));
+        bytes.truncate(length);
+        bytes
+    }
+
     /// Returns `true` with this probability in percent.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod runner;
+mod s3_server;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -49,6 +50,7 @@ pub fn run(mut args: Args) -> Result {
     let filters = args.positional()?;
 
     debian::install(REQUIREMENTS)?;
+    s3_server::install()?;
     let mut tests = catalog::build(&programs)?;
     if build_only {
         return Ok(());

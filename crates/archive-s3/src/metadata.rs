@@ -1,0 +1,94 @@
+//! The properties of a file as `x-amz-meta-*` headers.
+
+use std::os::unix::ffi::OsStrExt;
+use std::str::FromStr;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use coordinatool_archive::{Attributes, Checksum, CopyInfo, Metadata, Version};
+use object_store::{Attribute, Attributes as Headers};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
+use crate::keys::Key;
+
+pub const LAYOUT: &str = "layout";
+const PATH: &str = "path";
+/// S3 allows 2 KB of metadata. Two fields of this length leave 400 bytes for the others.
+const MAX_FIELD_BYTES: usize = 800;
+/// The value of a field that is stored in a side object. Neither encoding produces it.
+const IN_SIDE_OBJECT: &str = "@";
+const PATH_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b'-');
+
+pub struct Encoded {
+    pub headers: Headers,
+    /// The names and unencoded values of the fields that are too long for a header.
+    pub side_objects: Vec<(&'static str, Vec<u8>)>,
+}
+
+pub fn encode(metadata: &Metadata, checksum: Checksum, storage_class: Option<&str>) -> Encoded {
+    let Attributes { size, mode, uid, gid, atime, mtime } = metadata.attributes;
+    let mut fields = vec![
+        ("checksum", checksum.to_string()),
+        ("size", size.to_string()),
+        ("mode", format!("{mode:o}")),
+        ("uid", uid.to_string()),
+        ("gid", gid.to_string()),
+        ("atime", atime.to_string()),
+        ("mtime", mtime.to_string()),
+    ];
+    let path = metadata.path.as_ref().map(|path| path.as_os_str().as_bytes());
+    let path = path.map(|bytes| (PATH, bytes, percent_encode(bytes, PATH_ESCAPES).to_string()));
+    let layout = metadata.layout.as_deref().map(|bytes| (LAYOUT, bytes, BASE64_STANDARD.encode(bytes)));
+    let mut side_objects = Vec::new();
+    for (name, bytes, text) in path.into_iter().chain(layout) {
+        if text.len() <= MAX_FIELD_BYTES {
+            fields.push((name, text));
+        } else {
+            fields.push((name, IN_SIDE_OBJECT.to_owned()));
+            side_objects.push((name, bytes.to_vec()));
+        }
+    }
+    let headers = fields
+        .into_iter()
+        .map(|(name, value)| (Attribute::Metadata(name.into()), value))
+        .chain(storage_class.map(|class| (Attribute::StorageClass, class.to_owned())))
+        .collect();
+    Encoded { headers, side_objects }
+}
+
+/// Describes an object of `size` bytes. One that has lost its metadata is still verified, by its key, and
+/// appears as a file that only root can access.
+pub fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyInfo {
+    let mode = field(headers, "mode").and_then(|text| u32::from_str_radix(text, 8).ok());
+    let attributes = Attributes {
+        size,
+        mode: mode.unwrap_or(libc::S_IFREG | 0o600),
+        uid: number(headers, "uid").unwrap_or(0),
+        gid: number(headers, "gid").unwrap_or(0),
+        atime: number(headers, "atime").unwrap_or(0),
+        mtime: number(headers, "mtime").unwrap_or(0),
+    };
+    let version = Version {
+        generation: key.generation,
+        size: number(headers, "size").unwrap_or(size),
+        checksum: key.checksum,
+        mtime: attributes.mtime,
+    };
+    CopyInfo { fid: key.fid, location, attributes, version: Some(version), retimed: false }
+}
+
+pub fn inline_layout(headers: &Headers) -> Option<Vec<u8>> {
+    BASE64_STANDARD.decode(field(headers, LAYOUT)?).ok()
+}
+
+/// Returns the names of the fields that are stored in side objects.
+pub fn side_fields(headers: &Headers) -> impl Iterator<Item = &'static str> {
+    [PATH, LAYOUT].into_iter().filter(|name| field(headers, name) == Some(IN_SIDE_OBJECT))
+}
+
+fn field<'a>(headers: &'a Headers, name: &'static str) -> Option<&'a str> {
+    headers.get(&Attribute::Metadata(name.into())).map(AsRef::as_ref)
+}
+
+fn number<T: FromStr>(headers: &Headers, name: &'static str) -> Option<T> {
+    field(headers, name)?.parse().ok()
+}

@@ -1,0 +1,89 @@
+//! Divides a file into parts, and processes them in parallel within the memory budget.
+
+use std::ops::Range;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use coordinatool_archive::{Control, Error, Result};
+
+/// Limits of S3: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>.
+const MAX_PARTS: u64 = 10_000;
+const MAX_PART_BYTES: u64 = 5 << 30;
+const MIN_PART_BYTES: u64 = 16 << 20;
+const MAX_STREAMS: usize = 8;
+/// Parts are streamed in chunks of this size, so memory does not depend on the size of a part.
+pub const CHUNK_BYTES: usize = 512 << 10;
+/// One chunk being read, one queued, and up to two in the connection's buffers.
+const STREAM_MEMORY_BYTES: usize = 4 * CHUNK_BYTES;
+/// A part's digests and ETag, and its entry in the request that completes the upload.
+const PART_MEMORY_BYTES: usize = 400;
+
+pub fn split(range: Range<u64>, bytes: u64) -> impl Iterator<Item = Range<u64>> {
+    let Range { start, end } = range;
+    (0..(end - start).div_ceil(bytes)).map(move |n| start + n * bytes..end.min(start + (n + 1) * bytes))
+}
+
+pub fn of_file(size: u64) -> Result<Vec<Range<u64>>> {
+    let part_bytes = size.div_ceil(MAX_PARTS).max(1).next_multiple_of(MIN_PART_BYTES);
+    if part_bytes > MAX_PART_BYTES {
+        let message = format!("the file has {size} bytes, but an S3 object holds at most 48.8 TiB");
+        return Err(Error::Other { errno: libc::EFBIG, message });
+    }
+    Ok(split(0..size, part_bytes).collect())
+}
+
+/// Calls `work` with the index and range of each part, and returns the results in order, or the first error.
+pub fn in_parallel<T: Send + Sync>(
+    parts: &[Range<u64>],
+    control: &Control,
+    work: impl Fn(usize, Range<u64>) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    let _memory = control.reserve(STREAM_MEMORY_BYTES + parts.len() * PART_MEMORY_BYTES)?;
+    let results: Vec<OnceLock<T>> = parts.iter().map(|_| OnceLock::new()).collect();
+    let first_error = OnceLock::new();
+    let next = AtomicUsize::new(0);
+    let process_next = || {
+        let index = next.fetch_add(1, Ordering::Relaxed);
+        let part = parts.get(index).filter(|_| first_error.get().is_none())?;
+        match work(index, part.clone()) {
+            Ok(value) => results[index].set(value).ok(),
+            Err(error) => first_error.set(error).ok(),
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 1..MAX_STREAMS.min(parts.len()) {
+            // Additional streams are optional. One ends as soon as other requests need its memory.
+            let _ = thread::Builder::new().spawn_scoped(scope, || {
+                while control.try_reserve(STREAM_MEMORY_BYTES).and_then(|_memory| process_next()).is_some() {}
+            });
+        }
+        while process_next().is_some() {}
+    });
+    match first_error.into_inner() {
+        Some(error) => Err(error),
+        None => Ok(results.into_iter().filter_map(OnceLock::into_inner).collect()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_cover_the_file_within_the_limits_of_s3() {
+        let largest = MAX_PARTS * MAX_PART_BYTES;
+        for size in [0, 1, MIN_PART_BYTES + 1, MAX_PARTS * MIN_PART_BYTES + 1, 5 << 40, largest] {
+            let parts = of_file(size).unwrap();
+            assert!(parts.len() <= 10_000, "{size}");
+            let mut end = 0;
+            for part in parts {
+                let min_bytes = if part.end == size { 1 } else { 5 << 20 };
+                assert!(part.start == end && (min_bytes..=5 << 30).contains(&(part.end - end)), "{size}");
+                end = part.end;
+            }
+            assert_eq!(end, size);
+        }
+        assert!(of_file(largest + 1).is_err() && of_file(u64::MAX).is_err());
+    }
+}

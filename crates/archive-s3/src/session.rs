@@ -1,0 +1,79 @@
+//! One connection with an async runtime of its own, which runs on the calling thread.
+//!
+//! File I/O, hashing and TLS of a transfer therefore stay on one thread and may block, and a hung Lustre call
+//! cannot stall another request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_archive::Control;
+use coordinatool_base::duration::span;
+use object_store::RetryConfig;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredentialProvider};
+use rustls::ClientConfig;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::failure::{Attempt, Failure};
+use crate::settings::Settings;
+use crate::transport::Transport;
+
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub fn store_builder(settings: &Settings, transport: Transport) -> AmazonS3Builder {
+    AmazonS3Builder::new()
+        .with_bucket_name(&settings.bucket)
+        .with_endpoint(&settings.endpoint)
+        .with_region(&settings.region)
+        .with_http_connector(transport)
+        .with_disable_bulk_delete(true)
+        // `Client` retries instead, because it also has to repeat streamed requests.
+        .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+}
+
+pub struct Session {
+    pub store: AmazonS3,
+    pub transport: Transport,
+    runtime: Runtime,
+    timeout: Duration,
+}
+
+impl Session {
+    pub fn new(settings: &Settings, tls: &Arc<ClientConfig>, keys: &AwsCredentialProvider) -> Attempt<Self> {
+        let transport = Transport::new(&settings.endpoint, tls);
+        let store = store_builder(settings, transport.clone()).with_credentials(Arc::clone(keys)).build()?;
+        let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::transport)?;
+        Ok(Self { store, transport, runtime, timeout: settings.timeout })
+    }
+
+    /// Runs `work` until it finishes, the request is cancelled, or no data has moved for the timeout.
+    pub fn run<T>(&self, control: Option<&Control>, work: impl Future<Output = Attempt<T>>) -> Attempt<T> {
+        let activity = &self.transport.activity;
+        activity.record();
+        let watchdog = async {
+            while activity.idle_time() < self.timeout {
+                control.map_or(Ok(()), Control::check)?;
+                tokio::time::sleep(CANCEL_POLL_INTERVAL).await;
+            }
+            Err(Failure::transport(format!("the server did not respond for {}", span(self.timeout))))
+        };
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                result = watchdog => result,
+                result = work => result,
+            }
+        })
+    }
+
+    /// Runs blocking work, whose duration does not count against the server's timeout.
+    pub fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
+        let result = work();
+        self.transport.activity.record();
+        result
+    }
+
+    /// Unlike a drop, this does not wait for a DNS lookup that has timed out.
+    pub fn close(self) {
+        self.runtime.shutdown_background();
+    }
+}

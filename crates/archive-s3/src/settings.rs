@@ -1,0 +1,225 @@
+//! Parses `s3://BUCKET/PREFIX?OPTION=VALUE&...`, with defaults from the environment variables of the AWS tools.
+//!
+//! Errors never quote a value, because somebody may have put a secret into the URL.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use percent_encoding::percent_decode_str;
+use url::Url;
+
+use crate::credentials::{self, Source};
+
+const OPTIONS: [&str; 9] = [
+    "ca",
+    "credentials",
+    "endpoint",
+    "fsname",
+    "instance_metadata",
+    "profile",
+    "region",
+    "storage_class",
+    "timeout",
+];
+/// Servers other than AWS usually expect this region in signatures.
+const DEFAULT_REGION: &str = "us-east-1";
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A key has at most 1024 bytes, of which the mover needs about 100 and the name of the file system.
+const MAX_PREFIX_BYTES: usize = 600;
+const COLD_STORAGE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
+
+/// Returns the value of an environment variable.
+pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+type Options<'a> = BTreeMap<&'a str, String>;
+
+#[derive(Debug)]
+pub struct Settings {
+    pub(crate) bucket: String,
+    /// `PREFIX/FSNAME/`. Different file systems use the same FIDs, so they must never share keys.
+    pub(crate) prefix: String,
+    /// Scheme, host and port.
+    pub(crate) endpoint: String,
+    pub(crate) region: String,
+    pub(crate) credentials: Source,
+    /// Replaces the system's certificate authorities.
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) storage_class: Option<String>,
+    pub(crate) timeout: Duration,
+}
+
+impl Settings {
+    pub fn parse(url: &str, fsname: &str, environment: Environment<'_>) -> Result<Self, String> {
+        let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
+        let url = url.strip_prefix("s3://").ok_or("expected s3://BUCKET/PREFIX")?;
+        let (path, query) = url.split_once('?').unwrap_or((url, ""));
+        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+        let options = parse_options(query)?;
+        let get = |option: &str, variables: &[&str]| {
+            options.get(option).cloned().or_else(|| variables.iter().find_map(|name| variable(name)))
+        };
+
+        let fsname = parse_name("fsname", options.get("fsname").map_or(fsname, String::as_str))?;
+        let region = get("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]);
+        let region = region.map(|text| parse_name("the region", &text)).transpose()?;
+        let endpoint = get("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
+            .or_else(|| Some(format!("https://s3.{}.amazonaws.com", region.as_ref()?)))
+            .ok_or("the server is unknown: add ?endpoint=https://HOST, or ?region=REGION for AWS")?;
+        Ok(Self {
+            bucket: parse_name("the bucket", bucket)?,
+            prefix: format!("{}{fsname}/", parse_prefix(prefix)?),
+            endpoint: parse_origin("endpoint", &endpoint)?,
+            region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+            credentials: credential_source(&options, &variable)?,
+            ca: get("ca", &["AWS_CA_BUNDLE"]).map(PathBuf::from),
+            storage_class: options.get("storage_class").map(|text| parse_storage_class(text)).transpose()?,
+            timeout: options.get("timeout").map_or(Ok(DEFAULT_TIMEOUT), |text| parse_timeout(text))?,
+        })
+    }
+
+    /// Returns the `s3://` URL of a key below the prefix.
+    pub(crate) fn location(&self, key: &str) -> String {
+        format!("s3://{}/{}{key}", self.bucket, self.prefix)
+    }
+
+    /// Returns the full path of a key below the prefix.
+    pub(crate) fn path(&self, key: &str) -> object_store::path::Path {
+        format!("{}{key}", self.prefix).into()
+    }
+
+    /// Returns `BUCKET/PREFIX/KEY` for a URL. The colon is the only character of our keys that needs encoding.
+    pub(crate) fn encoded_path(&self, key: &str) -> String {
+        format!("{}/{}{}", self.bucket, self.prefix, key.replace(':', "%3A"))
+    }
+}
+
+fn parse_options(query: &str) -> Result<Options<'_>, String> {
+    let mut options = Options::new();
+    for option in query.split_terminator('&') {
+        let (name, value) = option.split_once('=').ok_or("each option must have the form NAME=VALUE")?;
+        if !OPTIONS.contains(&name) {
+            return Err(format!("unknown option {name:?}; the options are {}", OPTIONS.join(", ")));
+        }
+        let value = percent_decode_str(value).decode_utf8().ok().filter(|value| !value.is_empty());
+        let value = value.ok_or_else(|| format!("the value of {name} is empty or not UTF-8"))?;
+        if options.insert(name, value.into_owned()).is_some() {
+            return Err(format!("the option {name} is given twice"));
+        }
+    }
+    Ok(options)
+}
+
+fn parse_name(description: &str, text: &str) -> Result<String, String> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    if !text.chars().all(is_allowed) || matches!(text, "" | "." | "..") || text.len() > 255 {
+        return Err(format!("{description} must be a name of 1 to 255 letters, digits, `.`, `_` and `-`"));
+    }
+    Ok(text.to_owned())
+}
+
+fn parse_prefix(text: &str) -> Result<String, String> {
+    if text.len() > MAX_PREFIX_BYTES {
+        return Err(format!("the prefix is longer than {MAX_PREFIX_BYTES} bytes"));
+    }
+    text.split_terminator('/').map(|part| Ok(parse_name("each part of the prefix", part)? + "/")).collect()
+}
+
+fn parse_origin(option: &str, text: &str) -> Result<String, String> {
+    let origin =
+        Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https")).and_then(|url| {
+            let origin = url.origin().ascii_serialization();
+            (url.as_str() == format!("{origin}/") && origin.parse::<hyper::Uri>().is_ok()).then_some(origin)
+        });
+    origin.ok_or_else(|| format!("{option} must be https://HOST[:PORT] or http://HOST[:PORT]"))
+}
+
+fn parse_storage_class(text: &str) -> Result<String, String> {
+    if COLD_STORAGE_CLASSES.contains(&text) {
+        return Err("the mover cannot restore from this storage_class; use GLACIER_IR".to_owned());
+    }
+    parse_name("storage_class", text)
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    coordinatool_base::duration::parse(text)
+        .filter(|timeout| (1..=3600).contains(&timeout.as_secs()))
+        .ok_or_else(|| "timeout must be a duration from 1s to 1h".to_owned())
+}
+
+fn credential_source(options: &Options<'_>, variable: Environment<'_>) -> Result<Source, String> {
+    let path = options.get("credentials").cloned();
+    let profile = options.get("profile").cloned();
+    let selects_file = path.is_some() || profile.is_some();
+    if let Some(url) = options.get("instance_metadata") {
+        if selects_file {
+            return Err("instance_metadata cannot be combined with credentials or profile".to_owned());
+        }
+        return parse_origin("instance_metadata", url).map(Source::InstanceMetadata);
+    }
+    if !selects_file && credentials::VARIABLES.into_iter().any(|name| variable(name).is_some()) {
+        return credentials::from_variables(variable).map(Source::Keys);
+    }
+    let path = path
+        .or_else(|| variable("AWS_SHARED_CREDENTIALS_FILE"))
+        .or_else(|| Some(variable("HOME")? + "/.aws/credentials"))
+        .ok_or("no credentials: add credentials=FILE, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")?;
+    let profile = profile.or_else(|| variable("AWS_PROFILE")).unwrap_or_else(|| "default".to_owned());
+    Ok(Source::File { path: path.into(), profile })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(url: &str, variables: &[(&str, &str)]) -> Result<Settings, String> {
+        Settings::parse(url, "fs", &|name| Some(variables.iter().find(|(key, _)| *key == name)?.1.to_owned()))
+    }
+
+    #[test]
+    fn options_override_the_environment() {
+        let variables = [
+            ("AWS_ENDPOINT_URL", "http://127.0.0.1:9000/"),
+            ("AWS_ACCESS_KEY_ID", "id"),
+            ("AWS_SECRET_ACCESS_KEY", "hunter2"),
+        ];
+        let settings = parse("s3://b", &variables).unwrap();
+        assert_eq!((&*settings.endpoint, &*settings.location("k")), ("http://127.0.0.1:9000", "s3://b/fs/k"));
+        assert!(matches!(settings.credentials, Source::Keys(_)));
+        assert!(!format!("{settings:?}").contains("hunter2"));
+
+        let settings =
+            parse("s3://b/x/y/?fsname=old&endpoint=https://[::1]:443&credentials=/a%20b", &variables)
+                .unwrap();
+        assert_eq!((&*settings.endpoint, &*settings.location("k")), ("https://[::1]", "s3://b/x/y/old/k"));
+        assert!(matches!(settings.credentials, Source::File { path, .. } if path.as_os_str() == "/a b"));
+    }
+
+    #[test]
+    fn missing_credentials_do_not_select_instance_metadata() {
+        let url = "s3://b?endpoint=http://127.0.0.1";
+        assert!(parse(url, &[]).unwrap_err().starts_with("no credentials"));
+        assert!(matches!(parse(url, &[("HOME", "/h")]).unwrap().credentials, Source::File { .. }));
+        assert!(parse(url, &[("AWS_ACCESS_KEY_ID", "id")]).unwrap_err().contains("AWS_SECRET_ACCESS_KEY"));
+    }
+
+    #[test]
+    fn errors_name_the_cause_and_no_secret() {
+        for (url, expected) in [
+            ("s3://b", "the server is unknown"),
+            ("s3://id:hunter2@b?region=r", "the bucket must"),
+            ("s3://b/../c?region=r", "the prefix must"),
+            ("s3://b?secret=hunter2", "unknown option \"secret\""),
+            ("s3://b?region=r&region=r", "twice"),
+            ("s3://b?region=", "empty"),
+            ("s3://b?region=a%0Ab", "the region must"),
+            ("s3://b?endpoint=localhost:9000", "endpoint must"),
+            ("s3://b?endpoint=http://id:hunter2@localhost", "endpoint must"),
+            ("s3://b?region=r&instance_metadata=off", "instance_metadata must"),
+            ("s3://b?region=r&timeout=0s", "timeout must"),
+            ("s3://b?region=r&storage_class=GLACIER", "cannot restore"),
+        ] {
+            let error = parse(url, &[("HOME", "/h")]).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{url}: {error}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Credentials, and the errors that an administrator has to fix.
+
+use std::fs;
+
+use coordinatool_archive::Error;
+use harness::s3::{ACCESS_KEY, Fault, SECRET_KEY};
+use harness::{poll, wait_limit};
+
+use super::*;
+
+fn assert_error<T>(result: Result<T>, expected: &str) {
+    let error = result.err().unwrap_or_else(|| panic!("expected: {expected}"));
+    let text = error.to_string();
+    assert!(!error.is_loss() && text.contains(expected) && !text.contains(SECRET_KEY), "{error:?}");
+}
+
+#[test]
+fn errors_name_their_cause_and_are_not_data_loss() {
+    let Some(site) = Site::start() else { return };
+    let stat = |url: &str| S3::open(url, "fs").unwrap().stat(FID);
+    assert_error(stat(&site.server.url("typo")), "check the bucket and the prefix");
+    let no_bucket = site.server.url("").replace("s3://archive", "s3://typo");
+    assert_error(stat(&no_bucket), "the bucket does not exist");
+    assert_error(open(&no_bucket).probe(Adopt::EvenIfEmpty), "the bucket does not exist");
+
+    site.proxy.inject("PUT", 1, Fault::error(507, "XMinioStorageFull"));
+    assert!(matches!(site.store(FID, b"data"), Err(Error::Full(_))));
+    site.store(FID, b"data").unwrap().confirm().unwrap();
+    site.proxy.inject("GET /fs/0x", 2, Fault::error(403, "InvalidObjectState"));
+    assert_error(site.restore(FID), "cold storage");
+    site.proxy.inject("", 1, Fault::error(301, "PermanentRedirect"));
+    assert_error(site.restore(FID), "the region or the endpoint is wrong");
+    site.proxy.inject("", usize::MAX, Fault::Respond(200, "<html><p>Maintenance</p></html>".to_owned()));
+    assert_error(site.restore(FID), "not an S3 listing");
+}
+
+#[test]
+fn a_wrong_key_is_reported_and_can_be_fixed_without_a_restart() {
+    let Some(site) = Site::start() else { return };
+    let path = site.server.credentials();
+    let right = fs::read_to_string(&path).unwrap();
+    fs::write(&path, right.replace(ACCESS_KEY, "wrong-key")).unwrap();
+    assert_error(open(&site.server.url("")).probe(Adopt::Never), "the access key id is wrong");
+    fs::write(&path, right.replace(SECRET_KEY, "wrong-key")).unwrap();
+    let archive = open(&site.server.url(""));
+    assert_error(archive.probe(Adopt::Never), "the secret access key is wrong");
+    fs::write(&path, right).unwrap();
+    assert!(poll(wait_limit(), || archive.probe(Adopt::Never).ok()).is_some());
+}
+
+#[test]
+fn instance_metadata_comes_from_the_configured_address() {
+    let Some(site) = Site::start() else { return };
+    let keys = harness::json!({
+        "AccessKeyId": ACCESS_KEY, "SecretAccessKey": SECRET_KEY, "Token": "", "Expiration": "2100-01-01T00:00:00Z",
+    });
+    site.proxy.inject("PUT /latest/api/token", 1, Fault::Respond(200, "token".to_owned()));
+    site.proxy.inject("/security-credentials/mover", 1, Fault::Respond(200, keys.to_string()));
+    site.proxy.inject("/security-credentials/", 1, Fault::Respond(200, "mover".to_owned()));
+    let endpoint = site.server.address();
+    let url = format!(
+        "s3://archive/fs?endpoint=http://{endpoint}&instance_metadata=http://{}",
+        site.proxy.address()
+    );
+    open(&url).probe(Adopt::Never).unwrap();
+    assert!(site.proxy.all_applied());
+}
+
+#[test]
+fn https_requires_a_trusted_certificate() {
+    let Some(mut site) = Site::start() else { return };
+    let issued = rcgen::generate_simple_self_signed([site.server.address().ip().to_string()]).unwrap();
+    let ca = site.directory.join("ca.pem");
+    fs::write(&ca, issued.cert.pem()).unwrap();
+    site.server.restart_with_tls(&issued.cert.pem(), &issued.signing_key.serialize_pem());
+    let url = site.server.url("").replace("http:", "https:");
+    site.archive = open(&format!("{url}&ca={}", ca.display()));
+    poll(wait_limit(), || site.archive.probe(Adopt::Never).ok());
+    site.store(FID, &content(TWO_PARTS)).unwrap().confirm().unwrap();
+    assert!(site.restore(FID).unwrap() == content(TWO_PARTS));
+    assert_error(open(&url).probe(Adopt::Never), "invalid peer certificate");
+}

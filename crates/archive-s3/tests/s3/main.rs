@@ -1,0 +1,85 @@
+//! The S3 destination against a real server, behind a proxy that injects faults.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod access;
+mod faults;
+mod objects;
+
+use std::fs::File;
+use std::io::{Read, Write};
+
+use coordinatool_archive::{
+    Adopt, Archive, Control, Destination, Expected, Fid, Limits, Metadata, Pending, Result,
+};
+use coordinatool_archive_s3::S3;
+use harness::s3::{Proxy, S3Server};
+use harness::{Random, TestDirectory};
+
+const FID: Fid = Fid { seq: 0x2_0000_0401, oid: 1, ver: 0 };
+const TWO_PARTS: usize = (17 << 20) + 5;
+
+struct Site {
+    archive: Archive,
+    proxy: Proxy,
+    server: S3Server,
+    directory: TestDirectory,
+}
+
+impl Site {
+    fn start() -> Option<Self> {
+        let directory = TestDirectory::new("s3");
+        let server = S3Server::start(directory.path())?;
+        let proxy = Proxy::start(server.address());
+        let archive = open(&server.url_through(proxy.address(), ""));
+        archive.probe(Adopt::EvenIfEmpty).unwrap();
+        Some(Self { archive, proxy, server, directory })
+    }
+
+    fn destination(&self) -> &dyn Destination {
+        &*self.archive.destinations()[0]
+    }
+
+    fn store(&self, fid: Fid, content: &[u8]) -> Result<Pending> {
+        let (file, metadata) = source(content);
+        self.archive.store(fid, &file, &metadata, &|| Ok(()), &control())
+    }
+
+    fn restore(&self, fid: Fid) -> Result<Vec<u8>> {
+        let mut target = tempfile::tempfile().unwrap();
+        let located = self.archive.locate(fid, &Expected::default())?;
+        located.layout()?;
+        located.restore(&target, &control())?;
+        let mut content = Vec::new();
+        target.read_to_end(&mut content).unwrap();
+        Ok(content)
+    }
+
+    fn copies(&self) -> Vec<String> {
+        self.server.keys("fs/0x")
+    }
+
+    fn assert_empty(&self) {
+        assert_eq!(self.server.keys(""), ["fs/coordinatool-archive"]);
+        assert_eq!(self.server.unfinished_uploads(), [""; 0]);
+    }
+}
+
+fn open(url: &str) -> Archive {
+    Archive::new(Box::new(S3::open(url, "fs").unwrap()), None)
+}
+
+/// The memory budget is smaller than one part.
+fn control() -> Control {
+    Control::new(&Limits::new(8 << 20, None))
+}
+
+fn source(content: &[u8]) -> (File, Metadata) {
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(content).unwrap();
+    let metadata = Metadata { attributes: (&file.metadata().unwrap()).into(), ..Metadata::default() };
+    (file, metadata)
+}
+
+fn content(size: usize) -> Vec<u8> {
+    Random::new(size as u64).bytes(size)
+}
