@@ -206,15 +206,15 @@ pub struct Located<'a> {
 impl<'a> Located<'a> {
     /// Returns the stored layout, if there is one.
     pub fn layout(&self) -> Result<Option<Vec<u8>>> {
-        let mut layout = Ok(None);
+        let mut layout = None;
         for (destination, candidate) in self.archive.destinations.iter().zip(&self.candidates) {
             if let Ok(candidate) = candidate
-                && !matches!(layout, Ok(Some(_)))
+                && !matches!(layout, Some(Ok(_)))
             {
-                layout = destination.layout(&candidate.copy);
+                layout = Some(destination.layout(&candidate.copy));
             }
         }
-        layout
+        layout.unwrap_or(Ok(None))
     }
 
     /// Writes the first good copy to the empty file `target`, which the caller then syncs. After an error,

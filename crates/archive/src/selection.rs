@@ -40,6 +40,14 @@ pub fn select(mut copies: Vec<Result<CopyInfo>>, expected: &Expected) -> Vec<Res
         check_alone(&copy, expected)?;
         let must_equal = match copies.get(index ^ 1) {
             Some(Ok(other)) => compare(&copy, other, expected)?,
+            // Another copytool may have written a newer copy to the first destination only.
+            Some(Err(error))
+                if index == 1
+                    && !error.is_loss()
+                    && expected.mtime.is_some_and(|file| file != mtime(&copy)) =>
+            {
+                return Err(unconfirmed(&copy));
+            }
             _ => None,
         };
         Ok(Candidate { copy, must_equal })
@@ -72,7 +80,6 @@ fn compare(copy: &CopyInfo, other: &CopyInfo, expected: &Expected) -> Result<Opt
         return if superseded { Err(outdated(copy)) } else { Ok(None) };
     }
     // Another tool's copy has no generation, so the mtime is the only evidence of its age.
-    let mtime = |copy: &CopyInfo| copy.version.map_or(copy.attributes.mtime, |version| version.mtime);
     let has_file_mtime = |copy| expected.mtime == Some(mtime(copy));
     let other_is_usable = check_alone(other, expected).is_ok();
     match (has_file_mtime(copy), has_file_mtime(other)) {
@@ -84,6 +91,19 @@ fn compare(copy: &CopyInfo, other: &CopyInfo, expected: &Expected) -> Result<Opt
         _ if mtime(copy) == mtime(other) || (!other_is_usable && mtime(copy) > mtime(other)) => Ok(None),
         _ => Err(conflict(copy)),
     }
+}
+
+/// Returns the mtime that the Lustre file had when it was archived.
+fn mtime(copy: &CopyInfo) -> i64 {
+    copy.version.map_or(copy.attributes.mtime, |version| version.mtime)
+}
+
+fn unconfirmed(copy: &CopyInfo) -> Error {
+    Error::Unavailable(format!(
+        "the copy {} may be outdated, because the file's mtime has changed; bring back the first \
+         destination, or remove it from the configuration",
+        copy.location
+    ))
 }
 
 fn outdated(copy: &CopyInfo) -> Error {

@@ -166,6 +166,8 @@ impl<'a> Chunks<'a> {
         Ok(Self { file, size, chunk_bytes, data: 0..if is_dense { size } else { 0 } })
     }
 
+    /// Only `SEEK_DATA` skips bytes, so a wrong `SEEK_HOLE` (LU-14143) is harmless. Reading the data version has
+    /// flushed all clients, and OSTs on ZFS sync before they report a hole (`osd_lseek`, LU-14217).
     fn extent_from(&self, offset: u64) -> Range<u64> {
         let alignment = ALIGNMENT as u64;
         match seek(self.file, SeekFrom::Data(offset)) {

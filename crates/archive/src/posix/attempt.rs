@@ -29,7 +29,7 @@ pub struct Attempt {
     fid: Fid,
     /// `STAGING/FID_RANDOM`, the start of the names of all staged files.
     stem: PathBuf,
-    /// The staged parts that are not published yet, with the data first.
+    /// The staged parts that are not published yet.
     new_parts: Vec<&'static str>,
     previous_parts: Vec<&'static str>,
     previous: Option<CopyInfo>,
@@ -159,7 +159,9 @@ impl Attempt {
         if self.previous.is_some() {
             self.keep_previous(&path)?;
         }
-        while let Some(part) = self.new_parts.last() {
+        // The record follows the data. Otherwise a crash during a repair could strip the damaged copy of its
+        // record, and it would pass for another tool's copy.
+        for part in [LAYOUT, DATA, RECORD].into_iter().filter(|part| self.new_parts.contains(part)) {
             let staged = self.staged(NEW, part);
             let visible = with_suffix(&path, part);
             // Linux runs one rename between directories at a time, which is slow over a network.
@@ -168,8 +170,8 @@ impl Attempt {
             } else {
                 fs::rename(staged, visible)?;
             }
-            self.new_parts.pop();
         }
+        self.new_parts.clear();
         Ok(())
     }
 

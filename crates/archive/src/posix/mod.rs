@@ -7,10 +7,11 @@ mod tree;
 
 use std::collections::HashMap;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
@@ -26,6 +27,8 @@ use crate::{Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, NewCopy
 /// The directory that marks a mounted archive. It holds the staging directories, so that no copy can be
 /// written without it.
 pub const MARKER: &str = ".coordinatool";
+/// The file in the marker that names the Lustre file system.
+const OWNER_FILE: &str = "file-system";
 /// Part of the format: all movers must stage a FID in the same directory.
 const STAGING_DIRECTORIES: u32 = 16;
 /// `XATTR_SIZE_MAX` of Linux.
@@ -63,6 +66,7 @@ impl Default for Options {
 pub struct Posix {
     root: PathBuf,
     name: String,
+    fsname: Option<String>,
     options: Options,
     /// Tests clear this to simulate a file system without xattrs.
     pub(crate) record_in_xattr: bool,
@@ -72,13 +76,27 @@ pub struct Posix {
 #[derive(Debug, Default)]
 struct Shared {
     syncer: sync::Syncer,
+    owner_is_verified: AtomicBool,
     failures_by_operation: Mutex<HashMap<&'static str, u64>>,
 }
 
 impl Posix {
     pub fn new(root: &Path, options: Options) -> Self {
         let name = root.display().to_string();
-        Self { root: root.to_owned(), name, options, record_in_xattr: true, shared: Arc::default() }
+        Self {
+            root: root.to_owned(),
+            name,
+            fsname: None,
+            options,
+            record_in_xattr: true,
+            shared: Arc::default(),
+        }
+    }
+
+    /// Rejects a root that belongs to another file system. Both would use the same FIDs for different files.
+    #[must_use]
+    pub fn for_file_system(self, fsname: &str) -> Self {
+        Self { fsname: Some(fsname.to_owned()), shared: Arc::default(), ..self }
     }
 
     /// Returns the path of a copy in the configured format.
@@ -125,6 +143,37 @@ impl Posix {
             }
         }
         Ok(moved)
+    }
+
+    /// Fails if the root belongs to another file system. With `claim`, an unowned root becomes ours.
+    fn check_owner(&self, claim: bool) -> Result<()> {
+        let is_verified = self.shared.owner_is_verified.load(Ordering::Relaxed);
+        let Some(fsname) = self.fsname.as_ref().filter(|_| claim || !is_verified) else { return Ok(()) };
+        let path = self.root.join(MARKER).join(OWNER_FILE);
+        let failed = |error| Error::destination(format_args!("read {}", path.display()), error);
+        let text = if_exists(fs::read_to_string(&path)).map_err(failed)?.unwrap_or_default();
+        let owner = text.split_whitespace().next();
+        self.shared.owner_is_verified.store(owner == Some(fsname), Ordering::Relaxed);
+        match owner {
+            Some(owner) if owner != fsname => Err(Error::Unavailable(format!(
+                "the archive {} belongs to the file system {owner}; give {fsname} its own directory, or \
+                 delete {} if {fsname} replaces {owner}",
+                self.name,
+                path.display()
+            ))),
+            None if claim => {
+                // If two movers append at once, the first line wins.
+                let written = File::options()
+                    .create(true)
+                    .append(true)
+                    .open(&path)
+                    .and_then(|mut file| file.write_all(format!("{fsname}\n").as_bytes()));
+                // A full or read-only archive can still serve restores.
+                self.warn_on_error("record the name", fsname, written);
+                self.check_owner(false)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The path in the configured format comes first.
@@ -186,13 +235,18 @@ impl Posix {
     }
 
     /// Such errors tend to affect every file, so only the 1st, 2nd, 4th, 8th ... of each kind is logged.
-    fn warn_on_error(&self, operation: &'static str, fid: Fid, result: io::Result<()>) {
+    fn warn_on_error(
+        &self,
+        operation: &'static str,
+        subject: impl std::fmt::Display,
+        result: io::Result<()>,
+    ) {
         let Err(error) = result else { return };
         let mut failures = self.shared.failures_by_operation.lock();
         let count = failures.entry(operation).or_default();
         *count += 1;
         if count.is_power_of_two() {
-            tracing::warn!("cannot {operation} of {fid} in {}: {error} (occurrence {count})", self.name);
+            tracing::warn!("cannot {operation} of {subject} in {}: {error} (occurrence {count})", self.name);
         }
     }
 }
@@ -208,7 +262,7 @@ impl Destination for Posix {
         };
         let marker = self.root.join(MARKER);
         if if_exists(fs::metadata(&marker)).map_err(unavailable)?.is_some() {
-            return Ok(());
+            return self.check_owner(adopt != Adopt::Never);
         }
         self.root.read_dir().map_err(unavailable)?;
         if adopt != Adopt::EvenIfEmpty && tree::list(&self.root, None, 1).map_err(unavailable)?.is_empty() {
@@ -222,11 +276,13 @@ impl Destination for Posix {
             return Ok(());
         }
         match tree::create_directory(&marker).and_then(|()| self.sync_parents(&marker)) {
-            // A read-only archive can still serve restores.
-            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => self.probe(Adopt::Never),
-            result => {
-                result.map_err(|error| Error::destination(format_args!("create {}", marker.display()), error))
+            Ok(()) => self.check_owner(true),
+            // A full or read-only archive can still serve restores.
+            error @ Err(_) if self.probe(Adopt::Never).is_ok() => {
+                self.warn_on_error("create the marker", "the archive", error);
+                Ok(())
             }
+            Err(error) => Err(Error::destination(format_args!("create {}", marker.display()), error)),
         }
     }
 
@@ -235,6 +291,7 @@ impl Destination for Posix {
     }
 
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
+        self.check_owner(false)?;
         let [configured, other] = self.paths(fid).map(|path| inspect(fid, &path));
         match (configured?, other?) {
             (None, None) => self.probe(Adopt::Never).map(|()| None),

@@ -11,7 +11,7 @@ use crate::Fid;
 pub const DATA: &str = "";
 pub const LAYOUT: &str = ".lov";
 pub const RECORD: &str = ".sum";
-/// The suffixes of a copy's files, in the order in which they become visible.
+/// The suffixes of a copy's files, with the data last.
 pub const PARTS: [&str; 3] = [LAYOUT, RECORD, DATA];
 const V1_LEVELS: usize = 6;
 

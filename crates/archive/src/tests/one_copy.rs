@@ -227,3 +227,17 @@ fn records_of_format_1_are_read() {
     assert_eq!(with_xattr(&sample("xattr")), Ok(Some(version)));
     assert_eq!(site.restore(sized(9)).unwrap(), b"123456789");
 }
+
+#[test]
+fn a_root_serves_one_file_system() {
+    let site = Site::new(1);
+    site.store(b"one").confirm().unwrap();
+    let [home, scratch] = ["home", "scratch"].map(|name| site.roots[0].clone().for_file_system(name));
+    scratch.probe(Adopt::Never).unwrap();
+    home.probe(Adopt::IfItHoldsCopies).unwrap();
+    for error in [scratch.stat(FID).err(), scratch.remove(FID).err(), scratch.probe(Adopt::EvenIfEmpty).err()]
+    {
+        assert!(error.unwrap().to_string().contains("belongs to the file system home"));
+    }
+    assert!(home.stat(FID).unwrap().is_some());
+}

@@ -86,3 +86,15 @@ fn the_mtime_decides_between_our_copy_and_another_tools() {
         }
     }
 }
+
+#[test]
+fn without_the_first_destination_the_second_copy_needs_the_files_mtime() {
+    let site = Site::new(2);
+    site.store(b"one").confirm().unwrap();
+    site.unmount(0);
+    assert_eq!(site.restore(sized(3)).unwrap(), b"one");
+    assert!(matches!(
+        site.restore(Expected { mtime: Some(MTIME + 1), ..sized(3) }),
+        Err(Error::Unavailable(_))
+    ));
+}
