@@ -2,7 +2,7 @@
 
 use coordinatool_hsm_protocol::message::{Message, WorkList};
 use coordinatool_hsm_protocol::wire::client::{
-    QueueWriter, write_done, write_ehlo, write_lease, write_unheard, write_withheld,
+    QueueWriter, write_done, write_ehlo, write_lease, write_report, write_unheard, write_withheld,
 };
 use coordinatool_hsm_protocol::wire::{
     Accept, Decoder, ItemStyle, Limits, ServerMessage, layout, parse_item, parse_message, parse_reply,
@@ -88,6 +88,10 @@ pub fn message(data: &[u8]) {
             queue.items.get_or_insert_default();
             queue.bad_items = 0;
             Message::Queue(queue)
+        }
+        Message::Report(report) => {
+            write_report(&report, &mut out);
+            Message::Report(report)
         }
         Message::Lease { serial } => {
             write_lease(serial, &mut out);

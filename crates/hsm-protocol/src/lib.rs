@@ -14,6 +14,7 @@ pub mod index;
 pub mod lustre_call;
 pub mod message;
 pub mod reconcile;
+pub mod report;
 pub mod shim;
 pub mod store_op;
 #[cfg(test)]

@@ -4,6 +4,7 @@ use lustreapi_sys::Fid;
 
 use super::action::{ActionItem, RequestKey};
 use super::failover::{Epoch, Leadership};
+use super::report::{MoverReport, UsedArchives};
 
 /// A well-formed message from a peer (a mover or the command line) to the daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +42,8 @@ pub enum Message {
         /// Echoed in the reply, so that the mover can count the lease from the time it sent this message.
         serial: u64,
     },
+    /// The statistics of `coordinatool-mover`.
+    Report(Box<MoverReport>),
 }
 
 /// The handshake message, which identifies a peer.
@@ -158,6 +161,8 @@ pub enum Reply {
         /// Lease duration in milliseconds, counted from when the mover sent the renewal.
         lease_ms: u64,
     },
+    /// Reply to [`Message::Report`].
+    Report(UsedArchives),
     /// A command failed.
     Error {
         /// The failed command: `ehlo`, `recv`, `done` or `lock`.

@@ -140,6 +140,15 @@ fn note(mover: &Mover, now: i64) -> String {
             until.map(|until| format!(", grace period ends in {}", ago(until, now))).unwrap_or_default();
         notes.push(format!("disconnected for {}{keeps}", ago(now, since)));
     }
+    if let Some(report) = &mover.report {
+        notes.extend(report.unavailable.iter().map(|one| format!("{} is unavailable", one.location)));
+        if report.bytes_per_second > 0 {
+            notes.push(format!("{}/s", size(report.bytes_per_second)));
+        }
+        if report.checksum_failures > 0 {
+            notes.push(count(report.checksum_failures, "checksum failure"));
+        }
+    }
     if let Some(until) = mover.quarantined {
         notes.push(format!("quarantine ends in {}", ago(until, now)));
     }

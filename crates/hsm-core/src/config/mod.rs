@@ -56,6 +56,9 @@ pub struct HsmConfig {
     /// Whether the daemon is connected to Lustre and can query the MDTs. If not, requests are dispatched
     /// without checks.
     pub ask_lustre: bool,
+    /// Whether the archive ids that have held copies are written to the store. The daemon sets this if it is
+    /// connected to Lustre.
+    pub store_used_archives: bool,
     /// The MDTs' `active_request_timeout`, unless the shell reads it from Lustre
     /// ([`super::Event::RequestTimeout`]). Each request gets a keepalive every quarter of this time. Zero
     /// disables keepalives.
@@ -158,6 +161,7 @@ impl Default for HsmConfig {
             locating: None,
             archives_first_when_full: None,
             ask_lustre: false,
+            store_used_archives: false,
             request_timeout: Duration::from_secs(3600),
             keepalive_running_max: Duration::from_secs(7 * 86_400),
             keepalive_rate: 2000,

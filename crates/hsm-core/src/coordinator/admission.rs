@@ -172,6 +172,9 @@ impl Coordinator {
         let handle = self.dispatch.admit(&mut self.cx, item, kind, is_truncated(item));
         self.mdt.admitted(&mut self.cx, handle);
         self.avoid_tried_movers(handle);
+        if kind != Kind::Archive {
+            self.archive_usage.mark_used(item.archive_id);
+        }
         self.views.admitted(&mut self.cx, handle);
         self.cx.counts.admitted += 1;
         self.cx.counts.pending[kind.at()] += 1;

@@ -82,6 +82,9 @@ impl Coordinator {
         tracing::debug!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "done");
         self.report(handle, Line::Done(done.dfid, done.status), effects);
         self.dispatch.movers.record_done(&mut self.cx, handle, done.status == 0);
+        if done.status == 0 {
+            self.archive_usage.mark_used(self.cx.table.archive_id(handle));
+        }
         if cancelled.is_some() {
             self.mdt.clear_failure(self.cx.table.target(handle), effects);
         } else if !self.is_final(handle, done.status, unacknowledged, effects) {

@@ -2,6 +2,7 @@
 //! part to the others.
 
 mod admission;
+mod archive_usage;
 mod bulk_cancel;
 mod cancel;
 mod copy_search;
@@ -24,6 +25,7 @@ mod timers;
 
 use std::collections::BTreeMap;
 
+use archive_usage::ArchiveUsage;
 use bulk_cancel::BulkCancel;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_hsm_protocol::message::{Message, Reply};
@@ -53,6 +55,7 @@ pub struct Coordinator {
     /// Set while the store is still being read.
     store_recovery: Option<Box<StoreRecovery>>,
     listed_movers: ListedMovers,
+    archive_usage: ArchiveUsage,
     /// Operators' cancel commands that are in progress.
     bulk_cancels: BTreeMap<AskId, BulkCancel>,
     holds: holds::Holds,
@@ -74,6 +77,7 @@ impl Coordinator {
             timers: Deadlines::default(),
             store_recovery: None,
             listed_movers: ListedMovers::default(),
+            archive_usage: ArchiveUsage::default(),
             bulk_cancels: BTreeMap::new(),
             holds: holds::Holds::new(),
             availability_changed: false,
@@ -138,6 +142,7 @@ impl Coordinator {
             self.cx.slice_later();
         }
         self.dispatch.movers.persist(&self.cx, effects);
+        self.archive_usage.persist(&self.cx, effects);
         self.quit_if_idle(effects);
     }
 
@@ -183,6 +188,10 @@ impl Coordinator {
             Message::Lock(lock) => self.set_lock(conn, lock, effects),
             Message::Status { verbose } => self.views.start_status(&self.cx, conn, verbose, effects),
             Message::Lease { serial } => self.dispatch.movers.renew_lease(&self.cx, peer, serial, effects),
+            Message::Report(report) => {
+                self.dispatch.movers.set_report(peer.mover, report);
+                effects.reply(conn, Reply::Report(self.archive_usage.used()));
+            }
         }
     }
 

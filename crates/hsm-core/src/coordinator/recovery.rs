@@ -117,6 +117,7 @@ impl Coordinator {
             } else if name == SETTLING {
                 self.inherit_hold();
             } else if !self.listed_movers.recover(&name)
+                && !self.archive_usage.recover(&name)
                 && !self.mdt.recover(&self.cx, &name, &value)
                 && !self.dispatch.movers.recover(&self.cx, &name, &value)
             {

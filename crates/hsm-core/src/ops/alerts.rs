@@ -92,7 +92,7 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
         let more = count.saturating_sub(files.len() as u64);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         let text = format!(
-            "DATA LOST: the archive has no copy of {}: {}{more} (a truncated copy counts as missing)",
+            "DATA LOST: the archive has no copy of {}: {}{more} (a damaged copy counts as missing)",
             plural(count, "released file"),
             files.join(", ")
         );
@@ -194,6 +194,11 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
         add(Severity::Warning, "refused", id, text, None);
     }
     for mover in facts.movers {
+        for destination in mover.report.iter().flat_map(|report| &report.unavailable) {
+            let about = format!("{} {}", mover.id, destination.location);
+            let text = format!("mover {}: {}", mover.id, destination.reason);
+            add(Severity::Critical, "archive_unavailable", &about, text, None);
+        }
         let held = mover.running.sum();
         if !mover.connected && held + mover.own_queue > 0 {
             let text = format!(

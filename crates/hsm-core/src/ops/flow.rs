@@ -1,6 +1,7 @@
 //! API types for movers, load statistics and failed requests.
 
 use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::report::MoverReport;
 use serde::{Deserialize, Serialize};
 
 use super::Counts;
@@ -92,6 +93,9 @@ pub struct Mover {
     pub limit: Option<u32>,
     /// When the mover's lease expires, if it has one.
     pub lease_until: Option<i64>,
+    /// The statistics of a connected `coordinatool-mover`. Other copytools report none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<MoverReport>,
 }
 
 impl From<&core::MoverView> for Mover {
@@ -122,6 +126,7 @@ impl From<&core::MoverView> for Mover {
             limited: of.limited,
             limit: of.limit,
             lease_until: of.lease_until.map(|until| until.0),
+            report: of.report.clone(),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::report::MoverReport;
 
 pub use crate::mdt::{FailedRequest, FailedRequest as DeadLetter};
 
@@ -56,6 +57,8 @@ pub struct MoverView {
     pub limit: Option<u32>,
     /// When the mover's lease expires, if it has one.
     pub lease_until: Option<Wall>,
+    /// The statistics of a connected `coordinatool-mover`. Other copytools report none.
+    pub report: Option<MoverReport>,
 }
 
 /// The statistics of one group of requests, shown as a line of `top`.

@@ -283,6 +283,7 @@ impl Inspector<'_> {
             slots: self.queues.capacities.at(mover).slots.iter().map(|entry| slot(entry.tag)).collect(),
             limited: entry.allowance == Some(0) && !held_back,
             lease_until: entry.lease_until.map(|at| now.wall_at(at)),
+            report: entry.report.as_deref().filter(|_| entry.is_connected()).cloned(),
             ..MoverView::default()
         };
         self.with_policy(view, policy, now)

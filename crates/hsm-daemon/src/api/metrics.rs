@@ -11,6 +11,7 @@ use coordinatool_hsm_core::paused::PausedArchive;
 use coordinatool_hsm_core::{Counters, TopWalk};
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::message::Lock;
+use coordinatool_hsm_protocol::report::MoverReport;
 use coordinatool_hsm_store::Health;
 
 use super::{Answer, Context};
@@ -227,12 +228,50 @@ fn movers(page: &mut Page, movers: &[MoverView]) {
     for mover in named() {
         page.value(&[("mover", &mover.id)], mover.own_queue as f64);
     }
+    let reports: Vec<_> = named().filter_map(|mover| Some((&*mover.id, mover.report.as_ref()?))).collect();
+    mover_reports(page, &reports);
     let anonymous = movers.iter().filter(|mover| mover.anonymous).count();
     page.single(
         "lustre_hsm_anonymous_peers",
         Kind::Gauge,
         "Connected peers that have no mover id.",
         anonymous as f64,
+    );
+}
+
+fn mover_reports(page: &mut Page, reports: &[(&str, &MoverReport)]) {
+    let help = "File data that coordinatool-mover has copied, including that of running requests.";
+    page.family("lustre_hsm_mover_copied_bytes_total", Kind::Counter, help);
+    for (mover, report) in reports {
+        for (action, bytes) in
+            [(Action::Archive, report.archived_bytes), (Action::Restore, report.restored_bytes)]
+        {
+            page.value(&[("mover", mover), ("action", action.name())], bytes);
+        }
+    }
+    let mut per_mover = |name, kind, help, value: fn(&MoverReport) -> u64| {
+        page.family(name, kind, help);
+        for (mover, report) in reports {
+            page.value(&[("mover", mover)], value(report));
+        }
+    };
+    per_mover(
+        "lustre_hsm_mover_checksum_failures_total",
+        Kind::Counter,
+        "Copies that a restore found with a wrong length or checksum.",
+        |report| report.checksum_failures,
+    );
+    per_mover(
+        "lustre_hsm_mover_repaired_copies_total",
+        Kind::Counter,
+        "Damaged or missing copies that were rewritten from the other destination.",
+        |report| report.repaired_copies,
+    );
+    per_mover(
+        "lustre_hsm_mover_unavailable_destinations",
+        Kind::Gauge,
+        "Archive directories and buckets that a mover cannot use.",
+        |report| report.unavailable.len() as u64,
     );
 }
 

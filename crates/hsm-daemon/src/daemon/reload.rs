@@ -35,6 +35,7 @@ impl Daemon<'_> {
             // Locating stays off unless the locator threads were created at startup.
             locating: new.hsm.locating.clone().filter(|_| self.settings.locator.is_some()),
             ask_lustre: matches!(self.settings.lustre, Lustre::Mount(_)),
+            store_used_archives: matches!(self.settings.lustre, Lustre::Mount(_)),
             archive_ids: self.settings.hsm.archive_ids.clone(),
             reporting_hint: new.hsm.reporting_hint.clone().filter(|_| self.settings.reporting_dir.is_some()),
             ..new.hsm.clone()

@@ -87,7 +87,12 @@ pub(super) struct Term {
 impl Daemon<'_> {
     pub(super) fn hsm_config(&self) -> HsmConfig {
         let ask_lustre = matches!(self.settings.lustre, Lustre::Mount(_));
-        HsmConfig { fsname: self.fsname.clone(), ask_lustre, ..self.settings.hsm.clone() }
+        HsmConfig {
+            fsname: self.fsname.clone(),
+            ask_lustre,
+            store_used_archives: ask_lustre,
+            ..self.settings.hsm.clone()
+        }
     }
 
     pub(super) fn open_outputs(&self, store: Option<Opened>, clock: Clock) -> Result<Outputs, DaemonError> {

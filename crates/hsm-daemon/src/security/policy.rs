@@ -158,6 +158,7 @@ fn required_access(message: &Message) -> Access {
         | Message::Withheld(_)
         | Message::DoneIncomplete
         | Message::GoesOn
+        | Message::Report(_)
         | Message::Lease { .. } => Access::Mover,
         Message::Queue(_) | Message::Lock(_) => Access::Admin,
     }
@@ -176,7 +177,7 @@ fn command(message: &Message) -> &'static str {
         Message::Queue(_) => "queue",
         Message::Lock(_) => "lock",
         Message::Status { .. } => "status",
-        Message::Lease { .. } => "lease",
+        Message::Lease { .. } | Message::Report(_) => "lease",
     }
 }
 

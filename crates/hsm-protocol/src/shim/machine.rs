@@ -15,6 +15,7 @@ use super::link::{Link, State};
 use crate::action::{Action, ActionItem, RequestKey};
 use crate::errno::{self, EALREADY, EIO, ENOENT, EREMOTE};
 use crate::message::{Ehlo, Features};
+use crate::report::{MoverReport, UsedArchives};
 use crate::wire::client::{Failure, ReceivedList, ReplyError, ServerMessage};
 use crate::wire::{DecodeError, Decoder, Limits, client};
 
@@ -66,6 +67,8 @@ pub struct Shim {
     give_back_at: Option<Mono>,
     /// Causes of the latest failed connection attempts. Repeats of them are logged only at debug level.
     logged_failures: VecDeque<String>,
+    /// The reply to the latest report, until the caller takes it.
+    used_archives: Option<UsedArchives>,
 }
 
 /// The cause of a failed attempt that is normal with failover.
@@ -105,6 +108,7 @@ impl Shim {
             refused: BTreeSet::new(),
             give_back_at: None,
             logged_failures: VecDeque::new(),
+            used_archives: None,
         }
     }
 
@@ -347,6 +351,7 @@ impl Shim {
             (State::Ready { .. }, ServerMessage::Lease(Err(failure))) => {
                 return Err(SessionError::LeaseRefused(failure));
             }
+            (State::Ready { .. }, ServerMessage::Report(used)) => self.used_archives = used,
             (_, message) => return Err(unexpected(&message)),
         }
         Ok(())
@@ -475,34 +480,36 @@ impl Shim {
     /// Returns the next action list in the binary format that the copytool reads. If there is none, send
     /// [`Event::WorkWanted`].
     pub fn take_list(&mut self, now: Mono) -> Option<Vec<u8>> {
+        let work = self.take_work(now)?;
+        let mut list =
+            ListBuilder::new(work.fsname.as_bytes(), work.archive_id, work.flags, self.config.item_length);
+        for item in &work.items {
+            list.push(&Item {
+                action: item.action.hsma(),
+                fid: item.fid,
+                dfid: item.dfid,
+                extent_offset: item.extent_offset,
+                extent_length: item.extent_length,
+                cookie: item.cookie,
+                gid: item.gid,
+                data: &item.data,
+            });
+        }
+        Some(list.finish())
+    }
+
+    /// Like [`Self::take_list`], but does not encode the list.
+    pub fn take_work(&mut self, now: Mono) -> Option<ReceivedList> {
         while let Some(mut work) = self.lists.pop_front() {
             // Skip requests that were refused after the list arrived.
             work.items.retain(|item| item.action == Action::Cancel || self.in_flight.holds(&item.key()));
             if work.items.is_empty() {
                 continue;
             }
-            let mut list = ListBuilder::new(
-                work.fsname.as_bytes(),
-                work.archive_id,
-                work.flags,
-                self.config.item_length,
-            );
-            for item in &work.items {
-                list.push(&Item {
-                    action: item.action.hsma(),
-                    fid: item.fid,
-                    dfid: item.dfid,
-                    extent_offset: item.extent_offset,
-                    extent_length: item.extent_length,
-                    cookie: item.cookie,
-                    gid: item.gid,
-                    data: &item.data,
-                });
-            }
             let requests = work.items.iter().filter(|item| item.action != Action::Cancel);
             self.in_flight.taken(now, self.config.begin_timeout, requests.map(ActionItem::key));
             self.work_wanted = false;
-            return Some(list.finish());
+            return Some(work);
         }
         None
     }
@@ -516,6 +523,38 @@ impl Shim {
     /// that poll a descriptor.
     pub fn set_eager(&mut self) {
         self.config.eager = true;
+    }
+
+    /// Requests work for these archive ids from now on (all if empty), or no work at all for `None`.
+    ///
+    /// The protocol can neither change an `ehlo` nor withdraw a `recv`, so this may cause a reconnect.
+    pub fn serve(&mut self, now: Mono, archive_ids: Option<Vec<u32>>) {
+        self.config.eager = archive_ids.is_some();
+        let must_reconnect = match archive_ids {
+            Some(ids) => std::mem::replace(&mut self.config.archive_ids, ids) != self.config.archive_ids,
+            None => self.recv_pending,
+        };
+        if must_reconnect {
+            self.give_back_at = self.give_back_at.or(Some(now + GIVE_BACK_DELAY));
+        }
+    }
+
+    /// Returns the effect that sends a report, if the daemon accepts one now. The C daemon never does.
+    pub fn report(&self, report: &MoverReport) -> Option<Effect> {
+        let conn = self.link.ready_conn().filter(|_| self.lease.until().is_some())?;
+        let mut bytes = Vec::new();
+        client::write_report(report, &mut bytes);
+        Some(Effect::Send { conn, bytes })
+    }
+
+    /// Returns the daemon's reply to a report, once.
+    pub fn take_used_archives(&mut self) -> Option<UsedArchives> {
+        self.used_archives.take()
+    }
+
+    /// Returns whether the daemon has acknowledged all completions and got back all abandoned requests.
+    pub fn is_settled(&self) -> bool {
+        self.is_ready() && self.give_back_at.is_none() && self.in_flight() + self.unacknowledged() == 0
     }
 
     /// Returns when the lease expires. `None` means that the daemon grants no leases, so work never has to
@@ -564,6 +603,7 @@ fn unexpected(message: &ServerMessage) -> SessionError {
         ServerMessage::Lock(_) => "lock",
         ServerMessage::Status(_) => "status",
         ServerMessage::Lease(_) => "lease",
+        ServerMessage::Report(_) => "report",
     };
     SessionError::UnexpectedReply(name)
 }

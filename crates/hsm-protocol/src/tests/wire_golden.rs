@@ -58,6 +58,7 @@ fn rewritten(answer: &str) -> Option<String> {
         ServerMessage::Recv(Err(failure)) => failed("recv", &failure),
         ServerMessage::Done(Err(failure)) => failed("done", &failure),
         ServerMessage::Lock(Err(failure)) => failed("lock", &failure),
+        ServerMessage::Report(_) => panic!("unexpected report reply from the C server"),
         ServerMessage::Lease(lease) => panic!("unexpected lease reply from the C server: {lease:?}"),
     };
     write_reply(&reply, &mut out);

@@ -14,6 +14,7 @@ use super::value::{Any, Each, Integer, Member, Number, Text, next, parse_complet
 use crate::action::{ActionItem, RequestKey};
 use crate::failover::{Epoch, Leadership};
 use crate::message::{Ehlo, EhloReply, Features, Lock};
+use crate::report::{MoverReport, UsedArchives};
 
 /// Appends `ehlo`. Empty names and lists are omitted, as are the extensions if no feature is set.
 pub fn write_ehlo(ehlo: &Ehlo, out: &mut Vec<u8>) {
@@ -108,6 +109,15 @@ pub fn write_lease(serial: u64, out: &mut Vec<u8>) {
     ObjectWriter::new(out, true).string("command", b"lease").wide("serial", serial).end();
 }
 
+/// Appends a report. It is a `lease` without a serial number, because a daemon that predates reports would
+/// close the connection on an unknown command.
+pub fn write_report(report: &MoverReport, out: &mut Vec<u8>) {
+    let mut object = ObjectWriter::new(out, true);
+    // Writing this plain struct to a vector cannot fail.
+    let _ = serde_json::to_writer(object.string("command", b"lease").key("report"), report);
+    object.end();
+}
+
 /// Writes one `queue` message incrementally. The caller may send and clear the buffer between any two calls.
 #[derive(Debug)]
 pub struct QueueWriter {
@@ -193,6 +203,8 @@ pub enum ServerMessage {
     /// Reply to `status`. Callers read or display its content from the raw JSON object.
     Status(Result<(), Failure>),
     Lease(Result<LeaseReply, Failure>),
+    /// Reply to a report.
+    Report(Option<UsedArchives>),
 }
 
 /// Confirmation of a lease renewal.
@@ -239,6 +251,7 @@ struct Fields {
     serial: u64,
     lease_ms: u64,
     extensions: EhloReply,
+    used_archives: Option<UsedArchives>,
 }
 
 fn int(number: Number) -> i64 {
@@ -260,6 +273,7 @@ impl<'de> Member<'de> for Fields {
             "skipped" => self.skipped = count(next(map, Integer)?),
             "serial" => self.serial = next(map, Integer)?.wide().unwrap_or(0),
             "lease_ms" => self.lease_ms = count(next(map, Integer)?),
+            "used_archive_ids" => self.used_archives = map.next_value()?,
             "coordinatool" => self.extensions = next(map, EhloReply::default())?.unwrap_or_default(),
             _ => skip(map)?,
         }
@@ -289,6 +303,7 @@ impl Fields {
                 let lease = LeaseReply { serial: self.serial, lease_ms: self.lease_ms };
                 ServerMessage::Lease(result(failure, lease))
             }
+            "report" => ServerMessage::Report(self.used_archives),
             unknown => return Err(ReplyError::UnknownCommand(unknown.chars().take(64).collect())),
         })
     }

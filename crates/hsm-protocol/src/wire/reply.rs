@@ -37,6 +37,10 @@ pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Lease { serial, lease_ms } => {
             object.string("command", b"lease").wide("serial", *serial).wide("lease_ms", *lease_ms);
         }
+        Reply::Report(used) => {
+            // Writing numbers to a vector cannot fail.
+            let _ = serde_json::to_writer(object.string("command", b"report").key("used_archive_ids"), used);
+        }
         Reply::Error { command, status, error } => {
             object
                 .string("command", command.as_bytes())

@@ -10,6 +10,7 @@ use super::value::{Any, Each, Flag, Integer, Member, Number, Text, next, parse_c
 use crate::action::ActionItem;
 use crate::failover::Epoch;
 use crate::message::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
+use crate::report::MoverReport;
 
 /// Maximum length of a mover id or file system name. The C server has no limit; host names have at most 64
 /// characters.
@@ -135,6 +136,7 @@ struct Fields<'f> {
     locked: Number,
     verbose: Number,
     serial: Number,
+    report: Option<MoverReport>,
 }
 
 impl<'de> Member<'de> for Fields<'_> {
@@ -152,6 +154,7 @@ impl<'de> Member<'de> for Fields<'_> {
             "locked" => self.locked = next(map, Integer)?,
             "verbose" => self.verbose = next(map, Integer)?,
             "serial" => self.serial = next(map, Integer)?,
+            "report" => self.report = Some(map.next_value()?),
             "command" => self.command = Some(next(map, Text)?),
             "id" => self.id = next(map, Text)?,
             "fsname" => self.fsname = next(map, Text)?,
@@ -213,7 +216,10 @@ impl Fields<'_> {
                 _ => None,
             })),
             "status" => Ok(Message::Status { verbose: signed(self.verbose, DEFAULT_VERBOSE) }),
-            "lease" => Ok(Message::Lease { serial: self.serial.wide().unwrap_or(0) }),
+            "lease" => Ok(match self.report {
+                Some(report) => Message::Report(Box::new(report.sanitized())),
+                None => Message::Lease { serial: self.serial.wide().unwrap_or(0) },
+            }),
             unknown => Err(RequestError::UnknownCommand(unknown.chars().take(64).collect())),
         }
     }

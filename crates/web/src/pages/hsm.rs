@@ -12,7 +12,7 @@ use crate::auth::Role;
 use crate::events::Subsystem;
 use crate::site::daemon::oldest;
 use crate::time::{format_time, seconds, span};
-use crate::units::Unit;
+use crate::units::{Unit, bytes};
 
 /// The context for rendering the tables of one daemon.
 struct Hsm<'a> {
@@ -168,6 +168,8 @@ impl Hsm<'_> {
                 "#Limit",
                 "#Completed",
                 "#Failed",
+                "#Throughput",
+                "#Checksum failures",
                 "",
             ],
         );
@@ -183,6 +185,8 @@ impl Hsm<'_> {
                     "away" | "probation" => ("warning", "drain"),
                     _ => ("ok", "drain"),
                 };
+let report = mover.report.as_ref();
+let throughput = report.map(|report| format!("{}/s", bytes(report.bytes_per_second as f64)));
                 html! {
                     th { a href=(self.requests.with("mover", &mover.id)) { (mover.id) } }
                     td { (badge(tone, mover.state())) }
@@ -192,6 +196,8 @@ impl Hsm<'_> {
                     td.number { (or_dash(mover.limit)) }
                     td.number { (mover.done.sum()) }
                     td.number { (mover.failed) }
+                    td.number { (or_dash(throughput)) }
+                    td.number { (or_dash(report.map(|report| report.checksum_failures))) }
                     td.actions { (self.view.action_buttons(self.at, Scope::Mover, &mover.id, &[action, "limit"])) }
                 }
             },

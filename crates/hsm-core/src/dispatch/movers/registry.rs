@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coordinatool_base::time::{Mono, Wall};
 use coordinatool_hsm_protocol::message::{Features, Recv};
+use coordinatool_hsm_protocol::report::MoverReport;
 
 use super::MoverTimer;
 use super::Movers;
@@ -41,6 +42,8 @@ pub struct Mover {
     /// The sorted archive ids that the mover serves; empty for all.
     pub archive_ids: Vec<u32>,
     pub features: Features,
+    /// The latest report on the mover's current or last connection.
+    pub report: Option<Box<MoverReport>>,
     /// When the mover's lease expires, if it has one.
     pub lease_until: Option<Mono>,
     /// The mover's running requests, in the order in which they were dispatched or claimed.
@@ -108,6 +111,10 @@ pub enum MoverChange {
 }
 
 impl Movers {
+    pub fn set_report(&mut self, mover: MoverId, report: Box<MoverReport>) {
+        self.entries.at_mut(mover).report = Some(report);
+    }
+
     pub fn peer_named(&mut self, conn: ConnId, peer: String) {
         if let Some(&mover) = self.conns.get(&conn) {
             let entry = self.entries.at_mut(mover);

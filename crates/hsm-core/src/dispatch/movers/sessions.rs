@@ -122,6 +122,7 @@ impl Movers {
         ids.dedup();
         let entry = self.entries.at_mut(peer.mover);
         entry.archive_ids = ids;
+        entry.report = None;
         entry.features = ehlo.features;
         entry.sent_ehlo = true;
         Hello { peer, running: ehlo.hai_list.unwrap_or_default(), refused: Vec::new() }
