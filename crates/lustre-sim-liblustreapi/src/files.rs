@@ -15,7 +15,7 @@ use crate::bridge::{Root, errno, lustre_ioctl};
 use crate::{messages, mounts};
 
 /// The prefix of a volatile file's name.
-pub const VOLATILE: &str = ".\x0c\x13\x14\x12:VOLATILE";
+pub const VOLATILE: &str = lustreapi_sys::abi::LUSTRE_VOLATILE_HDR;
 const MAX_PATH_BYTES: usize = libc::PATH_MAX as usize;
 
 /// Converts a C string to a `Path`.

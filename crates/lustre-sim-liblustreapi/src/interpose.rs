@@ -53,6 +53,7 @@ unsafe fn argument(request: u64, arg: *const u8) -> Option<Argument> {
         num::HSM_IMPORT => Argument::Both(48),
         num::FID2PATH => Argument::Both(32 + word(28).min(MAX_PATH)),
         num::FID2MDTIDX => Argument::In(16),
+        num::LOV_SETSTRIPE => Argument::In(32),
         num::FUTIMES_3 => Argument::In(48),
         protocol::ioctl::PATH2FID => Argument::Out(16),
         protocol::ioctl::GETMDNAME => Argument::Out(128),

@@ -1,7 +1,6 @@
 //! A single blocking call to an MDT, executed on a worker thread.
 
 use std::io;
-use std::os::fd::AsFd;
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
@@ -106,14 +105,14 @@ fn query(call: &LustreCall, mount: &Mount) -> LustreAnswer {
 }
 
 /// Returns 0 or a positive errno.
-fn errno_of(result: io::Result<()>) -> i32 {
+pub fn errno_of(result: io::Result<()>) -> i32 {
     match result {
         Ok(()) => 0,
         Err(error) => error.raw_os_error().filter(|errno| *errno > 0).unwrap_or(libc::EIO),
     }
 }
 
-fn end_of(item: &ActionItem, errno: i32) -> hsm_copy {
+pub(super) fn end_of(item: &ActionItem, errno: i32) -> hsm_copy {
     hsm_copy {
         hc_data_version: 0,
         hc_flags: HP_FLAG_COMPLETED,
@@ -134,7 +133,7 @@ fn end_of(item: &ActionItem, errno: i32) -> hsm_copy {
 /// Builds a keepalive. It uses the file's own FID, which selects the right MDT and does not bind a restore to
 /// a data FID. Its length is zero, which preserves the progress that the mover reported (Lustre
 /// mdt_coordinator.c, `mdt_hsm_update_request_state`).
-fn keepalive_of(key: RequestKey) -> hsm_progress {
+pub(super) fn keepalive_of(key: RequestKey) -> hsm_progress {
     hsm_progress {
         hp_fid: key.fid.into(),
         hp_cookie: key.cookie,
@@ -146,9 +145,7 @@ fn keepalive_of(key: RequestKey) -> hsm_progress {
 }
 
 fn state_of(fid: Fid, mount: &Mount) -> io::Result<FileState> {
-    let file = mount.open_file(fid)?;
-    let state = sys::state_get(file.as_fd())?;
-    Ok(FileState { states: state.hus_states, archive_id: state.hus_archive_id })
+    super::attributes::state(mount.open_file(fid)?)
 }
 
 fn released(fid: Fid, mount: &Mount) -> io::Result<Option<String>> {
@@ -157,9 +154,9 @@ fn released(fid: Fid, mount: &Mount) -> io::Result<Option<String>> {
     }
     let path = sys::path_of(mount.root(), fid).unwrap_or_else(|error| {
         tracing::warn!(%fid, "cannot find the path of a released file: {error}");
-        String::new()
+        Default::default()
     });
-    Ok(Some(path))
+    Ok(Some(path.to_string_lossy().into_owned()))
 }
 
 /// Encodes the `HSM_REQUEST` argument. Returns `None` if it exceeds Lustre's size limit.

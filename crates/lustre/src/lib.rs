@@ -9,6 +9,7 @@
 #![deny(unsafe_code)]
 
 pub mod active_requests;
+pub mod attributes;
 mod call;
 pub mod calls;
 pub mod copytools;
@@ -17,6 +18,7 @@ pub mod file;
 #[doc(hidden)]
 pub mod guard;
 pub mod health;
+pub mod import;
 pub mod kuc;
 mod lctl_prefix;
 pub mod link;
@@ -32,6 +34,7 @@ mod registration_check;
 mod released;
 #[allow(unsafe_code, reason = "ioctls require unsafe code")]
 mod sys;
+pub mod transfer;
 pub mod tunables;
 pub mod witness;
 

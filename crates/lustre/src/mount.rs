@@ -201,6 +201,11 @@ impl Mount {
         sys::mdt_index(self.root(), fid)
     }
 
+    /// Returns one path of a file, relative to the mount point.
+    pub fn path_of(&self, fid: Fid) -> io::Result<PathBuf> {
+        sys::path_of(self.root(), fid)
+    }
+
     /// Returns the UUID of this client mount, as MDTs show it in `hsm/agents` and `hsm/active_requests`.
     pub fn uuid(&self) -> io::Result<String> {
         let device = sys::metadata_device(self.root())?;

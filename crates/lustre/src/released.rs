@@ -25,6 +25,7 @@ impl Mount {
     /// Returns the MDT's error.
     pub fn place_of(&self, file: Fid) -> io::Result<(String, String)> {
         let path = sys::path_of(self.root(), file)?;
+        let path = path.to_string_lossy();
         let path = path.trim_start_matches('/');
         let (directory, name) = path.rsplit_once('/').unwrap_or((".", path));
         Ok((directory.to_owned(), name.to_owned()))

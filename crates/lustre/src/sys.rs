@@ -1,12 +1,15 @@
 //! Wrappers for Lustre's ioctls and for byte-range locks. This is the only module of the crate with unsafe code.
 //!
-//! They deliberately call libc's `ioctl`, because the embedded Lustre interposes that function.
+//! They deliberately call libc's `ioctl` and attribute functions, because the embedded Lustre interposes them.
 
+use std::ffi::{CStr, OsStr};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 
 use lustreapi_sys::abi::{
-    self, hsm_copy, hsm_current_action, hsm_progress, hsm_state_set, hsm_user_state, lu_fid,
+    self, hsm_copy, hsm_current_action, hsm_progress, hsm_state_set, hsm_user_import, hsm_user_state, lu_fid,
 };
 use lustreapi_sys::{Fid, ioctl};
 
@@ -105,6 +108,88 @@ fn range_lock(
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(lock) }
 }
 
+/// Reads an extended attribute. Returns `None` if the file does not have it.
+pub(super) fn get_attribute(file: BorrowedFd<'_>, name: &CStr) -> io::Result<Option<Vec<u8>>> {
+    const XATTR_SIZE_MAX: usize = 64 << 10;
+    let mut value = [0u8; XATTR_SIZE_MAX];
+    // SAFETY: the name is NUL-terminated, and the pointer and length are those of `value`.
+    let length =
+        unsafe { libc::fgetxattr(file.as_raw_fd(), name.as_ptr(), value.as_mut_ptr().cast(), value.len()) };
+    match usize::try_from(length).map_err(|_| io::Error::last_os_error()) {
+        Ok(length) => Ok(Some(value[..length].to_vec())),
+        Err(error) if error.raw_os_error() == Some(libc::ENODATA) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+pub(super) fn create_attribute(file: BorrowedFd<'_>, name: &CStr, value: &[u8]) -> io::Result<()> {
+    // SAFETY: the name is NUL-terminated, and the pointer and length are those of `value`.
+    let result = unsafe {
+        libc::fsetxattr(
+            file.as_raw_fd(),
+            name.as_ptr(),
+            value.as_ptr().cast(),
+            value.len(),
+            libc::XATTR_CREATE,
+        )
+    };
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// Sets atime, mtime and ctime, each as seconds and nanoseconds (`struct ll_futimes_3`).
+pub(super) fn set_times(file: BorrowedFd<'_>, mut times: [[i64; 2]; 3]) -> io::Result<()> {
+    call(file, ioctl::FUTIMES_3, times.as_mut_ptr()).map(|_| ())
+}
+
+/// `struct lov_user_md_v1` without objects.
+#[repr(C)]
+#[derive(Default)]
+struct PlainLayout {
+    magic: u32,
+    pattern: u32,
+    object_id: [u64; 2],
+    stripe_size: u32,
+    stripe_count: u16,
+    stripe_offset: i16,
+}
+
+const _: () = assert!(size_of::<PlainLayout>() == 32);
+
+/// Turns a new file without a layout into a released one (`llapi_hsm_import`, liblustreapi_hsm.c).
+pub(super) fn import(file: BorrowedFd<'_>, attributes: &mut hsm_user_import) -> io::Result<()> {
+    const LOV_USER_MAGIC_V1: u32 = 0x0bd1_0bd0;
+    const RAID0_RELEASED: u32 = 0x8000_0001;
+    let mut layout = PlainLayout {
+        magic: LOV_USER_MAGIC_V1,
+        pattern: RAID0_RELEASED,
+        stripe_offset: -1,
+        ..PlainLayout::default()
+    };
+    call(file, ioctl::LOV_SETSTRIPE, &raw mut layout)?;
+    call(file, ioctl::HSM_IMPORT, std::ptr::from_mut(attributes)).map(|_| ())
+}
+
+/// Returns the data version, after all clients have written their dirty pages.
+pub(super) fn data_version(file: BorrowedFd<'_>) -> io::Result<u64> {
+    /// `_IOR('f', 218, struct ioc_data_version)`.
+    const LL_IOC_DATA_VERSION: u64 = 0x8010_66da;
+    const LL_DV_RD_FLUSH: u32 = 1;
+    #[repr(C)]
+    struct DataVersion {
+        version: u64,
+        layout_version: u32,
+        flags: u32,
+    }
+    let mut argument = DataVersion { version: 0, layout_version: 0, flags: LL_DV_RD_FLUSH };
+    call(file, LL_IOC_DATA_VERSION, &raw mut argument)?;
+    Ok(argument.version)
+}
+
+/// Begins a request. For an archive, this stores the file's data version in `copy`.
+pub(super) fn copy_start(root: BorrowedFd<'_>, copy: &mut hsm_copy) -> io::Result<()> {
+    call(root, ioctl::HSM_COPY_START, std::ptr::from_mut(copy)).map(|_| ())
+}
+
 /// Reports the completion of a request.
 pub(super) fn copy_end(root: BorrowedFd<'_>, copy: &mut hsm_copy) -> io::Result<()> {
     call(root, ioctl::HSM_COPY_END, std::ptr::from_mut(copy)).map(|_| ())
@@ -140,7 +225,7 @@ pub(super) fn current_action(file: BorrowedFd<'_>) -> io::Result<hsm_current_act
 }
 
 /// Returns one path of a file, relative to the root of its file system.
-pub(super) fn path_of(root: BorrowedFd<'_>, fid: Fid) -> io::Result<String> {
+pub(super) fn path_of(root: BorrowedFd<'_>, fid: Fid) -> io::Result<PathBuf> {
     // The header of `struct getinfo_fid2path`: FID, record number (none), link number and size of the path
     // buffer.
     const HEADER_BYTES: usize = 32;
@@ -151,7 +236,7 @@ pub(super) fn path_of(root: BorrowedFd<'_>, fid: Fid) -> io::Result<String> {
     }
     call(root, ioctl::FID2PATH, body.as_mut_ptr())?;
     let path = body[HEADER_BYTES..].split(|byte| *byte == 0).next().unwrap_or_default();
-    Ok(String::from_utf8_lossy(path).into_owned())
+    Ok(OsStr::from_bytes(path).into())
 }
 
 /// Submits a `struct hsm_user_request` with its items and data. Fails with EINVAL if the buffer's length

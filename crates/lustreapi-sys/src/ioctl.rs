@@ -28,6 +28,8 @@ pub const HSM_REQUEST: u64 = ioc(WRITE, 0xd9, 24);
 pub const HSM_ACTION: u64 = ioc(READ, 0xdc, 24);
 /// Creates a released file for data that exists in an archive. Takes `struct hsm_user_import`.
 pub const HSM_IMPORT: u64 = ioc(READ | WRITE, 0xf5, 48);
+/// Sets the layout of a file that has none. Takes `struct lov_user_md`.
+pub const LOV_SETSTRIPE: u64 = ioc(WRITE, 0x9a, 8);
 /// Finds the path of a FID. Takes `struct getinfo_fid2path`.
 pub const FID2PATH: u64 = ioc(READ | WRITE, 0x96, 8);
 /// Reads the `struct lu_fid` of an open file.

@@ -227,6 +227,8 @@ impl<'a> Server<'a> {
                 let fid = state.fid_of(fd, None)?;
                 Ok((0, state.tree.size_on_mdt(fid).map_err(|_| Errno::NODATA)?))
             }
+            // Only an import uses this. The default layout already shows whether a file is released.
+            num::LOV_SETSTRIPE => self.file(fd).map(|_| (0, Vec::new())),
             protocol::OP_SET_LAYOUT => {
                 /// `LOV_USER_MAGIC_V1`, `_V3`, `_COMP_V1`, `_SPECIFIC`.
                 const MAGICS: [u32; 4] = [0x0bd1_0bd0, 0x0bd3_0bd0, 0x0bd6_0bd0, 0x0bd5_0bd0];
@@ -605,6 +607,7 @@ fn name(op: u64, body: &[u8]) -> String {
         protocol::OP_CLIENT_UUID => "CLIENT_UUID",
         protocol::OP_GET_LAYOUT => "GET_LAYOUT",
         protocol::OP_GET_SOM => "GET_SOM",
+        num::LOV_SETSTRIPE => "LOV_SETSTRIPE",
         protocol::OP_SET_LAYOUT => "SET_LAYOUT",
         protocol::OP_GETATTR => "GETFILEINFO",
         _ => return format!("{op:#x}"),

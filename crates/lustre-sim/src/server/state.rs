@@ -532,9 +532,18 @@ impl State {
             };
         }
         let path = self.tree.relative_path(fd).ok_or(Errno::NOENT)?;
-        let mdt = wanted.and_then(crate::mdt::mdt_index_of).unwrap_or_else(|| self.tree.mdt_of_path(&path));
+        let volatile_mdt = super::tree::mdt_in_volatile_name(&path);
+        let mdt = wanted
+            .and_then(crate::mdt::mdt_index_of)
+            .or(volatile_mdt)
+            .unwrap_or_else(|| self.tree.mdt_of_path(&path));
         use std::os::unix::fs::MetadataExt;
-        let file = NewFile { uid: metadata.uid(), gid: metadata.gid(), volatile: false, fid: wanted };
+        let file = NewFile {
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+            volatile: volatile_mdt.is_some(),
+            fid: wanted,
+        };
         self.create(ClientId(1), mdt, file, path, fd)
     }
 

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use lustreapi_sys::Fid;
-use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, Timespec, Timestamps};
+use rustix::fs::{AtFlags, Mode, OFlags, SeekFrom, StatxFlags, Timespec, Timestamps, seek};
 
 use crate::mdt::{ROOT_FID, directory_sequence};
 use crate::protocol;
@@ -286,7 +286,7 @@ impl Tree {
         let (mut to, metadata) = self.open_rw(fid)?;
         let (mut from, _) = self.open_rw(volatile)?;
         to.set_len(0)?;
-        io::copy(&mut from, &mut to)?;
+        copy_with_holes(&mut from, &mut to)?;
         from.set_len(0)?;
         if let Some(known) = self.files.get_mut(&fid) {
             known.size_at_release = None;
@@ -380,4 +380,25 @@ pub fn set_times(fd: BorrowedFd<'_>, atime: (i64, i64), mtime: (i64, i64)) -> io
 
 pub fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
+}
+
+/// Returns the MDT index that the name of a volatile file requests, or `None` for any other name.
+pub fn mdt_in_volatile_name(path: &Path) -> Option<u32> {
+    let fields = path.file_name()?.to_str()?.strip_prefix(lustreapi_sys::abi::LUSTRE_VOLATILE_HDR)?;
+    u32::from_str_radix(fields.split(':').nth(1)?, 16).ok()
+}
+
+/// Copies a file into an empty one. Holes are kept, as in a layout swap.
+fn copy_with_holes(from: &mut File, to: &mut File) -> io::Result<()> {
+    let mut end = 0;
+    loop {
+        let start = match seek(&*from, SeekFrom::Data(end)) {
+            Err(rustix::io::Errno::NXIO) => return to.set_len(from.metadata()?.len()),
+            start => start?,
+        };
+        end = seek(&*from, SeekFrom::Hole(start))?;
+        seek(&*from, SeekFrom::Start(start))?;
+        seek(&*to, SeekFrom::Start(start))?;
+        io::copy(&mut from.take(end - start), to)?;
+    }
 }

@@ -1,0 +1,61 @@
+//! The HSM attributes and the layout of an open file. None of these calls restores a released file.
+
+use std::ffi::{CStr, CString};
+use std::io;
+use std::ops::Range;
+use std::os::fd::AsFd;
+
+use coordinatool_hsm_protocol::lustre_call::FileState;
+use lustreapi_sys::abi::HS_LOST;
+use lustreapi_sys::xattr;
+use rustix::fs::{AtFlags, Statx, StatxFlags, statx};
+
+use super::sys;
+
+pub(super) const LAYOUT: &CStr = c"lustre.lov";
+
+pub fn state(file: impl AsFd) -> io::Result<FileState> {
+    let state = sys::state_get(file.as_fd())?;
+    Ok(FileState { states: state.hus_states, archive_id: state.hus_archive_id })
+}
+
+/// Marks the copy as lost, which prevents a release. A successful archive or remove clears the flag.
+pub fn mark_lost(file: impl AsFd) -> io::Result<()> {
+    sys::set_flags(file.as_fd(), HS_LOST)
+}
+
+/// Returns the layout as `lhsmtool_posix` stores it, or `None` for a file that was never opened for writing.
+pub fn layout(file: impl AsFd) -> io::Result<Option<Vec<u8>>> {
+    const PLAIN_MAGICS: [u32; 2] = [0x0bd1_0bd0, 0x0bd3_0bd0];
+    const STRIPE_OFFSET: Range<usize> = 30..32;
+    let Some(mut layout) = sys::get_attribute(file.as_fd(), LAYOUT)? else { return Ok(None) };
+    // Lustre returns the layout generation in this field, but would take it as the index of the first OST.
+    if PLAIN_MAGICS.iter().any(|magic| layout.starts_with(&magic.to_ne_bytes()))
+        && let Some(offset) = layout.get_mut(STRIPE_OFFSET)
+    {
+        offset.fill(0xff);
+    }
+    Ok(Some(layout))
+}
+
+/// Returns a number that changes with the file's data.
+pub fn data_version(file: impl AsFd) -> io::Result<u64> {
+    sys::data_version(file.as_fd())
+}
+
+/// Returns an extended attribute, or `None` if the file does not have it.
+pub fn extended(file: impl AsFd, name: impl Into<Vec<u8>>) -> io::Result<Option<Vec<u8>>> {
+    sys::get_attribute(file.as_fd(), &CString::new(name)?)
+}
+
+/// Returns the attributes that opening the file has fetched from the MDT. During a restore, a fresh `stat` can
+/// wait for the layout lock, which the MDT holds until the restore ends (`ll_getattr_dentry`, llite/file.c).
+pub fn cached_stat(file: impl AsFd) -> io::Result<Statx> {
+    Ok(statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::BASIC_STATS)?)
+}
+
+/// Returns the size that a released file had at its release. It is unknown after an import or a `truncate`,
+/// which changes the size on the MDT before the restore (llite_lib.c `ll_setattr_raw`).
+pub fn size_at_release(file: impl AsFd) -> io::Result<Option<u64>> {
+    Ok(sys::get_attribute(file.as_fd(), c"trusted.som")?.as_deref().and_then(xattr::strict_size))
+}

@@ -1,0 +1,41 @@
+//! Creates released files for data that already exists in an archive.
+
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use lustreapi_sys::Fid;
+use lustreapi_sys::abi::hsm_user_import;
+
+use super::sys;
+use super::transfer::{DELAY_LAYOUT, create_new};
+
+/// Creates a released file with the attributes of `copy`. `bind` must attach the copy to the new FID. It runs
+/// first, so that a crash cannot leave a released file without a copy. After an error, the file is deleted.
+pub fn import(
+    path: &Path,
+    copy: &Metadata,
+    archive_id: u32,
+    bind: impl FnOnce(Fid) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut attributes = hsm_user_import {
+        hui_size: copy.len(),
+        hui_atime: copy.atime().cast_unsigned(),
+        hui_mtime: copy.mtime().cast_unsigned(),
+        hui_atime_ns: copy.atime_nsec() as u32,
+        hui_mtime_ns: copy.mtime_nsec() as u32,
+        hui_uid: copy.uid(),
+        hui_gid: copy.gid(),
+        hui_mode: copy.mode(),
+        hui_archive_id: archive_id,
+    };
+    let file = create_new(rustix::fs::CWD, path, DELAY_LAYOUT)?;
+    let result =
+        sys::fid_of(file.as_fd()).and_then(bind).and_then(|()| sys::import(file.as_fd(), &mut attributes));
+    if result.is_err() {
+        let _ = fs::remove_file(path);
+    }
+    result
+}

@@ -1,0 +1,135 @@
+//! The calls with which a mover runs a request. They replace `llapi_hsm_action_*` of liblustreapi_hsm.c.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::Path;
+
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use lustreapi_sys::Fid;
+use lustreapi_sys::abi::{LUSTRE_VOLATILE_HDR, hsm_copy, hsm_extent, hsm_progress};
+use rustix::fs::{AtFlags, Mode, OFlags, Statx, openat};
+use rustix::io::Errno;
+
+pub use super::call::errno_of;
+use super::call::{end_of, keepalive_of};
+use super::mount::{Mount, by_fid};
+use super::{attributes, sys};
+
+/// `O_LOV_DELAY_CREATE` (lustre_user.h): the new file gets no layout.
+pub(super) const DELAY_LAYOUT: OFlags = OFlags::NOCTTY.union(OFlags::ASYNC);
+
+/// Opens the file of a request. Lustre does not release a file while it is open (`ll_hsm_release` needs a lease).
+pub fn open(mount: &Mount, fid: Fid) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let open = |flags| openat(mount.root(), by_fid(fid), flags, Mode::empty());
+    let file = match open(flags | OFlags::NOATIME) {
+        // NOATIME requires ownership or CAP_FOWNER.
+        Err(Errno::PERM) => open(flags),
+        result => result,
+    };
+    Ok(file?.into())
+}
+
+/// Reports copied bytes. Fails with ECANCELED if a user has cancelled the request, and with ENOENT if the MDT
+/// does not have it. It does not bind a restore to this mover, so another mover can still take it over.
+pub fn progress(mount: &Mount, key: RequestKey, bytes: Range<u64>) -> io::Result<()> {
+    let hp_extent = hsm_extent { offset: bytes.start, length: bytes.end.saturating_sub(bytes.start) };
+    sys::progress(mount.root(), &mut hsm_progress { hp_extent, ..keepalive_of(key) })
+}
+
+/// Begins an archive, and returns the file's data version.
+pub fn start_archive(mount: &Mount, item: &ActionItem) -> io::Result<u64> {
+    let mut copy = hsm_copy { hc_flags: 0, ..end_of(item, 0) };
+    sys::copy_start(mount.root(), &mut copy)?;
+    Ok(copy.hc_data_version)
+}
+
+/// Reports a successful archive. Fails with EBUSY if the file has changed since [`start_archive`].
+pub fn end_archive(mount: &Mount, item: &ActionItem, data_version: u64) -> io::Result<()> {
+    sys::copy_end(mount.root(), &mut hsm_copy { hc_data_version: data_version, ..end_of(item, 0) })
+}
+
+/// Reports a successful restore, upon which the MDT moves the data of `volatile` to the released file.
+pub fn end_restore(mount: &Mount, item: &ActionItem, volatile: &Volatile) -> io::Result<()> {
+    let mut copy = end_of(item, 0);
+    copy.hc_hai.hai_fid = volatile.fid.into();
+    copy.hc_hai.hai_dfid = volatile.fid.into();
+    sys::copy_end(mount.root(), &mut copy)
+}
+
+/// Reports a failure with a positive errno, or a successful remove with 0.
+pub fn end(mount: &Mount, item: &ActionItem, errno: i32) -> io::Result<()> {
+    sys::copy_end(mount.root(), &mut end_of(item, errno))
+}
+
+/// The nameless file that receives the data of a restore. Lustre deletes it when it is closed.
+#[derive(Debug)]
+pub struct Volatile {
+    file: File,
+    fid: Fid,
+    /// The attributes of the released file.
+    original: Statx,
+}
+
+impl Volatile {
+    /// Creates the file with a layout from [`attributes::layout`], or with the default one.
+    pub fn create(
+        mount: &Mount,
+        released_fid: Fid,
+        released: &File,
+        released_path: Option<&Path>,
+        layout: Option<&[u8]>,
+    ) -> io::Result<Self> {
+        let original = attributes::cached_stat(released)?;
+        // The file inherits its project id and default layout from the directory. A deleted file has none.
+        let directory = open_parent(mount, released_path).or_else(|_| mount.clone_root())?;
+        // Both files must be on one MDT. `fd` passes on the encryption context (`volatile_ref_file`).
+        let name = format!(
+            "{LUSTRE_VOLATILE_HDR}:{:04X}:{:04X}:fd={:02}",
+            mount.mdt_of(released_fid)?,
+            coordinatool_system::random()? as u32,
+            released.as_raw_fd()
+        );
+        let flags = if layout.is_some() { DELAY_LAYOUT } else { OFlags::empty() };
+        let file = create_new(&directory, Path::new(&name), flags)?;
+        let fid = sys::fid_of(file.as_fd());
+        // As in liblustreapi. The name exists only on the embedded Lustre.
+        let _ = rustix::fs::unlinkat(&directory, &name, AtFlags::empty());
+        let fid = fid?;
+        // A layout swap requires equal owners (`mdd_layout_swap_allowed`).
+        std::os::unix::fs::fchown(&file, Some(original.stx_uid), Some(original.stx_gid))?;
+        if let Some(layout) = layout {
+            sys::create_attribute(file.as_fd(), attributes::LAYOUT, layout)?;
+        }
+        Ok(Self { file, fid, original })
+    }
+
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Makes the data durable, and applies the times of the released file.
+    pub fn finish(&self) -> io::Result<()> {
+        self.file.sync_all()?;
+        let times = [self.original.stx_atime, self.original.stx_mtime, self.original.stx_ctime];
+        sys::set_times(self.file.as_fd(), times.map(|time| [time.tv_sec, time.tv_nsec.into()]))
+    }
+}
+
+/// Opens a directory that contains the file. Symbolic links are not followed, because a user could replace a
+/// directory with one and make the mover create a file elsewhere.
+fn open_parent(mount: &Mount, path: Option<&Path>) -> io::Result<OwnedFd> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let mut directory = mount.clone_root()?;
+    for name in path.and_then(Path::parent).into_iter().flatten() {
+        directory = openat(&directory, name, flags, Mode::empty())?;
+    }
+    Ok(directory)
+}
+
+pub(super) fn create_new(directory: impl AsFd, path: &Path, flags: OFlags) -> io::Result<File> {
+    let flags = flags | OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    Ok(openat(directory, path, flags, Mode::RUSR | Mode::WUSR)?.into())
+}
