@@ -48,7 +48,7 @@ if [[ $profile == dev ]]; then
 	cargo build --locked --workspace --lib --bins --examples
 else
 	cargo build --locked --profile "$profile" -p coordinatool -p coordinatool-preload -p coordinatool-observer -p coordinatool-web \
-		--no-default-features --features coordinatool/daemon,coordinatool/agent,coordinatool/client
+		-p coordinatool-mover --no-default-features --features coordinatool/daemon,coordinatool/agent,coordinatool/client,coordinatool-mover/s3
 fi
 [[ $kind != programs ]] || exit 0
 
@@ -92,7 +92,8 @@ cat >&2 <<END
 
 As root, in $out:
   the HSM node:    $install $(of coordinatool) $(of coordinatool-client)
-  each mover:      $install $(of coordinatool-lib)
+  each mover:      $install $(of coordinatool-mover)
+  other copytools: $install $(of coordinatool-lib)
   Lustre servers:  $install $(of coordinatool-agent)    (high availability, metrics)
   the web UI host: $install $(of coordinatool-web)
 END

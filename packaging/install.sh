@@ -1,7 +1,7 @@
 #!/bin/bash
 # Installs or removes the built programs. The packages use this script, and you can also run it directly.
 #
-#     packaging/install.sh [--from DIR] [--part daemon|client|lib|agent|halo|web]... [--uninstall]
+#     packaging/install.sh [--from DIR] [--part daemon|client|mover|lib|agent|halo|web]... [--uninstall]
 #
 #     --from DIR   directory of the built programs (default: target/dist)
 #     --part NAME  install only this part (repeatable; default: all)
@@ -24,7 +24,7 @@ while (($#)); do
 	*) echo "$0: unknown argument \`$1\`; see --help" >&2; exit 2 ;;
 	esac
 done
-((${#parts[@]})) || parts=(daemon client lib agent halo web)
+((${#parts[@]})) || parts=(daemon client mover lib agent halo web)
 if [[ -z $uninstall && ! -d $from ]]; then
 	echo "$0: $from does not exist; run packaging/build.sh programs first, or pass --from DIR" >&2
 	exit 1
@@ -133,6 +133,14 @@ for part in "${parts[@]}"; do
 		completions ctool
 		completions coordinatool-client
 		doc coordinatool-client LICENSE-MIT LICENSE-APACHE
+		;;
+	mover)
+		idle 'coordinatool-native-mover@*'
+		program coordinatool-mover
+		unit coordinatool-native-mover@.service
+		page coordinatool-mover.8
+		doc coordinatool-mover LICENSE-MIT LICENSE-APACHE
+		manual coordinatool-mover docs
 		;;
 	lib)
 		idle 'coordinatool-mover@*'

@@ -13,7 +13,7 @@ within() { # SECONDS COMMAND...: retries the command until it succeeds
 		sleep 0.2
 	done
 }
-daemon=coordinatool@mnt-lustre mover=coordinatool-mover@mnt-lustre
+daemon=coordinatool@mnt-lustre mover=coordinatool-mover@mnt-lustre native=coordinatool-native-mover@mnt-lustre
 
 # The client package installs ctool with its man page and shell completions.
 ctool --version >/dev/null || fail "ctool is not installed"
@@ -43,6 +43,17 @@ systemctl reload $daemon
 coordinatool-client --lock
 coordinatool-client --unlock
 [[ $(coordinatool-client -H localhost --lock 2>&1) == *"not permitted"* ]] || fail "a client on the plain TCP port may lock the daemon"
+
+# Switch from coordinatool-mover to an unmodified copytool, as the README describes.
+systemctl disable --now $native
+[[ $(systemctl is-active $native) == inactive ]] || fail "coordinatool-mover did not stop cleanly"
+dpkg -i deb/coordinatool-lib_*.deb >/dev/null
+echo 'COPYTOOL=lhsmtool_posix --hsm-root /archive --archive 1' >>/etc/sysconfig/coordinatool-mover
+systemctl enable --now $mover
+echo other >/mnt/lustre/other
+lfs hsm_archive /mnt/lustre/other
+within 60 lfs hsm_release /mnt/lustre/other
+[[ $(lustre-sim read /mnt/lustre/other) == other ]] || fail "the unmodified copytool did not restore a file"
 
 # A mover stops cleanly, and does not start without its library.
 systemctl stop $mover
@@ -186,7 +197,7 @@ done
 
 # Installation without packages, under /usr/local: the units start the installed programs, the loader finds
 # the library, and --uninstall removes everything except the configuration.
-dpkg --purge coordinatool-client coordinatool-lib coordinatool-agent >/dev/null
+dpkg --purge coordinatool-client coordinatool-mover coordinatool-lib coordinatool-agent >/dev/null
 for package in deb/*.deb; do dpkg-deb -x "$package" built; done
 cp "$(find built -name '*.so')" built/usr/bin
 files() { find /etc /usr /var/lib ! -type d ! -path /etc/ld.so.cache | LC_ALL=C sort; }

@@ -46,9 +46,9 @@ for kind in "${kinds[@]}"; do
 			(cd "$root" && rpm2cpio "$package" | cpio -idm --quiet)
 		fi
 	done
-	[[ $(find "$work/$kind" -maxdepth 1 -name "*.$kind" | wc -l) == 6 ]] || fail "there should be six packages"
+	[[ $(find "$work/$kind" -maxdepth 1 -name "*.$kind" | wc -l) == 7 ]] || fail "there should be seven packages"
 
-	for program in coordinatool coordinatool-client ctool coordinatool-agent coordinatool-observer coordinatool-web halo; do
+	for program in coordinatool coordinatool-client ctool coordinatool-mover coordinatool-agent coordinatool-observer coordinatool-web halo; do
 		"$root/usr/bin/$program" --version >/dev/null || fail "$program does not run"
 	done
 	[[ $("$root/usr/bin/lhsmd_coordinatool" --version) == "$("$root/usr/bin/coordinatool" --version)" ]] ||
@@ -87,5 +87,5 @@ for kind in "${kinds[@]}"; do
 		# The C version is numbered from 0.4. Without the epoch, rpm would consider this package older.
 		[[ $(rpm -qp --qf '%{EPOCH}' "$work"/rpm/coordinatool-lib-*.rpm) == 1 ]] || fail "the epoch is missing"
 	fi
-	echo "$kind: six packages built, unpacked and tested"
+	echo "$kind: seven packages built, unpacked and tested"
 done

@@ -72,6 +72,7 @@ pub const TARGETS: &[Target] = &[
     ("tls_files", settings::tls),
     ("coordinator", coordinator::anything),
     ("shim_replies", mover::replies),
+    ("mover_files", mover::files),
     ("lustre_statistics", observer::statistics),
     ("agent_answers", agent::answers),
     ("storage_answers", observer::storage),

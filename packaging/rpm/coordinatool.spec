@@ -28,6 +28,13 @@ Summary:        Command line of coordinatool (ctool)
 %description client
 Monitors and controls the HSM coordinator and the HA manager.
 
+%package mover
+Summary:        Lustre HSM mover for POSIX and S3 archives
+Recommends:     ca-certificates
+%description mover
+Copies files between Lustre and an archive for coordinatool, and verifies them with checksums. It reads and writes the
+archives of lhsmtool_posix.
+
 %package lib
 Summary:        Library that connects copytools to coordinatool
 %description lib
@@ -73,6 +80,10 @@ fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %postun
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%post mover
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%postun mover
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %post lib
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %postun lib
@@ -116,6 +127,12 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %{_datadir}/zsh/site-functions/_coordinatool-client
 %{_datadir}/fish/vendor_completions.d/coordinatool-client.fish
 %{_datadir}/doc/coordinatool-client
+
+%files mover
+%{_bindir}/coordinatool-mover
+%{_unitdir}/coordinatool-native-mover@.service
+%{_mandir}/man8/coordinatool-mover.8*
+%{_datadir}/doc/coordinatool-mover
 
 %files lib
 %{_libdir}/libcoordinatool_client.so

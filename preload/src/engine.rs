@@ -2,40 +2,20 @@
 //! the record pipe.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-use coordinatool_base::config::DEFAULT_PATH;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::shim::{Effect, End, Event, Level, Shim};
-use coordinatool_tls::mover::{FileError, Keys, server_name};
+use coordinatool_mover_link::{Connection, Servers, net};
 use lustreapi_sys::abi::{hsm_action_list, lu_fid};
 use lustreapi_sys::{Fid, abi, ioctl};
 
-use crate::channel::{Channel, Decrypted, TlsSettings};
 use crate::descriptors::watch;
 use crate::handle::Handle;
-use crate::net::{self, Address, Server};
 use crate::record::{self, Kind, Record};
 use crate::{attempts, clock, log};
-
-const CLOSED_BY_PEER: &str = "the coordinator closed the connection";
-const CLOSED_DURING_TLS_HANDSHAKE: &str = "the coordinator closed the connection during the TLS handshake; either it is a standby, or this is not its TLS port";
-
-/// The current connection.
-#[derive(Debug)]
-struct Socket {
-    conn: u64,
-    fd: i32,
-    connecting: bool,
-    /// The TLS parameters to use once the TCP connection is established.
-    tls_settings: Option<TlsSettings>,
-    channel: Option<Channel>,
-    /// Whether epoll also watches the socket for writability.
-    watching_writable: bool,
-    /// See [`Address::fallback_port`].
-    fallback_port: Option<u16>,
-}
 
 /// A task that may block. Recv runs it after releasing the lock.
 #[derive(Debug)]
@@ -46,28 +26,16 @@ pub enum BlockingTask {
     End(Box<ActionItem>, i32),
 }
 
-/// The mover's TLS configuration.
-#[derive(Debug)]
-pub struct Security {
-    /// The certificate or pre-shared key. It is reloaded when its files change.
-    pub keys: Keys,
-    /// The name expected in the server's certificate, if it differs from the host name.
-    pub server_name: Option<String>,
-}
-
 /// The connection state, protected by the handle's lock.
 #[derive(Debug)]
 pub struct Engine {
     shim: Shim,
-    servers: Vec<Server>,
-    /// The resolved addresses, each with the name expected in its server's certificate.
-    addresses: Vec<(Address, String)>,
-    security: Option<Security>,
-    /// The last name lookup failed permanently for every server.
-    unresolvable: bool,
+    servers: Servers,
     /// A name lookup is pending until a caller is allowed to block.
     resolve: bool,
-    socket: Option<Socket>,
+    socket: Option<Connection>,
+    /// Whether epoll also watches the socket for writability.
+    watching_writable: bool,
     effects: Vec<Effect>,
     /// The list that the copytool is reading, stored as `u64` for alignment.
     list: Vec<u64>,
@@ -77,15 +45,13 @@ pub struct Engine {
 }
 
 impl Engine {
-    pub fn new(shim: Shim, servers: Vec<Server>, security: Option<Security>) -> Self {
+    pub fn new(shim: Shim, servers: Servers) -> Self {
         Self {
             shim,
             servers,
-            addresses: Vec::new(),
-            security,
-            unresolvable: false,
             resolve: false,
             socket: None,
+            watching_writable: false,
             effects: Vec::new(),
             list: Vec::new(),
             armed: None,
@@ -96,7 +62,7 @@ impl Engine {
 
     /// Returns whether no server name can be resolved until the configuration is changed.
     pub fn unresolvable(&self) -> bool {
-        self.unresolvable
+        self.servers.unresolvable()
     }
 
     /// Returns whether the handshake with a daemon has succeeded.
@@ -112,8 +78,7 @@ impl Engine {
     /// Does all pending work that does not block. Name lookups can block, so they run only if `may_resolve`
     /// is set.
     pub fn run(&mut self, handle: &'static Handle, may_resolve: bool) {
-        if self.socket.as_ref().and_then(|socket| socket.channel.as_ref()).is_some_and(Channel::is_inherited)
-        {
+        if self.socket.as_ref().is_some_and(Connection::is_inherited) {
             self.disconnect(handle, "this process was forked and cannot reuse its parent's TLS session");
         }
         if !handle.fds().can_wait() {
@@ -147,7 +112,7 @@ impl Engine {
             handle.fds().socket.forget();
             self.disconnect(handle, "the copytool closed the library's socket");
         } else if new_epoll {
-            socket.watching_writable = true;
+            self.watching_writable = true;
             let events = libc::EPOLLIN | libc::EPOLLOUT;
             if let Err(error) = watch(handle.fds().epoll.get(), libc::EPOLL_CTL_ADD, socket.fd, events) {
                 self.disconnect(handle, &error.to_string());
@@ -236,79 +201,15 @@ impl Engine {
     /// progress.
     fn read_socket(&mut self, handle: &'static Handle) -> bool {
         let Some(socket) = &mut self.socket else { return false };
-        let conn = socket.conn;
-        if socket.connecting {
-            match net::connected(socket.fd) {
-                None => return false,
-                Some(Ok(())) => {
-                    socket.connecting = false;
-                    let trusted = socket.fallback_port.map_or(Ok(()), net::check_listener);
-                    let tls_settings = socket.tls_settings.take();
-                    match trusted.and_then(|()| Channel::new(tls_settings)) {
-                        Ok(channel) => {
-                            let established = channel.established();
-                            socket.channel = Some(channel);
-                            if established {
-                                self.feed(Event::Connected { conn });
-                            }
-                        }
-                        Err(reason) => self.disconnect(handle, &reason),
-                    }
-                }
-                Some(Err(error)) => self.disconnect(handle, &error.to_string()),
-            }
-            return true;
-        }
-        let fd = socket.fd;
-        let mut buffer = std::mem::take(&mut self.buffer);
-        let mut any = false;
-        for _ in 0..16 {
-            match net::receive(fd, &mut buffer) {
-                Ok(0) => {
-                    let channel = self.socket.as_ref().and_then(|socket| socket.channel.as_ref());
-                    let established = channel.is_none_or(Channel::established);
-                    self.disconnect(
-                        handle,
-                        if established { CLOSED_BY_PEER } else { CLOSED_DURING_TLS_HANDSHAKE },
-                    );
-                }
-                Ok(n) => {
-                    any = true;
-                    self.handle_received(handle, conn, &buffer[..n]);
-                    if self.socket.as_ref().is_none_or(|socket| socket.conn != conn) {
-                        break;
-                    }
-                    // Stop reading if this data made the state machine close the connection.
-                    if !self.effects.iter().any(|effect| matches!(effect, Effect::Close { .. })) {
-                        continue;
-                    }
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => self.disconnect(handle, &error.to_string()),
-            }
-            break;
-        }
-        self.buffer = buffer;
-        any
-    }
-
-    /// Decrypts bytes from the socket if necessary, and feeds them to the state machine.
-    fn handle_received(&mut self, handle: &'static Handle, conn: u64, bytes: &[u8]) {
-        let Some(channel) = self.socket.as_mut().and_then(|socket| socket.channel.as_mut()) else { return };
-        if channel.is_plain() {
-            return self.feed(Event::Received { conn, bytes });
-        }
-        let Decrypted { established, plain, failure } = channel.received(bytes);
-        if established {
-            self.feed(Event::Connected { conn });
-        }
-        if !plain.is_empty() {
-            self.feed(Event::Received { conn, bytes: &plain });
-        }
-        if let Some(failure) = failure {
-            self.disconnect(handle, &failure);
-        }
+        let result = socket.read(&mut self.buffer, |event| {
+            self.shim.handle(clock::now(), event, &mut self.effects);
+            let is_closed = self.effects.iter().any(|effect| matches!(effect, Effect::Close { .. }));
+            if is_closed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        result.unwrap_or_else(|reason| {
+            self.disconnect(handle, &reason);
+            true
+        })
     }
 
     /// Closes the connection and reports the failure to the state machine.
@@ -320,12 +221,7 @@ impl Engine {
 
     fn close(&mut self, handle: &Handle) -> Option<u64> {
         let mut socket = self.socket.take()?;
-        if let Some(channel) =
-            socket.channel.as_mut().filter(|channel| !channel.is_inherited() && !channel.is_plain())
-        {
-            channel.close();
-            let _ = net::send(socket.fd, &channel.out);
-        }
+        socket.notify_close();
         // Remove the socket explicitly: closing it is not enough while a forked child has it open. An error
         // cannot be handled.
         let _ = watch(handle.fds().epoll.get(), libc::EPOLL_CTL_DEL, socket.fd, 0);
@@ -360,9 +256,8 @@ impl Engine {
             Effect::Resolve => self.resolve = true,
             Effect::Connect { conn, server } => self.connect(handle, conn, server),
             Effect::Send { conn, bytes } => {
-                let socket = self.socket.as_mut().filter(|socket| socket.conn == conn);
-                if let Some(channel) = socket.and_then(|socket| socket.channel.as_mut()) {
-                    channel.send(&bytes);
+                if let Some(socket) = self.socket.as_mut().filter(|socket| socket.conn == conn) {
+                    socket.send(&bytes);
                     log_bytes("sending", &bytes);
                 }
             }
@@ -380,124 +275,39 @@ impl Engine {
     }
 
     fn resolve_names(&mut self) {
-        let mut found = Vec::new();
-        let mut transient = false;
-        for server in &self.servers {
-            let resolved = net::resolve(server).or_else(|error| match error.fallback_host {
-                // Fall back to the local host only if no configured name has ever been resolved.
-                Some(host) if self.addresses.iter().all(|(address, _)| address.fallback_port.is_some()) => {
-                    if self.addresses.is_empty() {
-                        let text = format!(
-                            "cannot resolve `{}`, the default value of `host`; trying the \
-                                 coordinator on this host ({host}) instead. If it runs elsewhere, set \
-                                 `host` in {DEFAULT_PATH}",
-                            server.host
-                        );
-                        log::line(Level::Warn, &text);
-                    }
-                    net::resolve_fallback(server, host)
-                }
-                _ => Err(error),
-            });
-            match resolved {
-                Ok(addresses) => {
-                    let configured_name =
-                        self.security.as_ref().and_then(|security| security.server_name.as_ref());
-                    let name = configured_name.unwrap_or(&server.host);
-                    found.extend(addresses.into_iter().map(|address| (address, name.clone())));
-                }
-                Err(error) => {
-                    transient |= error.transient;
-                    log::line(Level::Warn, &error.to_string());
-                }
-            }
-        }
-        self.unresolvable = found.is_empty() && !transient;
-        let servers = found.len();
-        if servers > 0 {
-            self.addresses = found;
-        }
+        let servers = self.servers.resolve();
         self.feed(Event::Resolved { servers });
     }
 
-    /// Returns the TLS parameters for a server, or `None` if TLS is off. Reloads the key files if they have
-    /// changed.
-    fn tls_settings(&mut self, server: usize) -> Result<Option<TlsSettings>, String> {
-        let Some(security) = &mut self.security else { return Ok(None) };
-        let Some((_, name)) = self.addresses.get(server) else { return Ok(None) };
-        let name = server_name(name)?;
-        let warn = |error: &FileError| {
-            log::line(
-                Level::Warn,
-                &format!("cannot reload the TLS credentials: {error}; keeping the previous ones"),
-            );
-        };
-        let config =
-            security.keys.fresh(warn).map_err(|error| format!("cannot load the TLS credentials: {error}"))?;
-        Ok(Some(TlsSettings { config, name }))
-    }
-
     fn connect(&mut self, handle: &'static Handle, conn: u64, server: usize) {
-        let tls_settings = match self.tls_settings(server) {
-            Ok(tls_settings) => tls_settings,
-            Err(reason) => return self.feed(Event::Disconnected { conn, reason: &reason }),
-        };
-        let Some((address, _)) = self.addresses.get(server) else { return };
-        let fallback_port = address.fallback_port;
-        let attempt = net::connect(address).and_then(|fd| {
+        let attempt = self.servers.connect(conn, server).and_then(|socket| {
             // The socket becomes writable when the connection attempt succeeds or fails.
             let epoll = handle.fds().epoll.get();
-            watch(epoll, libc::EPOLL_CTL_ADD, fd, libc::EPOLLIN | libc::EPOLLOUT)
-                .inspect_err(|_| net::close(fd))?;
-            Ok(fd)
+            watch(epoll, libc::EPOLL_CTL_ADD, socket.fd, libc::EPOLLIN | libc::EPOLLOUT)
+                .inspect_err(|_| net::close(socket.fd))
+                .map_err(|error| error.to_string())?;
+            Ok(socket)
         });
         match attempt {
-            Ok(fd) => {
-                handle.fds().socket.set(fd);
-                let connecting = true;
-                let channel = None;
-                let watching_writable = true;
-                self.socket = Some(Socket {
-                    conn,
-                    fd,
-                    connecting,
-                    tls_settings,
-                    channel,
-                    watching_writable,
-                    fallback_port,
-                });
+            Ok(socket) => {
+                handle.fds().socket.set(socket.fd);
+                self.watching_writable = true;
+                self.socket = Some(socket);
             }
-            Err(error) => self.feed(Event::Disconnected { conn, reason: &error.to_string() }),
+            Err(reason) => self.feed(Event::Disconnected { conn, reason: &reason }),
         }
     }
 
     /// Writes as much pending output as the socket accepts, and watches for writability if some remains.
     fn flush(&mut self, handle: &'static Handle) {
         let Some(socket) = &mut self.socket else { return };
-        if socket.connecting {
-            return;
-        }
-        let Some(channel) = &mut socket.channel else { return };
-        let mut sent = 0;
-        let mut failure = None;
-        while sent < channel.out.len() {
-            match net::send(socket.fd, &channel.out[sent..]) {
-                Ok(n) => sent += n,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) => {
-                    failure = Some(error.to_string());
-                    break;
-                }
-            }
-        }
-        channel.out.drain(..sent);
-        let has_unsent = !channel.out.is_empty();
-        if has_unsent != socket.watching_writable {
-            let events = if has_unsent { libc::EPOLLIN | libc::EPOLLOUT } else { libc::EPOLLIN };
+        let mut failure = socket.flush().err();
+        let wants_write = socket.wants_write();
+        if wants_write != self.watching_writable {
+            let events = if wants_write { libc::EPOLLIN | libc::EPOLLOUT } else { libc::EPOLLIN };
             let epoll = handle.fds().epoll.get();
             match watch(epoll, libc::EPOLL_CTL_MOD, socket.fd, events) {
-                Ok(()) => socket.watching_writable = has_unsent,
+                Ok(()) => self.watching_writable = wants_write,
                 Err(error) => failure = Some(error.to_string()),
             }
         }

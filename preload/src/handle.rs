@@ -7,16 +7,15 @@ use std::time::Duration;
 use std::{io, ptr};
 
 use coordinatool_hsm_protocol::shim::{Level, Shim};
-use coordinatool_tls::mover::Keys;
+use coordinatool_mover_link::{Config, Servers, net};
 use lustreapi_sys::abi::{LL_HSM_MAX_ARCHIVES_PER_AGENT, hsm_copytool_private};
 
-use crate::config::Config;
 use crate::descriptors::Descriptors;
-use crate::engine::{Engine, Security};
+use crate::engine::Engine;
 use crate::lock::{Guard, PidLock};
 use crate::record::Record;
 use crate::shared::Shared;
-use crate::{attempts, clock, log, net, real};
+use crate::{attempts, clock, log, real};
 
 /// Differs from the magic numbers of liblustreapi and the C library, so that a function we do not wrap fails
 /// with EINVAL.
@@ -103,13 +102,10 @@ impl Handle {
     /// Reads the configuration, opens the file system and briefly tries to connect to the daemon.
     pub fn register(mnt: &CStr, archives: &[c_int], flags: c_int) -> Result<&'static Self, c_int> {
         let archive_ids = archive_ids(archives)?;
-        let config =
-            Config::load(|name| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned()))
-                .map_err(|problem| {
-                    log::line(Level::Error, &problem.to_string());
-                    -libc::EINVAL
-                })?;
-        let security = security(&config)?;
+        let (config, servers) = load_config().map_err(|message| {
+            log::line(Level::Error, &message);
+            -libc::EINVAL
+        })?;
         let fsname = fsname(mnt)?;
         let nonblocking = flags & libc::O_NONBLOCK != 0;
         let fds = Descriptors::open(mnt, nonblocking).map_err(|(operation, error)| {
@@ -139,7 +135,7 @@ impl Handle {
             kuc: ptr::null_mut(),
         };
         let shim = Shim::new(config.shim(fsname, archive_ids, nonblocking));
-        let engine = Engine::new(shim, config.servers(), security);
+        let engine = Engine::new(shim, servers);
         let handle: &'static Self = Box::leak(Box::new(Self {
             head: UnsafeCell::new(head),
             unregistered: AtomicBool::new(false),
@@ -485,16 +481,17 @@ impl Handle {
     }
 }
 
-/// Loads the TLS credentials. Unusable files are a configuration error (EINVAL).
-fn security(config: &Config) -> Result<Option<Security>, c_int> {
-    let invalid = |message: String| {
-        log::line(Level::Error, &format!("invalid TLS configuration: {message}"));
-        -libc::EINVAL
-    };
-    let Some(credentials) = config.credentials().map_err(invalid)? else { return Ok(None) };
-    let mut keys = Keys::new(credentials);
-    keys.fresh(|_| ()).map_err(|error| invalid(error.to_string()))?;
-    Ok(Some(Security { keys, server_name: config.server_name() }))
+/// Loads the configuration and the TLS credentials, and applies the verbosity.
+fn load_config() -> Result<(Config, Servers), String> {
+    let env = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
+    // Apply this variable first, so that it covers messages logged while loading.
+    if let Some(verbosity) = env("COORDINATOOL_VERBOSE").and_then(|text| text.parse().ok()) {
+        log::set_verbosity(verbosity);
+    }
+    let config = Config::load(env, log::line).map_err(|problem| problem.to_string())?;
+    log::set_verbosity(config.verbosity);
+    let servers = Servers::new(&config, log::line)?;
+    Ok((config, servers))
 }
 
 /// Validates the copytool's archive ids. As in liblustreapi, a 0 anywhere means all archives.

@@ -11,9 +11,7 @@
 //! wait for a single-threaded copytool to call recv again.
 
 mod attempts;
-mod channel;
 mod clock;
-mod config;
 mod descriptor;
 mod descriptors;
 mod engine;
@@ -21,7 +19,6 @@ mod handle;
 mod lock;
 mod log;
 mod memory;
-mod net;
 mod real;
 mod record;
 mod restore_size;
@@ -30,11 +27,11 @@ mod shared;
 use std::ffi::{CStr, c_char, c_int};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Duration;
 
 use attempts::Attempt;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::shim::Level;
+use coordinatool_mover_link::completion::{LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, status_of};
 use engine::BlockingTask;
 use handle::Handle;
 use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm_progress, lu_fid};
@@ -43,11 +40,6 @@ use real::{Ct, Hcp};
 use record::{Kind, Record};
 use restore_size::Shortfall;
 
-/// How long begin and progress wait for an expired lease to be renewed before they abandon the action.
-const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the end of a successful action waits for an expired lease to be renewed. It is longer because
-/// finished work is at stake.
-const SUCCESS_LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A cookie that matches no request. MDTs count cookies up from the current Unix time in seconds.
 const NO_COOKIE: u64 = u64::MAX;
 
@@ -567,20 +559,6 @@ fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int
         Withhold::NoCopy => handle.send_record(&record(attempt, Kind::NoCopy, errval.saturating_abs())),
     }
     0
-}
-
-/// Returns the status to report to the daemon: the copytool's error if there is one, otherwise the MDT's.
-///
-/// If the MDT also rejected the copytool's error for an archive or remove, the status is ENOENT. The MDT has
-/// then lost the request, and its restart may have caused the error. Restores need no such rule, because the
-/// daemon checks them with the MDT anyway.
-fn status_of(action: u32, errval: c_int, rc: c_int) -> c_int {
-    let refused = rc != 0 && [abi::HSMA_ARCHIVE, abi::HSMA_REMOVE].contains(&action);
-    match errval.saturating_abs() {
-        0 => rc.saturating_neg(),
-        error if refused && error != libc::ECANCELED => libc::ENOENT,
-        error => error,
-    }
 }
 
 /// Returns whether this completion must not be reported to the MDT.

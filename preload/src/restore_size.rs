@@ -13,14 +13,10 @@ use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd};
 
 use lustreapi_sys::Fid;
+use lustreapi_sys::xattr::{SOM_BYTES, strict_size};
 
 use crate::handle::Handle;
 use crate::real::{self, Hcp};
-
-/// The size of `struct lustre_som_attrs`: flags (u16), padding, size (u64) and blocks (u64), little-endian.
-const SOM_BYTES: usize = 24;
-/// `SOM_FL_STRICT`: the size is known to be correct.
-const SOM_STRICT: u16 = 1;
 
 /// The sizes of a restore that wrote too little.
 #[derive(Debug, Clone, Copy)]
@@ -68,25 +64,4 @@ fn size_at_release(handle: &Handle, fid: Fid) -> Option<u64> {
         libc::fgetxattr(file.as_raw_fd(), c"trusted.som".as_ptr(), som.as_mut_ptr().cast(), som.len())
     };
     strict_size(som.get(..usize::try_from(len).ok()?)?)
-}
-
-fn strict_size(som: &[u8]) -> Option<u64> {
-    let flags = u16::from_le_bytes(*som.first_chunk()?);
-    let size = u64::from_le_bytes(*som.get(8..)?.first_chunk()?);
-    (flags == SOM_STRICT).then_some(size)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_strict_size_is_a_reference() {
-        let som = |flags: u64| [flags, 3 << 20, 6144].map(u64::to_le_bytes).concat();
-        assert_eq!(strict_size(&som(1)), Some(3 << 20));
-        for unknown_stale_or_lazy in [0, 2, 4] {
-            assert_eq!(strict_size(&som(unknown_stale_or_lazy)), None);
-        }
-        assert_eq!(strict_size(&som(1)[..15]), None);
-    }
 }

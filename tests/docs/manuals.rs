@@ -31,6 +31,7 @@ fn definition(program: &str) -> clap::Command {
         "coordinatool" => coordinatool_hsm_daemon::options::Options::command(),
         "ha-manager" => coordinatool_ha_manager::options::Options::command(),
         "coordinatool-agent" => coordinatool_ha_agent::options::Options::command(),
+        "coordinatool-mover" => coordinatool_mover::options::Options::command(),
         "coordinatool-observer" => coordinatool_observer::options::Options::command(),
         "coordinatool-web" => coordinatool_web::Options::command(),
         _ => panic!("a generated section names the unknown program {program}"),

@@ -16,6 +16,7 @@ mod handover;
 mod lists;
 mod mdt;
 mod mdt_calls;
+mod mover;
 mod observers;
 mod ops;
 mod redis;

@@ -192,3 +192,17 @@ fn a_copytool_does_not_start_without_its_files() {
         assert!(mover.log().contains(want), "{}", mover.log());
     }
 }
+
+#[test]
+fn our_mover_needs_a_certificate_from_the_same_authority() {
+    let bed = Testbed::start("tls-native");
+    let dir = site(&bed);
+    let _daemon = Daemon::start(&bed, &with_certificate(Settings::new(), &dir));
+    let other = bed.directory().join("other");
+    Authority::create(&other, "other").unwrap();
+    let stranger = certified(&bed, &other, "stranger", MOVER_2).native().own_archive(&bed).start(&bed);
+    let _mover = certified(&bed, &dir, "agent_1", MOVER_1).native().start(&bed);
+    check_all_actions(&FileSet::create(&bed, 0..10), &Request::default());
+    bed.wait("the stranger is rejected", || stranger.log().contains("cannot connect to the coordinator"));
+    assert!(!stranger.log().contains("accepted the handshake"));
+}

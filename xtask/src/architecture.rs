@@ -9,6 +9,8 @@ use crate::workspace::{self, Package};
 
 const FACADE: &str = "coordinatool";
 const PRELOAD: &str = "coordinatool-preload";
+const MOVER: &str = "coordinatool-mover";
+const ARCHIVE_PREFIX: &str = "coordinatool-archive";
 const HA_PREFIX: &str = "coordinatool-ha-";
 const HSM_PREFIX: &str = "coordinatool-hsm-";
 
@@ -35,7 +37,9 @@ const FACADE_LINE_LIMIT: usize = 1000;
 pub fn run() -> Result {
     let packages = workspace::packages()?;
     let members: Vec<&str> = packages.iter().map(|package| package.name.as_str()).collect();
-    if let Some(name) = PURE_CRATES.iter().chain(&[FACADE, PRELOAD]).find(|name| !members.contains(name)) {
+    if let Some(name) =
+        PURE_CRATES.iter().chain(&[FACADE, PRELOAD, MOVER]).find(|name| !members.contains(name))
+    {
         return Err(format!("{} names {name}, which is not in the workspace", file!()).into());
     }
 
@@ -100,6 +104,14 @@ fn product_rule(package: &str, dependency: &str, members: &[&str]) -> Option<&'s
             "the preload library runs inside copytools and must contain no async runtime and no coordinator",
         );
     }
+    if package == MOVER && (dependency == "coordinatool-hsm-daemon" || dependency.starts_with(HA_PREFIX)) {
+        return Some("the mover talks to daemons only through the mover protocol");
+    }
+    if package.starts_with(ARCHIVE_PREFIX)
+        && (dependency == "coordinatool-lustre" || dependency.starts_with(HSM_PREFIX))
+    {
+        return Some("the archive libraries must work without Lustre and without a coordinator");
+    }
     separation_rule(package, dependency)
 }
 
@@ -138,6 +150,8 @@ mod tests {
             ("coordinatool-hsm-core", "coordinatool-system"),
             ("coordinatool-web", FACADE),
             (PRELOAD, "tokio"),
+            (MOVER, "coordinatool-hsm-daemon"),
+            ("coordinatool-archive-s3", "coordinatool-lustre"),
             (PRELOAD, "coordinatool-hsm-core"),
         ] {
             let found = violations(package, &[dependency], &[]);

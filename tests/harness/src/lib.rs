@@ -42,7 +42,7 @@ pub use lan::Lan;
 pub use lustre::{Ask, FSNAME, Lustre, Reader};
 pub use lustre_sim::client::{Client, FileState};
 pub use lustre_sim::control::{Command as Control, Faults};
-pub use mover::{Gate, Mover, MoverSettings, copies};
+pub use mover::{Gate, Mover, MoverSettings, copies, copy_path, flip_bit};
 pub use network::{FarNetwork, skip};
 pub use peer::Peer;
 pub use process::{Process, TEST_VARIABLE, kill_processes_of, processes_of, processes_with, send};

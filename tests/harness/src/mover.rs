@@ -1,4 +1,4 @@
-//! Runs movers: an unmodified copytool with the `LD_PRELOAD` library.
+//! Runs movers: an unmodified copytool with the `LD_PRELOAD` library, or `coordinatool-mover`.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ pub struct MoverSettings {
     arguments: Vec<OsString>,
     variables: Vec<(String, OsString)>,
     without_library: bool,
+    native: bool,
     prefix: Vec<String>,
     journal: Option<PathBuf>,
     program: PathBuf,
@@ -36,6 +37,7 @@ impl MoverSettings {
             arguments: Vec::new(),
             variables: Vec::new(),
             without_library: false,
+            native: false,
             prefix: Vec::new(),
             journal: None,
             program: bed.programs().path("lustre-sim-copytool"),
@@ -46,6 +48,21 @@ impl MoverSettings {
     #[must_use]
     pub fn program(mut self, program: &Path) -> Self {
         program.clone_into(&mut self.program);
+        self
+    }
+
+    /// Runs `coordinatool-mover`, which supports neither gates nor a journal.
+    #[must_use]
+    pub fn native(mut self) -> Self {
+        self.program.set_file_name("coordinatool-mover");
+        self.native = true;
+        self
+    }
+
+    /// Replaces the value of `--hsm-root` with a directory or a URL. An empty value omits the option.
+    #[must_use]
+    pub fn root(mut self, location: impl Into<PathBuf>) -> Self {
+        self.archive = location.into();
         self
     }
 
@@ -113,11 +130,18 @@ impl MoverSettings {
     }
 
     pub fn start<'bed>(&self, bed: &'bed Testbed) -> Mover<'bed> {
-        std::fs::create_dir_all(&self.archive).expect("cannot create the archive directory");
+        if self.archive.is_absolute() {
+            std::fs::create_dir_all(&self.archive).expect("cannot create the archive directory");
+        }
         Mover { bed, settings: self.clone(), process: self.spawn(bed) }
     }
 
     fn spawn(&self, bed: &Testbed) -> Process {
+        Process::spawn(&self.id, self.command(bed), &bed.log_path(&self.id))
+    }
+
+    /// Returns the mover's command line, for modes that exit by themselves.
+    pub fn command(&self, bed: &Testbed) -> Command {
         let copytool = &self.program;
         let mut command = match self.prefix.split_first() {
             None => Command::new(copytool),
@@ -127,11 +151,13 @@ impl MoverSettings {
                 command
             }
         };
+        if !self.archive.as_os_str().is_empty() {
+            command.arg("--hsm-root").arg(&self.archive);
+        }
+        if !self.native {
+            command.arg("--steps").arg(self.journal_path(bed));
+        }
         command
-            .arg("--hsm-root")
-            .arg(&self.archive)
-            .arg("--steps")
-            .arg(self.journal_path(bed))
             .args(&self.arguments)
             .arg(bed.mount(self.mount))
             .env("LD_LIBRARY_PATH", bed.liblustreapi().parent().expect("a library is in a directory"))
@@ -140,12 +166,13 @@ impl MoverSettings {
             .env("COORDINATOOL_VERBOSE", "debug")
             .env(TEST_VARIABLE, bed.directory())
             .env("RUST_BACKTRACE", "1");
-        let library = bed.programs().path("libcoordinatool_client.so");
+        let library =
+            bed.programs().path(if self.native { "liblustreapi.so" } else { "libcoordinatool_client.so" });
         bed.set_preload(&mut command, (!self.without_library).then_some(library.as_path()));
         for (name, value) in &self.variables {
             command.env(name, value);
         }
-        Process::spawn(&self.id, command, &bed.log_path(&self.id))
+        command
     }
 }
 
@@ -306,4 +333,24 @@ impl Gate {
     pub fn open_for(&self, data: &str) {
         std::fs::remove_file(self.path.join(data)).expect("cannot open the gate; was it closed?");
     }
+}
+
+/// Returns the path of a copy in the format v1 of `lhsmtool_posix`. `fid` has no brackets.
+pub fn copy_path(root: &Path, fid: &str) -> PathBuf {
+    let number = |part: &str| u64::from_str_radix(&part[2..], 16).expect("invalid FID");
+    let parts: Vec<u64> = fid.split(':').map(number).collect();
+    let levels = [parts[1], parts[1] >> 16, parts[0], parts[0] >> 16, parts[0] >> 32, parts[0] >> 48];
+    root.join(levels.map(|level| format!("{:04x}", level & 0xffff)).join("/")).join(fid)
+}
+
+/// Inverts one bit of a file like a faulty disk, which changes neither the length nor the modification time.
+pub fn flip_bit(path: &Path) {
+    let flip = || {
+        let modified = path.metadata()?.modified()?;
+        let mut data = std::fs::read(path)?;
+        data[0] ^= 1;
+        std::fs::write(path, data)?;
+        std::fs::File::open(path)?.set_modified(modified)
+    };
+    flip().unwrap_or_else(|error| panic!("cannot damage {}: {error}", path.display()));
 }

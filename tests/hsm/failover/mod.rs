@@ -3,6 +3,7 @@
 mod api;
 mod guard;
 mod movers;
+mod native_mover;
 mod redis;
 mod takeovers;
 

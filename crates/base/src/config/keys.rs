@@ -141,6 +141,8 @@ pub const KEYS: &[Key] = &[
     key("handshake_timeout_ms", Owner::Server, None),
     key("hai_len", Owner::Client, Some("COORDINATOOL_HAI_LEN")),
     key("begin_timeout_ms", Owner::Client, Some("COORDINATOOL_BEGIN_TIMEOUT")),
+    key("destination", Owner::Client, None),
+    key("archive_format", Owner::Client, None),
     // Security.
     key("tls", Owner::Both, Some("COORDINATOOL_TLS")),
     key("tls_port", Owner::Both, Some("COORDINATOOL_TLS_PORT")),

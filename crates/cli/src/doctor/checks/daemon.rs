@@ -135,7 +135,10 @@ fn movers_of<'a>(archive: &str, movers: impl Iterator<Item = &'a Mover>) -> Find
     for mover in movers {
         let id = &mover.id;
         let (problem, fix) = if !mover.connected {
-            ("disconnected", format!("start the unit coordinatool-mover@ of {id}"))
+            (
+                "disconnected",
+                format!("start the unit coordinatool-native-mover@ or coordinatool-mover@ of {id}"),
+            )
         } else if mover.drained {
             ("drained", format!("run `ctool mover undrain {id}`"))
         } else if mover.quarantined.is_some() {
@@ -159,7 +162,8 @@ fn movers_of<'a>(archive: &str, movers: impl Iterator<Item = &'a Mover>) -> Find
         (true, true) => Check::Movers.failed(
             "no mover is connected",
             "start a mover that serves this archive id, for example with `systemctl start \
-             coordinatool-mover@mnt-lustre` if Lustre is mounted on /mnt/lustre",
+             coordinatool-native-mover@mnt-lustre` if Lustre is mounted on /mnt/lustre (for another copytool: \
+             coordinatool-mover@mnt-lustre)",
         ),
     };
     Finding { detail: format!("{archive}: {}", finding.detail), ..finding }

@@ -113,7 +113,9 @@ fn find_daemon(settings: &Settings, fsname: Option<&str>) -> Result<PathBuf, Ser
             "the daemon is configured to run on this host ({}), but its socket is not in {DIRECTORY}",
             settings.host
         )),
-        [] if !enabled_units(|name| name.starts_with("coordinatool-mover@")).is_empty() => {
+        [] if !enabled_units(|name| name.starts_with("coordinatool-") && name.contains("-mover@"))
+            .is_empty() =>
+        {
             Service::OutOfReach("this host runs a mover, but no daemon for the file system".to_owned())
         }
         [] => Service::NoSign,

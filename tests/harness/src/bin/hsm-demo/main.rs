@@ -1,5 +1,5 @@
 //! Demonstrates hierarchical storage management on one machine without Lustre: an embedded Lustre, the
-//! daemon, and two movers with an unmodified copytool. The demo either runs and verifies a workload, or opens
+//! daemon, and movers. The demo either runs and verifies a workload, or opens
 //! a shell.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -1,7 +1,7 @@
 //! The interactive HSM demo: two movers, simulated users, and two problems for the administrator to fix.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use harness::demo::{PROJECTS, Shell, Users};
@@ -59,7 +59,7 @@ pub fn open() -> ExitCode {
 
 /// Starts a read of a released file in archive 2, which no mover serves any more.
 fn block_a_reader(bed: &Testbed, daemon: &Daemon<'_>) -> harness::Reader {
-    let mut mover = MoverSettings::new(bed, "mover3", 1).archives(&[2]).start(bed);
+    let mut mover = MoverSettings::new(bed, "mover3", 1).native().archives(&[2]).start(bed);
     let path = bed.mount(0).join("climate/run7");
     fs::write(&path, "The results of run 7\n").expect("cannot write a demo file");
     let files = std::slice::from_ref(&path);
@@ -102,13 +102,11 @@ fn programs(bed: &Testbed) -> PathBuf {
         harness::write_program(&directory.join(name), &wrapper);
     }
     let mover = format!(
-        "#!/bin/sh\n# Runs an unmodified copytool with the preload library.\n\
-         id=${{1:?usage: mover ID [COPYTOOL_OPTION...]}}\nshift\n\
-         LD_LIBRARY_PATH='{}' LD_PRELOAD='{}' COORDINATOOL_CLIENT_ID=\"$id\" \\\n  \
+        "#!/bin/sh\n# Runs coordinatool-mover on the embedded Lustre.\n\
+         id=${{1:?usage: mover ID [OPTION...]}}\nshift\n\
+         LD_PRELOAD='{lustre}' COORDINATOOL_CLIENT_ID=\"$id\" \\\n  \
          exec '{}' --hsm-root '{}' \"$@\" '{}' >>'{}'/\"$id.log\" 2>&1\n",
-        bed.liblustreapi().parent().unwrap_or(Path::new("")).display(),
-        program("libcoordinatool_client.so"),
-        program("lustre-sim-copytool"),
+        program("coordinatool-mover"),
         bed.directory().join("archive").display(),
         bed.mount(1).display(),
         bed.directory().join("logs").display(),

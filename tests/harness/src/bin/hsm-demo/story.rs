@@ -1,13 +1,15 @@
 //! The scripted HSM demo. An embedded Lustre with two MDTs sends requests to the daemon, and two movers run
-//! an unmodified copytool with the `LD_PRELOAD` library. The workload includes requests captured from a real
+//! `coordinatool-mover`. The workload includes requests captured from a real
 //! Lustre. At the end, the demo verifies each file's content and each request's result.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use harness::captured::{self, Captured};
 use harness::demo::{self, Step};
-use harness::{Ask, Daemon, MoverSettings, RELEASED, Request, Settings, Testbed, poll, wait_limit};
+use harness::{
+    Ask, Daemon, MoverSettings, RELEASED, Request, Settings, Testbed, copy_path, flip_bit, poll, wait_limit,
+};
 
 use crate::summary::{self, Expected, Row, digests};
 use crate::takeover;
@@ -57,7 +59,8 @@ fn show(bed: &Testbed, arguments: &[&str]) {
 
 fn run_workload(bed: &Testbed) -> Vec<Row> {
     let mut rows = Vec::new();
-    let mover = |number: usize| MoverSettings::new(bed, &format!("mover{number}"), number).archives(&[1, 2]);
+    let mover =
+        |number: usize| MoverSettings::new(bed, &format!("mover{number}"), number).native().archives(&[1, 2]);
 
     let step = Step::begin("submitting requests and killing the daemon", 1);
     let captured = Captured::rebuild(bed, &mover(1));
@@ -77,7 +80,7 @@ fn run_workload(bed: &Testbed) -> Vec<Row> {
     let step = Step::begin("starting movers", 1);
     let movers = [mover(1).start(bed), mover(2).start(bed)];
     movers.iter().for_each(|mover| daemon.wait_mover(mover.id()));
-    step.end("Two movers connect. Each runs an unmodified copytool");
+    step.end("Two movers connect. Each runs coordinatool-mover");
 
     let mut step = Step::begin("copying", 14);
     wait_ended(bed, &mut step, 14);
@@ -93,6 +96,8 @@ fn run_workload(bed: &Testbed) -> Vec<Row> {
 
     run_file_lifecycle(bed, &daemon, &mut rows);
     cancel_one(bed, &daemon, &mut rows);
+    rows.push(damage_a_copy(bed, movers[0].archive()));
+    rows.push(use_another_copytool(bed));
 
     drop(movers);
     let mut daemon = daemon;
@@ -184,6 +189,49 @@ fn cancel_one(bed: &Testbed, daemon: &Daemon<'_>, rows: &mut Vec<Row>) {
     step.end("The user cancels the queued request. It never reaches a mover");
     let fid = lustre.fids(std::slice::from_ref(&path)).remove(0);
     rows.push(Row { path, fid, before, expected: Expected::Cancelled, requests: 2 });
+}
+
+/// Creates a file, archives it and releases it. One restore is expected to follow.
+fn released_file(bed: &Testbed, step: &mut Step, name: &str, archive_id: u32) -> Row {
+    let path = bed.mount(0).join(name);
+    std::fs::write(&path, content(7)).expect("cannot write a demo file");
+    let files = std::slice::from_ref(&path);
+    let before = digests(files).remove(0);
+    let ended = bed.lustre().ledger().len();
+    bed.lustre().request(Ask::Archive, files, &Request::archive(archive_id));
+    wait_ended(bed, step, ended + 1);
+    bed.lustre().request(Ask::Release, files, &Request::default());
+    let fid = bed.lustre().fids(files).remove(0);
+    Row { path, fid, before, expected: Expected::Success, requests: 2 }
+}
+
+fn damage_a_copy(bed: &Testbed, archive: &Path) -> Row {
+    let mut step = Step::begin("damaging a copy", 1);
+    let row = released_file(bed, &mut step, "data0/damaged", 1);
+    let copy = copy_path(archive, &row.fid);
+    flip_bit(&copy);
+    assert!(bed.lustre().read(&row.path).finish().is_err(), "a damaged copy was restored");
+    bed.wait("the status shows the damage", || {
+        let status = bed.client(&["status"], "");
+        String::from_utf8_lossy(&status.stdout).contains("DATA LOST")
+    });
+    step.end("One bit of a copy is flipped. The checksum catches it: no wrong data is restored");
+    show(bed, &["status"]);
+
+    let step = Step::begin("restoring the good copy", 1);
+    flip_bit(&copy);
+    bed.lustre().read(&row.path).finish().expect("cannot restore the good copy");
+    step.end("The administrator puts the good copy back, and the file is restored");
+    Row { expected: Expected::DamageDetected, requests: 3, ..row }
+}
+
+fn use_another_copytool(bed: &Testbed) -> Row {
+    let mut step = Step::begin("starting another copytool", 1);
+    let _mover = MoverSettings::new(bed, "copytool", 1).archives(&[3]).own_archive(bed).start(bed);
+    let row = released_file(bed, &mut step, "data0/other", 3);
+    bed.lustre().read(&row.path).finish().expect("cannot restore with the other copytool");
+    step.end("The alternative: an unmodified copytool serves archive 3, through LD_PRELOAD");
+    row
 }
 
 /// Waits until `wanted` requests have completed in total, and shows the progress of the current step.

@@ -5,6 +5,8 @@ use std::process::Command;
 
 use harness::ledger::{Entry, Status};
 
+const EBADMSG: u16 = 74;
+
 /// The expected result of a file's requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
@@ -12,6 +14,8 @@ pub enum Expected {
     Success,
     /// The archive request was cancelled, and the cancel request completed.
     Cancelled,
+    /// A restore may have failed because the copy was damaged.
+    DamageDetected,
 }
 
 /// One file of the demo.
@@ -94,6 +98,7 @@ fn is_expected(entry: &Entry, expected: Expected) -> bool {
     match (expected, entry.action.as_str()) {
         (Expected::Cancelled, "ARCHIVE") => entry.status == Status::Cancelled,
         (Expected::Cancelled, "CANCEL") => entry.has_ended(),
+        (Expected::DamageDetected, "RESTORE") if entry.errno() == EBADMSG => true,
         _ => entry.status == Status::Succeeded && entry.accepted_ends == 1,
     }
 }

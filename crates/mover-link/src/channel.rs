@@ -7,8 +7,6 @@ use coordinatool_tls::mover::Session;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
-use crate::clock;
-
 /// TLS parameters for one connection.
 #[derive(Debug, Clone)]
 pub struct TlsSettings {
@@ -30,7 +28,7 @@ pub struct Channel {
 struct Tls {
     session: Session,
     /// The process that created the session.
-    pid: i32,
+    pid: u32,
 }
 
 /// The result of processing bytes from a TLS connection.
@@ -51,7 +49,7 @@ impl Channel {
             return Ok(Self { tls: None, out: Vec::new() });
         };
         let session = Session::new(config, name).map_err(|error| mover::explain(&error))?;
-        let mut channel = Self { tls: Some(Tls { session, pid: clock::pid() }), out: Vec::new() };
+        let mut channel = Self { tls: Some(Tls { session, pid: std::process::id() }), out: Vec::new() };
         channel.collect_tls_output();
         Ok(channel)
     }
@@ -64,7 +62,7 @@ impl Channel {
     /// Returns whether the TLS session was inherited through a fork. Two processes must never encrypt with
     /// the same keys and counters.
     pub fn is_inherited(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.pid != clock::pid())
+        self.tls.as_ref().is_some_and(|tls| tls.pid != std::process::id())
     }
 
     /// Returns whether the connection is unencrypted.

@@ -1,10 +1,14 @@
 //! Name resolution and non-blocking sockets. Only name resolution can block.
 
 use std::ffi::CString;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::time::Duration;
 use std::{fmt, io, ptr};
 
 use coordinatool_base::config;
 use coordinatool_base::config::host::listener;
+
+use crate::Connection;
 
 /// A server as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -208,6 +212,18 @@ pub fn connected(fd: i32) -> Option<io::Result<()>> {
     })
 }
 
+/// Waits until the connection can make progress, `wake` is readable, or the timeout has passed.
+pub fn wait(connection: Option<&Connection>, wake: BorrowedFd<'_>, timeout: Duration) {
+    let writable = if connection.is_some_and(Connection::wants_write) { libc::POLLOUT } else { 0 };
+    // `poll` ignores a negative descriptor.
+    let socket = connection.map_or(-1, |connection| connection.fd);
+    let mut polled = [(wake.as_raw_fd(), libc::POLLIN), (socket, libc::POLLIN | writable)]
+        .map(|(fd, events)| libc::pollfd { fd, events, revents: 0 });
+    let millis = libc::c_int::try_from(timeout.as_micros().div_ceil(1000)).unwrap_or(libc::c_int::MAX);
+    // SAFETY: the pointer and the count are those of `polled`. Callers treat an error like a timeout.
+    unsafe { libc::poll(polled.as_mut_ptr(), polled.len() as libc::nfds_t, millis) };
+}
+
 /// Reads the available bytes. Returns `WouldBlock` if there are none, and 0 at end of stream.
 pub fn receive(fd: i32, buffer: &mut [u8]) -> io::Result<usize> {
     // SAFETY: the pointer and length are those of `buffer`.
@@ -232,6 +248,15 @@ pub fn shutdown(fd: i32) {
 pub fn close(fd: i32) {
     // SAFETY: callers pass a descriptor that this module opened, and do so only once.
     unsafe { libc::close(fd) };
+}
+
+/// Returns the host name up to the first dot.
+pub fn host_name() -> String {
+    let mut buffer = [0u8; 256];
+    // SAFETY: the length passed excludes the buffer's last byte, so even a truncated name is NUL-terminated.
+    unsafe { libc::gethostname(buffer.as_mut_ptr().cast(), buffer.len() - 1) };
+    let name = buffer.split(|byte| *byte == 0 || *byte == b'.').next().unwrap_or_default();
+    String::from_utf8_lossy(name).into_owned()
 }
 
 #[cfg(test)]

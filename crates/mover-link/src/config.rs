@@ -11,7 +11,7 @@ use coordinatool_hsm_protocol::shim::{Level, ShimConfig};
 use coordinatool_tls::mover::{Asking, ClientSettings, Credentials, server_name};
 use lustreapi_sys::hal::ItemLength;
 
-use crate::log;
+use crate::Log;
 use crate::net::{self, Server};
 
 /// The mover's settings.
@@ -27,7 +27,18 @@ pub struct Config {
     item_length: Option<ItemLength>,
     begin_timeout: Duration,
     security: ClientSettings,
-    verbosity: Verbosity,
+    pub verbosity: Verbosity,
+    /// The `destination` lines. Only `coordinatool-mover` interprets them and `archive_format`.
+    pub destinations: Vec<Setting>,
+    pub archive_format: Option<Setting>,
+}
+
+/// A value of the configuration file that has not been validated.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Setting {
+    /// The file and line, for error messages.
+    pub place: String,
+    pub value: String,
 }
 
 impl Default for Config {
@@ -44,6 +55,8 @@ impl Default for Config {
             begin_timeout: ShimConfig::default().begin_timeout,
             security: ClientSettings::default(),
             verbosity: Verbosity::Normal,
+            destinations: Vec::new(),
+            archive_format: None,
         }
     }
 }
@@ -53,17 +66,12 @@ const MIN_HAL_SIZE: u32 = 172;
 
 impl Config {
     /// Loads the configuration. `env` looks up environment variables, including the one that names the file.
-    pub fn load(env: impl Fn(&str) -> Option<String>) -> Result<Self, Problem> {
+    pub fn load(env: impl Fn(&str) -> Option<String>, log: Log) -> Result<Self, Problem> {
         let mut config = Self::default();
-        // Apply the verbosity first, so that it covers messages logged while loading.
-        if let Some(text) = env("COORDINATOOL_VERBOSE") {
-            config.set("verbose", &text).map_err(|message| Problem::at("COORDINATOOL_VERBOSE", message))?;
-            log::set_verbosity(config.verbosity);
-        }
         let custom_path = env(CONF_ENV);
         let path = custom_path.as_deref().unwrap_or(DEFAULT_PATH);
         match std::fs::read(path) {
-            Ok(text) => config.read(path, &text)?,
+            Ok(text) => config.read(path, &text, log)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound && custom_path.is_none() => {}
             Err(error) => {
                 return Err(Problem::at(path, format!("cannot read the configuration file: {error}")));
@@ -74,7 +82,6 @@ impl Config {
                 config.set(key.name, &text).map_err(|message| Problem::at(name, message))?;
             }
         }
-        log::set_verbosity(config.verbosity);
         if config.servers().is_empty() {
             return Err(Problem::at(
                 "host",
@@ -107,11 +114,13 @@ impl Config {
         self.security.server_name.clone()
     }
 
-    fn read(&mut self, path: &str, text: &[u8]) -> Result<(), Problem> {
+    fn read(&mut self, path: &str, text: &[u8], log: Log) -> Result<(), Problem> {
         for line in lines(&decode(text)) {
             let warn = |message: String| {
-                log::line(Level::Warn, &Problem::at_line(path, line.number, message).to_string());
+                log(Level::Warn, &Problem::at_line(path, line.number, message).to_string());
             };
+            let setting =
+                |value: &str| Setting { place: format!("{path}:{}", line.number), value: value.to_owned() };
             match line.kind {
                 LineKind::NotText => warn("skipping a line that is not UTF-8".to_owned()),
                 LineKind::Bare { key } => match keys::find(key) {
@@ -121,6 +130,10 @@ impl Config {
                 LineKind::Pair { key, value } => match keys::find(key) {
                     None => warn(unknown_key(key, Owner::Client)),
                     Some(known) if known.owner == Owner::Server => {}
+                    Some(known) if known.name == "destination" => self.destinations.push(setting(value)),
+                    Some(known) if known.name == "archive_format" => {
+                        self.archive_format = Some(setting(value))
+                    }
                     Some(known) => self.set(known.name, value).map_err(|message| {
                         Problem::at_line(path, line.number, format!("{key}: {message}"))
                     })?,
@@ -176,7 +189,7 @@ impl Config {
     /// Builds the state machine's configuration.
     pub fn shim(&self, fsname: String, archive_ids: Vec<u32>, nonblocking: bool) -> ShimConfig {
         ShimConfig {
-            client_id: self.client_id.clone().unwrap_or_else(host_name),
+            client_id: self.client_id.clone().unwrap_or_else(net::host_name),
             fsname,
             archive_ids,
             max_archive: self.max_archive,
@@ -197,15 +210,6 @@ impl Config {
     }
 }
 
-/// Returns the host name up to the first dot.
-fn host_name() -> String {
-    let mut buffer = [0u8; 256];
-    // SAFETY: the length passed excludes the buffer's last byte, so even a truncated name is NUL-terminated.
-    unsafe { libc::gethostname(buffer.as_mut_ptr().cast(), buffer.len() - 1) };
-    let name = buffer.split(|byte| *byte == 0 || *byte == b'.').next().unwrap_or_default();
-    String::from_utf8_lossy(name).into_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -214,10 +218,13 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("shim-config-{}-{:p}", std::process::id(), &file));
         std::fs::write(&dir, file).unwrap();
         let path = dir.to_str().unwrap().to_owned();
-        let config = Config::load(|name| match name {
-            CONF_ENV => Some(path.clone()),
-            _ => env.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned()),
-        });
+        let config = Config::load(
+            |name| match name {
+                CONF_ENV => Some(path.clone()),
+                _ => env.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned()),
+            },
+            |_, _| (),
+        );
         std::fs::remove_file(&dir).unwrap();
         config
     }

@@ -1,0 +1,120 @@
+//! One non-blocking connection to a coordinator. Errors are the reasons for [`Event::Disconnected`].
+
+use std::io;
+use std::ops::ControlFlow;
+use std::os::fd::RawFd;
+
+use coordinatool_hsm_protocol::shim::Event;
+
+use crate::channel::{Channel, Decrypted, TlsSettings};
+use crate::net::{self, Address};
+
+const CLOSED_BY_PEER: &str = "the coordinator closed the connection";
+const CLOSED_DURING_TLS_HANDSHAKE: &str = "the coordinator closed the connection during the TLS handshake; either it is a standby, or this is not its TLS port";
+
+/// Limits one call of [`Connection::read`], so that a busy peer cannot hold the caller forever.
+const MAX_READS: usize = 16;
+
+/// The caller closes the descriptor, because the preload library must first check that it still owns it.
+#[derive(Debug)]
+pub struct Connection {
+    /// The state machine's id of this connection.
+    pub conn: u64,
+    pub fd: RawFd,
+    /// The TLS parameters to use once the TCP connection is established.
+    tls_settings: Option<TlsSettings>,
+    /// `None` until the TCP connection is established.
+    channel: Option<Channel>,
+    /// See [`Address::fallback_port`].
+    fallback_port: Option<u16>,
+}
+
+impl Connection {
+    pub(crate) fn open(conn: u64, address: &Address, tls_settings: Option<TlsSettings>) -> io::Result<Self> {
+        let fd = net::connect(address)?;
+        Ok(Self { conn, fd, tls_settings, channel: None, fallback_port: address.fallback_port })
+    }
+
+    /// Returns whether the TLS session was inherited through a fork, and must not be used.
+    pub fn is_inherited(&self) -> bool {
+        self.channel.as_ref().is_some_and(Channel::is_inherited)
+    }
+
+    /// Returns whether the caller must also wait for the socket to become writable.
+    pub fn wants_write(&self) -> bool {
+        self.channel.as_ref().is_none_or(|channel| !channel.out.is_empty())
+    }
+
+    /// Completes the connection attempt, or reads until `feed` breaks. Returns whether it made progress.
+    pub fn read(
+        &mut self,
+        buffer: &mut [u8],
+        mut feed: impl FnMut(Event<'_>) -> ControlFlow<()>,
+    ) -> Result<bool, String> {
+        let conn = self.conn;
+        let Some(channel) = &mut self.channel else {
+            let Some(result) = net::connected(self.fd) else { return Ok(false) };
+            result.map_err(|error| error.to_string())?;
+            self.fallback_port.map_or(Ok(()), net::check_listener)?;
+            if self.channel.insert(Channel::new(self.tls_settings.take())?).established() {
+                let _ = feed(Event::Connected { conn });
+            }
+            return Ok(true);
+        };
+        let mut progressed = false;
+        for _ in 0..MAX_READS {
+            let bytes = match net::receive(self.fd, buffer) {
+                Ok(0) if channel.established() => return Err(CLOSED_BY_PEER.to_owned()),
+                Ok(0) => return Err(CLOSED_DURING_TLS_HANDSHAKE.to_owned()),
+                Ok(length) => &buffer[..length],
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error.to_string()),
+            };
+            progressed = true;
+            let Decrypted { established, plain, failure } = channel.received(bytes);
+            if established {
+                let _ = feed(Event::Connected { conn });
+            }
+            let bytes = if channel.is_plain() { bytes } else { &plain };
+            if !bytes.is_empty() && feed(Event::Received { conn, bytes }).is_break() {
+                break;
+            }
+            if let Some(failure) = failure {
+                return Err(failure);
+            }
+        }
+        Ok(progressed)
+    }
+
+    /// Queues protocol bytes for [`Self::flush`].
+    pub fn send(&mut self, bytes: &[u8]) {
+        if let Some(channel) = &mut self.channel {
+            channel.send(bytes);
+        }
+    }
+
+    /// Writes as much pending output as the socket accepts.
+    pub fn flush(&mut self) -> Result<(), String> {
+        let Some(channel) = &mut self.channel else { return Ok(()) };
+        while !channel.out.is_empty() {
+            match net::send(self.fd, &channel.out) {
+                Ok(length) => drop(channel.out.drain(..length)),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Tries to send the TLS close notification.
+    pub fn notify_close(&mut self) {
+        if let Some(channel) =
+            self.channel.as_mut().filter(|channel| !channel.is_inherited() && !channel.is_plain())
+        {
+            channel.close();
+            let _ = net::send(self.fd, &channel.out);
+        }
+    }
+}

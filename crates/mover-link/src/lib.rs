@@ -1,0 +1,22 @@
+//! A mover's configuration and its connection to the coordinator, shared by the preload library and
+//! `coordinatool-mover`. It runs inside other programs, so it starts no threads and has no global state.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version.
+
+#![deny(unsafe_code)]
+
+mod channel;
+pub mod completion;
+mod config;
+mod connection;
+#[allow(unsafe_code, reason = "a copytool can close our sockets, so they cannot be owned descriptors")]
+pub mod net;
+mod servers;
+
+pub use config::{Config, Setting};
+pub use connection::Connection;
+use coordinatool_hsm_protocol::shim::Level;
+pub use servers::Servers;
+
+/// Writes one line to the program's log.
+pub type Log = fn(Level, &str);

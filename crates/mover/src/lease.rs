@@ -1,0 +1,40 @@
+//! The mover's lease, published for the workers. They read the clock themselves, because after a suspend they
+//! can run before the thread that holds the connection.
+
+use std::time::{Duration, Instant};
+
+use coordinatool_base::time::Mono;
+use coordinatool_system::clock::Clock;
+use parking_lot::{Condvar, Mutex};
+
+#[derive(Debug, Default)]
+pub struct Lease {
+    pub clock: Clock,
+    /// `None` if the coordinator grants no leases.
+    until: Mutex<Option<Mono>>,
+    changed: Condvar,
+}
+
+impl Lease {
+    pub fn publish(&self, until: Option<Mono>) {
+        *self.until.lock() = until;
+        self.changed.notify_all();
+    }
+
+    pub fn is_granted(&self) -> bool {
+        self.until.lock().is_some()
+    }
+
+    pub fn is_valid(&self) -> bool {
+        self.wait(Duration::ZERO)
+    }
+
+    /// Waits until the lease is valid. Returns `false` after the timeout.
+    pub fn wait(&self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
+        let is_expired = |until: &mut Option<Mono>| until.is_some_and(|until| until <= self.clock.now().mono);
+        let mut until = self.until.lock();
+        self.changed.wait_while_until(&mut until, is_expired, deadline);
+        !is_expired(&mut until)
+    }
+}

@@ -1,0 +1,112 @@
+//! The modes that work on an archive and exit. They need no coordinator.
+
+mod import;
+mod rebind;
+
+use std::path::Path;
+
+use coordinatool_archive::{Adopt, Destination, Error};
+use coordinatool_system::service::Failure;
+pub(crate) use import::import;
+pub use rebind::parse_rebind_list;
+pub(crate) use rebind::rebind;
+
+use crate::destinations::{ArchiveLocation, Locations};
+use crate::options::Options;
+
+const LIST_PAGE_SIZE: usize = 10_000;
+
+pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
+    // One archive only: another one may be empty because it is not mounted.
+    let archive = locations.open(only_archive(locations)?, crate::open_mount(mount)?.fsname())?;
+    for destination in archive.destinations() {
+        if options.dry_run {
+            println!("would mark {} as an archive", destination.name());
+        } else {
+            destination.probe(Adopt::EvenIfEmpty).map_err(failure)?;
+            println!("{} is marked as an archive", destination.name());
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn max_sequence(locations: &Locations, mount: &Path) -> Result<(), Failure> {
+    let mount = crate::open_mount(mount)?;
+    let mut sequence = 0;
+    for archive in &locations.archives {
+        for destination in locations.open(archive, mount.fsname())?.destinations() {
+            let mut after = None;
+            while let page @ [.., last] = &destination.list(after, LIST_PAGE_SIZE).map_err(failure)?[..] {
+                sequence = page.iter().map(|fid| fid.seq).fold(sequence, u64::max);
+                after = Some(*last);
+            }
+        }
+    }
+    println!("max_sequence: {sequence:#x}");
+    Ok(())
+}
+
+pub(crate) fn upgrade(options: &Options, locations: &Locations) -> Result<(), Failure> {
+    let directories: Vec<_> =
+        only_archive(locations)?.all().filter_map(|one| locations.open_directory(one)).collect();
+    if directories.is_empty() {
+        return Err("--archive-upgrade needs an archive directory".to_owned().into());
+    }
+    for directory in directories {
+        if options.dry_run {
+            println!("would convert {}", directory.name());
+        } else {
+            println!("copies moved in {}: {}", directory.name(), directory.upgrade().map_err(failure)?);
+        }
+    }
+    Ok(())
+}
+
+fn only_archive(locations: &Locations) -> Result<&ArchiveLocation, String> {
+    match &locations.archives[..] {
+        [archive] => Ok(archive),
+        _ => Err("several archives are configured; select one with --archive".to_owned()),
+    }
+}
+
+fn failure(error: Error) -> Failure {
+    Failure::System(error.to_string())
+}
+
+/// Counts the results of a mode that continues after errors.
+struct Tally<'a> {
+    options: &'a Options,
+    succeeded: u64,
+    failed: u64,
+}
+
+impl<'a> Tally<'a> {
+    fn new(options: &'a Options) -> Self {
+        Self { options, succeeded: 0, failed: 0 }
+    }
+
+    /// Fails only with `--abort-on-error`.
+    fn add(&mut self, result: Result<(), String>) -> Result<(), Failure> {
+        match result {
+            Ok(()) => self.succeeded += 1,
+            Err(error) if self.options.abort_on_error => return Err(Failure::System(error)),
+            Err(error) => {
+                eprintln!("{}: {error}", crate::PROGRAM);
+                self.failed += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(self, done: &str) -> Result<(), Failure> {
+        let would_be = if self.options.dry_run { "would be " } else { "" };
+        let summary = format!("{} {would_be}{done}, {} failed", self.succeeded, self.failed);
+        if self.failed > 0 {
+            return Err(Failure::System(summary));
+        }
+        if self.options.quiet == 0 {
+            println!("{summary}");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! The shell around the protocol's state machine, [`Shim`].
+
+use std::ops::ControlFlow;
+use std::os::fd::BorrowedFd;
+
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::report::MoverReport;
+use coordinatool_hsm_protocol::shim::{Effect, Event, Level, Shim};
+use coordinatool_mover_link::{Connection, Servers, net};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::logging::NOTICE;
+
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+pub struct Link {
+    pub shim: Shim,
+    /// Demotes warnings, because the mover reconnects on purpose when it stops.
+    pub is_stopping: bool,
+    servers: Servers,
+    connection: Option<Connection>,
+    clock: Clock,
+    effects: Vec<Effect>,
+    buffer: Vec<u8>,
+    /// The latest report, and the connection that carried it.
+    reported: Option<(u64, MoverReport)>,
+}
+
+impl Link {
+    pub fn new(shim: Shim, servers: Servers, clock: Clock) -> Self {
+        let buffer = vec![0; READ_BUFFER_BYTES];
+        Self {
+            shim,
+            is_stopping: false,
+            servers,
+            connection: None,
+            clock,
+            effects: Vec::new(),
+            buffer,
+            reported: None,
+        }
+    }
+
+    pub fn feed(&mut self, event: Event<'_>) {
+        self.shim.handle(self.clock.now().mono, event, &mut self.effects);
+    }
+
+    /// Returns whether the current connection has not carried a report yet.
+    pub fn needs_report(&self) -> bool {
+        self.shim.is_ready() && self.reported.as_ref().map(|(conn, _)| *conn) != self.shim.conn()
+    }
+
+    /// Sends a report if it has news, or if the reply may allow the adoption of a destination.
+    pub fn report(&mut self, report: MoverReport) {
+        let wants_reply = !report.unavailable.is_empty();
+        let effect = self.shim.report(&report);
+        let reported = self.shim.conn().filter(|_| self.shim.is_ready()).map(|conn| (conn, report));
+        if wants_reply || reported != self.reported {
+            self.effects.extend(effect);
+            self.reported = reported;
+        }
+    }
+
+    /// Reads and writes without blocking, except for name lookups. Returns the requests that the coordinator has
+    /// taken away.
+    pub fn exchange(&mut self) -> Vec<RequestKey> {
+        if let Some(connection) = &mut self.connection {
+            let result = connection.read(&mut self.buffer, |event| {
+                self.shim.handle(self.clock.now().mono, event, &mut self.effects);
+                ControlFlow::Continue(())
+            });
+            self.check(result.map(drop));
+        }
+        self.feed(Event::Tick);
+        let mut revoked = Vec::new();
+        while !self.effects.is_empty() {
+            for effect in std::mem::take(&mut self.effects) {
+                self.apply(effect, &mut revoked);
+            }
+        }
+        let result = self.connection.as_mut().map_or(Ok(()), Connection::flush);
+        self.check(result);
+        revoked
+    }
+
+    /// Waits until [`Self::exchange`] has work, `wake` is readable, or `deadline` has passed.
+    pub fn wait(&mut self, wake: BorrowedFd<'_>, deadline: Mono) {
+        // Lets the state machine request more work.
+        self.feed(Event::Tick);
+        if self.effects.is_empty() {
+            let deadline = self.shim.next_deadline().map_or(deadline, |own| own.min(deadline));
+            net::wait(self.connection.as_ref(), wake, deadline.since(self.clock.now().mono));
+        }
+    }
+
+    fn apply(&mut self, effect: Effect, revoked: &mut Vec<RequestKey>) {
+        match effect {
+            Effect::Resolve => {
+                let servers = self.servers.resolve();
+                self.feed(Event::Resolved { servers });
+            }
+            Effect::Connect { conn, server } => match self.servers.connect(conn, server) {
+                Ok(connection) => self.connection = Some(connection),
+                Err(reason) => self.feed(Event::Disconnected { conn, reason: &reason }),
+            },
+            Effect::Send { conn, bytes } => {
+                if let Some(connection) = self.connection.as_mut().filter(|current| current.conn == conn) {
+                    connection.send(&bytes);
+                }
+            }
+            Effect::Close { conn } => self.close(conn),
+            Effect::Refused { key } => revoked.push(key),
+            Effect::Log { level: Level::Warn, text } if self.is_stopping => log(Level::Info, &text),
+            Effect::Log { level, text } => log(level, &text),
+            // A new dispatch gets a new attempt, and `begin_timeout` is off.
+            Effect::Revived { .. } | Effect::Probe { .. } | Effect::EndAtLustre { .. } => {}
+        }
+    }
+
+    fn check(&mut self, result: Result<(), String>) {
+        if let (Err(reason), Some(&Connection { conn, .. })) = (result, self.connection.as_ref()) {
+            self.close(conn);
+            self.feed(Event::Disconnected { conn, reason: &reason });
+        }
+    }
+
+    fn close(&mut self, conn: u64) {
+        if let Some(mut connection) = self.connection.take_if(|current| current.conn == conn) {
+            connection.notify_close();
+            net::close(connection.fd);
+        }
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        if let Some(conn) = self.shim.conn() {
+            self.close(conn);
+        }
+    }
+}
+
+pub fn log(level: Level, text: &str) {
+    // The text can contain data from the network.
+    let text = text.replace(char::is_control, " ");
+    match level {
+        Level::Error => tracing::error!("{text}"),
+        Level::Warn => tracing::warn!("{text}"),
+        Level::Normal => tracing::info!(target: NOTICE, "{text}"),
+        Level::Info => tracing::info!("{text}"),
+        Level::Debug => tracing::debug!("{text}"),
+    }
+}

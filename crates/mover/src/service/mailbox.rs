@@ -1,0 +1,50 @@
+//! Messages from other threads to the main loop, which waits in `poll`.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use coordinatool_archive::Fid;
+use coordinatool_hsm_protocol::shim::Event;
+use parking_lot::Mutex;
+use rustix::event::{EventfdFlags, eventfd};
+
+#[derive(Debug)]
+pub enum Message {
+    /// The running request of this file has ended.
+    Finished(Fid, Event<'static>),
+    /// A destination was probed.
+    Probed,
+    Signal(&'static str),
+}
+
+#[derive(Debug)]
+pub struct Mailbox {
+    messages: Mutex<Vec<Message>>,
+    wake: OwnedFd,
+}
+
+impl Mailbox {
+    pub fn new() -> io::Result<Self> {
+        Ok(Self {
+            messages: Mutex::default(),
+            wake: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+        })
+    }
+
+    pub fn post(&self, message: Message) {
+        self.messages.lock().push(message);
+        // This fails only if the counter overflows, and the descriptor is then readable anyway.
+        let _ = rustix::io::write(&self.wake, &1u64.to_ne_bytes());
+    }
+
+    pub fn take(&self) -> Vec<Message> {
+        // Reset the counter first, so that no wakeup is lost.
+        let _ = rustix::io::read(&self.wake, &mut [0; 8]);
+        std::mem::take(&mut self.messages.lock())
+    }
+
+    /// Returns a descriptor that is readable while there are messages.
+    pub fn fd(&self) -> BorrowedFd<'_> {
+        self.wake.as_fd()
+    }
+}

@@ -1,0 +1,241 @@
+//! The thread that holds the connection. It never calls Lustre or an archive, so that lease renewals and cancels
+//! continue while one of them hangs.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use coordinatool_archive::{Control, Limits};
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::report::MoverReport;
+use coordinatool_hsm_protocol::shim::Event;
+use coordinatool_mover_link::completion::LEASE_WAIT_TIMEOUT;
+use coordinatool_system::logging::NOTICE;
+use coordinatool_system::service::{self, Failure};
+use coordinatool_system::supervisor;
+
+use super::link::Link;
+use super::mailbox::{Mailbox, Message};
+use super::offer::Offer;
+use super::requests::Requests;
+use super::spawn;
+use super::statistics::Throughput;
+use crate::attempt::{Attempt, Stop};
+use crate::options::Options;
+use crate::worker::{Shared, Worker};
+
+/// The interval of reports to the coordinator, and the resolution of the other timers.
+const TICK: Duration = Duration::from_secs(1);
+/// How long a stopping mover waits for its workers, and for the coordinator to take its requests back.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct MainLoop<'a> {
+    options: &'a Options,
+    shared: Arc<Shared>,
+    limits: Arc<Limits>,
+    mailbox: Arc<Mailbox>,
+    progress: SyncSender<Vec<Arc<Attempt>>>,
+    link: Link,
+    offer: Offer,
+    requests: Requests,
+    throughput: Throughput,
+    /// When this thread noticed that the lease has expired.
+    lease_lost_at: Option<Mono>,
+    shutdown: Option<Shutdown>,
+}
+
+struct Shutdown {
+    deadline: Mono,
+    /// The coordinator is reachable or has assigned requests to this mover.
+    awaits_coordinator: bool,
+    result: Result<(), Failure>,
+}
+
+impl<'a> MainLoop<'a> {
+    pub fn new(options: &'a Options, shared: &Arc<Shared>, link: Link) -> io::Result<Self> {
+        let mailbox = Arc::new(Mailbox::new()?);
+        forward_signal(Arc::clone(&mailbox))?;
+        Ok(Self {
+            options,
+            shared: Arc::clone(shared),
+            limits: options.limits(),
+            progress: start_progress_thread(Arc::clone(shared))?,
+            link,
+            offer: Offer::start(shared, &mailbox, shared.lease.clock.now().mono)?,
+            mailbox,
+            requests: Requests::default(),
+            throughput: Throughput::default(),
+            lease_lost_at: None,
+            shutdown: None,
+        })
+    }
+
+    pub fn run(mut self) -> Result<(), Failure> {
+        let mut next_tick = Mono(0);
+        loop {
+            let now = self.shared.lease.clock.now().mono;
+            self.enforce_lease(now);
+            for message in self.mailbox.take() {
+                self.handle(now, message);
+            }
+            self.exchange(now);
+            while let Some(attempt) = self.requests.start_next(now) {
+                self.start_worker(attempt);
+            }
+            if now >= next_tick || self.link.needs_report() {
+                next_tick = now + TICK;
+                self.report(now);
+            }
+            if let Some(result) = self.finish_shutdown(now) {
+                return result;
+            }
+            self.link.wait(self.mailbox.fd(), next_tick);
+        }
+    }
+
+    fn enforce_lease(&mut self, now: Mono) {
+        if self.shared.lease.is_valid() {
+            self.lease_lost_at = None;
+            return;
+        }
+        let lost_at = *self.lease_lost_at.get_or_insert_with(|| {
+            tracing::warn!(
+                "this mover's lease has expired; its requests stop unless the coordinator renews it"
+            );
+            now
+        });
+        // A REMOVE does not wait for a renewal, because a coordinator that has lost its assignments in a
+        // failover would accept the claim even if another mover has run the request.
+        let is_overdue = now.since(lost_at) >= LEASE_WAIT_TIMEOUT;
+        self.requests.stop(Stop::Returned, |item| is_overdue || item.action == Action::Remove);
+    }
+
+    fn handle(&mut self, now: Mono, message: Message) {
+        match message {
+            Message::Finished(fid, event) => {
+                if self.options.abort_on_error
+                    && let Event::Ended(end) | Event::Withheld(end) = &event
+                    && ![0, libc::ECANCELED].contains(&end.status)
+                {
+                    let error = format!("stopped after the failed request for {fid} (--abort-on-error)");
+                    self.begin_shutdown(now, Err(Failure::System(error)));
+                }
+                if self.requests.finish(fid) {
+                    self.link.feed(event);
+                }
+            }
+            // Every iteration refreshes the offer.
+            Message::Probed => {}
+            Message::Signal(name) => {
+                tracing::info!(target: NOTICE, "received {name}; returning unfinished requests and exiting");
+                self.begin_shutdown(now, Ok(()));
+            }
+        }
+    }
+
+    fn exchange(&mut self, now: Mono) {
+        self.offer.refresh(now);
+        self.link.shim.serve(now, self.offer.archive_ids.clone().filter(|_| self.shutdown.is_none()));
+        for key in self.link.exchange() {
+            self.requests.stop(Stop::Revoked, |item| item.key() == key);
+        }
+        // Only now, so that no worker sees the new lease without the revocations that came with it.
+        self.shared.lease.publish(self.link.shim.lease_until());
+        if let Some(used) = self.link.shim.take_used_archives() {
+            self.offer.adopt_unused(&used);
+        }
+        while let Some(list) = self.link.shim.take_work(now) {
+            for item in list.items {
+                self.accept(ActionItem { archive_id: list.archive_id, ..item });
+            }
+        }
+    }
+
+    fn accept(&mut self, item: ActionItem) {
+        let key = item.key();
+        if item.action == Action::Cancel {
+            // The completion of the request also completes its cancel.
+            self.requests.stop(Stop::Cancelled, |item| item.key() == key);
+        } else if self.shutdown.is_some() {
+            self.link.feed(Event::Abandoned { key });
+        } else {
+            self.link.feed(Event::Begun { key });
+            self.requests.add(Attempt::new(item, Control::new(&self.limits)));
+        }
+    }
+
+    fn start_worker(&self, attempt: Arc<Attempt>) {
+        let key = attempt.item.key();
+        let shared = Arc::clone(&self.shared);
+        let mailbox = Arc::clone(&self.mailbox);
+        let work = move || mailbox.post(Message::Finished(key.fid, Worker::new(&shared, &attempt).run()));
+        if let Err(error) = spawn("worker", work) {
+            tracing::error!("cannot start a thread for {key}: {error}; lower max_archive and max_restore");
+            self.mailbox.post(Message::Finished(key.fid, Event::Abandoned { key }));
+        }
+    }
+
+    fn report(&mut self, now: Mono) {
+        let interval = Duration::from_secs(self.options.update_interval.into());
+        // While an MDT hangs, reports are skipped. The coordinator's keepalives prevent timeouts.
+        let _ = self.progress.try_send(self.requests.take_progress_due(now, interval));
+        let bytes = self.requests.copied_bytes();
+        self.link.report(MoverReport {
+            archived_bytes: bytes.archived,
+            restored_bytes: bytes.restored,
+            bytes_per_second: self.throughput.sample(now, bytes.archived + bytes.restored),
+            checksum_failures: self.shared.checksum_failures.load(Ordering::Relaxed),
+            repaired_copies: self.shared.repaired_copies.load(Ordering::Relaxed),
+            unavailable: self.offer.unavailable.clone(),
+        });
+    }
+
+    fn begin_shutdown(&mut self, now: Mono, result: Result<(), Failure>) {
+        supervisor::stopping();
+        self.link.is_stopping = true;
+        self.requests.stop(Stop::Returned, |_| true);
+        let shim = &self.link.shim;
+        let awaits_coordinator = shim.is_ready() || shim.in_flight() + shim.unacknowledged() > 0;
+        self.shutdown.get_or_insert(Shutdown {
+            deadline: now + SHUTDOWN_TIMEOUT,
+            awaits_coordinator,
+            result,
+        });
+    }
+
+    fn finish_shutdown(&mut self, now: Mono) -> Option<Result<(), Failure>> {
+        let shutdown = self.shutdown.as_ref()?;
+        let is_settled = self.link.shim.is_settled() || !shutdown.awaits_coordinator;
+        if !(is_settled && self.requests.is_empty()) {
+            if now < shutdown.deadline {
+                return None;
+            }
+            tracing::warn!(
+                "cannot return all requests; the coordinator requeues them after its grace period"
+            );
+        }
+        self.shutdown.take().map(|shutdown| shutdown.result)
+    }
+}
+
+fn forward_signal(mailbox: Arc<Mailbox>) -> io::Result<()> {
+    let runtime = coordinatool_system::runtime()?;
+    let signal = {
+        let _context = runtime.enter();
+        service::stop()?
+    };
+    spawn("signals", move || mailbox.post(Message::Signal(runtime.block_on(signal))))
+}
+
+fn start_progress_thread(shared: Arc<Shared>) -> io::Result<SyncSender<Vec<Arc<Attempt>>>> {
+    let (sender, receiver) = sync_channel::<Vec<Arc<Attempt>>>(1);
+    spawn("progress", move || {
+        for attempt in receiver.iter().flatten() {
+            Worker::new(&shared, &attempt).report_progress();
+        }
+    })?;
+    Ok(sender)
+}

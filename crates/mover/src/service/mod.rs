@@ -1,0 +1,103 @@
+//! Starts the mover's threads.
+
+mod link;
+mod mailbox;
+mod main_loop;
+mod offer;
+mod process;
+mod requests;
+mod statistics;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_archive::Adopt;
+use coordinatool_hsm_protocol::shim::{Shim, ShimConfig};
+use coordinatool_mover_link::{Config, Servers};
+use coordinatool_system::file_limit::raise_file_limit;
+use coordinatool_system::logging::NOTICE;
+use coordinatool_system::service::Failure;
+use link::Link;
+use main_loop::MainLoop;
+
+use crate::availability::ServedArchive;
+use crate::destinations::Locations;
+use crate::event_fifo::EventFifo;
+use crate::lease::Lease;
+use crate::options::Options;
+use crate::worker::Shared;
+
+/// The default of `max_archive` and `max_restore`. Concurrent small files share their syncs.
+const DEFAULT_MAX_TRANSFERS: u32 = 64;
+const DEFAULT_MAX_REMOVES: u32 = 16;
+
+pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Path) -> Result<(), Failure> {
+    let mount = crate::open_mount(mount)?;
+    let servers = Servers::new(config, link::log)?;
+    let mut archives = Vec::new();
+    for location in &locations.archives {
+        archives.push(ServedArchive::new(location.clone(), locations.open(location, mount.fsname())?));
+    }
+    if options.dry_run {
+        return check_destinations(&archives);
+    }
+    if options.daemon && !process::is_background_process() {
+        return process::start_in_background();
+    }
+    let _pid_file = options.pid_file.as_deref().map(process::lock_pid_file).transpose()?;
+    raise_file_limit();
+
+    let archive_ids: Vec<u32> = locations.archives.iter().flat_map(|archive| archive.ids.clone()).collect();
+    let archive_count = archive_ids.len();
+    let shim = shim_config(config, mount.fsname(), archive_ids);
+    let names: Vec<_> =
+        archives.iter().flat_map(|served| served.archive.destinations()).map(|one| one.name()).collect();
+    let summary = format!("mover {} serves {} with {}", shim.client_id, shim.fsname, names.join(", "));
+    let shared = Arc::new(Shared {
+        mount,
+        archives,
+        lease: Lease::default(),
+        events: EventFifo::open(options.event_fifo.as_deref())
+            .map_err(|error| format!("cannot open --event-fifo: {error}"))?,
+        copies_xattrs: !options.no_xattr,
+        checksum_failures: 0.into(),
+        repaired_copies: 0.into(),
+    });
+    let link = Link::new(Shim::new(shim), servers, shared.lease.clock);
+    let main_loop = MainLoop::new(options, &shared, link)
+        .map_err(|error| Failure::System(format!("cannot start the mover's threads: {error}")))?;
+    tracing::info!(target: NOTICE, "{summary}");
+    shared.events.registration("REGISTER", &shared.mount, archive_count);
+    process::announce_ready(&summary);
+    let result = main_loop.run();
+    shared.events.registration("UNREGISTER", &shared.mount, archive_count);
+    result
+}
+
+fn shim_config(config: &Config, fsname: &str, archive_ids: Vec<u32>) -> ShimConfig {
+    let shim = config.shim(fsname.to_owned(), archive_ids, false);
+    ShimConfig {
+        max_archive: shim.max_archive.or(Some(DEFAULT_MAX_TRANSFERS)),
+        max_restore: shim.max_restore.or(Some(DEFAULT_MAX_TRANSFERS)),
+        max_remove: shim.max_remove.or(Some(DEFAULT_MAX_REMOVES)),
+        // Only other copytools drop requests.
+        begin_timeout: Duration::ZERO,
+        ..shim
+    }
+}
+
+/// Implements `--dry-run`. `lhsmtool_posix` instead reports requests as done without copying, which loses data.
+fn check_destinations(archives: &[ServedArchive]) -> Result<(), Failure> {
+    for destination in archives.iter().flat_map(|served| served.archive.destinations()) {
+        destination.probe(Adopt::Never).map_err(|error| Failure::System(error.to_string()))?;
+        println!("{} is available", destination.name());
+    }
+    Ok(())
+}
+
+/// Starts a thread that is never joined, because it can hang in a file system.
+fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(body).map(drop)
+}

@@ -1,0 +1,65 @@
+//! `--daemon`, `--pid-file`, and the readiness notification.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use coordinatool_system::service::Failure;
+use coordinatool_system::supervisor;
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
+
+/// Set for the process that `--daemon` starts. A process with threads cannot simply fork.
+const BACKGROUND_VARIABLE: &str = "COORDINATOOL_MOVER_BACKGROUND";
+
+pub fn is_background_process() -> bool {
+    std::env::var_os(BACKGROUND_VARIABLE).is_some()
+}
+
+/// Runs this program again, and waits until it calls [`announce_ready`]. It keeps our standard error.
+pub fn start_in_background() -> Result<(), Failure> {
+    let start = || {
+        let (mut reader, writer) = io::pipe()?;
+        Command::new(std::env::current_exe()?)
+            .args(std::env::args_os().skip(1))
+            .env(BACKGROUND_VARIABLE, "1")
+            .stdin(Stdio::null())
+            .stdout(writer)
+            .spawn()?;
+        reader.read_exact(&mut [0]).map_err(|_| io::Error::other("the process has exited"))
+    };
+    start().map_err(|error| Failure::System(format!("cannot start in the background: {error}")))
+}
+
+pub fn announce_ready(status: &str) {
+    supervisor::ready(status);
+    if is_background_process() {
+        // Neither failure matters to a running mover.
+        let _ = rustix::process::setsid();
+        let _ = writeln!(io::stdout());
+    }
+}
+
+/// Takes the same lock as `lhsmtool_posix` (pid_file.c). It lasts until the file is closed.
+pub fn lock_pid_file(path: &Path) -> Result<File, String> {
+    let lock = || {
+        let mut file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .custom_flags(libc::O_NOFOLLOW)
+            .open(path)?;
+        match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Err(Errno::AGAIN | Errno::ACCESS) => {
+                return Err(io::Error::other("another process has locked it"));
+            }
+            result => result?,
+        }
+        file.set_len(0)?;
+        writeln!(file, "{}", std::process::id())?;
+        Ok(file)
+    };
+    lock().map_err(|error| format!("cannot write the pid file {}: {error}", path.display()))
+}

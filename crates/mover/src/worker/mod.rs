@@ -1,0 +1,193 @@
+//! Runs one request on its own thread, and reports the result to the MDT. Every call here can block.
+
+mod archive;
+mod failure;
+mod remove;
+mod restore;
+
+use std::fs::File;
+use std::io;
+use std::sync::atomic::AtomicU64;
+
+use coordinatool_archive::{Archive, Error, Metadata, Result};
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::shim::{End, Event};
+use coordinatool_lustre::attributes;
+use coordinatool_lustre::mount::Mount;
+use coordinatool_lustre::transfer::{self, errno_of};
+use coordinatool_mover_link::completion::{LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, status_of};
+use failure::{Circumstances, Verdict};
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
+
+use crate::attempt::{Attempt, Stop, Transfer};
+use crate::availability::ServedArchive;
+use crate::event_fifo::{EventFifo, Step};
+use crate::file_properties::LustreResult;
+use crate::lease::Lease;
+
+/// The state that all threads of the mover share.
+pub struct Shared {
+    pub mount: Mount,
+    pub archives: Vec<ServedArchive>,
+    pub lease: Lease,
+    pub events: EventFifo,
+    pub copies_xattrs: bool,
+    pub checksum_failures: AtomicU64,
+    pub repaired_copies: AtomicU64,
+}
+
+/// The MDT's reply to the report of a success.
+type MdtReply = io::Result<()>;
+
+pub struct Worker<'a> {
+    shared: &'a Shared,
+    attempt: &'a Attempt,
+    mount: &'a Mount,
+    item: &'a ActionItem,
+}
+
+impl<'a> Worker<'a> {
+    pub fn new(shared: &'a Shared, attempt: &'a Attempt) -> Self {
+        Self { shared, attempt, mount: &shared.mount, item: &attempt.item }
+    }
+
+    /// Returns the event that tells the coordinator about the result.
+    pub fn run(&self) -> Event<'static> {
+        let ActionItem { action, fid, .. } = self.item;
+        let result = self.check_assigned().and_then(|()| match action {
+            Action::Archive => self.archive(),
+            Action::Restore => self.restore(),
+            Action::Remove => self.remove(),
+            Action::Cancel => Err(Error::Cancelled),
+        });
+        match result {
+            Ok(Ok(())) => {
+                tracing::info!("{action} of {fid} succeeded");
+                Event::Ended(self.end(0))
+            }
+            Ok(Err(error)) => {
+                tracing::warn!("the MDT rejected the completed {action} of {fid}: {error}");
+                Event::Ended(End { unheard: true, ..self.end(errno_of(Err(error))) })
+            }
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    /// Reports the progress to the MDT. Another thread calls this while [`Self::run`] is copying.
+    pub fn report_progress(&self) {
+        let Some(reported_bytes) = &mut *self.attempt.reported_bytes.lock() else { return };
+        let done_bytes = self.attempt.done_bytes();
+        match errno_of(transfer::progress(self.mount, self.item.key(), *reported_bytes..done_bytes)) {
+            0 => *reported_bytes = done_bytes,
+            libc::ECANCELED => self.attempt.stop(Stop::Cancelled),
+            libc::ENOENT => self.attempt.stop(Stop::Forgotten),
+            errno => tracing::warn!(errno, "cannot report the progress of {} to the MDT", self.item.fid),
+        }
+        self.shared.events.request(self.attempt, Step::Running);
+    }
+
+    /// Returns the request's archive, or all archives for id 0, which the MDT uses for deleted files.
+    fn archives(&self) -> impl Iterator<Item = &'a ServedArchive> {
+        let id = self.item.archive_id;
+        self.shared.archives.iter().filter(move |served| id == 0 || served.location.serves(id))
+    }
+
+    fn own_archive(&self) -> Result<&'a Archive> {
+        self.archives().next().map(|served| &served.archive).ok_or_else(|| Error::Other {
+            errno: libc::EINVAL,
+            message: format!("archive {} has no destination", self.item.archive_id),
+        })
+    }
+
+    fn open_file(&self) -> Result<File> {
+        transfer::open(self.mount, self.item.fid).or_cannot("open the file")
+    }
+
+    /// Fails if the attempt was stopped, or if another mover may have the request by now.
+    fn check_assigned(&self) -> Result<()> {
+        if !self.shared.lease.wait(LEASE_WAIT_TIMEOUT) {
+            self.attempt.stop(Stop::Returned);
+        }
+        self.attempt.control.check()
+    }
+
+    fn query_mdt(&self) -> io::Result<()> {
+        transfer::progress(self.mount, self.item.key(), 0..0)
+    }
+
+    /// Like [`Self::check_assigned`], and also fails if the request has ended on the MDT.
+    fn check_active(&self) -> Result<()> {
+        self.query_mdt().or_cannot("confirm the request with the MDT")?;
+        self.check_assigned()
+    }
+
+    fn begin_transfer(&self, metadata: &Metadata, passes: usize) {
+        let size = metadata.attributes.size;
+        self.attempt.transfer.get_or_init(|| Transfer {
+            path: metadata.path.clone(),
+            size,
+            passes: passes as u64,
+        });
+        self.shared.events.request(self.attempt, Step::Start);
+        self.shared.events.request(self.attempt, Step::Running);
+    }
+
+    /// Fails if a success must not be reported. An expired lease alone does not prevent that, because the work
+    /// is done and the MDT accepts only one completion.
+    fn prepare_success(&self) -> Result<()> {
+        *self.attempt.reported_bytes.lock() = None;
+        self.shared.lease.wait(SUCCESS_LEASE_WAIT_TIMEOUT);
+        if self.attempt.stop_reason() == Some(Stop::Revoked) { Err(Error::Cancelled) } else { Ok(()) }
+    }
+
+    fn fail(&self, error: &Error) -> Event<'static> {
+        let ActionItem { action, fid, .. } = *self.item;
+        *self.attempt.reported_bytes.lock() = None;
+        match failure::judge(action, error, self.circumstances(error)) {
+            Verdict::Return => {
+                tracing::info!("returning the {action} of {fid} to the coordinator");
+                Event::Abandoned { key: self.item.key() }
+            }
+            Verdict::Withhold { status } => {
+                tracing::error!("{action} of {fid} failed: {error}");
+                Event::Withheld(self.end(status))
+            }
+            Verdict::Report { mdt_errno, status } => {
+                match (status, error) {
+                    (libc::ECANCELED, _) => tracing::info!("{action} of {fid} was cancelled"),
+                    (_, Error::Cancelled) => {
+                        tracing::warn!("{action} of {fid} stopped: the MDT no longer has the request")
+                    }
+                    _ => tracing::error!("{action} of {fid} failed: {error}"),
+                }
+                let rejection = errno_of(transfer::end(self.mount, self.item, mdt_errno));
+                Event::Ended(self.end(status_of(action.hsma(), status, -rejection)))
+            }
+        }
+    }
+
+    fn circumstances(&self, error: &Error) -> Circumstances {
+        if matches!(error, Error::Unavailable(_)) {
+            self.archives().for_each(ServedArchive::probe_all);
+            if !self.archives().any(ServedArchive::is_usable) {
+                self.attempt.stop(Stop::Returned);
+            }
+        }
+        let mut circumstances = Circumstances::default();
+        // A request that is returned anyway must not wait for the MDT.
+        if self.attempt.stop_reason() < Some(Stop::Returned) {
+            let state = transfer::open(self.mount, self.item.fid).and_then(attributes::state);
+            circumstances.has_current_copy =
+                state.is_ok_and(|state| state.states & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED);
+            circumstances.mdt_reply = errno_of(self.query_mdt());
+            circumstances.lease_expired = !self.shared.lease.wait(LEASE_WAIT_TIMEOUT);
+            circumstances.coordinator_completes = self.shared.lease.is_granted();
+        }
+        Circumstances { stop: self.attempt.stop_reason(), ..circumstances }
+    }
+
+    fn end(&self, status: i32) -> End {
+        self.shared.events.request(self.attempt, Step::End(status));
+        End { key: self.item.key(), dfid: self.item.dfid, status, unheard: false, cancel: false }
+    }
+}

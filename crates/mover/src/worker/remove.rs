@@ -1,0 +1,50 @@
+//! REMOVE. The copy of a released file is its only data, and Lustre lets users release a file during its REMOVE.
+
+use std::fs::File;
+
+use coordinatool_archive::{Error, Result};
+use coordinatool_lustre::{attributes, transfer};
+use lustreapi_sys::abi::HS_ARCHIVED;
+
+use super::{MdtReply, Worker};
+use crate::event_fifo::Step;
+use crate::file_properties::LustreResult;
+
+impl Worker<'_> {
+    pub(super) fn remove(&self) -> Result<MdtReply> {
+        // Lustre cannot release the file while it is open.
+        let file = match self.open_file() {
+            Err(Error::Lustre { errno: libc::ENOENT, .. }) => None,
+            file => Some(file?),
+        };
+        self.check_active()?;
+        if let Some(file) = &file {
+            self.forbid_release(file)?;
+        }
+        // From here on a cancel is too late, and the MDT gets the real result.
+        self.shared.events.request(self.attempt, Step::Start);
+        let mut found = false;
+        for served in self.archives() {
+            found |= served.archive.remove(self.item.fid)?;
+        }
+        if !found {
+            // The coordinator then tries the movers with other destinations.
+            return Err(Error::Missing("the archive has no copy of the file".to_owned()));
+        }
+        self.prepare_success()?;
+        Ok(transfer::end(self.mount, self.item, 0))
+    }
+
+    /// Ensures that the file is not released, and stays so if this process dies after it has deleted a copy.
+    fn forbid_release(&self, file: &File) -> Result<()> {
+        let state = attributes::state(file).or_cannot("read the HSM state")?;
+        if state.is_released() {
+            let message = "the file is released, so its copy is its only data".to_owned();
+            return Err(Error::Lustre { errno: libc::EBUSY, message });
+        }
+        if state.states & HS_ARCHIVED != 0 {
+            attributes::mark_lost(file).or_cannot("protect the file from a release")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! RESTORE. The data reaches the released file only after its length and checksum have been verified.
+
+use std::fs::File;
+use std::sync::atomic::Ordering;
+
+use coordinatool_archive::{Error, Expected, Metadata, Restored, Result};
+use coordinatool_lustre::attributes;
+use coordinatool_lustre::transfer::{self, Volatile};
+
+use super::{MdtReply, Worker};
+use crate::file_properties::{self, LustreResult};
+
+impl Worker<'_> {
+    pub(super) fn restore(&self) -> Result<MdtReply> {
+        let volatile = self.fill_volatile().inspect_err(|error| self.count_damage(error))?;
+        volatile.finish().or_cannot("sync the restored data")?;
+        self.prepare_success()?;
+        Ok(transfer::end_restore(self.mount, self.item, &volatile))
+    }
+
+    fn fill_volatile(&self) -> Result<Volatile> {
+        let fid = self.item.fid;
+        self.check_active()?;
+        let released = self.open_file()?;
+        let mut metadata = Metadata {
+            attributes: file_properties::released_attributes(&released)?,
+            path: self.mount.path_of(fid).ok(),
+            stamp: file_properties::stamp(&released, fid)?,
+            ..Metadata::default()
+        };
+        let expected = Expected {
+            size: attributes::size_at_release(&released).or_cannot("read the size at release")?,
+            mtime: Some(metadata.attributes.mtime),
+            stamp: metadata.stamp,
+        };
+        let located = self.own_archive()?.locate(fid, &expected)?;
+        metadata.layout = match located.layout() {
+            Err(error) if !matches!(error, Error::Unavailable(_)) => {
+                tracing::warn!("restoring {fid} with the default layout: {error}");
+                None
+            }
+            layout => layout?,
+        };
+        let volatile = self.create_volatile(&released, &metadata)?;
+        self.begin_transfer(&metadata, 1);
+        let restored = located.restore(volatile.file(), &self.attempt.control)?;
+        if let Some(fault) = restored.fault() {
+            self.count_damage(fault);
+            tracing::warn!("restored {fid} from {}, but {fault}", restored.copy.location);
+        }
+        if restored.needs_repair()
+            && let Err(error) = self.repair(&restored, &released, &volatile, metadata)
+        {
+            tracing::error!("cannot repair the other copy of {fid}: {error}");
+        }
+        Ok(volatile)
+    }
+
+    fn create_volatile(&self, released: &File, metadata: &Metadata) -> Result<Volatile> {
+        let fid = self.item.fid;
+        let create = |layout| Volatile::create(self.mount, fid, released, metadata.path.as_deref(), layout);
+        let volatile = match create(metadata.layout.as_deref()) {
+            // The layout may name a pool or an OST that no longer exists. The data matters more.
+            Err(error) if metadata.layout.is_some() => create(None).inspect(|_| {
+                tracing::warn!(
+                    "restoring {fid} with the default layout: Lustre rejects the stored one: {error}"
+                );
+            }),
+            result => result,
+        };
+        volatile.or_cannot("create the temporary file in Lustre")
+    }
+
+    fn repair(
+        &self,
+        restored: &Restored<'_>,
+        released: &File,
+        volatile: &Volatile,
+        mut metadata: Metadata,
+    ) -> Result<()> {
+        // A `truncate` changes the size of the released file before the restore.
+        metadata.attributes.size = restored.copy.attributes.size;
+        if self.shared.copies_xattrs {
+            metadata.xattrs = file_properties::xattrs(released)?;
+        }
+        restored.repair(volatile.file(), &metadata, &|| self.check_active(), &self.attempt.control)?;
+        self.shared.repaired_copies.fetch_add(1, Ordering::Relaxed);
+        tracing::warn!("repaired the other copy of {}", self.item.fid);
+        Ok(())
+    }
+
+    fn count_damage(&self, error: &Error) {
+        if matches!(error, Error::Damaged(_)) {
+            self.shared.checksum_failures.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}

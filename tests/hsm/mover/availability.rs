@@ -1,0 +1,57 @@
+//! Archives that are not mounted, and the adoption of new ones.
+
+use std::fs;
+
+use harness::{Daemon, FileSet, Request, Settings, Testbed};
+
+use super::{archive, native, run, status, wait_status};
+
+#[test]
+fn a_restore_waits_for_an_unmounted_archive_while_another_archive_works() {
+    let bed = Testbed::start("native-unmounted");
+    let [one, two, away] = ["one", "two", "away"].map(|name| bed.directory().join(name));
+    let mut settings = Settings::new();
+    for (id, root) in [(1, &one), (2, &two)] {
+        fs::create_dir(root).unwrap();
+        settings = settings.line(format!("destination {id} {}", root.display()));
+    }
+    let _daemon = Daemon::start(&bed, &settings);
+    let _mover = native(&bed, "a").root("").start(&bed);
+    let files = FileSet::create(&bed, 0..2);
+    archive(&files.part(0..1));
+    files.part(0..1).release();
+    fs::rename(&one, &away).unwrap();
+    fs::create_dir(&one).unwrap();
+    let reader = bed.lustre().read(&files.path(0));
+    wait_status(&bed, "probably not mounted");
+    wait_status(&bed, "1 RESTORE request for archive 1 waiting");
+    files.part(1..2).archive(&Request::archive(2));
+    files.part(1..2).wait_archived();
+    assert!(reader.is_blocked() && !status(&bed).contains("DATA LOST"));
+    // This fails unless the mount point is still empty.
+    fs::rename(&away, &one).unwrap();
+    reader.finish().unwrap();
+    files.check_contents();
+}
+
+#[test]
+fn an_empty_root_of_a_used_id_is_adopted_only_on_request_even_after_a_restart() {
+    let bed = Testbed::start("native-adopt");
+    let mut daemon = Daemon::start(&bed, &Settings::new());
+    let mut first = native(&bed, "a").start(&bed);
+    let files = FileSet::create(&bed, 0..2);
+    archive(&files.part(0..1));
+    assert!(first.stop().success());
+    daemon.wait_stored();
+    daemon.crash_and_restart();
+
+    let settings = native(&bed, "b").archives(&[1]).own_archive(&bed);
+    let second = settings.start(&bed);
+    files.part(1..2).archive(&Request::default());
+    wait_status(&bed, "probably not mounted");
+    assert!(run(&bed, &settings, &["--dry-run"]).is_err());
+    assert_eq!(fs::read_dir(second.archive()).unwrap().count(), 0);
+    run(&bed, &settings, &["--adopt"]).unwrap();
+    files.wait_archived();
+    files.check_each_done_once("ARCHIVE");
+}

@@ -1,0 +1,99 @@
+//! Requests that are cancelled, or whose mover stops or loses its lease.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use harness::ledger::Status;
+use harness::{Daemon, FileSet, Mover, Request, Settings, Signal, Testbed, copies};
+
+use super::{archive, native};
+
+/// A slow mover needs 17 minutes for this.
+const FILE_BYTES: usize = 1 << 20;
+
+fn slow_mover(bed: &Testbed) -> Mover<'_> {
+    native(bed, "slow").argument("--bandwidth=1K").argument("--update-interval=1").start(bed)
+}
+
+fn large_file(bed: &Testbed) -> FileSet<'_> {
+    let files = FileSet::create(bed, 0..1);
+    fs::write(files.path(0), vec![7; FILE_BYTES]).unwrap();
+    files
+}
+
+fn wait_progress(bed: &Testbed, files: &FileSet<'_>) {
+    bed.wait("the MDT has progress reports", || {
+        files.entries().iter().any(|entry| !entry.has_ended() && entry.progress >= 2)
+    });
+}
+
+#[test]
+fn cancels_of_operators_and_users_stop_a_copy_and_leave_no_file() {
+    let bed = Testbed::start("native-cancel");
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let mover = slow_mover(&bed);
+    let files = large_file(&bed);
+    files.archive(&Request::default());
+    wait_progress(&bed, &files);
+    assert!(bed.client(&["request", "cancel", "--all", "-y"], "").status.success());
+    let cancelled_at = Instant::now();
+    assert_eq!(files.wait_ended()[0].status, Status::Failed);
+    assert!(cancelled_at.elapsed() < Duration::from_secs(1), "{:?}", cancelled_at.elapsed());
+
+    files.archive(&Request::default());
+    wait_progress(&bed, &files);
+    files.cancel();
+    assert_eq!(files.wait_ended()[1].status, Status::Cancelled);
+    daemon.wait_known(0);
+    assert_eq!((files.archived(), copies(mover.archive())), (0, 0));
+}
+
+#[test]
+fn a_stopped_mover_returns_its_restore_without_failing_the_reader() {
+    let bed = Testbed::start("native-stop");
+    let _daemon = Daemon::start(&bed, &Settings::new().line("client_grace_ms 3600000"));
+    let mut fast = native(&bed, "fast").start(&bed);
+    let files = large_file(&bed);
+    archive(&files);
+    files.release();
+    fast.stop();
+    let mut slow = slow_mover(&bed);
+    let reader = bed.lustre().read(&files.path(0));
+    wait_progress(&bed, &files);
+    assert!(slow.stop().success());
+    fast.start_again();
+    assert!(reader.finish().unwrap() == vec![7; FILE_BYTES]);
+    files.check_each_done_once("RESTORE");
+}
+
+#[test]
+fn a_mover_without_a_lease_stops_and_reports_nothing_to_the_mdt() {
+    let bed = Testbed::start("native-lease");
+    let mut daemon = Daemon::start(&bed, &Settings::new().line("client_grace_ms 3000"));
+    let mut slow = slow_mover(&bed);
+    let files = large_file(&bed);
+    files.archive(&Request::default());
+    wait_progress(&bed, &files);
+    daemon.freeze();
+    bed.wait("the mover gives up", || slow.log().contains("returning the ARCHIVE"));
+    slow.kill();
+    daemon.signal(Signal::CONT);
+    let _fast = native(&bed, "fast").start(&bed);
+    files.wait_archived();
+    files.check_each_done_once("ARCHIVE");
+}
+
+#[test]
+fn a_file_that_changes_during_its_archive_gets_no_copy() {
+    let bed = Testbed::start("native-changed");
+    let _daemon = Daemon::start(&bed, &Settings::new());
+    let options = ["--bandwidth=200K", "--update-interval=1", "--abort-on-error"];
+    let mut mover =
+        options.iter().fold(native(&bed, "a"), |mover, option| mover.argument(option)).start(&bed);
+    let files = large_file(&bed);
+    files.archive(&Request::default());
+    wait_progress(&bed, &files);
+    fs::write(files.path(0), vec![8; FILE_BYTES]).unwrap();
+    assert_eq!(i32::from(files.wait_ended()[0].errno()), libc::EBUSY);
+    assert_eq!((mover.wait_end().code(), copies(mover.archive())), (Some(1), 0));
+}
