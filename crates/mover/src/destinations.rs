@@ -1,6 +1,7 @@
 //! Determines the destinations of each archive id from the command line and the configuration, and opens them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use coordinatool_archive::posix::{self, Format, Posix};
@@ -50,7 +51,7 @@ impl ArchiveLocation {
     fn new(ids: Vec<u32>, locations: &[String]) -> Result<Self, String> {
         match locations {
             _ if locations.iter().any(String::is_empty) => Err("a destination is empty".to_owned()),
-            [first, second] if Path::new(first) == Path::new(second) => {
+            [first, second] if is_same_location(first, second) => {
                 Err("the two destinations of an archive must differ".to_owned())
             }
             [first] | [first, _] => Ok(Self { ids, first: first.clone(), second: locations.get(1).cloned() }),
@@ -142,12 +143,18 @@ impl Locations {
         (!is_url(location)).then(|| Posix::new(Path::new(location), self.posix))
     }
 
-    fn open_destination(&self, location: &str, _fsname: &str) -> Result<Box<dyn Destination>, String> {
+    fn open_destination(&self, location: &str, fsname: &str) -> Result<Box<dyn Destination>, String> {
         match self.open_directory(location) {
-            Some(directory) => Ok(Box::new(directory)),
+            Some(directory) => Ok(Box::new(directory.for_file_system(fsname))),
             None => Err("a destination is a URL, but this mover was built without S3 support".to_owned()),
         }
     }
+}
+
+/// Also recognizes a symbolic link to a directory, and a bind mount of it.
+fn is_same_location(one: &str, other: &str) -> bool {
+    let identity = |path| std::fs::metadata(path).map(|stat| (stat.dev(), stat.ino())).ok();
+    Path::new(one) == Path::new(other) || identity(one).is_some_and(|one| identity(other) == Some(one))
 }
 
 fn is_url(location: &str) -> bool {
@@ -223,6 +230,7 @@ mod tests {
             ("0 /a", "conf:1"),
             ("1 relative", "conf:1"),
             ("1 /a\n1 /a/", "conf:2"),
+            ("1 /\n1 /..", "conf:2"),
             ("1 /a\n1 /b\n1 /c", "conf:3"),
             ("2 /a", "archive 1 has no destination"),
         ] {

@@ -21,7 +21,11 @@ fn archive(files: &FileSet<'_>) {
 }
 
 fn status(bed: &Testbed) -> String {
-    String::from_utf8_lossy(&bed.client(&["status"], "").stdout).into_owned()
+    // Long alerts are wrapped.
+    String::from_utf8_lossy(&bed.client(&["status"], "").stdout)
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn wait_status(bed: &Testbed, text: &str) {

@@ -33,6 +33,7 @@ pub fn import(
     let Some(directory) = locations.open_directory(&archive.first) else {
         return Err("--import needs an archive whose first destination is a directory".to_owned().into());
     };
+    let directory = directory.for_file_system(mount.fsname());
     check_target(target, &mount)?;
     let path = match source.to_string_lossy().parse() {
         Ok(fid) => copy_of_deleted_file(&directory, fid, &mount)?,

@@ -37,10 +37,8 @@ impl Worker<'_> {
         let reply = transfer::end_archive(self.mount, self.item, data_version);
         let cleanup = match &reply {
             Ok(()) => pending.confirm(),
-            // The file has changed. If a stamp already refers to the new copy, that copy must stay.
-            Err(error) if error.raw_os_error() == Some(libc::EBUSY) && pending.stamp().is_none() => {
-                pending.roll_back()
-            }
+            // The file has changed, so Lustre has certainly rejected the archive.
+            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => pending.roll_back(),
             // The MDT may have accepted the archive although the call failed.
             Err(_) => Ok(()),
         };

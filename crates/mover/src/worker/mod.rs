@@ -93,7 +93,8 @@ impl<'a> Worker<'a> {
     }
 
     fn own_archive(&self) -> Result<&'a Archive> {
-        self.archives().next().map(|served| &served.archive).ok_or_else(|| Error::Other {
+        let served = self.archives().find(|served| served.location.serves(self.item.archive_id));
+        served.map(|served| &served.archive).ok_or_else(|| Error::Other {
             errno: libc::EINVAL,
             message: format!("archive {} has no destination", self.item.archive_id),
         })

@@ -13,7 +13,7 @@ use crate::file_properties::LustreResult;
 impl Worker<'_> {
     pub(super) fn remove(&self) -> Result<MdtReply> {
         // Lustre cannot release the file while it is open.
-        let file = match self.open_file() {
+        let file = match self.mount.open_file(self.item.fid).map(File::from).or_cannot("open the file") {
             Err(Error::Lustre { errno: libc::ENOENT, .. }) => None,
             file => Some(file?),
         };
