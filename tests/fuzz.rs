@@ -187,6 +187,7 @@ targets! {
     mgs_logs
     mdt_tunables
     redis_stamp
+    s3_text
     redis_url
     redis_answers
     locator_answer

@@ -18,6 +18,7 @@ pub mod mover;
 pub mod observer;
 pub mod operators;
 pub mod parameters;
+pub mod s3;
 pub mod settings;
 pub mod store;
 pub mod wire;
@@ -61,6 +62,7 @@ pub const TARGETS: &[Target] = &[
     ("mgs_logs", parameters::logs),
     ("mdt_tunables", lustre::tunables),
     ("redis_stamp", store::redis_stamp),
+    ("s3_text", s3::text),
     ("redis_url", store::redis_url),
     ("redis_answers", store::redis_answers),
     ("locator_answer", operators::locator),

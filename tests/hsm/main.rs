@@ -5,6 +5,7 @@ mod adoption;
 mod alerts;
 mod api;
 mod captured;
+mod copy_audit;
 mod copytools;
 mod data_safety;
 mod defects;

@@ -5,6 +5,7 @@
 
 pub mod api;
 pub mod console;
+pub mod copy;
 pub mod daemons;
 pub mod progress;
 pub mod remote;

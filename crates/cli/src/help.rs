@@ -6,7 +6,7 @@ use crate::tree;
 /// The nouns of the command tree, by group. Nouns that this build lacks are skipped.
 const GROUPS: [(&str, &[&str]); 4] = [
     ("Overview", &["status", "doctor"]),
-    ("HSM", &["file", "request", "mover", "hsm"]),
+    ("HSM", &["file", "copy", "request", "mover", "hsm"]),
     ("HA", &["ha", "fs", "job", "site"]),
     ("Setup", &["cert", "psk", "completion"]),
 ];

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use coordinatool_cli_common::console::examples;
+use coordinatool_cli_common::copy::CopyCommand;
 #[cfg(feature = "ha")]
 use coordinatool_cli_ha::{self as ha, WithManager};
 
@@ -15,7 +16,7 @@ use crate::files::commands::FileCommand;
 use crate::hsm::WithDaemon;
 use crate::hsm::commands::{DaemonCommand, MoverCommand, RequestCommand};
 use crate::router::Program;
-use crate::{complete, doctor, help, psk, status};
+use crate::{complete, copy, doctor, help, psk, status};
 
 #[derive(Debug, Parser)]
 #[command(version = coordinatool_base::VERSION, max_term_width = 110, disable_help_subcommand = true)]
@@ -52,6 +53,15 @@ pub enum Command {
         ("Find out why a file is not back yet", "ctool file explain run7/mesh.h5"),
     ]))]
     File(WithDaemon<FileCommand>),
+
+    /// Verify and list the copies in the archive
+    ///
+    /// These commands need root, and a node with coordinatool-mover and access to the archive.
+    #[command(subcommand, after_help = examples(&[
+        ("Find missing and truncated copies", "ctool copy verify /mnt/lustre"),
+        ("Show where a file is stored", "ctool copy list run7/mesh.h5"),
+    ]))]
+    Copy(CopyCommand),
 
     /// List, cancel and retry HSM requests
     #[command(after_help = examples(&[
@@ -153,6 +163,7 @@ impl Command {
             Self::Status(options) => status::run(&options),
             Self::Doctor(options) => doctor::run(options),
             Self::File(args) => args.run(FileCommand::run),
+            Self::Copy(_) => copy::run(),
             Self::Request(args) => args.run(RequestCommand::run),
             Self::Mover(args) => args.run(MoverCommand::run),
             Self::Hsm(args) => args.run(DaemonCommand::run),

@@ -146,6 +146,9 @@ impl Locations {
     fn open_destination(&self, location: &str, fsname: &str) -> Result<Box<dyn Destination>, String> {
         match self.open_directory(location) {
             Some(directory) => Ok(Box::new(directory.for_file_system(fsname))),
+            #[cfg(feature = "s3")]
+            None => Ok(Box::new(coordinatool_archive_s3::S3::open(location, fsname)?)),
+            #[cfg(not(feature = "s3"))]
             None => Err("a destination is a URL, but this mover was built without S3 support".to_owned()),
         }
     }

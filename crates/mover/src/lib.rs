@@ -1,13 +1,14 @@
 //! `coordinatool-mover`: copies files between Lustre and their archives for the coordinator.
 //!
 //! `service` holds the connection to the coordinator and starts a thread for each request. `worker` runs one
-//! request. `maintenance` has the modes that need no coordinator, such as `--import`.
+//! request. `maintenance` has the modes that need no coordinator, such as `--import`. `audit` runs `ctool copy`.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version.
 
 #![forbid(unsafe_code)]
 
 mod attempt;
+mod audit;
 mod availability;
 pub mod destinations;
 mod event_fifo;
@@ -31,6 +32,9 @@ use options::{Mode, Options};
 const PROGRAM: &str = "coordinatool-mover";
 
 pub fn main() -> ExitCode {
+    if let Some(code) = audit::run_if_requested() {
+        return code;
+    }
     let options = match Options::try_parse() {
         Ok(options) => options,
         Err(error) => {

@@ -1,0 +1,155 @@
+//! Compares one Lustre file with its copies.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use coordinatool_archive::{Archive, Control, Depth, Expected};
+use coordinatool_cli_common::console::print_error;
+use coordinatool_cli_common::copy::CommonOptions;
+use coordinatool_lustre::file::{HsmFile, look};
+use coordinatool_lustre::mount::Mount;
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
+use parking_lot::Mutex;
+
+use super::report::{CopyReport, FileFacts, FileReport, FileState};
+use super::walk::is_deleted;
+use crate::destinations::{DestinationOptions, Locations};
+use crate::file_properties::{self, LustreResult};
+
+/// How often a file is checked if its state changes during each check.
+const MAX_ATTEMPTS: usize = 3;
+
+pub struct Checker {
+    locations: Locations,
+    /// Empty for all archive ids.
+    selected_ids: Vec<u32>,
+    depth: Depth,
+    pub control: Control,
+    /// By device number and archive id.
+    archives: Mutex<HashMap<(u64, u32), Arc<Archive>>>,
+}
+
+/// The state of a Lustre file. The file is not kept open, because that would prevent its release.
+#[derive(PartialEq)]
+struct Snapshot {
+    file: HsmFile,
+    /// `None` if the file needs no copy.
+    expected: Option<Expected>,
+}
+
+impl Checker {
+    pub fn new(options: &CommonOptions, ids: &[u32], depth: Depth, control: Control) -> Result<Self, String> {
+        let destinations = DestinationOptions {
+            hsm_root: options.hsm_root.clone(),
+            archive: ids.to_vec(),
+            ..Default::default()
+        };
+        let locations = destinations.resolve(&crate::load_config()?)?;
+        if !rustix::process::geteuid().is_root() {
+            print_error("warning: only root can detect an outdated copy that has the right length");
+        }
+        Ok(Self { locations, selected_ids: ids.to_vec(), depth, control, archives: Mutex::default() })
+    }
+
+    /// Fails if a destination is invalid.
+    pub fn destination_names(&self, fsname: &str) -> Result<Vec<String>, String> {
+        let mut names = Vec::new();
+        for location in &self.locations.archives {
+            let archive = self.locations.open(location, fsname)?;
+            names.extend(archive.destinations().iter().map(|destination| destination.name().to_owned()));
+        }
+        Ok(names)
+    }
+
+    /// Skips a file that has been deleted in the meantime.
+    pub fn verify(&self, path: &Path) -> FileReport {
+        match self.check(path) {
+            Ok(report) => report,
+            Err(_) if is_deleted(path) => FileReport::new(path, FileState::NotArchived),
+            Err(error) => FileReport::unchecked(path, error),
+        }
+    }
+
+    /// Also reports the earlier copies of a dirty file.
+    pub fn list(&self, path: &Path) -> FileReport {
+        let result = self.check(path).and_then(|mut report| {
+            let file = look(path).map_err(|error| error.to_string())?;
+            if report.state == FileState::NotArchived && file.flags & HS_EXISTS != 0 {
+                report.copies =
+                    self.archive(path, &file)?.stat(file.fid).into_iter().map(Into::into).collect();
+            }
+            Ok(report)
+        });
+        result.unwrap_or_else(|error| FileReport::unchecked(path, error))
+    }
+
+    fn check(&self, path: &Path) -> Result<FileReport, String> {
+        for _ in 0..MAX_ATTEMPTS {
+            let before = self.snapshot(path)?;
+            let report = self.compare(path, &before)?;
+            // A concurrent archive or remove replaces copies, which is not damage.
+            if !report.state.is_problem() || self.snapshot(path)? == before {
+                return Ok(report);
+            }
+        }
+        Err("the file keeps changing".to_owned())
+    }
+
+    fn snapshot(&self, path: &Path) -> Result<Snapshot, String> {
+        let file = look(path).map_err(|error| error.to_string())?;
+        let needs_copy =
+            file.flags & HS_RELEASED != 0 || file.flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED;
+        let is_selected = self.selected_ids.is_empty() || self.selected_ids.contains(&file.archive_id);
+        let expected = (needs_copy && is_selected).then(|| expected(path, &file)).transpose();
+        Ok(Snapshot { file, expected: expected.map_err(|error| error.to_string())? })
+    }
+
+    fn compare(&self, path: &Path, Snapshot { file, expected }: &Snapshot) -> Result<FileReport, String> {
+        let released = file.flags & HS_RELEASED != 0;
+        let mut report = FileReport::new(path, FileState::NotArchived);
+        report.file = Some(FileFacts {
+            fid: file.fid.to_string(),
+            archive_id: file.archive_id,
+            size: file.size,
+            released,
+        });
+        if let Some(expected) = expected {
+            let findings = self.archive(path, file)?.verify(file.fid, expected, self.depth, &self.control);
+            report.copies = findings.into_iter().map(CopyReport::from).collect();
+            report.state = FileState::of(&report.copies, released);
+        }
+        Ok(report)
+    }
+
+    fn archive(&self, path: &Path, file: &HsmFile) -> Result<Arc<Archive>, String> {
+        let id = file.archive_id;
+        let mut archives = self.archives.lock();
+        if let Some(archive) = archives.get(&(file.device, id)) {
+            return Ok(Arc::clone(archive));
+        }
+        let location =
+            self.locations.of(id).ok_or_else(|| format!("archive {id} has no destination on this host"))?;
+        let mount = mount_of(&path.canonicalize().map_err(|error| error.to_string())?)?;
+        let archive = Arc::new(self.locations.open(location, mount.fsname())?);
+        archives.insert((file.device, id), Arc::clone(&archive));
+        Ok(archive)
+    }
+}
+
+fn expected(path: &Path, state: &HsmFile) -> coordinatool_archive::Result<Expected> {
+    let file =
+        File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path).or_cannot("open the file")?;
+    Ok(Expected {
+        size: Some(state.size),
+        mtime: Some(file_properties::released_attributes(&file)?.mtime),
+        stamp: file_properties::stamp(&file, state.fid)?,
+    })
+}
+
+pub fn mount_of(path: &Path) -> Result<Mount, String> {
+    let directory = path.ancestors().find(|path| path.is_dir()).unwrap_or(path);
+    Mount::open(directory, None).map_err(|error| error.to_string())
+}

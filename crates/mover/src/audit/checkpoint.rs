@@ -1,0 +1,123 @@
+//! The progress of `ctool copy verify`, which `--resume` keeps in a file.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use coordinatool_system::files::read_whole;
+use coordinatool_system::records_file::RecordsFile;
+use serde::{Deserialize, Serialize};
+
+use super::report::{FileReport, Totals, json_line};
+
+const FORMAT: u32 = 1;
+const MAX_FILE_BYTES: u64 = 64 << 20;
+const MAX_KEPT_PROBLEMS: usize = 1000;
+
+/// The options that a resumed run must repeat, or else it would report success for work that was not done.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub struct Scope {
+    pub paths: Vec<String>,
+    pub destinations: Vec<String>,
+    pub archive_ids: Vec<u32>,
+    pub checksum: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Checkpoint {
+    format: u32,
+    scope: Scope,
+    /// All files up to this path have been checked. It need not be UTF-8.
+    position: Vec<u8>,
+    pub totals: Totals,
+    pub first_problems: Vec<FileReport>,
+}
+
+impl Checkpoint {
+    /// Starts from the beginning if there is no file, or an empty one from `mktemp`.
+    pub fn load(path: Option<&Path>, scope: Scope) -> Result<Self, String> {
+        let Some(path) = path.filter(|path| !super::walk::is_deleted(path)) else {
+            return Self::parse(b"", scope);
+        };
+        // Saving replaces the file, which must not happen to /dev/null.
+        let bytes = if path.is_file() {
+            read_whole(path, MAX_FILE_BYTES)
+        } else {
+            Err(io::Error::other("not a regular file"))
+        };
+        bytes
+            .map_err(|error| error.to_string())
+            .and_then(|bytes| Self::parse(&bytes, scope))
+            .map_err(|error| format!("cannot resume from {}: {error}", path.display()))
+    }
+
+    fn parse(bytes: &[u8], scope: Scope) -> Result<Self, String> {
+        if bytes.is_empty() {
+            let totals = Totals::default();
+            return Ok(Self {
+                format: FORMAT,
+                scope,
+                position: Vec::new(),
+                totals,
+                first_problems: Vec::new(),
+            });
+        }
+        let saved: Self = serde_json::from_slice(bytes)
+            .map_err(|error| format!("it is not a file of `ctool copy verify`: {error}"))?;
+        if saved.format != FORMAT {
+            return Err(format!("its format {} needs a newer coordinatool", saved.format));
+        }
+        if saved.scope != scope {
+            let scope = json_line(&saved.scope);
+            return Err(format!(
+                "it belongs to a run with other options; repeat them or delete it: {}",
+                scope.trim_end()
+            ));
+        }
+        Ok(saved)
+    }
+
+    pub fn save(&self, path: &Path) -> Result<(), String> {
+        RecordsFile::create(path, json_line(self).as_bytes())
+            .map(drop)
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))
+    }
+
+    pub fn position(&self) -> PathBuf {
+        OsStr::from_bytes(&self.position).into()
+    }
+
+    pub fn advance(&mut self, path: &Path, report: FileReport) {
+        self.position = path.as_os_str().as_bytes().to_vec();
+        self.totals.add(&report);
+        if report.state.is_problem() && self.first_problems.len() < MAX_KEPT_PROBLEMS {
+            self.first_problems.push(report);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read_only_with_the_same_options() {
+        let sample = include_str!("../../../../tests/data/formats/copy-verify-1.json");
+        let parse = |text: &str, checksum| {
+            let scope = Scope {
+                paths: vec!["/l".into()],
+                destinations: vec!["/a".into()],
+                archive_ids: vec![],
+                checksum,
+            };
+            Checkpoint::parse(text.as_bytes(), scope)
+        };
+        let saved = parse(sample, false).unwrap();
+        assert_eq!((saved.position(), saved.totals.files()), ("/l/b".into(), 2));
+        assert!(saved.first_problems[0].problem_line().starts_with("LOST: /l/b: /a has no copy"));
+        assert!(parse(sample, true).unwrap_err().contains("other options"));
+        assert!(parse(&sample.replace("\"format\":1", "\"format\":2"), false).unwrap_err().contains("newer"));
+        assert!(parse("notes", false).unwrap_err().contains("not a file of"));
+    }
+}

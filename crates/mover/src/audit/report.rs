@@ -1,0 +1,225 @@
+//! The results of an audit, as text and as JSON.
+
+use std::path::Path;
+
+use coordinatool_archive::{Error, Finding};
+use coordinatool_base::text::one_line;
+use coordinatool_cli_common::text::{count, moment, size};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FileState {
+    Good,
+    /// One of two copies is bad.
+    Degraded,
+    /// All copies are bad, but the data is still in Lustre.
+    Unprotected,
+    /// All copies are bad, and the file is released.
+    Lost,
+    Unchecked,
+    /// The file needs no copy, because it is not archived or is dirty.
+    NotArchived,
+}
+
+impl FileState {
+    pub fn of(copies: &[CopyReport], released: bool) -> Self {
+        let bad = copies.iter().filter(|copy| matches!(copy.state, CopyState::Missing | CopyState::Damaged));
+        match bad.count() {
+            0 if copies.iter().all(|copy| copy.state == CopyState::Good) => Self::Good,
+            0 => Self::Unchecked,
+            bad if bad < copies.len() => Self::Degraded,
+            _ if released => Self::Lost,
+            _ => Self::Unprotected,
+        }
+    }
+
+    pub fn is_problem(self) -> bool {
+        !matches!(self, Self::Good | Self::NotArchived)
+    }
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::Good => "good",
+            Self::Degraded => "degraded",
+            Self::Unprotected => "unprotected",
+            Self::Lost => "LOST",
+            Self::Unchecked => "unchecked",
+            Self::NotArchived => "not archived, or modified since",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CopyState {
+    Good,
+    Missing,
+    Damaged,
+    Unavailable,
+    Unchecked,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CopyReport {
+    pub state: CopyState,
+    destination: String,
+    location: Option<String>,
+    size: Option<u64>,
+    checksum: Option<String>,
+    /// In nanoseconds since 1970.
+    archived_at: Option<i64>,
+    pub error: Option<String>,
+}
+
+impl From<Finding> for CopyReport {
+    fn from(Finding { destination, result }: Finding) -> Self {
+        let copy = result.as_ref().ok();
+        let version = copy.and_then(|copy| copy.version);
+        Self {
+            state: match result {
+                Ok(_) => CopyState::Good,
+                Err(Error::Missing(_)) => CopyState::Missing,
+                Err(Error::Damaged(_)) => CopyState::Damaged,
+                Err(Error::Unavailable(_)) => CopyState::Unavailable,
+                Err(_) => CopyState::Unchecked,
+            },
+            destination,
+            location: copy.map(|copy| copy.location.clone()),
+            size: copy.map(|copy| copy.attributes.size),
+            checksum: version.map(|version| version.checksum.to_string()),
+            archived_at: version.and_then(|version| version.generation.0.try_into().ok()),
+            error: result.err().map(|error| error.to_string()),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FileReport {
+    pub path: String,
+    pub state: FileState,
+    #[serde(flatten)]
+    pub file: Option<FileFacts>,
+    pub copies: Vec<CopyReport>,
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FileFacts {
+    pub fid: String,
+    pub archive_id: u32,
+    pub size: u64,
+    pub released: bool,
+}
+
+impl FileReport {
+    pub fn new(path: &Path, state: FileState) -> Self {
+        Self { path: path.display().to_string(), state, file: None, copies: Vec::new(), error: None }
+    }
+
+    pub fn unchecked(path: &Path, error: String) -> Self {
+        Self { error: Some(error), ..Self::new(path, FileState::Unchecked) }
+    }
+
+    pub fn problem_line(&self) -> String {
+        let errors = self.copies.iter().map(|copy| &copy.error).chain([&self.error]).flatten();
+        let errors: Vec<&str> = errors.map(String::as_str).collect();
+        format!("{}: {}: {}\n", self.state.label(), self.shown_path(), one_line(&errors.join("; ")))
+    }
+
+    pub fn details(&self) -> String {
+        let Some(FileFacts { fid, archive_id, size, released }) = &self.file else {
+            return self.problem_line();
+        };
+        let place = if *released { "released" } else { "in Lustre" };
+        let mut text = format!("{}: {}\n", self.shown_path(), self.state.label());
+        text += &format!("  file    {fid}, {}, {place}, archive {archive_id}\n", count(*size, "byte"));
+        for (number, copy) in (1..).zip(&self.copies) {
+            let subject = copy.location.as_ref().or(copy.error.as_ref()).unwrap_or(&copy.destination);
+            text += &format!("  copy {number}  {}\n", one_line(subject));
+            if let Some(size) = copy.size {
+                let checksum = copy.checksum.as_deref().unwrap_or("no checksum");
+                let time =
+                    copy.archived_at.map(|time| format!(", archived {}", moment(time))).unwrap_or_default();
+                text += &format!("          {}, {checksum}{time}\n", count(size, "byte"));
+            }
+        }
+        text
+    }
+
+    /// Users choose file names, and must not be able to forge lines or send escape sequences.
+    fn shown_path(&self) -> String {
+        if self.path.contains(char::is_control) { format!("{:?}", self.path) } else { self.path.clone() }
+    }
+}
+
+/// Numbers of files, except for `bytes`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Totals {
+    pub good: u64,
+    degraded: u64,
+    unprotected: u64,
+    lost: u64,
+    unchecked: u64,
+    skipped: u64,
+    /// Good files with a copy that another copytool wrote.
+    without_checksum: u64,
+    /// The size of the good files.
+    bytes: u64,
+}
+
+impl Totals {
+    pub fn add(&mut self, report: &FileReport) {
+        match report.state {
+            FileState::Good => {
+                self.good += 1;
+                self.bytes = self.bytes.saturating_add(report.file.as_ref().map_or(0, |file| file.size));
+                self.without_checksum += u64::from(report.copies.iter().any(|copy| copy.checksum.is_none()));
+            }
+            FileState::Degraded => self.degraded += 1,
+            FileState::Unprotected => self.unprotected += 1,
+            FileState::Lost => self.lost += 1,
+            FileState::Unchecked => self.unchecked += 1,
+            FileState::NotArchived => self.skipped += 1,
+        }
+    }
+
+    pub fn problems(&self) -> u64 {
+        self.degraded + self.unprotected + self.lost + self.unchecked
+    }
+
+    pub fn files(&self) -> u64 {
+        self.good + self.skipped + self.problems()
+    }
+
+    pub fn summary(&self, by_checksum: bool) -> String {
+        let method = if by_checksum { "checksum" } else { "length" };
+        let mut text =
+            format!("{} good ({}), checked by {method}\n", count(self.good, "file"), size(self.bytes));
+        if by_checksum && self.without_checksum > 0 {
+            text += &format!("  {} of them only by length: a copy has no checksum\n", self.without_checksum);
+        }
+        for (number, meaning) in [
+            (self.skipped, "skipped: not archived, dirty or not selected"),
+            (self.unchecked, "unchecked: see the errors above"),
+            (
+                self.degraded,
+                "degraded: one copy is bad; restore if released, then run `ctool file archive --force`",
+            ),
+            (
+                self.unprotected,
+                "unprotected: no good copy; run `ctool file archive --force` before any release",
+            ),
+            (self.lost, "LOST: released without a good copy; recover the copy from a backup of the archive"),
+        ] {
+            if number > 0 {
+                text += &format!("{} {meaning}\n", count(number, "file"));
+            }
+        }
+        text
+    }
+}
+
+pub fn json_line(value: &impl Serialize) -> String {
+    format!("{}\n", serde_json::json!(value))
+}
