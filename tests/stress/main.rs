@@ -5,3 +5,4 @@ mod ha_init;
 mod hsm_failover;
 mod hsm_hostile;
 mod hsm_kill;
+mod mover_faults;
