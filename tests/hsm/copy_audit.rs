@@ -17,7 +17,9 @@ fn archived_files(bed: &Testbed) -> FileSet<'_> {
     }
     let _daemon = Daemon::start(bed, &settings);
     let mover = MoverSettings::new(bed, "mover", 1).native().root("");
-    assert!(mover.clone().argument("--adopt").command(bed).status().unwrap().success());
+    for id in [1, 2] {
+        assert!(mover.clone().archives(&[id]).argument("--adopt").command(bed).status().unwrap().success());
+    }
     let _mover = mover.start(bed);
     let files = FileSet::create(bed, 0..8);
     files.part(0..6).archive(&Request::archive(1));
