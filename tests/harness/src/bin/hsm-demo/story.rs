@@ -213,7 +213,8 @@ fn damage_a_copy(bed: &Testbed, archive: &Path) -> Row {
     assert!(bed.lustre().read(&row.path).finish().is_err(), "a damaged copy was restored");
     bed.wait("the status shows the damage", || {
         let status = bed.client(&["status"], "");
-        String::from_utf8_lossy(&status.stdout).contains("DATA LOST")
+        let status = String::from_utf8_lossy(&status.stdout);
+        status.contains("DATA LOST") && status.contains("checksum failure")
     });
     step.end("One bit of a copy is flipped. The checksum catches it: no wrong data is restored");
     show(bed, &["status"]);
