@@ -8,6 +8,7 @@
 
 pub mod agent;
 pub mod api;
+pub mod archive;
 pub mod coordinator;
 pub mod election;
 pub mod frames;
@@ -17,6 +18,7 @@ pub mod mover;
 pub mod observer;
 pub mod operators;
 pub mod parameters;
+pub mod s3;
 pub mod settings;
 pub mod store;
 pub mod wire;
@@ -32,6 +34,7 @@ pub const TARGETS: &[Target] = &[
     ("wire_item", wire::item),
     ("daemon_claim", lustre::claim),
     ("election_records", election::records),
+    ("copy_records", archive::records),
     ("kuc_frames", lustre::frames),
     ("action_list", lustre::action_list),
     ("store_record", store::record),
@@ -59,6 +62,7 @@ pub const TARGETS: &[Target] = &[
     ("mgs_logs", parameters::logs),
     ("mdt_tunables", lustre::tunables),
     ("redis_stamp", store::redis_stamp),
+    ("s3_text", s3::text),
     ("redis_url", store::redis_url),
     ("redis_answers", store::redis_answers),
     ("locator_answer", operators::locator),
@@ -70,6 +74,7 @@ pub const TARGETS: &[Target] = &[
     ("tls_files", settings::tls),
     ("coordinator", coordinator::anything),
     ("shim_replies", mover::replies),
+    ("mover_files", mover::files),
     ("lustre_statistics", observer::statistics),
     ("agent_answers", agent::answers),
     ("storage_answers", observer::storage),
