@@ -13,6 +13,12 @@ const TAB: &str = "\u{e004}";
 const ENTER: &str = "\u{e007}";
 /// A JavaScript expression that finds the element for the XPath in the first argument.
 const FIND: &str = "document.evaluate(arguments[0], document, null, 9).singleNodeValue";
+/// A JavaScript function that estimates the number of tab stops from the focus to an element, or to the end of
+/// the page if the element precedes the focus.
+const TAB_DISTANCE: &str = "element => { \
+    const stops = [...document.querySelectorAll('a, button:enabled, input, select')].filter(one => one.checkVisibility()); \
+    const from = stops.indexOf(document.activeElement), to = stops.indexOf(element); \
+    return from < 0 || to < 0 ? 0 : (to > from ? to : stops.length) - from; }";
 
 /// The input device that the simulated user uses.
 #[derive(Clone, Copy, PartialEq)]
@@ -138,7 +144,9 @@ impl Browser {
                 if self.eval(&format!("document.activeElement === {FIND}"), xpath) == true {
                     return Some(());
                 }
-                self.keys(TAB);
+                // Send several keys per request. Half the estimated distance does not pass the element.
+                let distance = self.eval(&format!("({TAB_DISTANCE})({FIND})"), xpath).as_u64().unwrap_or(0);
+                self.keys(&TAB.repeat((distance as usize / 2).max(1)));
                 None
             }),
         });
