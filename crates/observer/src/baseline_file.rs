@@ -21,11 +21,11 @@ pub fn update<T>(read: impl FnOnce(&mut Baseline) -> T) -> io::Result<T> {
     let mut bytes = Vec::new();
     file.rewind()?;
     file.read_to_end(&mut bytes)?;
-    // Free each copy at once: the file also counts against the memory limit of the service.
-    file.set_len(0)?;
     let mut baseline = Baseline::decode(&bytes);
     drop(bytes);
     let result = read(&mut baseline);
+    // The old content stays until now, so that a reader that is killed at its deadline does not lose it.
+    file.set_len(0)?;
     file.rewind()?;
     baseline.write(file)?;
     Ok(result)
