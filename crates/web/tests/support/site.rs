@@ -29,7 +29,7 @@ pub const HOSTS: [&str; 4] = ["mds1", "mds2", "oss1", "oss2"];
 /// The home host of each group is the entry of `HOSTS` with the same index.
 pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OST0000", "testfs0-OST0001"];
 /// A name and a URL for each type of page.
-pub const PAGES: [(&str, &str); 23] = [
+pub const PAGES: [(&str, &str); 24] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
     ("heat", "/heat"),
@@ -53,6 +53,7 @@ pub const PAGES: [(&str, &str); 23] = [
     ("client", "/client?name=10.1.0.2@o2ib"),
     ("events", "/events"),
     ("alerts", "/alerts"),
+    ("incidents", "/incidents"),
 ];
 
 #[derive(Clone, Copy)]
