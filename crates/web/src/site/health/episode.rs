@@ -6,8 +6,9 @@ use crate::site::interval::Period;
 const RAISE_AFTER_SECONDS: u64 = 15;
 /// A good interval ends a confirmed episode only this long after the last bad one.
 const CLEAR_AFTER_SECONDS: u64 = 30;
-/// Without any evidence, as on an idle target, an episode ends after these times.
-const SUSPICION_EXPIRY_SECONDS: u64 = 35;
+/// Without any evidence, as on an idle target, an episode ends after these times. The first must exceed the
+/// time between two readings of an overloaded server, plus their delivery.
+const SUSPICION_EXPIRY_SECONDS: u64 = 70;
 const CONFIRMED_EXPIRY_SECONDS: u64 = 120;
 
 /// The period spans from the start of the first bad interval to the end of the last one.
@@ -68,7 +69,8 @@ mod tests {
             ("x.x.x.", "------"),
             (".xx..x...", "--111111-"),
             ("x_x", "--0"),
-            ("x____x", "------"),
+            ("x____x", "-----0"),
+            ("x________x", "----------"),
             ("xx_____________", "-0000000000000-"),
         ] {
             let mut episode = Episode::default();
