@@ -62,7 +62,7 @@ struct Reader {
 
 impl Reader {
     async fn follow(&mut self) -> Result<(), String> {
-        // Catch up in a separate run. Its exit status shows whether the journal is readable.
+        // Catch up in a separate run, because `--follow` shows only the current boot (seen with systemd 252).
         let backlog = format!("--lines={BACKLOG_ENTRIES}");
         self.run(&[if self.cursor.is_none() { &backlog } else { "--no-tail" }]).await?;
         let is_missing = self.stream == Stream::Kernel && self.cursor.is_none();

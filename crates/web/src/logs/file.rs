@@ -57,7 +57,24 @@ fn encode<'a>(records: impl Iterator<Item = (&'a str, &'a Line)>) -> io::Result<
 
 #[cfg(test)]
 mod tests {
-    use crate::logs::{Line, Logs, Update};
+    use crate::logs::{Line, Logs, Update, explain};
+
+    #[test]
+    fn real_evictions_in_format_1_are_loaded_and_explained() {
+        let state = tempfile::tempdir().unwrap();
+        let sample = include_str!("../../../../tests/data/formats/web-logs-1.jsonl");
+        std::fs::write(state.path().join("logs-1.jsonl"), sample).unwrap();
+        let logs = Logs::open(state.path()).unwrap();
+        let store = logs.read();
+        let mut lines = store.servers().flat_map(|(_, log)| &log.lines);
+        for wanted in ["by an administrator", "ENOTCONN", "evicted this host", "client 0@lo was evicted"] {
+            let text = &lines.next().unwrap().text;
+            assert!(
+                explain::message(text).or_else(|| explain::errno(text)).unwrap().contains(wanted),
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn lines_are_kept_after_a_truncated_record() {

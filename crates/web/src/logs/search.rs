@@ -140,7 +140,15 @@ fn pattern(text: &str) -> Vec<&str> {
         let is_uuid = word.matches('-').count() == 4;
         is_name || is_nid || is_uuid || names_a_target(word) || !word.contains(|c: char| c.is_ascii_digit())
     };
-    text.split([' ', ',', ':', '(', ')', '/']).filter(is_significant).collect()
+    // For example `8:48`, or the SCSI address `1:0:0:3`.
+    let is_device_number = |word: &&str| {
+        let word = word.trim_end_matches([':', '.']);
+        word.contains(':') && word.chars().all(|c| c.is_ascii_digit() || c == ':')
+    };
+    text.split([' ', ',', ':', '(', ')', '/'])
+        .filter(is_significant)
+        .chain(text.split(' ').filter(is_device_number))
+        .collect()
 }
 
 #[cfg(test)]
@@ -181,7 +189,9 @@ mod tests {
 
     #[test]
     fn different_objects_are_not_repeats() {
-        for text in ["a-OST000#: full", "at 10.0.0.#@tcp", "rc = -#", "(dm-#): error", "fenced oss#"] {
+        for text in
+            ["a-OST000#: full", "at 10.0.0.#@tcp", "rc = -#", "(dm-#): error", "fenced oss#", "path 8:#."]
+        {
             assert_ne!(pattern(&text.replace('#', "1")), pattern(&text.replace('#', "2")));
         }
         let text = "12#:0:(client.c:9:f()) req@ffff# x178000000000000#/t0(0) after #s";
