@@ -367,8 +367,13 @@ fn target_alerts(site: &Site, target: &Target) -> Vec<Alert> {
             _ => format!("target state unknown: no current data from the observer on {}", target.server),
         };
         // Never advise mounting the target manually, because that can cause a double mount.
-        let advice = "The High availability page shows why the target has not failed over. To test whether \
-                 it responds, run on a Lustre client:";
+        let advice = if target.state == State::Unknown && !target.server.is_empty() {
+            "The server may be overloaded, or a disk may hang. To test whether the target responds, run on a \
+             Lustre client:"
+        } else {
+            "The High availability page shows why the target has not failed over. To test whether it \
+             responds, run on a Lustre client:"
+        };
         let fault = if target.state == State::Unmounted { Fault::TargetDown } else { Fault::TargetUnknown };
         let alert = about.alert(Critical, "gone", text).reporting(fault).advise(advice, "lfs check servers");
         found.push(Alert { since: target.read_at, ..alert });

@@ -131,10 +131,10 @@ pub fn alert_details(alert: &Alert, role: Role) -> Markup {
 }
 
 impl View<'_> {
-    /// Renders the most urgent alerts that match the filter and are not muted.
+    /// Renders the most urgent alerts that match the filter and are not muted, with causes before their effects.
     pub(super) fn alerts_about(&self, is_selected: impl Fn(&Alert) -> bool) -> Markup {
-        let alerts: Vec<_> =
-            self.alerts.iter().filter(|alert| !alert.is_muted() && is_selected(alert)).collect();
+        let all = self.incidents.open.iter().flat_map(|incident| incident.alerts.iter());
+        let alerts: Vec<_> = all.filter(|alert| !alert.is_muted() && is_selected(alert)).collect();
         html! {
             ul.card.alerts {
                 @for alert in alerts.iter().take(MAX_ALERTS_SHOWN) { li { (alert_details(alert, self.role)) } }

@@ -43,7 +43,7 @@ impl Incident {
             Self::ServerCrash => {
                 // A crashed kernel closes no connections, so the manager notices only the missing heartbeats.
                 log("mds2", ERROR, "watchdog: BUG: soft lockup - CPU#3 stuck for 23s! [mdt00_004:7312]");
-                site.cluster.lock().agent("mds2").signal(harness::Signal::STOP);
+                site.cluster.lock().pause_agent("mds2");
             }
             Self::SilentObserver => site.stop_observer("oss11"),
             Self::FailingDisk => {

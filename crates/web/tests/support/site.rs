@@ -32,7 +32,7 @@ pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OS
 /// While a server's root directory has this file, its observer does not run.
 const OBSERVER_STOPPED_FILE: &str = "observer-stopped";
 /// A name and a URL for each type of page.
-pub const PAGES: [(&str, &str); 23] = [
+pub const PAGES: [(&str, &str); 24] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
     ("heat", "/heat"),
@@ -56,6 +56,7 @@ pub const PAGES: [(&str, &str); 23] = [
     ("client", "/client?name=10.1.0.2@o2ib"),
     ("events", "/events"),
     ("alerts", "/alerts"),
+    ("incidents", "/incidents"),
 ];
 
 #[derive(Clone, Copy)]
