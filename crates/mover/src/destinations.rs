@@ -107,9 +107,11 @@ pub fn configured_archives(
     for Setting { place, value } in lines {
         let invalid = |error: String| format!("{place}: destination: {error}");
         let (id, location) = value.split_once([' ', '\t']).unwrap_or((value, ""));
-        let location = unquote(location.trim());
+        let location = location.trim();
         if !location.starts_with('/') && !is_url(location) {
-            return Err(invalid("expected an archive id, and an absolute path or an s3:// URL".to_owned()));
+            return Err(invalid(
+                "expected an archive id, and an absolute path or an s3:// URL without quotes".to_owned(),
+            ));
         }
         let id = parse_int(id, 1, MAX_ARCHIVE_ID.into()).map_err(invalid)? as u32;
         let earlier = archives.get(&id).into_iter().flat_map(ArchiveLocation::all);
@@ -223,7 +225,7 @@ mod tests {
     fn lines_of_one_id_form_one_archive() {
         let second = Some("s3://b/c".into());
         let expected = ArchiveLocation { ids: vec![1], first: "/a b".into(), second };
-        assert_eq!(configured("1 '/a b'\n2 /c\n1\ts3://b/c", &[1]), Ok(vec![expected]));
+        assert_eq!(configured("1 /a b\n2 /c\n1\ts3://b/c", &[1]), Ok(vec![expected]));
     }
 
     #[test]

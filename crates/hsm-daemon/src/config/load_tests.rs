@@ -257,7 +257,8 @@ fn lines_that_are_easily_misread_are_warnings() {
 fn ordinary_lines_cause_no_warnings() {
     let file = "host a\nhost a\nport 05123\narchive_id 1\narchive_id 07\nredis_host \"\"\nclient_id 010\n\
         archive_on_hosts tag=a m[08-11]\narchive_on_hosts tag=b 010\nlimit_user * max=3 bytes=010G\n\
-        limit_hint tag=* max=3\nreconcile_command ssh mds 'lctl get_param $X;'\nsettle_ms 0x10\n";
+        limit_hint tag=* max=3\nreconcile_command ssh mds 'lctl get_param $X;'\nsettle_ms 0x10\n\
+        destination 1 /a\ndestination 1 s3://b/c\n";
     assert_eq!(warnings(file), [""; 0]);
 }
 
