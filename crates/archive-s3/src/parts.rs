@@ -51,14 +51,21 @@ pub fn in_parallel<T: Send + Sync>(
             Err(error) => first_error.set(error).ok(),
         }
     };
+    // An additional stream ends when other requests need its memory, and is started again after the next part.
+    let additional_stream =
+        || while control.try_reserve(STREAM_MEMORY_BYTES).and_then(|_memory| process_next()).is_some() {};
     thread::scope(|scope| {
-        for _ in 1..MAX_STREAMS.min(parts.len()) {
-            // Additional streams are optional. One ends as soon as other requests need its memory.
-            let _ = thread::Builder::new().spawn_scoped(scope, || {
-                while control.try_reserve(STREAM_MEMORY_BYTES).and_then(|_memory| process_next()).is_some() {}
-            });
+        let mut streams: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
+        loop {
+            streams.retain(|stream| !stream.is_finished());
+            let remaining = parts.len().saturating_sub(next.load(Ordering::Relaxed));
+            for _ in streams.len() + 1..MAX_STREAMS.min(remaining) {
+                streams.extend(thread::Builder::new().spawn_scoped(scope, additional_stream));
+            }
+            if process_next().is_none() {
+                break;
+            }
         }
-        while process_next().is_some() {}
     });
     match first_error.into_inner() {
         Some(error) => Err(error),

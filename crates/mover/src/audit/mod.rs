@@ -19,7 +19,7 @@ use coordinatool_system::file_limit::raise_file_limit;
 use self::checker::Checker;
 
 #[derive(Parser)]
-#[command(bin_name = "ctool copy")]
+#[command(bin_name = "coordinatool-mover copy")]
 struct Arguments {
     #[command(subcommand)]
     command: CopyCommand,
