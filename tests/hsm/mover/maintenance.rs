@@ -37,8 +37,8 @@ fn a_rebound_and_converted_copy_is_restored() {
     let files = FileSet::create(&bed, 0..2);
     fs::write(files.path(0), "old").unwrap();
     archive(&files);
-    // The second archive gives the file a stamp, which the rebind must clear.
-    fs::write(files.path(1), "new").unwrap();
+    // The second archive gives the file a stamp, which the rebind must clear. It is an empty placeholder.
+    fs::write(files.path(1), "").unwrap();
     archive(&files);
     files.release();
     mover.stop();

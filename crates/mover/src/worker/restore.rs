@@ -28,8 +28,10 @@ impl Worker<'_> {
             stamp: file_properties::stamp(&released, fid)?,
             ..Metadata::default()
         };
+        let size_at_release = attributes::size_at_release(&released).or_cannot("read the size at release")?;
         let expected = Expected {
-            size: attributes::size_at_release(&released).or_cannot("read the size at release")?,
+            // An empty file can be a placeholder for `--rebind` (test 14 of Lustre's sanity-hsm.sh).
+            size: size_at_release.filter(|size| *size > 0),
             mtime: Some(metadata.attributes.mtime),
             stamp: metadata.stamp,
         };
