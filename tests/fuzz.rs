@@ -160,6 +160,7 @@ targets! {
     wire_item
     daemon_claim
     election_records
+    copy_records
     kuc_frames
     action_list
     store_record
@@ -199,6 +200,7 @@ targets! {
     tls_files
     coordinator
     shim_replies
+    mover_files
     lustre_statistics
     agent_answers
     storage_answers

@@ -58,10 +58,8 @@ fn instance_metadata_comes_from_the_configured_address() {
     site.proxy.inject("/security-credentials/mover", 1, Fault::Respond(200, keys.to_string()));
     site.proxy.inject("/security-credentials/", 1, Fault::Respond(200, "mover".to_owned()));
     let endpoint = site.server.address();
-    let url = format!(
-        "s3://archive/fs?endpoint=http://{endpoint}&instance_metadata=http://{}",
-        site.proxy.address()
-    );
+    let url =
+        format!("s3://archive?endpoint=http://{endpoint}&instance_metadata=http://{}", site.proxy.address());
     open(&url).probe(Adopt::Never).unwrap();
     assert!(site.proxy.all_applied());
 }
