@@ -73,7 +73,7 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
     let clippy = "cargo clippy --target-dir target/lints --workspace --all-targets -- -D warnings";
     steps.extend([
         // Unoptimized: this only checks that the benchmark still works.
-        Step::new("benchmark", Foreground, "cargo test --workspace --bench hsm -- --quick"),
+        Step::new("benchmark", Foreground, "cargo test --workspace --bench hsm --bench mover -- --quick"),
         Step::new("packages", Foreground, "tests/packages.sh"),
         // Runs the README's `sh host` blocks and the acceptance suite, with the packages of the previous step.
         Step::new("fresh-host", Foreground, "tests/fresh_host.sh target/packages-dev"),

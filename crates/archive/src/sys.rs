@@ -1,10 +1,13 @@
-//! Details of Linux file systems.
+//! Details of Linux file systems and memory.
 
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl, fstatfs};
+use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
+
+pub const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// `EXT4_SUPER_MAGIC` and `XFS_SUPER_MAGIC` of linux/magic.h.
 const LOCAL_DISK_MAGICS: [u32; 2] = [0xef53, 0x5846_5342];
@@ -26,4 +29,39 @@ pub fn check_write_back(file: &File) -> io::Result<()> {
     // SAFETY: the call takes no pointers, and the descriptor stays open while `file` is borrowed.
     let result = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WAIT_AFTER) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Aligned memory that returns to the kernel when it is dropped. Uses huge pages where they fit: direct I/O
+/// from scattered small pages was measured at half the speed.
+pub struct Buffer {
+    mapping: *mut u8,
+    bytes: usize,
+}
+
+impl Buffer {
+    pub fn new(bytes: usize) -> io::Result<Self> {
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        // SAFETY: the kernel chooses an unused address. The padding for alignment is never touched.
+        let mapping = unsafe {
+            mmap_anonymous(std::ptr::null_mut(), bytes + HUGE_PAGE_BYTES, access, MapFlags::PRIVATE)
+        }?;
+        let mut buffer = Self { mapping: mapping.cast(), bytes };
+        // The advice splits the mapping at the buffer's ends, so that no huge page can extend beyond them.
+        // SAFETY: the range is ours, and this advice leaves its content alone. A failure only costs speed.
+        let _ = unsafe { madvise(buffer.as_mut_slice().as_mut_ptr().cast(), bytes, Advice::LinuxHugepage) };
+        Ok(buffer)
+    }
+
+    pub fn as_mut_slice(&mut self) -> &mut [u8] {
+        let padding = self.mapping.addr().next_multiple_of(HUGE_PAGE_BYTES) - self.mapping.addr();
+        // SAFETY: the range lies within the zero-initialized mapping, and `self` is borrowed exclusively.
+        unsafe { std::slice::from_raw_parts_mut(self.mapping.add(padding), self.bytes) }
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        // SAFETY: this is the whole mapping, and no slice outlives `self`.
+        let _ = unsafe { munmap(self.mapping.cast(), self.bytes + HUGE_PAGE_BYTES) };
+    }
 }

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use crate::{Checksum, Control, Error, RangeHasher, Reservation, Result, sys};
 
 pub(crate) const DEFAULT_CHUNK_BYTES: usize = 1 << 20;
-pub(crate) const DEFAULT_STREAMS: usize = 16;
+pub(crate) const DEFAULT_STREAMS: usize = 8;
 /// Of buffers, offsets and lengths, for direct I/O.
 const ALIGNMENT: usize = 4096;
 /// Shorter runs of zeros are written, because skipping them would fragment the file.
@@ -111,7 +111,8 @@ impl Source<'_> {
     pub fn for_each_chunk(&self, control: &Control, consume: Consumer<'_>) -> Result<Checksum> {
         let max_chunk_bytes = self.chunk_bytes.min(control.memory_bytes() / 4) as u64;
         let chunk_bytes = max_chunk_bytes.min(self.size).max(1).next_multiple_of(ALIGNMENT as u64);
-        let buffer_bytes = chunk_bytes as usize + ALIGNMENT;
+        let page_bytes = if self.size >= MIN_DIRECT_IO_BYTES { sys::HUGE_PAGE_BYTES } else { ALIGNMENT };
+        let buffer_bytes = (chunk_bytes as usize).next_multiple_of(page_bytes);
         let chunks = Mutex::new(Chunks::new(self.file, self.size, chunk_bytes).map_err(self.read_error)?);
         let hasher = RangeHasher::new(self.size);
         let failure = OnceLock::new();
@@ -123,12 +124,16 @@ impl Source<'_> {
             consume(range.start, data)
         };
         let run_stream = |_memory: Reservation, before_chunk: &mut dyn FnMut()| {
-            let mut buffer = vec![0; buffer_bytes];
-            let padding = buffer.as_ptr().align_offset(ALIGNMENT);
+            let Ok(mut buffer) = sys::Buffer::new(buffer_bytes) else {
+                failure.get_or_init(|| {
+                    Error::other(Errno::NOMEM, format!("cannot allocate {buffer_bytes} bytes"))
+                });
+                return;
+            };
             while failure.get().is_none() {
                 let Some(range) = chunks.lock().next() else { break };
                 before_chunk();
-                if let Err(error) = process(range, &mut buffer[padding..]) {
+                if let Err(error) = process(range, buffer.as_mut_slice()) {
                     failure.get_or_init(|| error);
                 }
             }
