@@ -10,6 +10,8 @@ use super::{archive, native};
 
 /// A slow mover needs 17 minutes for this.
 const FILE_BYTES: usize = 1 << 20;
+/// An archive without copies has one file, which names its Lustre file system.
+const MARKER_FILES: usize = 1;
 
 fn slow_mover(bed: &Testbed) -> Mover<'_> {
     native(bed, "slow").argument("--bandwidth=1K").argument("--update-interval=1").start(bed)
@@ -45,7 +47,7 @@ fn cancels_of_operators_and_users_stop_a_copy_and_leave_no_file() {
     files.cancel();
     assert_eq!(files.wait_ended()[1].status, Status::Cancelled);
     daemon.wait_known(0);
-    assert_eq!((files.archived(), copies(mover.archive())), (0, 0));
+    assert_eq!((files.archived(), copies(mover.archive())), (0, MARKER_FILES));
 }
 
 #[test]
@@ -95,5 +97,5 @@ fn a_file_that_changes_during_its_archive_gets_no_copy() {
     wait_progress(&bed, &files);
     fs::write(files.path(0), vec![8; FILE_BYTES]).unwrap();
     assert_eq!(i32::from(files.wait_ended()[0].errno()), libc::EBUSY);
-    assert_eq!((mover.wait_end().code(), copies(mover.archive())), (Some(1), 0));
+    assert_eq!((mover.wait_end().code(), copies(mover.archive())), (Some(1), MARKER_FILES));
 }
