@@ -57,10 +57,10 @@ fn main() {
 
 fn save_dashboard_screenshot(site: &Site<'_>, incident: Option<Incident>, file: &Path) {
     site.wait_for_rates();
-    incident.inspect(|incident| incident.start(site));
     let browser = Browser::start(site.page, Input::Mouse);
     browser.log_in("operator", "/");
     if let Some(incident) = incident {
+        incident.start(site);
         support::wait("the incident", || browser.has(&incident.entry()).then_some(()));
     }
     browser.screenshot(file, 1440, "light");

@@ -10,6 +10,7 @@ use crate::PLAN;
 use crate::support::browser::{Browser, Input};
 use crate::support::incidents::Incident;
 use crate::support::site::{Plan, Site};
+use crate::support::wait;
 
 const DEFAULT_PERIODS: Plan = Plan { short_periods: false, ..PLAN };
 
@@ -68,14 +69,15 @@ fn play(site: &Site<'_>, incidents: [Incident; 4]) -> Browser {
         };
         let incident = pending.remove(shown);
         println!("{incident:?} was named after {} s", started.elapsed().as_secs());
-        browser.press_in(&incident.entry(), "Evidence");
+    }
+    for incident in incidents {
+        browser.press_in(&incident.subject_entry(), "Evidence");
         for (selector, text) in evidence(incident) {
             browser.wait_for_text(selector, text);
         }
-        assert!(
-            browser.has(r#"//div[@class="marks"]//*[name()="rect"]"#),
-            "{incident:?} is not marked on its charts"
-        );
+        wait("a mark on the charts", || {
+            browser.has(r#"//div[@class="marks"]//*[name()="rect"]"#).then_some(())
+        });
         browser.open("/");
     }
     browser

@@ -77,13 +77,20 @@ impl Incident {
         Duration::from_secs(if self == Self::MetadataStorm { 120 } else { 60 })
     }
 
-    /// Returns the XPath of the incident's entry on the dashboard.
+    /// Returns the XPath of the dashboard's entry that names the whole cause.
     pub fn entry(self) -> String {
-        let [first, second] = self.cause();
-        format!(
-            r#"//ul[@id="incidents"]/li[.//p[@class="cause"][contains(., "{first}")][contains(., "{second}")]]"#
-        )
+        entry_with(&self.cause())
     }
+
+    /// Like [`Self::entry`], but still matches when the incident has progressed.
+    pub fn subject_entry(self) -> String {
+        entry_with(&self.cause()[..1])
+    }
+}
+
+fn entry_with(texts: &[&str]) -> String {
+    let conditions: Vec<_> = texts.iter().map(|text| format!(r#"[contains(., "{text}")]"#)).collect();
+    format!(r#"//ul[@id="incidents"]/li[.//p[@class="cause"]{}]"#, conditions.concat())
 }
 
 /// Turns a device mapper device into a logical volume on a RAID 6 whose disk `sdc` has failed.
