@@ -114,10 +114,12 @@ async fn open_pages(page: &WebUi) {
     let begun = Instant::now();
     let before = ticks();
     let mut tasks = tokio::task::JoinSet::new();
+    // A form gets no live updates.
+    let live_pages: Vec<_> = PAGES.iter().filter(|(name, _)| *name != "new-file-system").collect();
     for number in 0..200 {
         let mut client = Client::of(page).await;
         let path = if number < 150 {
-            PAGES[number % PAGES.len()].1.to_owned()
+            live_pages[number % live_pages.len()].1.to_owned()
         } else {
             format!("/target?name=scratch-OST{number:04x}")
         };

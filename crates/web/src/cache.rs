@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 // The whole cache is cleared when it reaches either limit. Most entries are outdated by then.
 const MAX_ENTRIES: usize = 2000;
-const MAX_BYTES: usize = 32 << 20;
+const MAX_BYTES: usize = 16 << 20;
 
 pub struct Cache<K, V>(Mutex<Entries<K, V>>);
 

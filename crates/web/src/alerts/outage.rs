@@ -74,7 +74,10 @@ fn failover_progress(outage: &Outage<'_>) -> String {
         };
         let name = target.name();
         let progress = recovery_progress(recovery);
-        return format!("Failover succeeded: {name} is in recovery on {}{progress}.{others}", target.server);
+        return format!(
+            "Failover succeeded: {name} is in recovery on {}{progress}.{others} Clients wait until recovery ends.",
+            target.server
+        );
     }
     if running.is_empty() {
         return String::new();

@@ -11,7 +11,7 @@ use maud::{Markup, html};
 
 use crate::address::Address;
 use crate::history::Grid;
-use crate::metrics::Aggregation;
+use crate::metrics::{Aggregation, Metric};
 use crate::time::{self, DAY, HOUR};
 use crate::units::Unit;
 use crate::widget::{Chart, Group, Widget};
@@ -29,7 +29,8 @@ struct Series<'a> {
     /// A color of the style sheet.
     color: usize,
     values: &'a [f32],
-    mean: f32,
+    /// The value by which series are ranked, and which a bar shows.
+    summary: f32,
 }
 
 impl Series<'_> {
@@ -56,7 +57,7 @@ pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> M
     let mut all = series(widget, groups);
     let count = all.len();
     if count > MAX_SERIES || widget.chart == Chart::Bars {
-        all.sort_by(|one, other| other.mean.total_cmp(&one.mean));
+        all.sort_by(|one, other| other.summary.total_cmp(&one.summary));
     }
     // In a stacked chart, combine the remaining series into one, so that the stack still shows the true
     // total.
@@ -71,7 +72,7 @@ pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> M
             group: "",
             color: GRAY,
             values: &others,
-            mean: 0.0,
+            summary: 0.0,
         });
     }
     html! {
@@ -109,12 +110,22 @@ fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
                 group: &group.name,
                 color: position.unwrap_or(column) % MAX_SERIES,
                 values,
-                mean: Aggregation::Mean.of(values.iter().copied()),
+                summary: summary(metric, values),
             });
         }
     }
-    all.retain(|series| !series.mean.is_nan());
+    all.retain(|series| !series.summary.is_nan());
     all
+}
+
+/// Returns the latest value of a fill level, so that a target that has just filled up ranks first. Returns the
+/// mean of other metrics.
+fn summary(metric: &Metric, values: &[f32]) -> f32 {
+    if matches!(metric.name, "used" | "space" | "objects" | "files" | "mdt_space" | "inodes") {
+        values.iter().copied().rfind(|value| !value.is_nan()).unwrap_or(f32::NAN)
+    } else {
+        Aggregation::Mean.of(values.iter().copied())
+    }
 }
 
 /// Renders named series as stacked areas.
@@ -128,20 +139,20 @@ pub fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Markup 
         name: name.clone(),
         group: "",
         values,
-        mean: 0.0,
+        summary: 0.0,
     });
     line::chart(&all.collect::<Vec<_>>(), unit, grid, true)
 }
 
 fn bars(all: &[Series<'_>], unit: Unit, page: &Address) -> Markup {
-    let top = unit.round_up(Aggregation::Max.of(all.iter().map(|series| series.mean)));
+    let top = unit.round_up(Aggregation::Max.of(all.iter().map(|series| series.summary)));
     html! {
         table.bars {
             @for series in all {
                 tr {
                     th { a href=(page.with("name", series.group)) { (series.name) } }
-                    td { progress value=(series.mean) max=(top) aria-hidden="true" {} }
-                    td.number { (unit.show(series.mean)) }
+                    td { progress value=(series.summary) max=(top) aria-hidden="true" {} }
+                    td.number { (unit.show(series.summary)) }
                 }
             }
         }

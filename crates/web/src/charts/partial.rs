@@ -19,7 +19,7 @@ pub fn marker(chart: Chart, groups: &[Group], grid: &Grid) -> Markup {
     let share = |points: usize| percent(points as f32 / grid.points as f32);
     html! {
         p.note {
-            span.badge.warning { "partial" } " Data of some targets is missing "
+            span.badge.warning { "partial" } " Some targets sent no metrics "
             @if spans.len() > 1 { "in " (spans.len()) " periods, last " }
             "from " (format_time(grid.time(last.start)))
             @if last.end < grid.points { " to " (format_time(grid.time(last.end))) } "."

@@ -241,7 +241,8 @@ fn a_failover_is_one_incident_with_a_timeline() {
     let [crashed, fenced] = [102, 113].map(|at| time_of_day(at, 120));
     let expected = format!(
         "the server stopped responding at {crashed} and was fenced (powered off) at {fenced}. \
-         Failover succeeded: a-MDT0000 is in recovery on y, 3 of 5 clients, about 20 s left."
+         Failover succeeded: a-MDT0000 is in recovery on y, 3 of 5 clients, about 20 s left. \
+         Clients wait until recovery ends."
     );
     assert_eq!(alerts.cause.text, expected);
 

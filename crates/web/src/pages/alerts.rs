@@ -8,6 +8,7 @@ use super::{Page, View};
 use crate::address::Address;
 use crate::alerts::{Alert, severity_name};
 use crate::auth::{Role, User};
+use crate::events::Subsystem;
 use crate::time::{DAY, HOUR, format_time};
 
 /// Maximum number of alerts shown at the top of other pages.
@@ -102,14 +103,14 @@ pub fn logs_button(alert: &Alert) -> Markup {
 }
 
 pub fn headline(alert: &Alert) -> Markup {
-    html! { a href=(alert.page) { (alert.subject) } ": " (alert.text) }
+    html! { @if alert.part == Subsystem::Hsm { "HSM of " } a href=(alert.page) { (alert.subject) } ": " (alert.text) }
 }
 
 pub fn advice(alert: &Alert, role: Role) -> Markup {
     html! {
         div.note {
             (alert.advice) " "
-            @if let Some(command) = &alert.command { code { (command) } " " }
+            @if let Some(command) = &alert.command { @if alert.advice.is_empty() { "Suggested command: " } code { (command) } " " }
             @if let Some((action, _)) = alert.action.as_ref().filter(|(_, needs)| role >= *needs) {
                 a.button href=(action) aria-label=[alert.command.as_ref().map(|command| format!("Run {command}"))] { "Run…" }
             }

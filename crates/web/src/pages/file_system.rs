@@ -93,7 +93,7 @@ fn partial<'a>(
     html! {
         @if current < all {
             br; span title={ "Only " (current) " of " (all) " targets have current data." } {
-                (badge("warning", format!("partial: {current} of {all}")))
+                (badge("warning", format!("partial: {current} of {all} targets")))
             }
         }
     }

@@ -55,7 +55,7 @@ fn unreadable_values_make_sums_partial() {
     ]);
     page.wait_for_text("/", "partial: 3 of 4");
     assert!(!page.get("/alerts.csv").contains("space usage"));
-    page.wait_for_text("/widget?figure=used", "Data of some targets is missing");
+    page.wait_for_text("/widget?figure=used", "Some targets sent no metrics");
     page.wait_for_all("/quotas?type=group", &["Only 4 of 5 targets", ">78.0 TiB<"]);
 
     // Space is summed over all targets, but the objects on OSTs are not files.

@@ -37,6 +37,7 @@ fn the_dashboard_names_the_causes_of_outages() {
             "a stall has the highest impact"
         );
 
+        browser.wait_for_text(".bars tr:first-child", "scratch-OST0009");
         browser.wait_for_text("#incidents", "testfs0-MDT0001 is serving clients on mds1");
         browser.press_in(r#"//li[contains(., "mds2: the server")]"#, "Acknowledge…");
         browser.press("Acknowledge");

@@ -106,7 +106,7 @@ fn summary(view: &View<'_>, incident: &Incident) -> Markup {
         }
         (advice(&alerts.cause, view.role))
         p.note {
-            "Since " (time_of_day(incident.record.began, view.site.recorded)) "."
+            "Since " (time_of_day(incident.record.began, view.site.recorded)) ", for " (duration(view, &incident.record)) "."
             @if alerts.effects.len() > effects.len() { " This incident has " (alerts.effects.len() + 1) " alerts." }
         }
     }
