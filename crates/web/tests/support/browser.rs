@@ -238,8 +238,8 @@ impl Browser {
     /// screen and a dark phone screen. The page gets no live updates afterwards.
     pub fn accessibility_problems(&self) -> Vec<String> {
         let axe = Programs::find_ha().path("../axe-core/node_modules/axe-core/axe.min.js");
-        let axe =
-            std::fs::read_to_string(axe).expect("axe-core is missing: run tests/run.sh, which installs it");
+        let axe = std::fs::read_to_string(axe)
+            .unwrap_or_else(|error| panic!("cannot read axe-core: {error}; tests/run.sh installs it"));
         self.devtools("Runtime.evaluate", json!({"expression": axe}));
         let mut problems = Vec::new();
         for (width, scheme) in [(380, "dark"), (1440, "light")] {
