@@ -362,8 +362,9 @@ fn an_unmanaged_mounted_file_system_is_offered_for_import() {
     site.make_directory("h0", "/mnt/mdt");
     site.run("h0", &format!("mount -t lustre {} /mnt/mdt", disk.path));
     let listed = pair.page.wait_for_text("/configure", "not imported");
+    let rows = between(&listed, "<tbody>", "</tbody>");
     let import =
-        between(between(&listed, "<td class=\"actions\">", "</td>"), "href=\"", "\"").replace("&amp;", "&");
+        between(between(rows, "<td class=\"actions\">", "</td>"), "href=\"", "\"").replace("&amp;", "&");
     assert_contains(&pair.page.get(&import), &["ctool fs import old", &disk.serial, "/mnt/mdt"]);
     let viewer = pair.page.user("add other --token --role viewer");
     assert_contains(&pair.page.request(&import, &["--oauth2-bearer", &viewer]), &["HTTP/2 403"]);
