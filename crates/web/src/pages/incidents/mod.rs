@@ -10,7 +10,7 @@ use super::{Page, View};
 use crate::alerts::{Fault, severity_name};
 use crate::auth::{Role, User};
 use crate::incidents::{Incident, IncidentId, Record};
-use crate::time::{format_time, span, time_of_day};
+use crate::time::{format_time, now, span, time_of_day};
 
 const MAX_INCIDENTS_ON_DASHBOARD: usize = 4;
 const MAX_EFFECTS_IN_SUMMARY: usize = 2;
@@ -45,7 +45,7 @@ pub fn all(view: &View<'_>) -> Option<Page> {
         (view.table("Incident history", &["Incident", "Began", "#Duration", "Cause"]).of(past, |record| text(record), |record| html! {
             th { a href=(record.address()) { "Incident " (record.id) } }
             td.name { (format_time(record.began)) }
-            td.number { (duration(view, record)) }
+            td.number { (duration(record)) }
             td.text { (past_cause(record)) }
         }))
     };
@@ -63,7 +63,7 @@ pub fn one(view: &View<'_>) -> Option<Page> {
                 p.row { (acknowledge_button(view, incident)) }
             } @else {
                 p {
-                    @if record.ended.is_some() { (badge("ok", format!("ended after {}", duration(view, record)))) }
+                    @if record.ended.is_some() { (badge("ok", format!("ended after {}", duration(record)))) }
                     (past_cause(record))
                 }
             }
@@ -106,7 +106,7 @@ fn summary(view: &View<'_>, incident: &Incident) -> Markup {
         }
         (advice(&alerts.cause, view.role))
         p.note {
-            "Since " (time_of_day(incident.record.began, view.site.recorded)) ", for " (duration(view, &incident.record)) "."
+            "Since " (time_of_day(incident.record.began, view.site.recorded)) ", for " (duration(&incident.record)) "."
             @if alerts.effects.len() > effects.len() { " This incident has " (alerts.effects.len() + 1) " alerts." }
         }
     }
@@ -137,8 +137,8 @@ fn past_cause(record: &Record) -> Markup {
     }
 }
 
-fn duration(view: &View<'_>, record: &Record) -> String {
-    span(record.ended.unwrap_or(view.site.recorded).saturating_sub(record.began))
+fn duration(record: &Record) -> String {
+    span(record.ended.unwrap_or_else(now).saturating_sub(record.began))
 }
 
 fn text(record: &Record) -> String {
