@@ -14,7 +14,6 @@ Version:        %{coordinatool_version}
 Release:        1%{?dist}
 Summary:        Lustre HSM coordinator, and HA manager for Lustre servers
 License:        MIT OR Apache-2.0
-URL:            https://github.com/coordinatool/coordinatool
 Source0:        coordinatool-%{version}.tar.gz
 BuildRequires:  gcc
 # Rust 1.88 or later comes from rustup.
