@@ -3,8 +3,6 @@
 //! `LUSTRE_INCLUDE` selects the headers. Use Lustre's own, or the minimal substitutes in `tests/include` to
 //! test the generator on a host without Lustre.
 
-#![cfg(feature = "bindgen")]
-
 use std::mem::{align_of, offset_of, size_of};
 
 use lustreapi_sys::{abi, system};

@@ -1,12 +1,12 @@
-//! Checks this crate's layouts against the C compiler's, if Lustre's headers are installed.
+//! Checks this crate's layouts against the C compiler's.
 //!
+//! This test is built only with the feature `bindgen`, whose build script fails if the headers are missing.
 //! Set `LUSTRE_INCLUDE` to use a directory other than `/usr/include`, such as `include/uapi` in a Lustre
 //! source tree.
 
 #![allow(clippy::expect_used)]
 
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::mem::offset_of;
 use std::path::PathBuf;
 use std::process::Command;
@@ -29,22 +29,11 @@ macro_rules! compare {
     }};
 }
 
-fn skip(reason: &str) {
-    eprintln!("skipped: {reason}");
-    if let Some(log) = std::env::var_os("COORDINATOOL_SKIP_LOG") {
-        let log = std::fs::OpenOptions::new().append(true).create(true).open(log);
-        let line = format!("layouts_agree_with_the_installed_headers\t{reason}\n");
-        log.and_then(|mut log| log.write_all(line.as_bytes())).expect("cannot write the skip log");
-    }
-}
-
 #[test]
 fn layouts_agree_with_the_installed_headers() {
     let include =
         std::env::var_os("LUSTRE_INCLUDE").map_or_else(|| PathBuf::from("/usr/include"), PathBuf::from);
-    if !include.join("linux/lustre/lustre_user.h").exists() {
-        return skip("no Lustre headers are installed");
-    }
+
     let mut c = String::new();
     let mut ours = String::new();
     compare!(c, ours, lu_fid: f_seq, f_oid, f_ver);
@@ -64,6 +53,7 @@ fn layouts_agree_with_the_installed_headers() {
         hui_mode, hui_archive_id);
     compare!(c, ours, kuc_hdr: kuc_magic, kuc_transport, kuc_flags, kuc_msgtype, kuc_msglen);
     compare!(c, ours, lustre_kernelcomm: lk_wfd, lk_rfd, lk_uid, lk_group, lk_data_count, lk_flags);
+
     let program = format!(
         "#include <stddef.h>\n#include <stdio.h>\n#include <stdbool.h>\n#include <linux/lustre/lustre_user.h>\n\
          #include <linux/lustre/lustre_kernelcomm.h>\nint main(void)\n{{\n{c}return 0;\n}}\n"
@@ -73,10 +63,12 @@ fn layouts_agree_with_the_installed_headers() {
     let source = dir.join("layouts.c");
     let binary = dir.join("layouts");
     std::fs::write(&source, program).expect("cannot write the C program");
+
     let built =
         Command::new("cc").arg("-w").arg("-I").arg(&include).arg("-o").arg(&binary).arg(&source).status();
     let printed = built.ok().filter(|status| status.success()).map(|_| Command::new(&binary).output());
     std::fs::remove_dir_all(&dir).expect("cannot remove the temporary directory");
+
     let output = printed
         .expect("cannot compile the C program with Lustre's headers")
         .expect("cannot run the C program");
