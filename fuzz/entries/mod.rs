@@ -21,6 +21,7 @@ pub mod operators;
 pub mod parameters;
 pub mod policy_index;
 pub mod policy_rules;
+pub mod redis_replies;
 pub mod s3;
 pub mod settings;
 pub mod store;
@@ -78,7 +79,7 @@ pub const TARGETS: &[Target] = &[
     ("deleted_journal", policy_index::journal),
     ("postgres_url", policy_index::url),
     ("redis_url", store::redis_url),
-    ("redis_answers", store::redis_answers),
+    ("redis_answers", redis_replies::answers),
     ("locator_answer", operators::locator),
     ("api_selection", operators::selection),
     ("client_words", operators::words),

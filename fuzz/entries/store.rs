@@ -173,28 +173,3 @@ pub fn store_frames(data: &[u8]) {
 pub fn spill_frames(data: &[u8]) {
     redis_spill(&frames(data));
 }
-
-/// Checks that the `redis` crate's parser terminates without a panic, however the input is split. Its results
-/// for malformed input depend on the split.
-#[allow(deprecated)]
-pub fn redis_answers(data: &[u8]) {
-    use coordinatool_hsm_store::redis::released::read_all;
-
-    /// A reader that returns only a few bytes per call.
-    struct Parts<'a>(&'a [u8], usize);
-
-    impl std::io::Read for Parts<'_> {
-        fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-            let count = self.1.min(self.0.len()).min(buffer.len());
-            buffer[..count].copy_from_slice(&self.0[..count]);
-            self.0 = &self.0[count..];
-            Ok(count)
-        }
-    }
-
-    let whole = read_all(data);
-    // Each value, including a nested one, consumes at least one byte.
-    assert!(whole.len() <= data.len());
-    let part = 1 + data.len() % 7;
-    assert!(read_all(Parts(data, part)).len() <= data.len());
-}

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| entries::store::redis_answers(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| entries::redis_replies::answers(data));
