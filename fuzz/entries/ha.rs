@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use coordinatool_cli_ha::draft::{Draft, Host, render};
 use coordinatool_cli_ha::import::{openmosix, translate_pacemaker};
 use coordinatool_ha_core::election::readiness::Published;
@@ -131,16 +133,31 @@ pub fn records(data: &[u8]) {
     }
 }
 
-/// Checks that the values decoded from an etcd response are never larger than the response.
+/// Checks that each decoded key, value and token is a whole string of the etcd response, and that a token is
+/// valid in an HTTP header.
 pub fn etcd(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
     if let Ok(answer) = gateway::decode("", data) {
-        assert!(answer.values.values().map(Vec::len).sum::<usize>() <= data.len());
-        assert!(Published::decode(&answer).standbys.len() <= answer.values.len());
+        for (key, value) in &answer.values {
+            assert_has_json_string(&text, &BASE64.encode(key));
+            // etcd omits an empty value.
+            if !value.is_empty() {
+                assert_has_json_string(&text, &BASE64.encode(value));
+            }
+        }
+        Published::decode(&answer);
     }
+
     if let Ok(token) = authentication::decode(data) {
-        assert!(token.len() <= data.len() && !token.contains(['\r', '\n']));
+        assert_has_json_string(&text, &token);
+        assert!(!token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()), "{token:?}");
     }
-    gateway::quota_used(&String::from_utf8_lossy(data));
+    gateway::quota_used(&text);
+}
+
+/// Accepts any JSON text with escapes, because it can spell the string in other ways.
+fn assert_has_json_string(json: &str, string: &str) {
+    assert!(json.contains('\\') || json.contains(&format!("\"{string}\"")), "{string:?} is not in {json}");
 }
 
 /// Checks that imported commands reach the configuration unchanged. The input is a hactl, an empty line and a

@@ -13,18 +13,42 @@ use coordinatool_cli::files::list;
 use coordinatool_cli::files::list::Entry;
 use coordinatool_cli::queue::{ITEMS, Queuer, Summary};
 use coordinatool_hsm_core::ops::{Cookie, FidText, Select};
+use coordinatool_hsm_core::{Located, Location};
 use coordinatool_hsm_daemon::locator::lines;
 use coordinatool_hsm_protocol::message::{Ehlo, Message};
 use coordinatool_hsm_protocol::wire::{Decoder, Limits, parse_message};
+use serde_json::json;
 
-/// Parses locator output as lines and as JSON. Each record must yield at most one location or one error.
+/// Checks that each line of locator output yields one location or one error, whatever the other lines are,
+/// and that locations survive a round trip through the JSON format.
 pub fn locator(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    let (answers, bad) = lines::read(&text);
-    assert!(answers.len() + bad.len() <= text.lines().count());
-    if let Ok((answers, bad)) = lines::read_json(data) {
-        assert!(answers.len() + bad.len() <= data.len());
+    let mut expected_answers = lines::Answers::new();
+    let mut expected_error_count = 0;
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let (answers, errors) = lines::read(line);
+        assert_eq!(answers.len() + errors.len(), 1, "{line:?}");
+        expected_answers.extend(answers);
+        expected_error_count += errors.len();
     }
+
+    let (answers, errors) = lines::read(&text);
+    assert_eq!((&answers, errors.len()), (&expected_answers, expected_error_count));
+
+    assert_json_round_trip(&answers);
+    if let Ok((answers, _)) = lines::read_json(data) {
+        assert_json_round_trip(&answers);
+    }
+}
+
+fn assert_json_round_trip(answers: &lines::Answers) {
+    let mut locations = Vec::new();
+    for (fid, answer) in answers {
+        let Located::At(Location { tape, host, position }) = answer else { panic!("{fid} has no location") };
+        locations.push(json!({ "fid": fid.to_string(), "tape": tape, "host": host, "position": position }));
+    }
+    let response = json!({ "locations": locations }).to_string();
+    assert_eq!(lines::read_json(response.as_bytes()).unwrap(), (answers.clone(), Vec::new()));
 }
 
 /// Checks that a file list preserves NUL-separated names, and each line that names an existing file.

@@ -8,10 +8,8 @@ use coordinatool_ha_model::file_system::{clients, llog, nids};
 /// become an `lctl` option or a path outside Lustre's directories.
 pub fn logs(data: &[u8]) {
     let text = String::from_utf8_lossy(data).into_owned();
-    assert!(llog::targets(&text).len() <= text.lines().count());
-    assert!(clients::nids(&text).len() <= text.lines().count());
-    assert!(llog::active_records(&text).lines().count() <= text.lines().count());
-    assert!(nids::other_mounts(&text, &["testfs0-MDT0000"]).len() <= text.lines().count());
+    check_extracted_names(&text);
+
     let version = logs::version(&text).unwrap_or((2, 17));
     let read = logs::wanted("testfs0", version, &text).into_iter().take(2).map(|log| (log, text.clone()));
     let logs = Logs::read("testfs0", version, &read.collect::<Vec<_>>());
@@ -34,4 +32,27 @@ pub fn logs(data: &[u8]) {
             assert!(["-P", "-d", "--device"].contains(&word.as_str()), "{word}");
         }
     }
+}
+
+/// Checks that the parsers return only what the text contains, in the right context.
+fn check_extracted_names(text: &str) {
+    for (target, target_nids) in llog::targets(text) {
+        assert!(text.contains(&format!("UUID: {target}_UUID")), "{target:?}");
+        assert!(target_nids.iter().all(|nid| text.contains(&format!("nid: {nid}"))), "{target_nids:?}");
+    }
+    for nid in clients::nids(text) {
+        assert!(text.contains(&format!(".exports.{nid}.uuid=")), "{nid:?}");
+    }
+
+    // The active records are lines of the log in their original order.
+    let mut remaining_lines = text.lines();
+    for record in llog::active_records(text).split_terminator('\n') {
+        assert!(remaining_lines.any(|line| line == record), "{record:?}");
+    }
+
+    // Naming a target as our own hides that target and nothing else.
+    let own_label = "testfs0-MDT0000";
+    let mut expected_mounts = nids::other_mounts(text, &[]);
+    expected_mounts.retain(|mount| mount != own_label);
+    assert_eq!(nids::other_mounts(text, &[own_label]), expected_mounts);
 }

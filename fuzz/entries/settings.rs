@@ -121,13 +121,18 @@ pub fn key(data: &[u8]) {
     }
 }
 
-/// Checks that parsing an untrusted peer certificate terminates and that the output is bounded by the input
-/// size.
+/// Checks that an untrusted peer certificate yields only names and a role that it contains, and that the names
+/// are in lower case.
 pub fn certificate(data: &[u8]) {
-    if let Ok(peer) = Peer::of(data) {
-        let shown = format!("{peer:?}");
-        assert!(shown.len() < 1024 + 40 * data.len());
+    let Ok(peer) = Peer::of(data) else { return };
+    let text = String::from_utf8_lossy(data);
+    if let Some(role) = peer.role {
+        assert!(peer.is_ours && text.contains(role.uri()), "{peer:?}");
     }
+
+    let lower_case_text = text.to_ascii_lowercase();
+    assert!(peer.names.iter().all(|name| lower_case_text.contains(name)), "{peer:?}");
+    assert!(peer.dns_names.is_subset(&peer.names), "{peer:?}");
 }
 
 /// Uses the input as the CA, certificate and key file. It must be accepted, or rejected with a single line
