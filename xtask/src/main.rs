@@ -3,6 +3,7 @@
 mod architecture;
 mod args;
 mod ci;
+mod conda;
 mod debian;
 mod features;
 mod fuzz;

@@ -1,23 +1,15 @@
 //! Installs the S3 server for the tests. Debian 12 has none that runs without a Ceph cluster.
 
-use crate::process::{CommandExt, command, is_installed};
-use crate::{Result, workspace};
+use crate::Result;
+use crate::conda::{self, Tool};
 
-/// Installs MinIO from conda-forge into `target/tools`, where the test harness finds it.
+const MINIO: Tool = Tool { program: "minio", package: "minio-server", version: "2025.01.20.14.49.07" };
+
+/// Installs MinIO into `target/tools`, where the test harness finds it. If that fails, the other tests can
+/// still run, and the S3 tests report themselves as skipped.
 pub fn install() -> Result {
-    let prefix = std::path::absolute(workspace::target_directory().join("tools"))?;
-    if is_installed("minio") || prefix.join("bin/minio").exists() {
-        return Ok(());
+    if let Err(error) = conda::install(&[MINIO]) {
+        eprintln!("warning: the S3 tests will be skipped: {error}");
     }
-    let Some(installer) = ["micromamba", "mamba", "conda"].into_iter().find(|name| is_installed(name)) else {
-        println!("The S3 tests will be skipped. To run them, install minio or micromamba.");
-        return Ok(());
-    };
-    println!("Installing minio-server ...");
-    command(installer)
-        .args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"])
-        .arg(prefix)
-        .arg("minio-server")
-        .read()
-        .map(drop)
+    Ok(())
 }
