@@ -5,6 +5,7 @@ mod args;
 mod ci;
 mod conda;
 mod debian;
+mod deny;
 mod features;
 mod fuzz;
 mod man;
@@ -48,6 +49,7 @@ Usage: cargo xtask COMMAND
                              Run the fuzz targets under libFuzzer, for 60 seconds each by default
 
   architecture               Check the dependency rules between the crates
+  deny                       Check the licenses, sources and security advisories of the dependencies
   features                   Check that each feature builds alone
   man                        Regenerate the commands and options in the man pages
   shellcheck                 Check all shell scripts
@@ -75,6 +77,7 @@ fn run() -> Result {
     match command.as_str() {
         "architecture" => args.finish().and_then(|()| architecture::run()),
         "ci" => ci::run(args),
+        "deny" => args.finish().and_then(|()| deny::run()),
         "features" => args.finish().and_then(|()| features::run()),
         "fuzz" => fuzz::run(args),
         "man" => args.finish().and_then(|()| man::run()),
