@@ -1,5 +1,6 @@
 //! Runs the project's tests, simulators and checks. `docs/dev/testing.md` describes them.
 
+mod actionlint;
 mod architecture;
 mod args;
 mod ci;
@@ -48,6 +49,7 @@ Usage: cargo xtask COMMAND
   fuzz [--seconds N] [TARGET...]
                              Run the fuzz targets under libFuzzer, for 60 seconds each by default
 
+  actionlint                 Check the GitHub Actions workflows
   architecture               Check the dependency rules between the crates
   deny                       Check the licenses, sources and security advisories of the dependencies
   features                   Check that each feature builds alone
@@ -75,6 +77,7 @@ fn run() -> Result {
     }
     std::env::set_current_dir(workspace::root())?;
     match command.as_str() {
+        "actionlint" => args.finish().and_then(|()| actionlint::run()),
         "architecture" => args.finish().and_then(|()| architecture::run()),
         "ci" => ci::run(args),
         "deny" => args.finish().and_then(|()| deny::run()),
