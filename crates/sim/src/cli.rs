@@ -9,6 +9,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::coverage::Coverage;
 use super::hsm::{self, Options, Report};
 use super::seeds::Seeds;
 use super::{failover, ha, policy};
@@ -98,7 +99,9 @@ pub fn main() -> ExitCode {
                 show_logs();
             }
             let run = args.seeds();
-            let results = run.run(|seed| check_seed(seed, trace, args.is_run_once(seed)));
+            let results = run.run(|seed| {
+                with_coverage(hsm::Check::take_coverage, || check_seed(seed, trace, args.is_run_once(seed)))
+            });
             print_results("hsm", MIN_SEEDS_FOR_COVERAGE, &run, &results, |results| {
                 let mut total = Report::default();
                 results.for_each(|report| total.add(report));
@@ -110,7 +113,11 @@ pub fn main() -> ExitCode {
                 show_logs();
             }
             let run = args.seeds();
-            let results = run.run(|seed| check_failover_seed(seed, args.trace, args.is_run_once(seed)));
+            let results = run.run(|seed| {
+                with_coverage(failover::Check::take_coverage, || {
+                    check_failover_seed(seed, args.trace, args.is_run_once(seed))
+                })
+            });
             print_results("failover", MIN_FAILOVER_SEEDS_FOR_COVERAGE, &run, &results, |results| {
                 let mut total = failover::Report::default();
                 results.for_each(|report| total.add(report));
@@ -120,7 +127,9 @@ pub fn main() -> ExitCode {
         Simulator::Ha(args) => {
             let trace = args.trace;
             let run = args.seeds();
-            let results = run.run(|seed| check_ha_seed(seed, trace, args.is_run_once(seed)));
+            let results = run.run(|seed| {
+                with_coverage(ha::Check::take_coverage, || check_ha_seed(seed, trace, args.is_run_once(seed)))
+            });
             print_results("ha", MIN_SEEDS_FOR_COVERAGE, &run, &results, |results| {
                 let mut total = ha::Report::default();
                 results.for_each(|report| total.add(report));
@@ -129,7 +138,11 @@ pub fn main() -> ExitCode {
         }
         Simulator::Jobs(args) => {
             let run = args.seeds();
-            let results = run.run(|seed| check_jobs_seed(seed, args.trace, args.is_run_once(seed)));
+            let results = run.run(|seed| {
+                with_coverage(ha::jobs::Check::take_coverage, || {
+                    check_jobs_seed(seed, args.trace, args.is_run_once(seed))
+                })
+            });
             print_results("jobs", MIN_JOBS_SEEDS_FOR_COVERAGE, &run, &results, |results| {
                 let mut total = ha::jobs::Report::default();
                 results.for_each(|report| total.add(report));
@@ -141,7 +154,11 @@ pub fn main() -> ExitCode {
                 show_logs();
             }
             let run = args.seeds();
-            let results = run.run(|seed| check_policy_seed(seed, args.trace, args.is_run_once(seed)));
+            let results = run.run(|seed| {
+                with_coverage(policy::Check::take_coverage, || {
+                    check_policy_seed(seed, args.trace, args.is_run_once(seed))
+                })
+            });
             print_results("policy", MIN_POLICY_SEEDS_FOR_COVERAGE, &run, &results, |results| {
                 let mut total = policy::Report::default();
                 results.for_each(|report| total.add(report));
@@ -161,7 +178,17 @@ fn show_logs() {
 }
 
 /// A seed and the result of its run.
-type Outcome<R> = (u64, Result<R, String>);
+type Outcome<R> = (u64, Result<(R, Coverage), String>);
+
+/// Runs one seed, and adds the counts of its checks to the result.
+fn with_coverage<R>(
+    take_coverage: fn() -> Coverage,
+    run: impl FnOnce() -> Result<R, String>,
+) -> Result<(R, Coverage), String> {
+    let result = run();
+    let coverage = take_coverage();
+    Ok((result?, coverage))
+}
 
 /// Prints the failures and the combined report, and returns the exit code.
 ///
@@ -182,8 +209,18 @@ fn print_results<R>(
             eprintln!("to reproduce: coordinatool-sim {name} --seeds 1 --seed {seed} --trace");
         }
     }
-    let (text, unexercised) = sum(&mut results.iter().filter_map(|(_, result)| result.as_ref().ok()));
-    let _ = write!(std::io::stdout().lock(), "{} seeds\n{text}", results.len());
+
+    let passed = results.iter().filter_map(|(_, result)| result.as_ref().ok());
+    let (text, unexercised) = sum(&mut passed.clone().map(|(report, _)| report));
+    let mut coverage = Coverage::default();
+    passed.for_each(|(_, counts)| coverage.add(counts));
+    let _ = write!(std::io::stdout().lock(), "{} seeds\n{coverage}{text}", results.len());
+
+    let unreached = coverage.unreached();
+    if run.count >= min_seeds && !failed && !unreached.is_empty() {
+        eprintln!("the checker is broken, because these checks were never made: {}", unreached.join(", "));
+        failed = true;
+    }
     if run.count >= min_seeds && !failed && !unexercised.is_empty() {
         eprintln!(
             "the simulator is broken, because these faults never had an effect: {}",

@@ -10,6 +10,7 @@
 //! has the stable names.
 
 pub mod cli;
+pub mod coverage;
 pub mod failover;
 pub mod ha;
 pub mod hsm;

@@ -4,6 +4,7 @@
 //! redis store are models, and each model names the files that it follows.
 
 mod checker;
+mod checks;
 mod daemon;
 mod duplicates;
 mod faults;
@@ -17,6 +18,7 @@ mod store;
 mod term;
 mod world;
 
+pub(crate) use checks::Check;
 pub use report::Report;
 
 /// Runs one seed until all requests have completed. `trace` prints every event.
@@ -24,5 +26,7 @@ pub use report::Report;
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
-    world::World::new(seed, trace).run()
+    let report = world::World::new(seed, trace).run()?;
+    Check::AllWorkCompletes.reached();
+    Ok(report)
 }

@@ -6,6 +6,7 @@
 
 mod agents;
 mod checker;
+mod checks;
 mod clock;
 mod convergence;
 mod device_names;
@@ -26,6 +27,7 @@ mod script_faults;
 mod scripts;
 mod world;
 
+pub(crate) use checks::Check;
 pub use report::Report;
 
 /// Runs one seed until the cluster has recovered from the last fault. `trace` prints every event.

@@ -303,6 +303,7 @@ impl World {
                 return Err(format!("after {:.3} s: {why}", self.now as f64 / 1e9));
             }
             if self.faults_over && self.has_converged() {
+                super::Check::ClusterRecovers.reached();
                 break;
             }
             if self.faults_over && self.now > self.faults_over_since + RECOVERY_TIMEOUT_NS {

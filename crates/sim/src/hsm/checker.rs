@@ -95,6 +95,7 @@ impl World {
 
     /// Checks the result of the run against the MDTs' ledger and the state of the files.
     pub(super) fn check_final_state(&mut self) -> Result<(), String> {
+        super::Check::AllWorkCompletes.reached();
         for entry in self.fs.ledger() {
             self.report.requests += 1;
             let forgotten = self.forgotten.contains(&(entry.mdt, entry.cookie));

@@ -2,6 +2,7 @@
 
 mod archives;
 mod checker;
+mod checks;
 mod copytool;
 mod daemon;
 mod data_safety;
@@ -26,6 +27,7 @@ mod timeouts;
 mod users;
 mod world;
 
+pub(crate) use checks::Check;
 pub(crate) use copytool::{end_of, start_of};
 pub use report::Report;
 pub(crate) use service::{answer_of, mdt_call};

@@ -7,6 +7,7 @@ mod actions;
 mod archives;
 mod changelog;
 mod checker;
+mod checks;
 mod coordinator;
 mod database;
 mod faults;
@@ -21,6 +22,7 @@ mod users;
 mod workers;
 mod world;
 
+pub(crate) use checks::Check;
 pub use report::Report;
 
 /// Runs one seed with faults, and then without them until all due work is done. `trace` prints every event.

@@ -96,6 +96,7 @@ impl World {
     pub(super) fn check_wipe(&mut self, disk: usize) {
         let found = &self.jobs.disks[disk];
         self.jobs.report.reformats += u64::from(found.label.is_some());
+        super::Check::FormatDestroysNoData.reached();
         if found.has_data {
             self.fail(format!("disk s{disk} is formatted although it holds data: {:?}", found.label));
         }

@@ -4,6 +4,7 @@
 //! It runs inside the HA simulator, whose checks apply as well.
 
 mod checker;
+mod checks;
 mod disks;
 mod incidents;
 mod operator;
@@ -15,6 +16,7 @@ mod tasks;
 
 use std::collections::BTreeMap;
 
+pub(crate) use checks::Check;
 use coordinatool_ha_model::file_system::format::FormatIntent;
 pub use report::Report;
 pub(super) use targeted_faults::TargetedFault;

@@ -35,6 +35,7 @@ impl Site {
 
     pub fn check_convergence(&mut self) -> Result<(), String> {
         for (fid, inode) in self.namespace.named() {
+            crate::policy::Check::IndexConverges.reached();
             let row = self.database.rows.get(&fid).ok_or_else(|| format!("the index lacks {fid}"))?;
             if !is_current(&row.entry, inode) {
                 return Err(format!("the row of {fid} stays outdated"));
