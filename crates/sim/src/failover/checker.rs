@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_hsm_core::failover::Epoch;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 
+use super::Check;
 use super::duplicates::{Dispatch, Takeover};
 use super::redis::MasterId;
 use super::report::Report;
@@ -93,20 +94,12 @@ impl Checker {
         epoch: Epoch,
         report: &mut Report,
     ) -> Result<TermId, String> {
-        let on_same_master = self.terms.iter().filter(|term| term.master == master);
-        if epoch < self.shown[node] || on_same_master.map(|term| term.epoch).max() >= Some(epoch) {
-            return Err(format!(
-                "daemon{node} begins a term with epoch {epoch}, although it has seen a later one"
-            ));
-        }
+        self.check_epoch(now, node, master, epoch)?;
+
         report.terms += 1;
         report.lower_epochs += u64::from(self.terms.iter().any(|term| term.epoch > epoch));
         report.equal_epochs += u64::from(self.terms.iter().any(|term| term.epoch == epoch));
-        if !self.scenario.has_wrong_clocks
-            && self.terms.iter().any(|term| term.epoch >= epoch && term.began + TIMEOUT < now)
-        {
-            return Err(format!("epoch {epoch} is not the highest, although the clocks are right"));
-        }
+
         self.terms.push(TermFacts {
             node,
             master,
@@ -121,6 +114,34 @@ impl Checker {
             overwritten: BTreeSet::new(),
         });
         Ok(TermId(self.terms.len() - 1))
+    }
+
+    /// Compares the epoch of a new term with the earlier epochs.
+    fn check_epoch(&self, now: u64, node: usize, master: MasterId, epoch: Epoch) -> Step {
+        if self.shown[node] != Epoch::default() {
+            Check::EpochIsNotBelowSeenOnes.reached();
+            if epoch < self.shown[node] {
+                return Err(format!(
+                    "daemon{node} begins a term with epoch {epoch}, although it has seen a later one"
+                ));
+            }
+        }
+
+        for earlier in &self.terms {
+            if earlier.master == master {
+                Check::EpochGrowsOnOneMaster.reached();
+                if epoch <= earlier.epoch {
+                    return Err(format!("epoch {epoch} is not the highest on its redis master"));
+                }
+            }
+            if !self.scenario.has_wrong_clocks && earlier.began + TIMEOUT < now {
+                Check::EpochFollowsTheClock.reached();
+                if epoch <= earlier.epoch {
+                    return Err(format!("epoch {epoch} is not the highest, although the clocks are right"));
+                }
+            }
+        }
+        Ok(())
     }
 
     pub fn term_ended(&mut self, now: u64, term: TermId) {
@@ -162,6 +183,12 @@ impl Checker {
     /// Checks a message that a term sends to a mover.
     pub fn sent(&self, now: u64, id: TermId) -> Step {
         let term = &self.terms[id.0];
+        Check::SenderHasLease.reached();
+        // Only a witness check can show that a term is superseded.
+        if term.tested.is_some() {
+            Check::SenderIsNotSuperseded.reached();
+        }
+
         let problem = if self.has_successor(id) {
             "after its redis master has granted the lease to a later term"
         } else if now - term.renewed > at_most(TIMEOUT * 9 / 10) {
@@ -177,13 +204,17 @@ impl Checker {
     /// Records and checks a coordinator's decision to dispatch a request.
     pub fn dispatched(&mut self, now: u64, term: TermId, mover: usize, item: &ActionItem) -> Step {
         let is_remove = item.action == Action::Remove;
-        let is_tested = self.terms[term.0].tested.is_some_and(|tested| now <= tested + at_most(TIMEOUT));
-        if is_remove && self.scenario.has_witness && !is_tested {
-            return Err(format!(
-                "term {} dispatches a REMOVE without a recent test for higher epochs",
-                term.0
-            ));
+        if is_remove && self.scenario.has_witness {
+            Check::RemoveFollowsWitnessCheck.reached();
+            let is_tested = self.terms[term.0].tested.is_some_and(|tested| now <= tested + at_most(TIMEOUT));
+            if !is_tested {
+                return Err(format!(
+                    "term {} dispatches a REMOVE without a recent test for higher epochs",
+                    term.0
+                ));
+            }
         }
+
         self.dispatches.push(Dispatch { key: item.key(), is_remove, term, mover, at: now });
         Ok(())
     }
@@ -198,13 +229,22 @@ impl Checker {
         let matches = |dispatch: &&Dispatch| {
             (dispatch.mover, Some(dispatch.term), dispatch.key) == (mover, sender, key)
         };
+        Check::ReceivedRequestWasDispatched.reached();
         let dispatch = self.dispatches.iter().rfind(matches);
         let dispatch = dispatch
             .ok_or_else(|| format!("mover{mover} receives {key}, which no valid term has dispatched"))?;
+
+        if self.has_accepted_an_epoch(mover) {
+            Check::RequestHasCurrentEpoch.reached();
+        }
         if self.is_outdated_for(mover, dispatch.term) {
             return Err(format!("mover{mover} receives {key} under an old epoch"));
         }
         Ok(*dispatch)
+    }
+
+    fn has_accepted_an_epoch(&self, mover: usize) -> bool {
+        self.accepted[mover] != Epoch::default()
     }
 
     /// Returns whether the mover has worked for a term with a higher epoch.
@@ -213,9 +253,13 @@ impl Checker {
     }
 
     pub fn mover_accepted(&mut self, mover: usize, term: TermId) -> Step {
+        if self.has_accepted_an_epoch(mover) {
+            Check::DaemonHasCurrentEpoch.reached();
+        }
         if self.is_outdated_for(mover, term) {
             return Err(format!("mover{mover} accepts term {}, which has an old epoch", term.0));
         }
+
         // The C library ignores epochs.
         if self.scenario.movers[mover].is_none() {
             self.accepted[mover] = self.terms[term.0].epoch;

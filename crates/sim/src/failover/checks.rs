@@ -1,6 +1,38 @@
 //! The list of the checks of the failover simulator.
 
 crate::coverage::checks! {
-    /// After the faults have stopped, all requests complete.
+    /// After the faults have stopped, one daemon is active, all movers work for it, and every request succeeds.
     AllWorkCompletes: Common,
+
+    /// A term begins only after a reply from redis, and not within another term of the same daemon.
+    TermBeginsWithLease: Common,
+    /// A term's epoch is not lower than any that its daemon has seen.
+    EpochIsNotBelowSeenOnes: Common,
+    /// A term's epoch is higher than those of the earlier terms on the same redis master.
+    EpochGrowsOnOneMaster: Common,
+    /// If the clocks are right, a term's epoch is higher than those of the terms that began a timeout earlier.
+    EpochFollowsTheClock: Common,
+
+    /// A term sends nothing after its lease has expired or was granted again.
+    SenderHasLease: Common,
+    /// A term sends nothing after a witness check has found an epoch that is not lower.
+    SenderIsNotSuperseded: Common,
+    /// A remove is dispatched only after a recent test for higher epochs.
+    RemoveFollowsWitnessCheck: Common,
+
+    /// A mover receives only requests that the sending term has dispatched to it.
+    ReceivedRequestWasDispatched: Common,
+    /// A mover takes no request with a lower epoch than one that it has accepted.
+    RequestHasCurrentEpoch: Common,
+    /// A mover accepts no daemon with a lower epoch than one that it has accepted.
+    DaemonHasCurrentEpoch: Common,
+
+    /// No request runs on two movers at the same time.
+    OneMoverPerRequest: Common,
+    /// A remove that has finished does not run again.
+    FinishedRemoveIsNotRepeated: Common,
+    /// A request that runs twice is one of the cases that the manual lists.
+    DuplicateIsDocumented: Rare,
+    /// A remove that has finished is not submitted to the MDT again.
+    FinishedRemoveIsNotResubmitted: Common,
 }

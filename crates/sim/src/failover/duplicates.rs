@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
+use super::Check;
 use super::checker::{Checker, TermFacts};
-use super::movers::mover_id;
 use super::redis::{MasterId, Queue};
 use super::report::Report;
 use super::scenario::MAX_DRIFT_PERCENT;
@@ -31,12 +32,12 @@ pub struct Dispatch {
 pub struct Takeover {
     master: MasterId,
     at: u64,
-    /// The movers that the recovered queue listed.
+    /// The movers that the recovered queue had to list.
     listed: BTreeSet<usize>,
 }
 
 /// Returns the shortest true time that a daemon can measure as `time`.
-fn at_least(time: u64) -> u64 {
+pub fn at_least(time: u64) -> u64 {
     time * 100 / (100 + MAX_DRIFT_PERCENT) - 1
 }
 
@@ -46,11 +47,7 @@ impl Checker {
         self.terms[term.0].overwritten.clone_from(&queue.overwritten);
         let is_first = self.takeovers.iter().all(|takeover| takeover.master != master);
         if is_first || replayed_from.is_some_and(|other| other != master) {
-            let is_listed = |mover: &usize| {
-                queue.notes.keys().any(|name| name.ends_with(&mover_id(*mover)) && name.starts_with("mover/"))
-            };
-            let listed = (0..self.scenario.movers.len()).filter(is_listed).collect();
-            self.takeovers.push(Takeover { master, at: now, listed });
+            self.takeovers.push(Takeover { master, at: now, listed: queue.working_movers.clone() });
         }
     }
 
@@ -72,18 +69,35 @@ impl Checker {
 
     /// Checks a remove that a mover begins or finishes.
     pub fn check_not_completed(&mut self, dispatch: &Dispatch, report: &mut Report) -> Step {
+        if !self.completed.is_empty() {
+            Check::FinishedRemoveIsNotRepeated.reached();
+        }
         match self.completed.get(&dispatch.key).copied() {
             Some(earlier) => self.runs_twice(&earlier, dispatch, report),
             None => Ok(()),
         }
     }
 
-    /// Checks a request that a daemon submits to the MDT. The MDT forgets no request in this simulator, so the
-    /// original one has completed, and a new remove would delete a later copy. `is_wanted` means that the user's
-    /// last request for the file is a remove too.
-    pub fn resubmitted(&self, item: &ActionItem, is_wanted: bool) -> Step {
-        if item.action == Action::Remove && !is_wanted && !self.excused.contains(&item.key()) {
-            return Err(format!("REMOVE {} is resubmitted after it has completed", item.key()));
+    /// Checks that a daemon's call to the MDT does not resubmit a remove. The MDT forgets no request in this
+    /// simulator, so the original one has completed, and a new remove would delete a later copy. `is_wanted` means
+    /// that the user's last request for the file is a remove too.
+    pub fn check_not_resubmitted(&self, call: &LustreCall, is_wanted: bool) -> Step {
+        let key = match call {
+            LustreCall::Request { item, .. } => item.key(),
+            LustreCall::KeepAlive { key, .. }
+            | LustreCall::State { key, .. }
+            | LustreCall::Released { key, .. }
+            | LustreCall::Logged { key, .. } => *key,
+        };
+        if is_wanted || self.excused.contains(&key) {
+            return Ok(());
+        }
+
+        if self.completed.get(&key).is_some_and(|dispatch| dispatch.is_remove) {
+            Check::FinishedRemoveIsNotResubmitted.reached();
+        }
+        if matches!(call, LustreCall::Request { item, .. } if item.action == Action::Remove) {
+            return Err(format!("REMOVE {key} is resubmitted after it has completed"));
         }
         Ok(())
     }
@@ -94,6 +108,8 @@ impl Checker {
         if self.excused.contains(&first.key) {
             return Ok(());
         }
+
+        Check::DuplicateIsDocumented.reached();
         let rivals = self.rivals(first, second);
         let is_split = !rivals.is_empty();
         let is_c = |dispatch: &Dispatch| self.scenario.movers[dispatch.mover].is_some();

@@ -210,8 +210,12 @@ impl World {
             }
             let Some(message) = link.to_daemon.pop_front() else { break };
             let mover = link.mover;
+            if matches!(message, Message::Recv(_)) {
+                term.working_movers.asked_for_work(mover, id);
+            }
             if let Message::Ehlo(ehlo) = &message {
                 self.checker.introduced(self.now, term.id, mover);
+                term.working_movers.introduced(self.now, mover, id);
                 let higher = ehlo.features.highest_epoch.filter(|epoch| *epoch > term.elected.epoch);
                 if higher.is_some() && !ignores_reports {
                     term.superseded_by = term.superseded_by.max(higher);
@@ -239,6 +243,7 @@ impl World {
             return Ok(());
         }
         self.checker.disconnected(self.now, term.id, link.mover);
+        term.working_movers.disconnected(self.now, link.mover, id, &self.scenario);
         self.feed(node, Event::Disconnected { conn: ConnId(id.0) })
     }
 }

@@ -2,7 +2,6 @@
 
 use coordinatool_hsm_core::{AskId, Effect, Event};
 use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
-use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
 use coordinatool_lustre::feed::Feed;
 use lustre_sim::mdt::{
@@ -121,12 +120,10 @@ impl World {
         }
         let event = match effect {
             Effect::AskLustre(call) => {
-                if let LustreCall::Request { item, .. } = &call {
-                    let file = self.lustre.files.iter().find(|file| file.fid == item.fid);
-                    let is_wanted =
-                        file.is_some_and(|file| matches!(file.request, Some((Action::Remove, _))));
-                    self.checker.resubmitted(item, is_wanted)?;
-                }
+                let file = self.lustre.files.iter().find(|file| file.fid == call.fid());
+                let is_wanted = file.is_some_and(|file| matches!(file.request, Some((Action::Remove, _))));
+                self.checker.check_not_resubmitted(&call, is_wanted)?;
+
                 Event::LustreAnswered(answer_of(&call, self.call(client_of(node), mdt_call(&call))))
             }
             Effect::EndAtLustre { item, errno } => {

@@ -11,6 +11,7 @@ mod faults;
 mod links;
 mod lustre;
 mod movers;
+mod presence;
 mod redis;
 mod report;
 mod scenario;
@@ -26,7 +27,5 @@ pub use report::Report;
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
-    let report = world::World::new(seed, trace).run()?;
-    Check::AllWorkCompletes.reached();
-    Ok(report)
+    world::World::new(seed, trace).run()
 }

@@ -11,6 +11,7 @@ use libc::ENOENT;
 use lustre_sim::mdt::{Answer, Call, NewFile};
 use lustreapi_sys::hal::ActionList;
 
+use super::Check;
 use super::duplicates::Dispatch;
 use super::lustre::MOVERS;
 use super::redis::Queue;
@@ -221,6 +222,7 @@ impl World {
     fn check_running(&mut self, mover: usize) -> Step {
         let others = self.movers.iter().enumerate().filter(|(other, _)| *other != mover);
         for other in others.flat_map(|(_, other)| other.running(self.now)) {
+            Check::OneMoverPerRequest.reached();
             let is_same = |own: &&Attempt| own.dispatch.key == other.dispatch.key;
             if let Some(own) = self.movers[mover].running(self.now).find(is_same) {
                 self.checker.runs_twice(&own.dispatch, &other.dispatch, &mut self.report)?;

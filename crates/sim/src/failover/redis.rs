@@ -31,6 +31,8 @@ pub struct Queue {
     pub notes: BTreeMap<String, String>,
     /// For the checker: the requests that a late write of a deposed daemon has changed.
     pub overwritten: BTreeSet<RequestKey>,
+    /// For the checker: the movers that the daemon had to list when it wrote this content.
+    pub working_movers: BTreeSet<usize>,
 }
 
 impl Queue {

@@ -2,10 +2,13 @@
 //!
 //! It follows `term.rs`, `recovery.rs`, `replay.rs` and `store.rs` in `hsm-store/src/redis`.
 
+use std::collections::BTreeSet;
+
 use coordinatool_hsm_core::Event;
 use coordinatool_hsm_core::failover::Finish;
 use coordinatool_hsm_protocol::store_op::{SETTLING, StoreOp};
 
+use super::presence::WorkingMovers;
 use super::redis::{MasterId, Queue, Stamp};
 use super::scenario::TIMEOUT;
 use super::term::{Phase, TermTask};
@@ -27,6 +30,8 @@ pub struct Write {
     expected: Stamp,
     stamp: Stamp,
     ops: Vec<StoreOp>,
+    /// For the checker: the movers that the store must list after this transaction.
+    working_movers: BTreeSet<usize>,
 }
 
 impl World {
@@ -65,6 +70,7 @@ impl World {
         requests.sort_by_key(|(item, _)| item.timestamp);
         let notes = queue.notes.clone().into_iter().collect();
         term.stamp = Some(stamp);
+        term.working_movers = WorkingMovers::inherit(self.now, &queue.working_movers, &self.scenario);
         term.queue = queue;
         term.phase = Phase::Recovered { suspect: suspect && !requests.is_empty() };
         if !requests.is_empty() {
@@ -88,7 +94,13 @@ impl World {
         term.is_writing = true;
         let id = term.id;
         let stamp = Stamp { commit: term.gate.last(), ..expected };
-        let write = Write { master: term.master, expected, stamp, ops: std::mem::take(&mut term.unsent) };
+        let write = Write {
+            master: term.master,
+            expected,
+            stamp,
+            ops: std::mem::take(&mut term.unsent),
+            working_movers: term.queue.working_movers.clone(),
+        };
         let times_out = reached_at > self.now + TIMEOUT;
         if times_out {
             self.after(TIMEOUT, Task::Term(id, TermTask::Written(None)));
@@ -100,7 +112,7 @@ impl World {
         }
     }
 
-    pub fn execute_write(&mut self, Write { master, expected, stamp, ops }: Write) {
+    pub fn execute_write(&mut self, Write { master, expected, stamp, ops, working_movers }: Write) {
         let mut confirmed = None;
         if let Some(data) = self.redis.data(master) {
             let found = data.stamp.replace(stamp);
@@ -114,7 +126,14 @@ impl World {
                 }
                 data.queue.apply(op);
             }
-            confirmed = (found == Some(expected)).then_some(stamp);
+
+            if found == Some(expected) {
+                confirmed = Some(stamp);
+                data.queue.working_movers = working_movers;
+            } else {
+                // The changes of two terms are mixed, and each may have deleted the listing of a mover.
+                data.queue.working_movers.retain(|mover| working_movers.contains(mover));
+            }
         }
         self.note(format_args!("redis{}: executes {stamp:?}, confirmed={}", master.0, confirmed.is_some()));
         let delay = self.rng.below(self.scenario.redis_latency);

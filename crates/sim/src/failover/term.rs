@@ -14,6 +14,8 @@ use coordinatool_hsm_protocol::failover::Leadership;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 use coordinatool_hsm_protocol::wire::outbox::{Next, Outbox};
 
+use super::Check;
+use super::presence::WorkingMovers;
 use super::redis::{MasterId, Queue, Stamp};
 use super::scenario::{FSNAME, MILLI, SECOND, TIMEOUT};
 use super::store::Spill;
@@ -76,6 +78,8 @@ pub struct Term {
     /// The last stamp that redis confirmed.
     pub stamp: Option<Stamp>,
     pub is_writing: bool,
+    /// For the checker: the movers that this term must list in its store.
+    pub working_movers: WorkingMovers,
 }
 
 /// A term's connections, and those that it is probing.
@@ -108,6 +112,8 @@ impl World {
         self.report.two_active += u64::from(others.into_iter().any(|other| self.is_valid(other)));
         let clock = self.nodes[node].clock(self.now);
         let Some(process) = &mut self.nodes[node].process else { return Ok(()) };
+
+        Check::TermBeginsWithLease.reached();
         let Some((master, sent, _)) = process.last_exchange else {
             return Err(format!("daemon{node} begins a term without a reply from redis"));
         };
@@ -137,6 +143,7 @@ impl World {
             unsent: Vec::new(),
             stamp: None,
             is_writing: false,
+            working_movers: WorkingMovers::default(),
         });
         self.hash(epoch.0);
         self.aim_at_new_term(node);
@@ -267,6 +274,8 @@ impl World {
             term.queue.apply(op.clone());
             term.unsent.push(op);
         }
+        term.queue.working_movers = term.working_movers.must_list(self.now);
+
         let id = term.id;
         let may_send = term.valid_until.is_some_and(|until| clock.mono < until);
         for effect in effects.visible {

@@ -8,6 +8,7 @@ use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use coordinatool_hsm_protocol::failover::Exchange;
 use coordinatool_hsm_protocol::shim;
 
+use super::Check;
 use super::checker::Checker;
 use super::daemon::Node;
 use super::faults::Fault;
@@ -180,6 +181,7 @@ impl World {
                 next_review = self.now + SECOND / 2;
                 let is_overdue = self.now > self.scenario.faults_end + LIVENESS_LIMIT;
                 if self.is_finished(is_overdue) {
+                    Check::AllWorkCompletes.reached();
                     break;
                 }
                 if is_overdue {
