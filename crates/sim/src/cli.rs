@@ -9,26 +9,16 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use super::coverage::Coverage;
-use super::hsm::{self, Options, Report};
 use super::seeds::Seeds;
-use super::{failover, ha, policy};
-
-/// With at least this many seeds, every kind of fault must have had an effect.
-const MIN_SEEDS_FOR_COVERAGE: u64 = 200;
-/// The same threshold for the jobs simulator, where each kind of fault must have hit each window of a task.
-const MIN_JOBS_SEEDS_FOR_COVERAGE: u64 = 2000;
-/// The same threshold for the failover simulator, whose runs are short.
-const MIN_FAILOVER_SEEDS_FOR_COVERAGE: u64 = 5000;
-/// The same threshold for the policy simulator.
-const MIN_POLICY_SEEDS_FOR_COVERAGE: u64 = 2000;
+use super::simulator::{Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator, Summary};
+use super::{failover, ha, hsm, policy};
 
 /// Simulate whole systems on virtual time and check their invariants
 #[derive(Debug, Parser)]
 #[command(name = "coordinatool-sim", version = coordinatool_base::VERSION)]
 struct Args {
     #[command(subcommand)]
-    simulator: Simulator,
+    command: Command,
 }
 
 /// Selects the seeds and how they are run.
@@ -55,11 +45,17 @@ struct SeedArgs {
     /// Number of seeds to run in parallel
     #[arg(long, default_value_t = default_jobs())]
     jobs: u64,
+    /// Fail unless the run has this fingerprint (hexadecimal)
+    #[arg(long, value_parser = parse_fingerprint)]
+    fingerprint: Option<u64>,
+    /// Accept a long run in which a fault had no effect or a check was never made
+    #[arg(long)]
+    ignore_coverage: bool,
 }
 
 impl SeedArgs {
-    fn is_run_once(&self, seed: u64) -> bool {
-        self.once || !seed.is_multiple_of(self.twice.max(1))
+    fn repeat(&self) -> Repeat {
+        if self.once { Repeat::Never } else { Repeat::Every(self.twice) }
     }
 
     fn seeds(&self) -> Seeds {
@@ -73,7 +69,7 @@ impl SeedArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum Simulator {
+enum Command {
     /// Simulate the HSM coordinator: daemon, movers, MDTs and store
     Hsm(SeedArgs),
     /// Simulate HSM failover: several daemons, redis with Sentinel, movers and an MDT
@@ -90,81 +86,25 @@ fn default_jobs() -> u64 {
     std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64)
 }
 
+fn parse_fingerprint(text: &str) -> Result<u64, std::num::ParseIntError> {
+    u64::from_str_radix(text.trim_start_matches("0x"), 16)
+}
+
 /// Parses the command line and runs the selected simulator.
 pub fn main() -> ExitCode {
-    match Args::parse().simulator {
-        Simulator::Hsm(args) => {
-            let trace = args.trace;
-            if trace {
-                show_logs();
-            }
-            let run = args.seeds();
-            let results = run.run(|seed| {
-                with_coverage(hsm::Check::take_coverage, || check_seed(seed, trace, args.is_run_once(seed)))
-            });
-            print_results("hsm", MIN_SEEDS_FOR_COVERAGE, &run, &results, |results| {
-                let mut total = Report::default();
-                results.for_each(|report| total.add(report));
-                (total.to_string(), total.faults_without_effect())
-            })
-        }
-        Simulator::Failover(args) => {
-            if args.trace {
-                show_logs();
-            }
-            let run = args.seeds();
-            let results = run.run(|seed| {
-                with_coverage(failover::Check::take_coverage, || {
-                    check_failover_seed(seed, args.trace, args.is_run_once(seed))
-                })
-            });
-            print_results("failover", MIN_FAILOVER_SEEDS_FOR_COVERAGE, &run, &results, |results| {
-                let mut total = failover::Report::default();
-                results.for_each(|report| total.add(report));
-                (total.to_string(), total.faults_without_effect())
-            })
-        }
-        Simulator::Ha(args) => {
-            let trace = args.trace;
-            let run = args.seeds();
-            let results = run.run(|seed| {
-                with_coverage(ha::Check::take_coverage, || check_ha_seed(seed, trace, args.is_run_once(seed)))
-            });
-            print_results("ha", MIN_SEEDS_FOR_COVERAGE, &run, &results, |results| {
-                let mut total = ha::Report::default();
-                results.for_each(|report| total.add(report));
-                (total.to_string(), total.faults_without_effect())
-            })
-        }
-        Simulator::Jobs(args) => {
-            let run = args.seeds();
-            let results = run.run(|seed| {
-                with_coverage(ha::jobs::Check::take_coverage, || {
-                    check_jobs_seed(seed, args.trace, args.is_run_once(seed))
-                })
-            });
-            print_results("jobs", MIN_JOBS_SEEDS_FOR_COVERAGE, &run, &results, |results| {
-                let mut total = ha::jobs::Report::default();
-                results.for_each(|report| total.add(report));
-                (total.to_string(), total.faults_without_effect())
-            })
-        }
-        Simulator::Policy(args) => {
-            if args.trace {
-                show_logs();
-            }
-            let run = args.seeds();
-            let results = run.run(|seed| {
-                with_coverage(policy::Check::take_coverage, || {
-                    check_policy_seed(seed, args.trace, args.is_run_once(seed))
-                })
-            });
-            print_results("policy", MIN_POLICY_SEEDS_FOR_COVERAGE, &run, &results, |results| {
-                let mut total = policy::Report::default();
-                results.for_each(|report| total.add(report));
-                (total.to_string(), total.faults_without_effect())
-            })
-        }
+    let command = Args::parse().command;
+    if let Command::Hsm(args) | Command::Failover(args) | Command::Policy(args) = &command
+        && args.trace
+    {
+        show_logs();
+    }
+
+    match command {
+        Command::Hsm(args) => run(&HSM, &args),
+        Command::Failover(args) => run(&FAILOVER, &args),
+        Command::Ha(args) => run(&HA, &args),
+        Command::Jobs(args) => run(&JOBS, &args),
+        Command::Policy(args) => run(&POLICY, &args),
     }
 }
 
@@ -177,58 +117,67 @@ fn show_logs() {
         tracing_subscriber::registry().with(logs.with_writer(std::io::stdout).with_filter(ours)).try_init();
 }
 
-/// A seed and the result of its run.
-type Outcome<R> = (u64, Result<(R, Coverage), String>);
+fn run<R: Counters>(simulator: &Simulator<R>, args: &SeedArgs) -> ExitCode {
+    let summary = simulator.run_seeds(args.seeds(), args.repeat(), args.trace);
+    // The reader of a pipe may have exited. The exit code is valid all the same.
+    let _ = print_summary(&summary);
 
-/// Runs one seed, and adds the counts of its checks to the result.
-fn with_coverage<R>(
-    take_coverage: fn() -> Coverage,
-    run: impl FnOnce() -> Result<R, String>,
-) -> Result<(R, Coverage), String> {
-    let result = run();
-    let coverage = take_coverage();
-    Ok((result?, coverage))
+    let errors = find_errors(simulator, args, &summary);
+    for error in &errors {
+        eprintln!("{error}");
+    }
+    if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Prints the failures and the combined report, and returns the exit code.
-///
-/// `sum` returns the text of the report and the faults that had no effect. Such a fault is an error if at
-/// least `min_seeds` seeds were run.
-fn print_results<R>(
-    name: &str,
-    min_seeds: u64,
-    run: &Seeds,
-    results: &[Outcome<R>],
-    sum: impl FnOnce(&mut dyn Iterator<Item = &R>) -> (String, Vec<&'static str>),
-) -> ExitCode {
-    let mut failed = false;
-    for (seed, result) in results {
-        if let Err(reason) = result {
-            failed = true;
-            eprintln!("seed {seed}: {reason}");
-            eprintln!("to reproduce: coordinatool-sim {name} --seeds 1 --seed {seed} --trace");
+fn print_summary<R: Counters>(summary: &Summary<R>) -> std::io::Result<()> {
+    let mut out = std::io::stdout().lock();
+    write!(out, "{} seeds\n{}{}", summary.seeds, summary.coverage, summary.report)?;
+
+    writeln!(out, "seeds that failed because of a known bug: {}", summary.known_failures.len())?;
+    for (seed, failure) in &summary.known_failures {
+        if let Some(bug) = failure.known_bug {
+            writeln!(out, "known bug {bug:?} in seed {seed}: {failure}")?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns a message for each reason why the run has failed.
+fn find_errors<R: Counters>(simulator: &Simulator<R>, args: &SeedArgs, summary: &Summary<R>) -> Vec<String> {
+    let mut errors = Vec::new();
+    for (seed, description) in &summary.failures {
+        errors.push(format!("seed {seed}: {description}\nto reproduce: {}", simulator.trace_command(*seed)));
+    }
+    // The totals lack the seeds that failed or were not run, so there is no point in checking them.
+    if !errors.is_empty() {
+        return errors;
+    }
+
+    if summary.has_too_many_known_failures() {
+        errors.push(
+            "known bugs occur in far more seeds than usual, so a change has made them worse".to_owned(),
+        );
+    }
+
+    if summary.seeds >= simulator.long_run_seeds && !args.ignore_coverage {
+        let faults = summary.report.faults_without_effect().join(", ");
+        if !faults.is_empty() {
+            errors
+                .push(format!("the simulator is broken, because these faults never had an effect: {faults}"));
+        }
+        let checks = summary.coverage.unreached().join(", ");
+        if !checks.is_empty() {
+            errors.push(format!("the checker is broken, because these checks were never made: {checks}"));
         }
     }
 
-    let passed = results.iter().filter_map(|(_, result)| result.as_ref().ok());
-    let (text, unexercised) = sum(&mut passed.clone().map(|(report, _)| report));
-    let mut coverage = Coverage::default();
-    passed.for_each(|(_, counts)| coverage.add(counts));
-    let _ = write!(std::io::stdout().lock(), "{} seeds\n{coverage}{text}", results.len());
-
-    let unreached = coverage.unreached();
-    if run.count >= min_seeds && !failed && !unreached.is_empty() {
-        eprintln!("the checker is broken, because these checks were never made: {}", unreached.join(", "));
-        failed = true;
+    let found = summary.report.fingerprint();
+    if let Some(expected) = args.fingerprint
+        && found != expected
+    {
+        errors.push(format!("the behavior has changed: the fingerprint is {found:#x}, not {expected:#x}"));
     }
-    if run.count >= min_seeds && !failed && !unexercised.is_empty() {
-        eprintln!(
-            "the simulator is broken, because these faults never had an effect: {}",
-            unexercised.join(", ")
-        );
-        failed = true;
-    }
-    if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    errors
 }
 
 /// Runs one seed of the failover simulator, and repeats it unless `once` is set.
@@ -236,7 +185,7 @@ fn print_results<R>(
 /// # Errors
 /// Returns the violated invariant, or an error if the two runs differ.
 pub fn check_failover_seed(seed: u64, trace: bool, once: bool) -> Result<failover::Report, String> {
-    check(trace, once, |trace| failover::run(seed, trace), |report| report.fingerprint)
+    check(&FAILOVER, seed, trace, once)
 }
 
 /// Runs one seed of the HA simulator, and repeats it unless `once` is set.
@@ -244,7 +193,7 @@ pub fn check_failover_seed(seed: u64, trace: bool, once: bool) -> Result<failove
 /// # Errors
 /// Returns the violated invariant, or an error if the two runs differ.
 pub fn check_ha_seed(seed: u64, trace: bool, once: bool) -> Result<ha::Report, String> {
-    check(trace, once, |trace| ha::run(seed, trace), |report| report.fingerprint)
+    check(&HA, seed, trace, once)
 }
 
 /// Runs one seed of the jobs simulator, and repeats it unless `once` is set.
@@ -252,7 +201,7 @@ pub fn check_ha_seed(seed: u64, trace: bool, once: bool) -> Result<ha::Report, S
 /// # Errors
 /// Returns the violated invariant, or an error if the two runs differ.
 pub fn check_jobs_seed(seed: u64, trace: bool, once: bool) -> Result<ha::jobs::Report, String> {
-    check(trace, once, |trace| ha::jobs::run(seed, trace), |report| report.fingerprint)
+    check(&JOBS, seed, trace, once)
 }
 
 /// Runs one seed of the policy simulator, and repeats it unless `once` is set.
@@ -260,34 +209,21 @@ pub fn check_jobs_seed(seed: u64, trace: bool, once: bool) -> Result<ha::jobs::R
 /// # Errors
 /// Returns the violated invariant, or an error if the two runs differ.
 pub fn check_policy_seed(seed: u64, trace: bool, once: bool) -> Result<policy::Report, String> {
-    check(trace, once, |trace| policy::run(seed, trace), |report| report.fingerprint)
+    check(&POLICY, seed, trace, once)
 }
 
 /// Runs one seed of the HSM simulator, and repeats it unless `once` is set.
 ///
 /// # Errors
 /// Returns the violated invariant, or an error if the two runs differ.
-pub fn check_seed(seed: u64, trace: bool, once: bool) -> Result<Report, String> {
-    check(trace, once, |trace| hsm::run(seed, Options { trace }), |report| report.fingerprint)
+pub fn check_seed(seed: u64, trace: bool, once: bool) -> Result<hsm::Report, String> {
+    check(&HSM, seed, trace, once)
 }
 
-fn check<R>(
-    trace: bool,
-    once: bool,
-    run: impl Fn(bool) -> Result<R, String> + std::panic::RefUnwindSafe,
-    fingerprint: fn(&R) -> u64,
-) -> Result<R, String> {
-    // A panic in a state machine also fails the seed.
-    let failed = |_| "an assertion in a state machine failed; see the panic message above".to_owned();
-    let run = |trace| std::panic::catch_unwind(|| run(trace)).map_err(failed)?;
-    let report = run(trace)?;
-    let first = fingerprint(&report);
-    let second = if once { first } else { fingerprint(&run(false)?) };
-    if first != second {
-        return Err(format!(
-            "the run is not deterministic: fingerprint {first:#x} in the first run, {second:#x} in the \
-             second"
-        ));
+fn check<R: Counters>(simulator: &Simulator<R>, seed: u64, trace: bool, once: bool) -> Result<R, String> {
+    let repeat = if once { Repeat::Never } else { Repeat::Every(1) };
+    match simulator.run_seed(seed, repeat, trace) {
+        Ok((report, _)) => Ok(report),
+        Err(failure) => Err(failure.description),
     }
-    Ok(report)
 }

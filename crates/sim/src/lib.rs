@@ -12,6 +12,7 @@
 pub mod cli;
 pub mod coverage;
 pub mod failover;
+pub mod failure;
 pub mod ha;
 pub mod hsm;
 pub mod network;
@@ -19,3 +20,4 @@ pub mod policy;
 mod report;
 pub mod rng;
 pub mod seeds;
+pub mod simulator;

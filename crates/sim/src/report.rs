@@ -40,6 +40,20 @@ macro_rules! report {
             }
         }
 
+        impl $crate::simulator::Counters for Report {
+            fn add(&mut self, other: &Report) {
+                Report::add(self, other);
+            }
+
+            fn fingerprint(&self) -> u64 {
+                self.fingerprint
+            }
+
+            fn faults_without_effect(&self) -> Vec<&'static str> {
+                Report::faults_without_effect(self)
+            }
+        }
+
         impl std::fmt::Display for Report {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 for (name, count, _) in self.rows() {

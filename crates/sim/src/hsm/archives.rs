@@ -9,6 +9,7 @@ use std::time::Duration;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use libc::{EACCES, ENOSPC};
 
+use super::Check;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
@@ -110,13 +111,17 @@ impl World {
         let reported_at = self.archives.full.get(&(mover, item.archive_id)).copied();
         let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
         let pause = self.scenario.config.archive_pause.as_nanos() as u64;
-        let Some(reported_at) = reported_at.filter(|_| quiet && item.action == Action::Archive) else {
+        if !quiet || item.action != Action::Archive {
             return Ok(());
-        };
+        }
+        let Some(reported_at) = reported_at else { return Ok(()) };
+
         // The mover's report may still have been in transit at the time of the dispatch.
         if dispatched < reported_at + 3 * SECOND {
             return Ok(());
         }
+
+        Check::FullArchiveIsPaused.reached();
         if dispatched >= reported_at + pause {
             self.archives.full.remove(&(mover, item.archive_id));
             return Ok(());

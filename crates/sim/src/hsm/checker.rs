@@ -2,8 +2,10 @@
 
 use std::fmt::Write as _;
 
+use coordinatool_hsm_protocol::action::RequestKey;
 use lustre_sim::mdt::{Action, LedgerEntry, RecordStatus};
 
+use super::Check;
 use super::scenario::SECOND;
 use super::users::UserFile;
 use super::world::World;
@@ -11,6 +13,10 @@ use super::world::World;
 /// Formats a request for a failure message.
 pub(super) fn describe_entry(entry: &LedgerEntry) -> String {
     format!("MDT{} {:?} {} cookie {:#x}", entry.mdt, entry.action, entry.fid, entry.cookie)
+}
+
+pub(super) fn key_of(entry: &LedgerEntry) -> RequestKey {
+    RequestKey { cookie: entry.cookie, fid: entry.fid }
 }
 
 impl World {
@@ -89,13 +95,11 @@ impl World {
     /// Returns whether a restore cannot succeed because it is bound to a mover that the daemon has no record
     /// of.
     fn is_bound_unknown(&self, entry: &LedgerEntry) -> bool {
-        self.bound_unknown
-            .contains(&coordinatool_hsm_protocol::action::RequestKey { cookie: entry.cookie, fid: entry.fid })
+        self.bound_unknown.contains(&key_of(entry))
     }
 
     /// Checks the result of the run against the MDTs' ledger and the state of the files.
     pub(super) fn check_final_state(&mut self) -> Result<(), String> {
-        super::Check::AllWorkCompletes.reached();
         for entry in self.fs.ledger() {
             self.report.requests += 1;
             let forgotten = self.forgotten.contains(&(entry.mdt, entry.cookie));
@@ -104,6 +108,7 @@ impl World {
                 RecordStatus::Succeed => self.report.succeeded += 1,
                 RecordStatus::Failed => self.report.failed += 1,
                 RecordStatus::Canceled => {
+                    Check::NoRequestTimesOut.reached();
                     if forgotten {
                         self.report.forgotten_by_mdt += 1;
                         self.report.requested_again += u64::from(self.check_resubmitted(entry)?);
@@ -121,16 +126,24 @@ impl World {
                 }
                 status => return Err(format!("the request for {} has not completed: {status:?}", entry.fid)),
             }
+
             self.check_keepalive_interval(entry)?;
+
+            Check::OneCompletionPerStart.reached();
             if entry.accepted_ends > entry.started.max(1) {
                 return Err(format!("{} cookie {:#x} was completed more than once", entry.fid, entry.cookie));
             }
         }
+
         self.report.unaided += u64::from(self.unaided());
         self.report.hung_in_lustre +=
             self.users.iter().filter(|f| f.reading && self.hangs_in_lustre(f)).count() as u64;
+
         for file in self.users.iter().filter(|file| !file.retired && !file.reading) {
-            if let Some(fid) = file.fid.filter(|fid| self.fs.file(*fid).is_some_and(|f| f.released())) {
+            let Some(fid) = file.fid else { continue };
+            let Some(state) = self.fs.file(fid) else { continue };
+            Check::ReadersGetTheirData.reached();
+            if state.released() {
                 return Err(format!("{fid} is still released although its user tried to read it"));
             }
         }

@@ -8,7 +8,8 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HP_FLAG_COMPLETED;
 use lustreapi_sys::hal::ActionList;
 
-use super::mover::Attempt;
+use super::Check;
+use super::mover::{Attempt, Mover};
 use super::quirks::as_c;
 use super::scenario::OnCancel;
 use super::tasks::{Continuation, Task};
@@ -40,6 +41,44 @@ pub(super) fn mdt_action(action: Action) -> mdt::Action {
         Action::Remove => mdt::Action::Remove,
         Action::Cancel => mdt::Action::Cancel,
     }
+}
+
+/// Checks that mover `number` serves the archive of a request that it has received.
+fn check_serves_archive(number: usize, mover: &Mover, item: &ActionItem) -> Result<(), String> {
+    // An empty list stands for all archives.
+    if mover.plan.archives.is_empty() {
+        return Ok(());
+    }
+
+    Check::MoverServesArchive.reached();
+    if !mover.plan.archives.contains(&item.archive_id) {
+        return Err(format!(
+            "mover{number} received {} for archive {}, which it does not serve",
+            item.key(),
+            item.archive_id
+        ));
+    }
+    Ok(())
+}
+
+/// Checks the number of requests of one kind that mover `number` has got from daemon process `since` or later.
+fn check_limit(number: usize, mover: &Mover, action: Action, since: u64) -> Result<(), String> {
+    let [max_archive, max_restore, max_remove] = mover.plan.limits;
+    let limit = match action {
+        Action::Archive => max_archive,
+        Action::Restore => max_restore,
+        Action::Remove | Action::Cancel => max_remove,
+    };
+    let Some(limit) = limit else { return Ok(()) };
+
+    Check::MoverLimitIsKept.reached();
+    let holding = mover.holding(action, since);
+    if holding > limit as usize {
+        return Err(format!(
+            "mover{number} holds {holding} {action} requests, more than its limit of {limit}"
+        ));
+    }
+    Ok(())
 }
 
 impl World {
@@ -161,7 +200,6 @@ impl World {
         for item in &list.items {
             let Some(item) = ActionItem::from_list(&list, item) else { continue };
             self.note(format_args!("mover{mover}: receives {} {}", item.action, item.key()));
-            self.check_durable(&item)?;
             self.check_archive_not_full(mover, &item)?;
             self.lose_host_after(item.key());
             let since = self.known_since();
@@ -170,13 +208,8 @@ impl World {
                 self.cancel(mover, item)?;
                 continue;
             }
-            if !state.plan.archives.is_empty() && !state.plan.archives.contains(&item.archive_id) {
-                return Err(format!(
-                    "mover{mover} received {} for archive {}, which it does not serve",
-                    item.key(),
-                    item.archive_id
-                ));
-            }
+            check_serves_archive(mover, state, &item)?;
+
             state.last_attempt += 1;
             let number = state.last_attempt;
             let steps = 1 + self.rng.below(state.plan.steps);
@@ -199,17 +232,8 @@ impl World {
             };
             let action = attempt.item.action;
             state.attempts.insert(number, attempt);
-            let limit = match action {
-                Action::Archive => state.plan.limits[0],
-                Action::Restore => state.plan.limits[1],
-                _ => state.plan.limits[2],
-            };
-            let holding = state.holding(action, since);
-            if limit.is_some_and(|limit| holding > limit as usize) {
-                return Err(format!(
-                    "mover{mover} holds {holding} {action} requests, more than its limit {limit:?}"
-                ));
-            }
+            check_limit(mover, state, action, since)?;
+
             if silent {
                 // lhsmtool_posix: the MDT index cannot be looked up, so the thread returns without begin and end.
                 state.attempts.remove(&number);
@@ -293,12 +317,17 @@ impl World {
             self.call(client, read, Continuation::Readable { mover, incarnation, attempt: number });
             return Ok(());
         }
-        if item.action == Action::Remove && attempt.cancel_acked && !attempt.cannot_cancel && !c_library {
-            return Err(format!(
-                "mover{mover} executes REMOVE {} after it acknowledged the cancel",
-                item.key()
-            ));
+
+        if item.action == Action::Remove && !c_library {
+            Check::NoRemoveAfterCancel.reached();
+            if attempt.cancel_acked && !attempt.cannot_cancel {
+                return Err(format!(
+                    "mover{mover} executes REMOVE {} after it acknowledged the cancel",
+                    item.key()
+                ));
+            }
         }
+
         let error = match self.write_errno(mover, item) {
             0 if self.copy_fails(mover) => EIO,
             0 => match self.read_errno(mover, item) {
@@ -319,6 +348,7 @@ impl World {
                 Some(content) => {
                     self.backend.insert(fid, content);
                     self.removed.remove(&fid);
+                    self.history.copy_written_at.insert(fid, self.now);
                     0
                 }
                 None => EIO,
@@ -332,7 +362,11 @@ impl World {
             },
             Action::Remove => {
                 self.check_remove(&attempt.item)?;
-                if self.backend.remove(&fid).is_some() { 0 } else { ENOENT }
+                if self.backend.remove(&fid).is_none() {
+                    return Ok(ENOENT);
+                }
+                self.history.copy_removed_at.insert(attempt.item.key(), self.now);
+                0
             }
             Action::Cancel => 0,
         })
@@ -458,7 +492,7 @@ impl World {
     }
 
     fn cancel(&mut self, mover: usize, item: ActionItem) -> Result<(), String> {
-        self.excused_requests.insert(item.key());
+        self.excuse_if_cancelled(item.key());
         let state = &mut self.movers[mover];
         let errno = match state.plan.cancels {
             OnCancel::Ignore => return Ok(()),

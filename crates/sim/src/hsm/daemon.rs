@@ -10,6 +10,7 @@ use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::message::Message;
 use coordinatool_hsm_protocol::reconcile::Reconcile;
 use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_protocol::wire::client::{ServerMessage, parse_reply};
 use coordinatool_hsm_protocol::wire::decoder::{Decoder, Limits};
 use coordinatool_hsm_protocol::wire::outbox::{Next, Outbox};
 use coordinatool_hsm_protocol::wire::request::parse_message;
@@ -17,6 +18,8 @@ use coordinatool_hsm_store::{Snapshot, Store};
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
+use super::Check;
+use super::holders::Holders;
 use super::redis::{Backend, Redis};
 use crate::network::LinkId;
 
@@ -24,6 +27,8 @@ use crate::network::LinkId;
 struct Conn {
     decoder: Decoder,
     outbox: Outbox,
+    /// Decodes the daemon's own messages for the checker. `None` unless the peer is a mover.
+    replies: Option<Decoder>,
 }
 
 /// An action that the simulator executes for the daemon.
@@ -60,6 +65,10 @@ pub struct Daemon {
     /// The number and resume position of the snapshot that the store has requested.
     snapshot: Option<(u64, u32)>,
     gate: Gate<Effect>,
+    /// The last commit that was passed to the store.
+    appended: u64,
+    /// The last commit that the store has synced. The checker uses this in place of the gate's record.
+    synced: u64,
     /// The requests passed to the store, each with its commit number.
     put: BTreeMap<RequestKey, u64>,
     /// The requests that each peer has queued, with the commit that had stored each request at that time.
@@ -71,8 +80,10 @@ pub struct Daemon {
     /// Number of events handled.
     fed: u64,
     asks: u64,
-    /// Requests that their movers reported as done, by cookie and data FID.
-    pub done: BTreeSet<(u64, lustreapi_sys::Fid)>,
+    /// Which mover holds each request, according to the messages.
+    pub(super) holders: Holders,
+    /// Requests sent to movers since the simulator last drained this list, each with the commit that stored it.
+    pub sent: Vec<(RequestKey, u64)>,
     /// Requests completed since the simulator last drained this list.
     pub ended: Vec<RequestKey>,
     /// Requests dispatched since the simulator last drained this list.
@@ -103,6 +114,7 @@ impl Daemon {
             let recovery = store
                 .recover(&mut |item, mover| found.push((item, mover)))
                 .map_err(|error| format!("recovery failed: {error}"))?;
+            Check::NothingIsQuarantined.reached();
             if !recovery.quarantined.is_empty() {
                 return Err(format!(
                     "the store quarantined records after an ordinary crash: {:?}",
@@ -128,13 +140,16 @@ impl Daemon {
             store,
             snapshot: None,
             gate: Gate::default(),
+            appended: 0,
+            synced: 0,
             put,
             queued: BTreeMap::new(),
             pipe: Vec::new(),
             outputs: VecDeque::new(),
             fed: 0,
             asks: 0,
-            done: BTreeSet::new(),
+            holders: Holders::default(),
+            sent: Vec::new(),
             ended: Vec::new(),
             dispatched: Vec::new(),
             reports,
@@ -145,7 +160,7 @@ impl Daemon {
 
     /// Returns whether any change is not durable yet.
     pub fn unsynced(&self) -> bool {
-        !self.gate.all_stored()
+        self.synced < self.appended
     }
 
     /// Syncs the store and releases the outputs that were waiting for it.
@@ -153,7 +168,8 @@ impl Daemon {
         if let Some(store) = self.store.as_mut().map(Backend::store) {
             store.sync().map_err(|error| format!("sync failed: {error}"))?;
         }
-        self.gate.stored(self.gate.last());
+        self.synced = self.appended;
+        self.gate.stored(self.synced);
         self.flush(now)
     }
 
@@ -200,7 +216,9 @@ impl Daemon {
 
     /// Accepts a connection from a peer.
     pub fn accept(&mut self, now: Now, link: LinkId, peer: String) -> Result<(), String> {
-        self.conns.insert(link, Conn { decoder: Decoder::new(Limits::default()), outbox: Outbox::default() });
+        let conn =
+            Conn { decoder: Decoder::new(Limits::default()), outbox: Outbox::default(), replies: None };
+        self.conns.insert(link, conn);
         self.feed(now, Event::Connected { conn: conn_id(link), peer })
     }
 
@@ -232,17 +250,18 @@ impl Daemon {
             let message = parse_message(object).map_err(|error| {
                 format!("cannot parse a message from a mover: {error}: {}", String::from_utf8_lossy(object))
             })?;
-            let done = match &message {
-                Message::Done(done) => Some((done.cookie, done.dfid)),
-                _ => None,
-            };
+
+            // Only movers send `ehlo` in this simulator.
+            if matches!(message, Message::Ehlo(_)) {
+                conn.replies.get_or_insert_with(|| Decoder::new(Limits::default()));
+            }
+            self.holders.received(link, &message);
+
             let queued: Vec<RequestKey> = match &message {
                 Message::Queue(queue) => queue.items.iter().flatten().map(ActionItem::key).collect(),
                 _ => Vec::new(),
             };
-            let foreign = self.core.counters().foreign_dones;
             self.feed(now, Event::Message { conn: conn_id(link), message })?;
-            self.done.extend(done.filter(|_| self.core.counters().foreign_dones == foreign));
             let stored = queued.into_iter().filter_map(|key| Some((key, *self.put.get(&key)?)));
             self.queued.entry(link).or_default().extend(stored);
         }
@@ -297,9 +316,11 @@ impl Daemon {
     fn settle(&mut self, now: Now) -> Result<(), String> {
         let commit = if self.effects.store.is_empty() { 0 } else { self.gate.begin() };
         if commit > 0 {
+            self.appended = commit;
             if let Some(store) = self.store.as_mut().map(Backend::store) {
                 store.append(&self.effects.store).map_err(|error| format!("append failed: {error}"))?;
             } else {
+                self.synced = commit;
                 self.gate.stored(commit);
             }
             for op in self.effects.store.drain(..) {
@@ -318,6 +339,7 @@ impl Daemon {
                 && self.conns.contains_key(&LinkId(conn.0))
             {
                 for item in list.items.iter().filter(|item| item.action != Action::Cancel) {
+                    Check::StoredBeforeDispatch.reached();
                     if !self.put.contains_key(&item.key()) {
                         return Err(format!("{} is dispatched but was never stored", item.key()));
                     }
@@ -339,7 +361,7 @@ impl Daemon {
 
     /// Returns the requests that a crash could lose now.
     pub fn not_durable(&self) -> Vec<RequestKey> {
-        let late = |(_, commit): &(&RequestKey, &u64)| **commit > self.gate.durable();
+        let late = |(_, commit): &(&RequestKey, &u64)| **commit > self.synced;
         self.put.iter().filter(late).map(|(key, _)| *key).collect()
     }
 
@@ -361,7 +383,7 @@ impl Daemon {
 
     /// Returns whether this commit would survive a crash.
     pub fn has_synced(&self, commit: u64) -> bool {
-        self.store.is_none() || commit <= self.gate.durable()
+        commit <= self.synced
     }
 
     /// Returns whether the currently stored request with this key was stored by this commit.
@@ -369,19 +391,64 @@ impl Daemon {
         self.put.get(key) == Some(&commit)
     }
 
-    /// Returns whether the request would survive a crash or has already completed.
-    pub fn is_durable(&self, key: &RequestKey) -> bool {
-        self.store.is_none() || self.put.get(key).is_none_or(|commit| *commit <= self.gate.durable())
+    /// Checks the messages that the daemon sends to a mover.
+    ///
+    /// This must happen when they are sent. When a paused mover reads them, another process may be running, whose
+    /// store is in another state.
+    fn check_outgoing(&mut self, link: LinkId, bytes: &[u8]) -> Result<(), String> {
+        let Some(decoder) = self.conns.get_mut(&link).and_then(|conn| conn.replies.as_mut()) else {
+            return Ok(());
+        };
+        decoder.push(bytes);
+        let mut messages = Vec::new();
+        while let Some(object) = decoder.next_object().map_err(|error| error.to_string())? {
+            messages.push(parse_reply(object).map_err(|error| format!("cannot parse a reply: {error}"))?);
+        }
+
+        for message in messages {
+            match message {
+                ServerMessage::Recv(Ok(list)) => {
+                    for item in list.items.iter().filter(|item| item.action != Action::Cancel) {
+                        self.check_durable(item.key())?;
+                        self.holders.sent(link, item);
+                    }
+                }
+                ServerMessage::Ehlo(Ok(reply)) => {
+                    for key in reply.refused {
+                        self.holders.refused(link, key);
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a request that is sent to a mover would survive a crash.
+    fn check_durable(&mut self, key: RequestKey) -> Result<(), String> {
+        // The request may have completed while the message waited for the store.
+        let Some(&commit) = self.put.get(&key) else { return Ok(()) };
+
+        if self.store.is_some() {
+            Check::DurableBeforeSending.reached();
+        }
+        if !self.has_synced(commit) {
+            return Err(format!("{key} is dispatched before it is durable"));
+        }
+        self.sent.push((key, commit));
+        Ok(())
     }
 
     /// Releases the messages and effects whose commits are durable.
     fn flush(&mut self, now: Now) -> Result<(), String> {
+        let mut written = Vec::new();
         for (link, conn) in &mut self.conns {
             loop {
                 match conn.outbox.next(self.gate.durable()) {
                     Next::Write(bytes) => {
                         let bytes = bytes.to_vec();
                         conn.outbox.wrote(bytes.len());
+                        written.push((*link, bytes.clone()));
                         self.outputs.push_back(Output::Send(*link, bytes));
                     }
                     Next::Produce(cursor) => {
@@ -395,12 +462,17 @@ impl Daemon {
                 }
             }
         }
+        for (link, bytes) in written {
+            self.check_outgoing(link, &bytes)?;
+        }
+
         while let Some(effect) = self.gate.release(|_| true) {
             match effect {
                 Effect::Report { name, .. } => {
                     self.reports.insert(name);
                 }
                 Effect::RemoveReport { name } => {
+                    Check::RemovedReportExists.reached();
                     if !self.reports.remove(&name) {
                         return Err(format!("report {name} is removed but does not exist"));
                     }

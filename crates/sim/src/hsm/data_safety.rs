@@ -7,9 +7,11 @@ use lustre_sim::mdt::{LedgerEntry, mdt_index_of};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HS_DIRTY;
 
+use super::Check;
 use super::scenario::SECOND;
 use super::tasks::Continuation;
 use super::world::World;
+use crate::failure::KnownBug;
 
 /// The documented maximum age of the file state on which the daemon bases the dispatch of a REMOVE.
 const MAX_FILE_STATE_AGE_NS: u64 = 10 * SECOND;
@@ -31,8 +33,12 @@ impl World {
     pub(super) fn check_dispatch(&mut self, item: &ActionItem) -> Result<(), String> {
         self.dispatched_at.insert(item.key(), self.now);
         self.check_not_completed(item)?;
-        if item.action == Action::Remove
-            && let Some(since) = self.released_since(item.fid)
+        if item.action != Action::Remove {
+            return Ok(());
+        }
+
+        Check::NoRemoveOfReleasedFile.reached();
+        if let Some(since) = self.released_since(item.fid)
             && since + MAX_FILE_STATE_AGE_NS < self.now
         {
             let seconds = (self.now - since) / SECOND;
@@ -47,10 +53,16 @@ impl World {
     /// Checks that a request is not dispatched again after a mover completed it and the MDT accepted the
     /// result. Restores are exempt, because repeating one only wastes work.
     fn check_not_completed(&self, item: &ActionItem) -> Result<(), String> {
-        let is_reported = self.daemon.as_ref().is_some_and(|d| d.done.contains(&(item.cookie, item.fid)));
-        if !is_reported || item.action == Action::Restore {
+        let Some(daemon) = &self.daemon else { return Ok(()) };
+        if item.action == Action::Restore || !daemon.holders.has_done_reports() {
             return Ok(());
         }
+
+        Check::NoDispatchAfterCompletion.reached();
+        if !daemon.holders.is_reported_done(item.key()) {
+            return Ok(());
+        }
+
         let action = super::copytool::mdt_action(item.action);
         // Use the last entry, because an MDT that starts with an empty log may reuse a cookie. Ignore
         // requests that the MDT ended itself for a cancel, because the daemon cannot detect that before the
@@ -73,6 +85,7 @@ impl World {
     /// A release between the daemon's state query and the removal is tolerated. Only Lustre could prevent it,
     /// and Lustre does not check pending requests on release.
     pub(super) fn check_remove(&mut self, item: &ActionItem) -> Result<(), String> {
+        Check::OnlyCopyIsKept.reached();
         if let Some(since) = self.released_since(item.fid) {
             let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
             if since + MAX_FILE_STATE_AGE_NS < dispatched {
@@ -90,11 +103,16 @@ impl World {
         if errno != 0 {
             return Ok(());
         }
+
+        Check::DaemonReportsTrueSuccess.reached();
         self.report.removes_told += 1;
         if item.action != Action::Remove {
             return Err(format!("the daemon itself reports {} {} as succeeded", item.action, item.key()));
         }
         if self.backend.contains_key(&item.fid) {
+            if self.is_remove_leaving_newer_copy(item) {
+                self.known_bug = Some(KnownBug::RemoveLeavesNewerCopy);
+            }
             return Err(format!(
                 "the daemon reports REMOVE {} as succeeded, but the archive copy still exists",
                 item.key()
@@ -120,6 +138,10 @@ impl World {
             _ => return Ok(()),
         };
         let Some(file) = self.fs.file(fid) else { return Ok(()) };
+
+        if by_daemon && file.released() {
+            Check::DaemonLocksNoFile.reached();
+        }
         if !file.has(HS_DIRTY) || !file.released() || !self.locked.insert(fid) {
             return Ok(());
         }
@@ -143,9 +165,13 @@ impl World {
         }
         let mdt = mdt_index_of(item.fid).and_then(|index| self.fs.mdts().get(index as usize));
         let running = mdt.and_then(|mdt| mdt.running().find(|r| r.record.cookie == item.cookie));
-        let Some(dfid) = running.map(|running| running.record.dfid).filter(|dfid| *dfid != item.fid) else {
+        let Some(dfid) = running.map(|running| running.record.dfid) else { return Ok(()) };
+
+        Check::RestoreIsNotBound.reached();
+        if dfid == item.fid {
             return Ok(());
-        };
+        }
+
         if self.fs.ledger().any(|e| e.cookie == item.cookie && e.fid == dfid) {
             self.report.bound_by_reuse += 1;
         } else if self.scenario.redis && self.excused_requests.contains(&item.key())
@@ -161,6 +187,29 @@ impl World {
             ));
         }
         Ok(())
+    }
+
+    /// Checks and records that the MDT gives a released file the data of `source`, which should be the volatile
+    /// file of its restore.
+    pub(super) fn check_restore(&mut self, fid: Fid, source: Fid) -> Result<(), String> {
+        let restored = self.contents.remove(&source);
+        let expected = self.released.remove(&fid);
+
+        Check::RestoredContentIsRight.reached();
+        if let Some(content) = restored
+            && restored == expected
+        {
+            self.contents.insert(fid, content);
+            if self.missed_copies.remove(&fid) {
+                self.check_no_false_loss(fid)?;
+            }
+            return Ok(());
+        }
+
+        if self.is_restore_by_reused_cookie(fid, source) {
+            self.known_bug = Some(KnownBug::ReusedCookieRestoresWrongData);
+        }
+        Err(format!("{fid} was restored with contents {restored:?} instead of {expected:?}"))
     }
 
     /// Records the loss of a file that a user released while its archive copy was being removed.

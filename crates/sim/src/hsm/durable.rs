@@ -1,7 +1,8 @@
 //! Checks durability: a request that was acknowledged or dispatched must survive a crash.
 
-use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::action::RequestKey;
 
+use super::Check;
 use super::daemon::Daemon;
 use super::world::World;
 use crate::network::LinkId;
@@ -12,6 +13,7 @@ impl World {
     pub(super) fn acknowledged(&mut self, link: LinkId) -> Result<(), String> {
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         for (key, commit) in daemon.acknowledges(link) {
+            Check::DurableBeforeAcknowledgement.reached();
             if !daemon.has_synced(commit) {
                 return Err(format!("{key} is acknowledged before it is durable"));
             }
@@ -24,19 +26,16 @@ impl World {
         Ok(())
     }
 
-    /// Checks that a request that a mover has received is durable.
-    pub(super) fn check_durable(&mut self, item: &ActionItem) -> Result<(), String> {
-        let Some(daemon) = self.daemon.as_ref().filter(|_| item.action != Action::Cancel) else {
-            return Ok(());
-        };
-        let key = item.key();
-        if !daemon.is_durable(&key) {
-            return Err(format!("{key} is dispatched before it is durable"));
+    /// Records that the requests that the daemon has sent to movers must survive a crash. Each request comes with
+    /// the commit that stored it.
+    pub(super) fn record_sent(&mut self, sent: Vec<(RequestKey, u64)>) {
+        let Some(daemon) = &self.daemon else { return };
+        for (key, commit) in sent {
+            // The request may have completed in the meantime.
+            if daemon.has_stored_since(&key, commit) {
+                self.must_survive.insert(key);
+            }
         }
-        if daemon.has_stored(&key) {
-            self.must_survive.insert(key);
-        }
-        Ok(())
     }
 
     /// Records the requests that were not durable when the daemon crashed. They were never visible to others,
@@ -56,12 +55,19 @@ impl World {
 
     /// Checks the requests that a daemon has recovered from its store.
     pub(super) fn check_recovery(&mut self, daemon: &Daemon) -> Result<(), String> {
-        if let Some(key) = self.must_survive.iter().find(|key| !daemon.has_stored(key)) {
-            return Err(format!("{key} was acknowledged or dispatched but is missing after a restart"));
+        for key in &self.must_survive {
+            Check::RequestSurvivesRestart.reached();
+            if !daemon.has_stored(key) {
+                return Err(format!("{key} was acknowledged or dispatched but is missing after a restart"));
+            }
         }
         self.report.kept_over_crashes += self.must_survive.len() as u64;
+
         let counters = daemon.core.counters();
         let known: u64 = counters.pending.iter().chain(&counters.running).sum();
+        if daemon.stored() > 0 {
+            Check::AllStoredRequestsAreRecovered.reached();
+        }
         if known != daemon.stored() as u64 {
             return Err(format!(
                 "the store held {} requests, but the daemon recovered {known}",

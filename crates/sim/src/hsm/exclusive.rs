@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 
+use super::Check;
 use super::mover::Attempt;
 use super::world::World;
 
@@ -36,6 +37,10 @@ impl World {
             if !other.lease_holds(now) {
                 continue;
             }
+
+            if number != mover && other.has_running_work(since) {
+                Check::NoConflictAtBegin.reached();
+            }
             if let Some(key) = other.conflicts_with(item, since).filter(|key| !self.is_over(key)) {
                 return Err(format!(
                     "mover{mover} begins {} {} while mover{number} works on {key}",
@@ -43,7 +48,8 @@ impl World {
                     item.key()
                 ));
             }
-            if number != mover && other.conflicts_with(item, 0) == Some(item.key()) {
+
+            if number != mover {
                 self.check_settle_time(mover, number, item)?;
             }
         }
@@ -62,12 +68,14 @@ impl World {
     fn check_settle_time(&self, mover: usize, other: usize, item: &ActionItem) -> Result<(), String> {
         let key = item.key();
         let dispatched = self.dispatched_at.get(&key).copied().unwrap_or(0);
+        let is_recovered_from_redis = self.scenario.redis && self.boot_state.held.contains(&key);
+        if !is_recovered_from_redis || dispatched < self.boot_state.at {
+            return Ok(());
+        }
+
+        Check::RecoveredRequestWaitsForClaims.reached();
         let settled = self.boot_state.at + self.scenario.config.settle.as_nanos() as u64;
-        if !self.scenario.redis
-            || dispatched < self.boot_state.at
-            || dispatched >= settled
-            || !self.boot_state.held.contains(&key)
-        {
+        if dispatched >= settled || self.movers[other].conflicts_with(item, 0) != Some(key) {
             return Ok(());
         }
         Err(format!(
@@ -89,6 +97,10 @@ impl World {
         for (number, other) in self.movers.iter().enumerate() {
             if number == mover || !other.lease_holds(now) {
                 continue;
+            }
+
+            if other.has_running_work(since) {
+                Check::NoConflictAtProgress.reached();
             }
             // Compare only the request key, because a restore may overlap an archive of the same file in
             // either order.

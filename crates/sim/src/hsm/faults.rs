@@ -71,7 +71,7 @@ impl World {
         self.report.late_pieces += self.net.cut(self.now, link, peer, daemon);
     }
 
-    fn restart_mdt(&mut self) {
+    pub(super) fn restart_mdt(&mut self) {
         let mdt = self.rng.below(u64::from(self.scenario.mdts)) as u32;
         let Some(state) = self.fs.mdts().get(mdt as usize).filter(|m| m.is_up()) else { return };
         let memory: Vec<(u32, u64)> = state.running().map(|r| (mdt, r.record.cookie)).collect();

@@ -1,11 +1,13 @@
 //! Connects the MDT model to the simulator: client mounts, calls and the effects of the MDTs.
 
 use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use lustre_sim::mdt::{self, Call, ClientId, FsEvent, Outcome};
 use lustreapi_sys::Fid;
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
+use super::Check;
 use super::scenario::SECOND;
 use super::tasks::{Continuation, Task};
 use super::world::{DAEMON, World};
@@ -49,6 +51,10 @@ impl World {
                     (Continuation::Created { .. }, Ok(mdt::Answer::Fid(fid))) => self.new_content(*fid),
                     _ => {}
                 }
+                if let Continuation::DaemonCall { call: LustreCall::State { key, .. }, .. } = &then {
+                    self.record_state_query(*key);
+                }
+
                 let mut delay = self.rng.below(2_000_000);
                 if matches!(then, Continuation::DaemonCall { .. }) && self.now < self.slow_until {
                     self.report.slow_answers += 1;
@@ -78,21 +84,11 @@ impl World {
                 self.mdt_event(FsEvent::Delivered { delivery, outcome });
             }
             mdt::Effect::Shutdown { .. } => {}
-            mdt::Effect::SwapLayouts { fid, volatile } => {
-                let restored = self.contents.remove(&volatile);
-                let expected = self.released.remove(&fid);
-                if restored.is_none() || restored != expected {
-                    return Err(format!(
-                        "{fid} was restored with contents {restored:?} instead of {expected:?}"
-                    ));
-                }
-                if let Some(content) = restored {
-                    self.contents.insert(fid, content);
-                }
-            }
+            mdt::Effect::SwapLayouts { fid, volatile } => self.check_restore(fid, volatile)?,
             mdt::Effect::DropData { fid } => {
                 let content = self.contents.remove(&fid);
                 let copy = self.backend.get(&fid).copied();
+                Check::ReleasedContentIsArchived.reached();
                 if copy.is_none() && self.removed.contains(&fid) {
                     self.lost_to_a_release(fid);
                 } else if content.is_none() || content != copy {
@@ -110,6 +106,13 @@ impl World {
                 self.released.remove(&fid);
             }
         }
+        Ok(())
+    }
+
+    /// Passes a frame from the kernel's pipe to the daemon.
+    pub(super) fn read_frame(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.with_daemon(|daemon, clock| daemon.read_pipe(clock, bytes))?;
+        self.note(format_args!("daemon: {} bytes from the pipe", bytes.len()));
         Ok(())
     }
 

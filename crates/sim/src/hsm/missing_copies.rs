@@ -10,6 +10,7 @@ use libc::{EBADMSG, ENOENT};
 use lustre_sim::mdt::{Call, mdt_index_of};
 use lustreapi_sys::Fid;
 
+use super::Check;
 use super::scenario::SECOND;
 use super::tasks::Continuation;
 use super::world::World;
@@ -77,12 +78,16 @@ impl World {
         let dfid = attempt.item.dfid;
         let status = attempt.error;
         self.report.errors_withheld += 1;
+        self.missed_copies.insert(key.fid);
         self.note(format_args!("mover{mover}: withholds error {status} of {key}"));
         self.shim(mover, Event::Withheld(End { key, dfid, status, unheard: false, cancel: false }))
     }
 
     /// Checks that a copy that the first mover can restore is never reported as lost. This applies only to
     /// runs without other faults.
+    ///
+    /// It is called when the daemon is about to report a loss, and when a file is restored after a mover has missed
+    /// its copy.
     pub(super) fn check_no_false_loss(&self, fid: Fid) -> Result<(), String> {
         let scenario = &self.scenario;
         let first = &self.movers[0].plan;
@@ -92,9 +97,12 @@ impl World {
         let first_finds_it = self.backend.contains_key(&fid)
             && !first.uses_wrong_mdt
             && self.bad_view.is_none_or(|view| view.mover != 0);
-        let Some(daemon) = self.daemon.as_ref().filter(|_| is_quiet && !is_strict && first_finds_it) else {
+        if !is_quiet || is_strict || !first_finds_it {
             return Ok(());
-        };
+        }
+        let Some(daemon) = &self.daemon else { return Ok(()) };
+
+        Check::NoFalseLoss.reached();
         if daemon.core.dead_letters().iter().any(|failed| failed.key.fid == fid && failed.missing.is_some()) {
             return Err(format!("{fid} is reported as lost, although mover0 can restore it"));
         }

@@ -9,6 +9,8 @@ mod data_safety;
 mod durable;
 mod exclusive;
 mod faults;
+mod holders;
+mod known_bugs;
 mod mdts;
 mod missing_copies;
 mod mover;
@@ -21,6 +23,8 @@ mod redis_outages;
 mod report;
 mod scenario;
 mod scheduling;
+#[cfg(test)]
+mod scripted;
 mod service;
 mod tasks;
 mod timeouts;
@@ -31,6 +35,8 @@ pub(crate) use checks::Check;
 pub(crate) use copytool::{end_of, start_of};
 pub use report::Report;
 pub(crate) use service::{answer_of, mdt_call};
+
+use crate::failure::Failure;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
@@ -43,5 +49,10 @@ pub struct Options {
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, options: Options) -> Result<Report, String> {
-    world::World::new(seed, options.trace).run()
+    run_and_classify(seed, options.trace).map_err(|failure| failure.description)
+}
+
+/// Like [`run`], but also tells whether a failure is caused by a known bug.
+pub(crate) fn run_and_classify(seed: u64, trace: bool) -> Result<Report, Failure> {
+    world::World::new(seed, scenario::Scenario::generate(seed), trace).run()
 }

@@ -114,6 +114,9 @@ impl Mover {
     }
 
     /// Returns whether the mover is running and has either a valid lease or no lease.
+    ///
+    /// The copytool continues for as long as its library considers the lease valid. So this tells whether the mover
+    /// really works, even if the library is wrong.
     pub fn lease_holds(&self, now: Mono) -> bool {
         self.shim.as_ref().is_some_and(|shim| shim.lease_until().is_none_or(|until| until > now))
     }
@@ -128,10 +131,16 @@ impl Mover {
                     // An archive may be blocked reading the released file, so a restore never waits for it.
                     && !(other.action == Action::Archive && item.action == Action::Restore))
         };
-        self.attempts
-            .values()
-            .find(|a| a.begun && !a.dead && !a.cancel_acked && a.boot >= since && clash(&a.item))
-            .map(|a| a.item.key())
+        self.running(since).find(|attempt| clash(&attempt.item)).map(|attempt| attempt.item.key())
+    }
+
+    /// Returns whether the mover runs a request that daemon process `since` or a later one has dispatched.
+    pub fn has_running_work(&self, since: u64) -> bool {
+        self.running(since).next().is_some()
+    }
+
+    fn running(&self, since: u64) -> impl Iterator<Item = &Attempt> {
+        self.attempts.values().filter(move |a| a.begun && !a.dead && !a.cancel_acked && a.boot >= since)
     }
 
     /// Returns the number of held requests of one kind that count toward the mover's limit: those dispatched

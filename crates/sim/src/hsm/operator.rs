@@ -11,6 +11,7 @@ use coordinatool_hsm_protocol::wire::client::{
 use coordinatool_hsm_protocol::wire::decoder::{Decoder, Limits};
 use coordinatool_lustre::active_requests::{Line, State, parse_line};
 
+use super::Check;
 use super::tasks::Task;
 use super::world::{Owner, World};
 use crate::network::{Arrival, End, LinkId};
@@ -32,6 +33,8 @@ pub struct Operator {
     sessions: BTreeMap<LinkId, (ClientCommand, Decoder)>,
     /// The requests that were queued from `active_requests`.
     pub(super) listed: BTreeSet<RequestKey>,
+    /// The requests that a cancel command may have selected.
+    pub(super) cancelled: BTreeSet<RequestKey>,
 }
 
 impl World {
@@ -85,6 +88,8 @@ impl World {
         decoder.push(&bytes);
         let Some(object) = decoder.next_object().map_err(|error| error.to_string())? else { return Ok(()) };
         let reply = parse_reply(object).map_err(|error| format!("{command:?}: {error}"))?;
+
+        Check::ReplyMatchesCommand.reached();
         match (command, &reply) {
             (ClientCommand::Status, ServerMessage::Status(_)) => {
                 serde_json::from_slice::<serde::de::IgnoredAny>(object).map_err(|error| error.to_string())?;

@@ -8,8 +8,11 @@ use std::time::Duration;
 use coordinatool_hsm_core::config::{Limit, QuarantineConfig, Rate};
 use coordinatool_hsm_core::views::Select;
 use coordinatool_hsm_core::{OperatorReply, Order};
-use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
+use lustre_sim::mdt::LedgerEntry;
 
+use super::checker::key_of;
+use super::copytool::mdt_action;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
@@ -58,6 +61,13 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     }
 }
 
+/// Returns whether a request matches the criteria of a selection that do not depend on the daemon's state.
+fn may_select(select: &Select, request: &LedgerEntry) -> bool {
+    (select.fids.is_empty() || select.fids.contains(&request.fid))
+        && select.action.is_none_or(|action| mdt_action(action) == request.action)
+        && select.hint.as_ref().is_none_or(|hint| request.data.starts_with(hint.as_bytes()))
+}
+
 impl World {
     /// Decides randomly whether a copy fails because its mover is faulty.
     pub(super) fn copy_fails(&mut self, mover: usize) -> bool {
@@ -97,9 +107,31 @@ impl World {
             7 => Order::Forget { select: failed },
             8 => Order::Cancel { select, preview: true, examples: 3 },
             // Set `examples` high enough that the reply lists every cancelled request.
-            _ => Order::Cancel { select, preview: false, examples: 1000 },
+            _ => {
+                self.record_cancel(&select);
+                Order::Cancel { select, preview: false, examples: 1000 }
+            }
         };
         self.order(order)
+    }
+
+    /// Records the requests that an operator's cancel may select.
+    fn record_cancel(&mut self, select: &Select) {
+        if self.daemon.is_none() {
+            return;
+        }
+        let selected = self.fs.ledger().filter(|entry| may_select(select, entry));
+        self.operator.cancelled.extend(selected.map(key_of));
+    }
+
+    /// Handles a request that the daemon treats as cancelled. It need not be resubmitted if a user or an operator
+    /// has really cancelled it.
+    pub(super) fn excuse_if_cancelled(&mut self, key: RequestKey) {
+        let is_cancelled_by_user =
+            self.fs.ledger().any(|entry| key_of(entry) == key && self.is_cancelled(entry));
+        if is_cancelled_by_user || self.operator.cancelled.contains(&key) {
+            self.excused_requests.insert(key);
+        }
     }
 
     fn order(&mut self, order: Order) -> Result<(), String> {
@@ -116,7 +148,9 @@ impl World {
         match reply {
             OperatorReply::Cancel(report) if !report.preview => {
                 self.report.cancelled_by_operator += report.selected;
-                self.excused_requests.extend(report.examples.iter().map(|request| request.key));
+                for request in &report.examples {
+                    self.excuse_if_cancelled(request.key);
+                }
             }
             OperatorReply::Reconciled(report) => self.report.adopted += report.adopted,
             OperatorReply::Letters(count) => self.report.letters += count,

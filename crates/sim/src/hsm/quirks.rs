@@ -110,7 +110,7 @@ impl World {
     }
 
     /// Pauses a mover for `time` nanoseconds.
-    fn stop_mover(&mut self, mover: usize, time: u64) {
+    pub(super) fn stop_mover(&mut self, mover: usize, time: u64) {
         let now = self.now;
         let Some(state) = self.movers.get_mut(mover).filter(|m| m.shim.is_some()) else { return };
         // Work cannot be revoked from a mover without a lease, so keep its pause short enough that it keeps

@@ -24,7 +24,7 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
 
 impl World {
     /// Returns the redis model, which the daemon owns while it is running.
-    fn redis(&mut self) -> Option<&mut Redis> {
+    pub(super) fn redis(&mut self) -> Option<&mut Redis> {
         match (&mut self.daemon, &mut self.redis) {
             (Some(daemon), _) => daemon.redis(),
             (None, redis) => redis.as_deref_mut(),

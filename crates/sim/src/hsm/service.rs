@@ -8,7 +8,6 @@ use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall
 use coordinatool_hsm_store::embedded::EmbeddedStore;
 use coordinatool_hsm_store::journal::JournalOptions;
 use coordinatool_hsm_store::memory_disk::Crash;
-use libc::{EALREADY, ECANCELED, ENOSYS};
 use lustre_sim::mdt::{self, Call};
 
 use super::copytool::mdt_action;
@@ -97,12 +96,7 @@ impl World {
             }
             Output::Effect(Effect::EndAtLustre { item, errno }) => {
                 self.check_daemon_completion(&item, errno)?;
-                // These errors mean that the request was cancelled. The daemon uses EALREADY where an error
-                // would harm the file, and ENOSYS where the MDT would treat an unknown cancel as a success.
-                let refused = item.action == Action::Remove && self.released_at.contains_key(&item.fid);
-                if matches!(errno, ECANCELED | EALREADY | ENOSYS) || refused {
-                    self.excused_requests.insert(item.key());
-                }
+                self.excuse_if_unwanted(&item);
                 let end = super::copytool::end_of(&item, item.fid, errno, 0);
                 let mut delay = self.rng.below(2_000_000);
                 if self.now < self.slow_until {
@@ -112,6 +106,9 @@ impl World {
                 self.after(delay, Task::Call { client: DAEMON, call: Call::CopyEnd(end), then });
             }
             Output::Effect(Effect::AskLustre(call)) => {
+                if let LustreCall::Request { item, .. } = &call {
+                    self.history.resubmitted_at.entry(item.key()).or_insert(self.now);
+                }
                 self.call(DAEMON, mdt_call(&call), Continuation::DaemonCall { boot, call });
             }
             Output::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
@@ -145,6 +142,7 @@ impl World {
         let mut daemon = Daemon::start(self.boots, &self.scenario.config, self.seed, clock, store)?;
         if daemon.redis().is_some_and(Redis::take_lost) {
             self.forget_with_redis();
+            self.history.recovered_from_outdated_redis.extend(daemon.keys());
         }
         self.check_recovery(&daemon)?;
         self.record_boot(daemon.keys());
@@ -170,8 +168,25 @@ impl World {
         );
     }
 
+    /// Lets a daemon that stops read the rest of its pipe.
+    ///
+    /// This follows `Term::stop` in `hsm-daemon/src/daemon/stop.rs`, which closes the store only after
+    /// `Copytool::stop` in `lustre/src/kuc.rs` has unregistered and read the pipe until it is empty.
+    fn drain_pipe(&mut self) -> Result<(), String> {
+        let Some(boot) = self.daemon.as_ref().map(|daemon| daemon.boot) else { return Ok(()) };
+        for frame in self.take_unread_frames(boot) {
+            self.read_frame(&frame)?;
+            self.settle()?;
+        }
+        Ok(())
+    }
+
     /// Stops the daemon cleanly or crashes it, and schedules its restart.
     pub(super) fn end_daemon(&mut self, cleanly: bool) -> Result<(), String> {
+        if cleanly {
+            self.drain_pipe()?;
+        }
+
         let Some(mut daemon) = self.daemon.take() else { return Ok(()) };
         self.forget_completed(std::mem::take(&mut daemon.ended));
         if !cleanly {

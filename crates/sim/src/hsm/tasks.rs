@@ -206,10 +206,7 @@ impl World {
                 self.mdt_event(event);
             }
             Task::Answer { then, result } => return self.answer(then, result),
-            Task::Pipe { boot, bytes } if self.is_daemon(boot) => {
-                self.with_daemon(|daemon, clock| daemon.read_pipe(clock, &bytes))?;
-                self.note(format_args!("daemon: {} bytes from the pipe", bytes.len()));
-            }
+            Task::Pipe { boot, bytes } if self.is_daemon(boot) => self.read_frame(&bytes)?,
             Task::Pipe { bytes, .. } => self.lost_in_the_pipe(&bytes),
             Task::Sync { boot } => {
                 self.sync_planned = false;

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
 use coordinatool_lustre::feed::Feed;
-use lustre_sim::mdt::{Action, Errno, LedgerEntry, RecordStatus};
+use lustre_sim::mdt::{Action, Errno, File, LedgerEntry, RecordStatus};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
+use super::Check;
 use super::checker::describe_entry;
 use super::operator::ClientCommand;
 use super::scenario::{SECOND, Scenario};
@@ -43,6 +44,10 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     }
     scenario.watch.reconcile = rng.one_in(2);
     scenario.watch.unaided = rng.one_in(2);
+}
+
+fn has_current_copy(file: &File) -> bool {
+    file.released() || (file.has(HS_ARCHIVED) && !file.has(HS_DIRTY))
 }
 
 impl World {
@@ -94,6 +99,27 @@ impl World {
         Ok(())
     }
 
+    /// Handles a request that the daemon completes itself. It need not be resubmitted if the reason is true: it
+    /// was cancelled, or its file makes it harmful or needless.
+    pub(super) fn excuse_if_unwanted(&mut self, item: &ActionItem) {
+        let is_unwanted = match item.action {
+            action::Action::Remove => self.released_at.contains_key(&item.fid),
+            action::Action::Archive => self.found_archived.contains(&item.key()),
+            action::Action::Restore | action::Action::Cancel => false,
+        };
+        if is_unwanted {
+            self.excused_requests.insert(item.key());
+        }
+        self.excuse_if_cancelled(item.key());
+    }
+
+    /// Records whether the file of a request is archived at the moment when the MDT answers the daemon's query.
+    pub(super) fn record_state_query(&mut self, key: RequestKey) {
+        if self.fs.file(key.fid).is_some_and(has_current_copy) {
+            self.found_archived.insert(key);
+        }
+    }
+
     /// Checks that a request that its MDT lost was submitted again, unless that was unnecessary or
     /// impossible. Returns whether it was submitted again.
     pub(super) fn check_resubmitted(&self, entry: &LedgerEntry) -> Result<bool, String> {
@@ -102,9 +128,14 @@ impl World {
             other.fid == entry.fid && other.mdt == entry.mdt && other.action == entry.action
         };
         let again = self.fs.ledger().any(|other| same(other) && later(other));
-        if again || entry.action == Action::Cancel {
+        if entry.action == Action::Cancel {
             return Ok(again);
         }
+        if again {
+            Check::ForgottenRequestIsResubmitted.reached();
+            return Ok(true);
+        }
+
         let cancelled = self.is_cancelled(entry);
         let Some(file) = self.fs.file(entry.fid) else { return Ok(false) };
         // Another request of the same kind that succeeded after this one was created satisfies it, even if a
@@ -115,9 +146,7 @@ impl World {
                 && other.end.as_ref().is_some_and(|end| end.at.mono >= entry.created.mono)
         });
         let done = match entry.action {
-            Action::Archive => {
-                by_another || file.released() || (file.has(HS_ARCHIVED) && !file.has(HS_DIRTY))
-            }
+            Action::Archive => by_another || has_current_copy(file),
             Action::Restore => !file.released(),
             // If the file was released in the meantime, the archive holds its only copy, which must not be
             // removed.
@@ -168,11 +197,13 @@ impl World {
 
     /// Checks the keepalive interval of a request in a run without faults.
     pub(super) fn check_keepalive_interval(&self, entry: &LedgerEntry) -> Result<(), String> {
+        if self.scenario.fault_every != 0 || entry.status == RecordStatus::Canceled {
+            return Ok(());
+        }
+
+        Check::KeepalivesAreSent.reached();
         let half = u64::from(self.request_timeout()) * SECOND / 2;
-        if self.scenario.fault_every == 0
-            && entry.status != RecordStatus::Canceled
-            && entry.longest_silence > half
-        {
+        if entry.longest_silence > half {
             let seconds = entry.longest_silence / SECOND;
             return Err(format!(
                 "{}: the MDT received no keepalive or progress for {seconds} s",

@@ -10,9 +10,11 @@ use coordinatool_hsm_store::memory_disk::MemoryDisk;
 use lustre_sim::mdt::{self, CallId, ClientId, FileSystem, FsConfig, FsEvent, Params, Time};
 use lustreapi_sys::Fid;
 
+use super::Check;
 use super::archives::Archives;
 use super::daemon::Daemon;
 use super::exclusive::BootState;
+use super::known_bugs::History;
 use super::missing_copies::BadView;
 use super::mover::Mover;
 use super::operator::Operator;
@@ -22,6 +24,7 @@ use super::report::Report;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::{Continuation, Task};
 use super::users::UserFile;
+use crate::failure::{Failure, KnownBug};
 use crate::hsm::missing_copies;
 use crate::network::{Arrival, End, LinkId, Network};
 use crate::rng::Rng;
@@ -99,6 +102,8 @@ pub(super) struct World {
     pub archives: Archives,
     /// The mover, if any, that does not find the copies.
     pub bad_view: Option<BadView>,
+    /// The files whose copy that mover has failed to read, until they are restored.
+    pub missed_copies: BTreeSet<Fid>,
     /// The contents of each file's archive copy.
     pub backend: BTreeMap<Fid, u64>,
     /// Restores that are bound to a mover whose assignment the daemon has lost.
@@ -107,8 +112,13 @@ pub(super) struct World {
     pub forgotten: BTreeSet<(u32, u64)>,
     /// Requests that the daemon cannot or need not resubmit.
     pub excused_requests: BTreeSet<RequestKey>,
+    /// Requests whose file had a current archive copy when the daemon queried its state.
+    pub found_archived: BTreeSet<RequestKey>,
     /// Requests whose completion the MDT rejected and whose mover could not tell the daemon so.
     pub unreported_refusals: BTreeSet<RequestKey>,
+    pub history: History,
+    /// The known bug that explains the check that has just failed.
+    pub known_bug: Option<KnownBug>,
     pub faults_over: bool,
     pub rng: Rng,
     /// Random numbers for reconciliation.
@@ -139,8 +149,7 @@ fn epoch(scenario: &Scenario) -> i64 {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, trace: bool) -> Self {
-        let scenario = Scenario::generate(seed);
+    pub(super) fn new(seed: u64, scenario: Scenario, trace: bool) -> Self {
         let params = Params {
             max_requests: scenario.max_requests,
             loop_period: 1,
@@ -199,11 +208,15 @@ impl World {
             dispatched_at: BTreeMap::new(),
             removed: BTreeSet::new(),
             locked: BTreeSet::new(),
+            missed_copies: BTreeSet::new(),
             backend: BTreeMap::new(),
             bound_unknown: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             excused_requests: BTreeSet::new(),
+            found_archived: BTreeSet::new(),
             unreported_refusals: BTreeSet::new(),
+            history: History::default(),
+            known_bug: None,
             faults_over: false,
             report: Report { fingerprint: 0xcbf2_9ce4_8422_2325, ..Report::default() },
             trace,
@@ -279,28 +292,59 @@ impl World {
         self.schedule.insert((self.now + delay, self.tasks), task);
     }
 
+    /// Removes the frames that daemon process `boot` has not read from its pipe yet, and returns them in order.
+    pub(super) fn take_unread_frames(&mut self, boot: u64) -> Vec<Vec<u8>> {
+        let mut frames = Vec::new();
+        self.schedule.retain(|_, task| match task {
+            Task::Pipe { boot: reader, bytes } if *reader == boot => {
+                frames.push(std::mem::take(bytes));
+                false
+            }
+            _ => true,
+        });
+        frames
+    }
+
     /// Runs the event loop until all work has completed or a check fails.
-    pub(super) fn run(mut self) -> Result<Report, String> {
+    pub(super) fn run(mut self) -> Result<Report, Failure> {
+        match self.run_to_the_end() {
+            Ok(()) => Ok(self.report),
+            Err(description) => Err(Failure { known_bug: self.known_bug, description }),
+        }
+    }
+
+    fn run_to_the_end(&mut self) -> Result<(), String> {
+        self.run_until(|world| world.faults_over && world.finished())?;
+        Check::AllWorkCompletes.reached();
+
+        if let Some(counters) = self.daemon.as_ref().map(|daemon| daemon.core.counters()) {
+            self.count(&counters);
+        }
+        self.check_final_state()?;
+        self.report.seconds = self.now / SECOND;
+        Ok(())
+    }
+
+    /// Handles events until `is_done` returns true or a check fails.
+    pub(super) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<(), String> {
         loop {
             self.settle()?;
-            if self.faults_over && self.finished() {
-                break;
+            if is_done(self) {
+                return Ok(());
             }
-            let next = [
-                self.schedule.keys().next().map(|(at, _)| *at),
-                self.net.next_arrival(),
-                self.fs.next_deadline(),
-                self.daemon.as_ref().and_then(|d| d.core.next_deadline()).map(|at| at.0),
-                self.movers.iter().filter_map(|m| Some(m.next_deadline()?.0.max(m.paused_until))).min(),
-            ];
-            let Some(next) = next.into_iter().flatten().min() else {
+
+            let Some(next) = self.next_event_at() else {
                 return Err(format!(
                     "the simulation is stuck: no event is scheduled:\n{}",
                     self.outstanding()
                 ));
             };
             self.now = self.now.max(next);
+
             if self.now > self.scenario.fault_period + 4 * 3600 * SECOND {
+                if self.is_archive_blocking_its_restore() {
+                    self.known_bug = Some(KnownBug::ArchiveBlocksItsRestore);
+                }
                 return Err(format!(
                     "work is still unfinished four hours after the last fault:\n{}",
                     self.outstanding()
@@ -309,14 +353,20 @@ impl World {
             if self.report.events > 3_000_000 {
                 return Err(format!("the run exceeded the event limit:\n{}", self.outstanding()));
             }
+
             self.advance()?;
         }
-        if let Some(counters) = self.daemon.as_ref().map(|daemon| daemon.core.counters()) {
-            self.count(&counters);
-        }
-        self.check_final_state()?;
-        self.report.seconds = self.now / SECOND;
-        Ok(self.report)
+    }
+
+    fn next_event_at(&self) -> Option<u64> {
+        let times = [
+            self.schedule.keys().next().map(|(at, _)| *at),
+            self.net.next_arrival(),
+            self.fs.next_deadline(),
+            self.daemon.as_ref().and_then(|d| d.core.next_deadline()).map(|at| at.0),
+            self.movers.iter().filter_map(|m| Some(m.next_deadline()?.0.max(m.paused_until))).min(),
+        ];
+        times.into_iter().flatten().min()
     }
 
     /// Handles the next due arrivals, task or timer.
@@ -429,7 +479,9 @@ impl World {
             if let Some(daemon) = &mut self.daemon {
                 let dispatched = std::mem::take(&mut daemon.dispatched);
                 let ended = std::mem::take(&mut daemon.ended);
+                let sent = std::mem::take(&mut daemon.sent);
                 self.forget_completed(ended);
+                self.record_sent(sent);
                 for item in dispatched {
                     self.check_dispatch(&item)?;
                 }

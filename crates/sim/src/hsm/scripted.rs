@@ -1,0 +1,298 @@
+//! Runs the sequences of events that only one seed in tens of thousands produces.
+//!
+//! A seed leads to another run after almost any change to the simulator. These tests inject the faults themselves,
+//! so they keep their meaning.
+
+use std::time::Duration;
+
+use coordinatool_hsm_core::HsmConfig;
+use coordinatool_hsm_core::config::Limit;
+use lustre_sim::mdt::{Action, Call, LedgerEntry, NewFile, RecordStatus, UserRequest};
+use lustreapi_sys::Fid;
+
+use super::checker::key_of;
+use super::orders::OrderPlan;
+use super::redis::Loss;
+use super::scenario::{MILLI, MoverPlan, OnCancel, SECOND, Scenario};
+use super::tasks::{Continuation, Task};
+use super::timeouts::WatchPlan;
+use super::users::UserFile;
+use super::world::{USERS, World};
+use crate::failure::KnownBug;
+
+/// Returns a site with one MDT and one fast mover, and without users or random faults.
+fn quiet_site() -> Scenario {
+    let mover = MoverPlan {
+        id: "mover0".to_owned(),
+        archives: Vec::new(),
+        limits: [None; 3],
+        cancels: OnCancel::Ignore,
+        c_library: false,
+        progress: true,
+        silent_on_missing: false,
+        hangs: false,
+        forks: false,
+        uses_wrong_mdt: false,
+        step: 10 * MILLI,
+        steps: 1,
+    };
+    let config = HsmConfig {
+        fsname: "testfs0".to_owned(),
+        client_grace: Duration::from_secs(600),
+        lease: Duration::from_secs(600),
+        ask_lustre: true,
+        ..HsmConfig::default()
+    };
+    Scenario {
+        config,
+        store: true,
+        redis: false,
+        movers: vec![mover],
+        late: false,
+        mdts: 1,
+        max_requests: 20,
+        files: 0,
+        fault_period: 400 * SECOND,
+        fault_every: 0,
+        net_delay: MILLI,
+        sync_delay: MILLI,
+        archives_fill: false,
+        orders: OrderPlan::default(),
+        watch: WatchPlan { unaided: true, ..WatchPlan::default() },
+    }
+}
+
+impl World {
+    /// Starts a site, and waits until the movers have connected.
+    fn started(scenario: Scenario) -> Self {
+        Self::new(1, scenario, false).start()
+    }
+
+    /// Starts a site with a redis that makes no backups by itself.
+    fn started_with_redis(scenario: Scenario) -> Self {
+        let mut world = Self::new(1, scenario, false);
+        world.scenario.redis = true;
+        world.redis = Some(Box::default());
+        world.start()
+    }
+
+    fn start(mut self) -> Self {
+        self.bad_view = None;
+        self.wait(10 * SECOND);
+        self
+    }
+
+    #[track_caller]
+    fn wait_until(&mut self, is_done: impl Fn(&Self) -> bool) {
+        self.run_until(is_done).unwrap();
+    }
+
+    #[track_caller]
+    fn wait(&mut self, time: u64) {
+        // The clock moves only from one event to the next. This event has no effect while the daemon is running.
+        let end = self.now + time;
+        self.after(time, Task::DaemonStart);
+        self.wait_until(|world| world.now >= end);
+    }
+
+    fn user_call(&mut self, call: Call, then: Continuation) {
+        self.call(USERS, call, then);
+        self.wait(10 * MILLI);
+    }
+
+    fn create_file(&mut self) -> Fid {
+        let file = self.users.len();
+        self.users.push(UserFile::default());
+        self.user_call(Call::Create { mdt: 0, file: NewFile::default() }, Continuation::Created { file });
+        self.users[file].fid.unwrap()
+    }
+
+    fn create_archived_file(&mut self) -> Fid {
+        let fid = self.create_file();
+        self.request(UserRequest::new(Action::Archive, [fid], b""));
+        self.wait_until(|world| world.last_request().status == RecordStatus::Succeed);
+        self.wait(SECOND);
+        fid
+    }
+
+    fn request(&mut self, request: UserRequest) {
+        self.user_call(Call::Request(request), Continuation::Ignore);
+    }
+
+    fn last_request(&self) -> &LedgerEntry {
+        self.fs.ledger().last().unwrap()
+    }
+
+    /// Waits until the mover has begun a request, and then pauses the mover.
+    fn pause_mover_at_work(&mut self, time: u64) {
+        self.wait_until(|world| world.movers[0].has_running_work(0));
+        self.stop_mover(0, time);
+    }
+
+    fn restart_mdt_and_wait(&mut self) {
+        self.restart_mdt();
+        self.wait_until(|world| world.fs.mdts()[0].is_up());
+        self.wait(2 * SECOND);
+    }
+
+    /// Kills the daemon, lets redis lose data in the meantime, and waits for the next daemon.
+    fn lose_daemon_and_redis(&mut self, loss: Loss) {
+        self.redis().unwrap().stop();
+        self.end_daemon(false).unwrap();
+        self.redis_back(loss);
+        self.wait_until(|world| world.daemon.is_some());
+    }
+}
+
+#[test]
+fn a_request_that_a_mover_reads_late_is_not_attributed_to_the_next_daemon() {
+    let mut world = World::started_with_redis(quiet_site());
+    let fid = world.create_file();
+
+    // The first daemon stores the request and sends it to a mover that is paused.
+    world.stop_mover(0, 60 * SECOND);
+    world.request(UserRequest::new(Action::Archive, [fid], b""));
+    world.wait(5 * SECOND);
+    let key = key_of(world.last_request());
+
+    // The operator queues the request at the next daemon, whose sync is delayed until the mover has read it.
+    world.lose_daemon_and_redis(Loss::Everything);
+    world.sync_planned = true;
+    world.wait_until(|world| !world.movers[0].attempts.is_empty());
+    assert_eq!(world.daemon.as_ref().unwrap().not_durable(), [key]);
+    world.sync_planned = false;
+
+    assert_eq!(world.run().unwrap().succeeded, 1);
+}
+
+#[test]
+fn a_daemon_that_stops_cleanly_reads_its_pipe() {
+    let mut world = World::started(quiet_site());
+    let fid = world.create_file();
+
+    world.pipe_at = world.now + 5 * SECOND;
+    world.request(UserRequest::new(Action::Archive, [fid], b""));
+    world.wait_until(|world| !world.last_request().sent.is_empty());
+    assert_eq!(world.daemon.as_ref().unwrap().stored(), 0);
+    world.end_daemon(true).unwrap();
+
+    let report = world.run().unwrap();
+    assert_eq!((report.succeeded, report.frames_lost, report.requeued), (1, 0, 0));
+}
+
+#[test]
+fn a_remove_that_leaves_a_newer_copy_is_a_known_bug() {
+    let mut site = Scenario { store: false, ..quiet_site() };
+    let without_removes = [None, None, Some(0)];
+    site.movers.push(MoverPlan {
+        id: "mover1".to_owned(),
+        limits: without_removes,
+        ..site.movers[0].clone()
+    });
+    let mut world = World::started(site);
+    let fid = world.create_archived_file();
+
+    // The MDT forgets the REMOVE. The mover deletes the copy, and is paused before it can tell the daemon.
+    world.request(UserRequest::new(Action::Remove, [fid], b""));
+    world.wait_until(|world| world.movers[0].has_running_work(0));
+    world.restart_mdt();
+    world.wait_until(|world| !world.backend.contains_key(&fid));
+    world.stop_mover(0, 120 * SECOND);
+
+    // The next daemon has no record of the REMOVE, so the other mover can create a new copy.
+    world.end_daemon(false).unwrap();
+    world.wait(40 * SECOND);
+    world.user_call(Call::Write { fid, version: None }, Continuation::Wrote { fid });
+    world.request(UserRequest::new(Action::Archive, [fid], b""));
+
+    let failure = world.run().unwrap_err();
+    assert_eq!(failure.known_bug, Some(KnownBug::RemoveLeavesNewerCopy), "{failure}");
+}
+
+#[test]
+fn an_archive_that_blocks_its_restore_is_a_known_bug() {
+    let mut site = quiet_site();
+    site.config.limits.movers = vec![("*".to_owned(), Limit { max: Some(1), ..Limit::default() })];
+    site.movers[0].forks = true;
+    site.movers[0].step = 200 * SECOND;
+    let mut world = World::started(site);
+    let fid = world.create_file();
+
+    // The mover dies, and its child continues the ARCHIVE. The next process gets the same request.
+    world.request(UserRequest::new(Action::Archive, [fid], b""));
+    world.wait_until(|world| world.movers[0].has_running_work(0));
+    world.wait(10 * MILLI);
+    world.crash_mover(0).unwrap();
+    world.pause_mover_at_work(250 * SECOND);
+
+    // The child completes the request, and the file is released before that process reads it.
+    world.wait_until(|world| world.last_request().status == RecordStatus::Succeed);
+    world.user_call(Call::Release { fid }, Continuation::Ignore);
+
+    let failure = world.run().unwrap_err();
+    assert_eq!(failure.known_bug, Some(KnownBug::ArchiveBlocksItsRestore), "{failure}");
+}
+
+#[test]
+fn wrong_data_after_a_reused_cookie_is_a_known_bug() {
+    let mut site = quiet_site();
+    site.movers.push(MoverPlan { id: "mover1".to_owned(), archives: vec![2], ..site.movers[0].clone() });
+    site.movers[0].archives = vec![1];
+    let mut world = World::started_with_redis(site);
+    let released = world.create_archived_file();
+    world.user_call(Call::Release { fid: released }, Continuation::Ignore);
+
+    // This request waits for a paused mover. It stays in the MDT's log, so a restarted MDT counts on from it.
+    let waiting = world.create_file();
+    world.stop_mover(1, 300 * SECOND);
+    world.request(UserRequest { archive_id: 2, ..UserRequest::new(Action::Archive, [waiting], b"") });
+
+    // Redis is backed up while it holds an ARCHIVE. The MDT purges that request a minute after its completion.
+    let other = world.create_file();
+    world.request(UserRequest::new(Action::Archive, [other], b""));
+    world.pause_mover_at_work(SECOND);
+    let cookie = world.last_request().cookie;
+    world.redis().unwrap().sync_disk();
+    world.redis().unwrap().make_copy();
+    world.wait_until(|world| world.last_request().purged.is_some());
+    world.user_call(Call::Write { fid: other, version: None }, Continuation::Wrote { fid: other });
+
+    // A RESTORE gets the same cookie, and is lost with the daemon.
+    world.restart_mdt_and_wait();
+    world.pipe_at = world.now + 5 * SECOND;
+    world.request(UserRequest::new(Action::Restore, [released], b""));
+    assert_eq!(world.last_request().cookie, cookie);
+
+    // The next daemon recovers the old ARCHIVE. It seems to be valid, because the MDT's log has a new one.
+    world.request(UserRequest::new(Action::Archive, [other], b""));
+    world.wait_until(|world| !world.last_request().sent.is_empty());
+    world.lose_daemon_and_redis(Loss::Older);
+
+    let failure = world.run().unwrap_err();
+    assert_eq!(failure.known_bug, Some(KnownBug::ReusedCookieRestoresWrongData), "{failure}");
+}
+
+#[test]
+fn wrong_data_for_another_reason_is_not_a_known_bug() {
+    let mut world = World::started(quiet_site());
+    let fid = world.create_archived_file();
+    world.user_call(Call::Release { fid }, Continuation::Ignore);
+
+    world.backend.insert(fid, u64::MAX);
+    world.request(UserRequest::new(Action::Restore, [fid], b""));
+
+    assert_eq!(world.run().unwrap_err().known_bug, None);
+}
+
+#[test]
+fn unfinished_work_for_another_reason_is_not_a_known_bug() {
+    let mut site = quiet_site();
+    site.config.limits.movers = vec![("*".to_owned(), Limit { max: Some(1), ..Limit::default() })];
+    site.movers[0].archives = vec![1];
+    let mut world = World::started(site);
+
+    let fid = world.create_file();
+    world.request(UserRequest { archive_id: 2, ..UserRequest::new(Action::Archive, [fid], b"") });
+
+    assert_eq!(world.run().unwrap_err().known_bug, None);
+}
