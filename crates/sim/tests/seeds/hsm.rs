@@ -1,11 +1,7 @@
-//! Runs the HSM simulator over a range of seeds. Each seed runs twice and must pass the checker and repeat
-//! exactly.
-//!
-//! Set `COORDINATOOL_SIM_SEEDS` to run more seeds. `coordinatool-sim hsm` does the same outside the test
-//! harness.
+//! Runs the seeds of the HSM simulator that once exposed a bug.
 
 use coordinatool_sim::cli::check_seed;
-use coordinatool_sim::hsm::Report;
+use coordinatool_sim::simulator::HSM;
 
 /// Seeds that once exposed a bug, each with the affected behavior. A change to the simulator can make a seed
 /// produce a different run, so the lasting regression tests are the core's unit tests in the modules named
@@ -19,29 +15,10 @@ const REGRESSION_SEEDS: [(u64, &str); 6] = [
     (809, "dispatch_checks: cancelling a queued archive does not harm the file"),
 ];
 
-fn check(seed: u64) -> Report {
-    let again = "to reproduce: coordinatool-sim hsm --seeds 1 --trace --seed";
-    let report = check_seed(seed, false, false);
-    assert!(report.is_ok(), "{report:?}; {again} {seed}");
-    report.unwrap_or_default()
-}
-
 #[test]
-fn all_requests_complete_and_none_runs_twice() {
-    let seeds = std::env::var("COORDINATOOL_SIM_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(24);
-    let mut total = Report::default();
-    for seed in 1..=seeds {
-        total.add(&check(seed));
-    }
-    println!("{total}");
-    assert!(total.requests > 0 && total.succeeded > 0, "the simulator did nothing:\n{total}");
-}
-
-#[test]
-fn regression_seeds_pass() {
-    let mut total = Report::default();
-    for (seed, what) in REGRESSION_SEEDS {
-        println!("{seed}: {what}");
-        total.add(&check(seed));
+fn hsm_regression_seeds_pass() {
+    for (seed, behavior) in REGRESSION_SEEDS {
+        let result = check_seed(seed, false, true);
+        assert!(result.is_ok(), "{behavior}: {result:?}\nto reproduce: {}", HSM.trace_command(seed));
     }
 }

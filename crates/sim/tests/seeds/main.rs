@@ -1,6 +1,4 @@
-//! Runs a few seeds of each simulator. `cargo xtask sim` runs many more.
+//! Runs a few seeds of each simulator. `cargo xtask sim --full` runs many more.
 
-mod failover;
-mod ha;
 mod hsm;
-mod policy;
+mod short_runs;
