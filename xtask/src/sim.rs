@@ -1,77 +1,107 @@
-//! `cargo xtask sim`: runs the simulators over fixed seeds and compares their fingerprints.
+//! `cargo xtask sim`: runs the simulators.
+//!
+//! Without `--full`, it runs the tests in `crates/sim/tests/seeds`. With `--full`, each simulator runs two ranges of
+//! seeds in an optimized build:
+//!
+//! - The fixed seeds show that the behavior has not changed, that each fault has an effect and that each check is
+//!   made.
+//! - The new seeds start at a random number, so that every run looks for bugs in scenarios that nobody has seen.
 //!
 //! A fingerprint is a hash of all events and effects of a run. A refactoring leaves it unchanged. After an intended
-//! change of behaviour, update both tables below.
+//! change of behavior, copy the new fingerprint from the failure message into the table below.
+
+use std::hash::{BuildHasher, RandomState};
 
 use crate::args::Args;
-use crate::process::{BUILT_VARIABLE, CommandExt, cargo, command};
+use crate::process::{CommandExt, cargo, command};
 use crate::{Result, workspace};
 
-struct Run {
+struct FullRun {
     simulator: &'static str,
-    seeds: u32,
+    /// The fixed seeds are 1 to this number. It must be at least `long_run_seeds` in `crates/sim/src/simulator.rs`.
+    fixed_seeds: u64,
     fingerprint: &'static str,
+    new_seeds: u64,
 }
 
-/// Few enough seeds for the unoptimized build.
-const SHORT_RUNS: [Run; 5] = [
-    Run { simulator: "hsm", seeds: 30, fingerprint: "0xbf91963c22c8160e" },
-    Run { simulator: "failover", seeds: 100, fingerprint: "0xdb5763432f686d24" },
-    Run { simulator: "ha", seeds: 30, fingerprint: "0xf51b16ed60451db7" },
-    Run { simulator: "jobs", seeds: 30, fingerprint: "0xfce889ffae5c6341" },
-    Run { simulator: "policy", seeds: 100, fingerprint: "0xb24e9b46c5037e54" },
-];
-
-const FULL_RUNS: [Run; 5] = [
-    Run { simulator: "hsm", seeds: 20_000, fingerprint: "0x618a4b2d853c65df" },
-    Run { simulator: "failover", seeds: 100_000, fingerprint: "0xbb8b2dc83aff96b6" },
-    Run { simulator: "ha", seeds: 10_000, fingerprint: "0xff0d3cd1384e9a99" },
-    Run { simulator: "jobs", seeds: 3_000, fingerprint: "0xca5e9b22958e1744" },
-    Run { simulator: "policy", seeds: 100_000, fingerprint: "0xdc0588e914fba398" },
+const FULL_RUNS: [FullRun; 5] = [
+    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0xe76ded0218723b5e", new_seeds: 10_000 },
+    FullRun {
+        simulator: "failover",
+        fixed_seeds: 10_000,
+        fingerprint: "0x8b0216a97fdb6503",
+        new_seeds: 20_000,
+    },
+    FullRun { simulator: "ha", fixed_seeds: 1_000, fingerprint: "0xbf32611c8f1eee9f", new_seeds: 6_000 },
+    FullRun { simulator: "jobs", fixed_seeds: 3_000, fingerprint: "0xca5e9b22958e1744", new_seeds: 5_000 },
+    FullRun {
+        simulator: "policy",
+        fixed_seeds: 10_000,
+        fingerprint: "0xb3533da56498b50e",
+        new_seeds: 20_000,
+    },
 ];
 
 pub fn run(mut args: Args) -> Result {
     let full = args.flag("--full");
     let names = args.positional()?;
-    let (runs, directory) = if full { (FULL_RUNS, "sim") } else { (SHORT_RUNS, "debug") };
-    if let Some(name) = names.iter().find(|name| !runs.iter().any(|run| run.simulator == *name)) {
+    if let Some(name) = names.iter().find(|name| !FULL_RUNS.iter().any(|run| run.simulator == *name)) {
         return Err(format!("unknown simulator `{name}`; choose hsm, failover, ha, jobs or policy").into());
     }
-    if full {
-        cargo("build --package coordinatool-sim --profile sim").run()?;
-    } else if std::env::var_os(BUILT_VARIABLE).is_none() {
-        cargo("build --package coordinatool-sim").run()?;
-    }
-    let program = workspace::target_directory().join(directory).join("coordinatool-sim");
+
+    if full { run_full(&names) } else { run_tests(&names) }
+}
+
+fn run_tests(names: &[String]) -> Result {
+    // The name of each test starts with the name of its simulator.
+    let filters = names.iter().map(|name| format!("::{name}_"));
+    cargo("test --package coordinatool-sim --test seeds --").args(filters).run()
+}
+
+fn run_full(names: &[String]) -> Result {
+    cargo("build --package coordinatool-sim --profile sim").run()?;
 
     let mut failures = Vec::new();
-    for Run { simulator, seeds, fingerprint: expected } in runs {
-        if !names.is_empty() && !names.iter().any(|name| name == simulator) {
+    for run in &FULL_RUNS {
+        if !names.is_empty() && !names.iter().any(|name| name == run.simulator) {
             continue;
         }
-        // Every tenth seed runs twice, to check that the simulator is deterministic.
-        let report = match command(&program)
-            .args([simulator, "--seeds", &seeds.to_string(), "--twice", "10"])
-            .read()
-        {
-            Ok(report) => report,
-            Err(error) => {
+        for result in [run_fixed_seeds(run), run_new_seeds(run)] {
+            if let Err(error) = result {
                 failures.push(error.to_string());
-                continue;
             }
-        };
-        let found =
-            report.lines().find_map(|line| line.strip_prefix("fingerprint")).map_or("missing", str::trim);
-        if full {
-            print!("{report}");
-        }
-        println!("{simulator}: {seeds} seeds, fingerprint {found}");
-        if found != expected {
-            failures.push(format!(
-                "{simulator} behaves differently: {} expects the fingerprint {expected}",
-                file!()
-            ));
         }
     }
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+}
+
+fn run_fixed_seeds(run: &FullRun) -> Result {
+    let FullRun { simulator, fixed_seeds, fingerprint, .. } = run;
+    println!("{simulator}: fixed seeds 1 to {fixed_seeds}, with the fingerprint from {}", file!());
+    simulate(&format!("{simulator} --seeds {fixed_seeds} --fingerprint {fingerprint}"))
+}
+
+fn run_new_seeds(run: &FullRun) -> Result {
+    let FullRun { simulator, new_seeds, .. } = run;
+    let first = random_first_seed();
+    println!("{simulator}: new seeds {first} to {}", first + new_seeds - 1);
+    // A random range may miss a rare fault by chance, so only the fixed seeds have to cover everything.
+    simulate(&format!("{simulator} --seed {first} --seeds {new_seeds} --ignore-coverage"))
+}
+
+/// Returns a seed far above the fixed ones.
+fn random_first_seed() -> u64 {
+    // The standard library takes the keys of a `RandomState` from the operating system.
+    let random = RandomState::new().hash_one(());
+    1_000_000 + random % 1_000_000_000_000
+}
+
+/// Prints the command first, so that a run that hangs or is killed can be repeated too.
+fn simulate(arguments: &str) -> Result {
+    // Every tenth seed runs twice, to check that the simulator is deterministic.
+    let arguments = format!("{arguments} --twice 10");
+    println!("to repeat: cargo run --package coordinatool-sim --profile sim -- {arguments}");
+
+    let program = workspace::target_directory().join("sim/coordinatool-sim");
+    command(program).args(arguments.split_whitespace()).run()
 }
