@@ -18,7 +18,7 @@ crate::coverage::checks! {
     /// A term sends nothing after a witness check has found an epoch that is not lower.
     SenderIsNotSuperseded: Common,
     /// A remove is dispatched only after a recent test for higher epochs.
-    RemoveFollowsWitnessCheck: Common,
+    RemoveFollowsEpochTest: Common,
 
     /// A mover receives only requests that the sending term has dispatched to it.
     ReceivedRequestWasDispatched: Common,

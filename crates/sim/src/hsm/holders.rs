@@ -44,7 +44,8 @@ impl Holders {
         match message {
             Message::Ehlo(ehlo) => self.claim(link, ehlo),
             Message::Done(done) => {
-                if self.release(link, key_in(done)) {
+                let was_holder = self.release(link, key_in(done));
+                if was_holder {
                     self.done.insert(key_in(done));
                 }
             }
