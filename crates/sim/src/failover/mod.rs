@@ -4,12 +4,14 @@
 //! redis store are models, and each model names the files that it follows.
 
 mod checker;
+mod checks;
 mod daemon;
 mod duplicates;
 mod faults;
 mod links;
 mod lustre;
 mod movers;
+mod presence;
 mod redis;
 mod report;
 mod scenario;
@@ -17,6 +19,7 @@ mod store;
 mod term;
 mod world;
 
+pub(crate) use checks::Check;
 pub use report::Report;
 
 /// Runs one seed until all requests have completed. `trace` prints every event.
