@@ -12,7 +12,7 @@ use super::parts::commands::Commands;
 use super::parts::eligibility::Eligibility;
 use super::parts::fencing::{Caller, Fencing};
 use super::parts::groups::Groups;
-use super::parts::hosts::Hosts;
+use super::parts::hosts::{Hosts, OffEvidence};
 use super::parts::hsm::HsmState;
 use super::parts::jobs::Jobs;
 use super::parts::leadership::Leadership;
@@ -158,6 +158,12 @@ impl Engine {
     pub fn connected_for(&self, host: &HostId, now: Mono) -> Option<std::time::Duration> {
         let since = self.hosts.get(host).filter(|host| host.is_up())?.connected_since?;
         Some(now.since(since))
+    }
+
+    /// Returns whether a host counts as off only because its watchdog must have reset it by now.
+    pub fn relies_on_watchdog(&self, host: &HostId) -> bool {
+        let proof = self.hosts.get(host).and_then(|host| host.off.as_ref());
+        proof.is_some_and(|proof| proof.evidence == OffEvidence::Watchdog)
     }
 
     fn timer_fired(&mut self, now: Now, timer: Timer) {

@@ -268,6 +268,10 @@ impl World {
                 self.log_trace(format_args!("manager {number}: the state is lost"));
                 self.report.states_lost += 1;
                 self.managers[number].file = File::default();
+                // With etcd, only the local copy is lost.
+                if self.scenario.lease().is_none() {
+                    self.checker.forget_decisions.insert(number);
+                }
             }
             (1, Some(old)) if !reloads => {
                 self.log_trace(format_args!("manager {number}: an outdated state is restored"));
@@ -279,6 +283,7 @@ impl World {
                 self.log_trace(format_args!("manager {number}: the state is damaged"));
                 self.report.states_damaged += 1;
                 self.managers[number].file.damage(&mut self.rng.disks);
+                self.checker.forget_decisions.insert(number);
             }
             _ => {}
         }

@@ -3,6 +3,7 @@
 //! Bytes sent over a blocked path stay in the sender's socket and arrive when the path recovers, even if the
 //! sender has died by then. An agent can therefore receive an operation from a dead manager.
 
+use coordinatool_ha_core::engine::ConnectError;
 use coordinatool_ha_model::ids::LinkId;
 use coordinatool_ha_model::protocol::frame::Decoder;
 use serde::de::DeserializeOwned;
@@ -68,7 +69,7 @@ impl World {
         let now = self.now;
         let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(to.other())) else { return };
         if link.towards(to).due().is_some_and(|at| at + TCP_USER_TIMEOUT_NS < now) {
-            return self.break_link(key, to.other(), "timed out waiting for a TCP acknowledgement");
+            return self.break_link(key, to.other(), ConnectError::TimedOut);
         }
         if bytes.len() > 8 && self.net.rng.one_in(30) {
             let cut = 1 + self.net.rng.below(bytes.len() as u64 - 1) as usize;
@@ -109,14 +110,14 @@ impl World {
     }
 
     /// Reports a broken connection to one end.
-    pub(super) fn break_link(&mut self, key: u64, side: End, why: &'static str) {
+    pub(super) fn break_link(&mut self, key: u64, side: End, error: ConnectError) {
         let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(side)) else { return };
         link.hang_up(side);
         let gone = !link.is_open(side.other());
         let Ends { manager, manager_incarnation, manager_link, host, boot, agent_incarnation, .. } =
             link.ends;
         match side {
-            MANAGER => self.manager_lost_link(manager, manager_incarnation, manager_link, why),
+            MANAGER => self.manager_lost_link(manager, manager_incarnation, manager_link, error),
             AGENT => self.agent_lost_link(host, boot, agent_incarnation, LinkId(key)),
         }
         if gone {
@@ -185,7 +186,7 @@ impl World {
                     link.shut(to.other());
                 }
                 if open {
-                    self.break_link(key, to, "reset by peer");
+                    self.break_link(key, to, ConnectError::Refused("reset by peer".to_owned()));
                 } else {
                     self.net.links.remove(&key);
                 }
@@ -254,7 +255,7 @@ impl World {
         };
         self.log_trace(format_args!("connection {key} is reset for {sides:?}"));
         for side in sides {
-            self.break_link(key, side, "reset by the network");
+            self.break_link(key, side, ConnectError::Refused("reset by the network".to_owned()));
         }
         true
     }

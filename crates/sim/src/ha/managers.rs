@@ -166,7 +166,7 @@ impl World {
             syncing: false,
         });
         self.log_trace(format_args!("manager {number}: starts, state lost: {lost:?}"));
-        self.observe_manager_start(number, &lost);
+        self.observe_manager_start(number);
         self.take_effects(number, effects);
     }
 
@@ -271,11 +271,13 @@ impl World {
         }
     }
 
-    pub(super) fn manager_lost_link(&mut self, number: usize, incarnation: u64, link: LinkId, why: &str) {
-        let error = match why {
-            "timed out waiting for a TCP acknowledgement" => ConnectError::TimedOut,
-            _ => ConnectError::Refused(why.to_owned()),
-        };
+    pub(super) fn manager_lost_link(
+        &mut self,
+        number: usize,
+        incarnation: u64,
+        link: LinkId,
+        error: ConnectError,
+    ) {
         if self.managers[number].incarnation == incarnation {
             let input = ManagerInput::Event(Event::Disconnected { link, error });
             self.on_manager(number, 0, ManagerTask::Input(input));

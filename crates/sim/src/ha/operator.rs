@@ -190,10 +190,14 @@ impl World {
             if host.maintenance_until.is_some() {
                 commands.push(Command::Maintenance { target: Some(id.to_string()), time: Duration::ZERO });
             }
-            let distrusted = status.alerts.iter().any(|alert| {
-                alert.object == id.as_str() && alert.command.as_ref().is_some_and(|c| c.contains("reset"))
-            });
-            if host.fenced || distrusted {
+
+            // The trust in a fence device is restored only once its host is back.
+            let is_distrusted = status
+                .alerts
+                .iter()
+                .any(|alert| alert.kind == AlertKind::FenceDeviceDistrusted && alert.object == id.as_str());
+            let is_connected = process.engine.connected_for(&id, now.mono).is_some();
+            if host.fenced || (is_distrusted && is_connected) {
                 commands.push(Command::Reset { host: id });
             }
         }

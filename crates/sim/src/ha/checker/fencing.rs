@@ -1,15 +1,70 @@
 //! Checks fencing: every fence needs a reason and a durable intent and must stay within the attempt limit,
 //! and a lying fence device must be distrusted.
 
+use coordinatool_ha_core::engine::Event;
+use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::ids::{FenceId, HostId};
 use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::status::AlertKind;
 
 use super::{Attempt, Intent};
 use crate::ha::clock::SECOND;
 use crate::ha::machines::Kernel;
 use crate::ha::world::World;
+
+/// The cause of an attempt to power a host off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FenceOrigin {
+    Operator,
+    /// The manager has decided it. The attempt counts toward the limit.
+    Automatic,
+    /// The manager repeats an automatic attempt that has just failed.
+    Retry,
+}
+
+/// What the checker knows about the event that an engine is handling.
+#[derive(Debug, Clone, Default)]
+pub(super) struct StepFacts {
+    /// The event is an operator's command to power this host off.
+    requested_off: Option<HostId>,
+    /// The event is an operator's command to reset this host.
+    requested_reset: Option<HostId>,
+    /// The hosts whose automatic fencing has failed during this event.
+    failed_fences: Vec<HostId>,
+}
+
+impl StepFacts {
+    pub(super) fn of(event: &Event) -> Self {
+        let mut facts = Self::default();
+        let Event::Request(request) = event else { return facts };
+
+        match &request.command {
+            _ if request.dry_run => {}
+            Command::Fence { host, .. } | Command::Power { host, action: PowerCommand::Off } => {
+                facts.requested_off = Some(host.clone());
+            }
+            Command::Reset { host } => facts.requested_reset = Some(host.clone()),
+            _ => {}
+        }
+        facts
+    }
+
+    /// Returns why a host is powered off in this step. `is_counted` is the manager's own flag for the limit.
+    /// It can only make the checks stricter: an attempt is exempt only if the event explains it.
+    fn origin_of_fence(&self, host: &HostId, is_counted: bool) -> FenceOrigin {
+        if is_counted {
+            FenceOrigin::Automatic
+        } else if self.requested_off.as_ref() == Some(host) {
+            FenceOrigin::Operator
+        } else if self.failed_fences.contains(host) {
+            FenceOrigin::Retry
+        } else {
+            FenceOrigin::Automatic
+        }
+    }
+}
 
 impl World {
     pub fn number_of(&self, host: &HostId) -> usize {
@@ -57,19 +112,34 @@ impl World {
 
     /// Observes a record that a manager appends to its journal.
     pub fn observe_record(&mut self, manager: usize, commit: u64, record: &Record) {
-        self.check_watchdog(manager, record);
         match record {
             Record::FenceIntent { id, host, action, until, automatic, reason, .. } if action != "confirm" => {
                 // Convert the wall-clock deadline to a duration, because the wall clock may be stepped later.
                 let lasts = until - self.managers[manager].clock.now(self.now).wall.0;
                 let until = self.now + u64::try_from(lasts).unwrap_or(0);
-                let intent = Intent { commit, host: host.clone(), action: action.clone(), until };
-                let attempt = Attempt { host: host.clone(), action: action.clone(), until };
+
                 let facts = &mut self.checker.managers[manager];
-                facts.unsynced.push(intent);
-                facts.open.insert(*id, attempt);
-                if action == "off" && reason.starts_with("manager:") {
-                    self.check_automatic_fence(manager, host, automatic.then_some(*id), reason);
+                let origin =
+                    if action == "off" { Some(facts.step.origin_of_fence(host, *automatic)) } else { None };
+                facts.unsynced.push(Intent {
+                    id: *id,
+                    commit,
+                    host: host.clone(),
+                    action: action.clone(),
+                    until,
+                });
+                facts.open.insert(*id, Attempt { host: host.clone(), action: action.clone(), origin, until });
+
+                match origin {
+                    Some(FenceOrigin::Automatic) => {
+                        self.report.automatic_fences += 1;
+                        self.check_fence_limit(manager, host, *id);
+                        self.check_fence_has_cause(host, reason);
+                        self.check_fenced_host_is_silent(manager, host, reason);
+                        self.check_most_hosts_are_visible(manager, host, reason);
+                    }
+                    Some(FenceOrigin::Retry) => self.check_fence_has_cause(host, reason),
+                    Some(FenceOrigin::Operator) | None => {}
                 }
             }
             Record::FenceCall { id, host, until } => {
@@ -79,7 +149,7 @@ impl World {
                 if let Some(attempt) = facts.open.get_mut(id) {
                     attempt.until = until;
                     let action = attempt.action.clone();
-                    facts.unsynced.push(Intent { commit, host: host.clone(), action, until });
+                    facts.unsynced.push(Intent { id: *id, commit, host: host.clone(), action, until });
                 }
             }
             Record::Event(event) => self.log_trace(format_args!(
@@ -89,12 +159,20 @@ impl World {
                 event.host,
                 event.comment.as_deref().unwrap_or("")
             )),
-            Record::FenceResult { id, .. } => {
-                self.checker.managers[manager].open.remove(id);
+            Record::FenceResult { id, host, success, .. } => {
+                let facts = &mut self.checker.managers[manager];
+                let origin = facts.open.remove(id).and_then(|attempt| attempt.origin);
+                if !success && matches!(origin, Some(FenceOrigin::Automatic | FenceOrigin::Retry)) {
+                    facts.step.failed_fences.push(host.clone());
+                }
             }
             Record::Reset { host } => {
                 let number = self.number_of(host);
                 let facts = &mut self.checker.managers[manager];
+                // Only an operator can lift the limit and restore the trust in a device.
+                if facts.step.requested_reset.as_ref() != Some(host) {
+                    return;
+                }
                 facts.automatic.remove(host);
                 facts.false_offs.remove(&number);
             }
@@ -110,69 +188,96 @@ impl World {
         }
     }
 
-    fn check_automatic_fence(
-        &mut self,
-        manager: usize,
-        host: &HostId,
-        counted: Option<FenceId>,
-        reason: &str,
-    ) {
-        let first = counted.is_some();
+    /// Counts an automatic attempt, and checks the limit.
+    fn check_fence_limit(&mut self, manager: usize, host: &HostId, id: FenceId) {
+        let times = self.checker.managers[manager].automatic.entry(host.clone()).or_default();
+        times.push((id, self.now));
+
+        let (limit, window) = match self.scenario.config.settings.fence_attempts {
+            FenceAttempts::OnceUntilReset => (1, u64::MAX),
+            FenceAttempts::Within { count, window } => (count as usize, window.as_nanos() as u64),
+        };
+        let count = times.iter().filter(|(_, at)| self.now - at < window).count();
+        if count > limit {
+            self.fail(format!("{host} is fenced automatically {count} times without a reset"));
+        }
+    }
+
+    /// Checks that the host had a fault and that there is something to protect. In this check and the next
+    /// ones, `reason` is the manager's text, which is only printed.
+    fn check_fence_has_cause(&mut self, host: &HostId, reason: &str) {
+        self.log_trace(format_args!("automatic fence of {host}: {reason}"));
+
+        if !self.is_anything_in_service() {
+            self.fail(format!("{host} is fenced although no target is in service: {reason}"));
+        } else if self.is_steady(self.number_of(host)) {
+            self.fail(format!("{host} is fenced although it had no fault: {reason}"));
+        }
+    }
+
+    /// Checks that a host whose heartbeats arrive is fenced only because a resource cannot be stopped there.
+    fn check_fenced_host_is_silent(&mut self, manager: usize, host: &HostId, reason: &str) {
         let number = self.number_of(host);
         let settings = &self.scenario.config.settings;
-        let detection = u64::try_from(settings.detection_time.as_nanos()).unwrap_or(0);
-        let beat = u64::try_from(settings.heartbeat_interval.as_nanos()).unwrap_or(0);
-        self.report.automatic_fences += u64::from(first);
-        if let Some(id) = counted {
-            let times = self.checker.managers[manager].automatic.entry(host.clone()).or_default();
-            times.push((id, self.now));
-            let (limit, window) = match settings.fence_attempts {
-                FenceAttempts::OnceUntilReset => (1, u64::MAX),
-                FenceAttempts::Within { count, window } => (count as usize, window.as_nanos() as u64),
-            };
-            let count = times.iter().filter(|(_, at)| self.now - at < window).count();
-            if count > limit {
-                return self.fail(format!("{host} is fenced automatically {count} times without a reset"));
-            }
+        let detection = settings.detection_time.as_nanos() as u64;
+        let beat = settings.heartbeat_interval.as_nanos() as u64;
+
+        // The manager must also announce that it fences for this reason. Otherwise any earlier trouble with a
+        // stop would excuse a manager that mistakes the host for lost.
+        if self.had_trouble_with_scripts(number) && self.demands_fencing(manager, host) {
+            return;
         }
-        self.log_trace(format_args!("automatic fence of {host}: {reason}"));
-        if !self.is_anything_in_service() {
-            return self.fail(format!("{host} is fenced although no target is in service: {reason}"));
-        }
-        if self.is_steady(number) {
-            return self.fail(format!("{host} is fenced although it had no fault: {reason}"));
-        }
-        let facts = &self.checker.managers[manager];
-        let last_received = |number: usize| facts.last_received.get(&number).map(|at| self.now - at);
-        // A hung job task does not justify fencing.
-        let mut scripts = self.hosts[number].cgroups.values().filter(|cgroup| cgroup.task.is_none());
-        let trouble = self.checker.hosts[number].stop_trouble.is_some()
-            || scripts.any(|cgroup| cgroup.timed_out || !cgroup.main)
-            || self.scenario.faults.scripts > 0;
-        // These texts must match the reasons that the engine passes to `fence_for`.
-        let stop_failed =
-            reason.contains("could not be stopped") || reason.contains("did not finish in time");
+
         // Ignore a host that recovered only moments ago, because the manager may have declared it lost just
         // before.
-        let beats = facts
-            .beating
-            .get(&number)
-            .is_some_and(|(since, last)| self.now - last < 2 * beat && last - since > detection + 5 * SECOND);
-        if beats && first && !(stop_failed && trouble) {
-            return self.fail(format!("{host} is fenced although its heartbeats arrive: {reason}"));
+        let series = self.checker.managers[manager].beating.get(&number);
+        if series
+            .is_some_and(|(since, last)| self.now - last < 2 * beat && last - since > detection + 5 * SECOND)
+        {
+            self.fail(format!("{host} is fenced although its heartbeats arrive: {reason}"));
         }
-        let all =
-            self.managers[manager].process.as_ref().map_or(0, |process| process.engine.config().hosts.len());
-        let visible = (0..self.hosts.len())
-            .filter(|number| {
-                let off = self.hosts[*number].kernel == Kernel::Off
-                    || self.hosts[*number].kernel == Kernel::Booting;
-                off || last_received(*number).is_some_and(|age| age < detection + 2 * beat + 2 * SECOND)
-                    || facts.left.contains(number)
-                    || self.checker.exempt_hosts.contains(number)
-            })
-            .count();
-        if visible * 2 < all && first {
+    }
+
+    /// Returns whether a stop has failed on a host, or a script there has not finished.
+    fn had_trouble_with_scripts(&self, host: usize) -> bool {
+        // A hung job task does not justify fencing.
+        let mut scripts = self.hosts[host].cgroups.values().filter(|cgroup| cgroup.task.is_none());
+        self.checker.hosts[host].stop_trouble.is_some()
+            || scripts.any(|cgroup| cgroup.timed_out || !cgroup.main)
+    }
+
+    /// Returns whether a manager has the alert that only fencing can stop a resource on a host.
+    fn demands_fencing(&self, manager: usize, host: &HostId) -> bool {
+        let manager = &self.managers[manager];
+        let Some(process) = &manager.process else { return false };
+
+        let alerts = process.engine.status(manager.clock.now(self.now)).alerts;
+        alerts.iter().any(|alert| alert.kind == AlertKind::HostMustBeFenced && alert.object == host.as_str())
+    }
+
+    /// Checks that a manager does not fence while it is the one that is cut off.
+    fn check_most_hosts_are_visible(&mut self, manager: usize, host: &HostId, reason: &str) {
+        let settings = &self.scenario.config.settings;
+        let max_silence =
+            (settings.detection_time + 2 * settings.heartbeat_interval).as_nanos() as u64 + 2 * SECOND;
+
+        // The silence of a host that is off or has announced its shutdown is no sign of a partition.
+        let facts = &self.checker.managers[manager];
+        let mut visible = 0;
+        for (number, machine) in self.hosts.iter().enumerate() {
+            if facts.last_received.get(&number).is_some_and(|at| self.now - at < max_silence)
+                || matches!(machine.kernel, Kernel::Off | Kernel::Booting)
+                || facts.left.contains(&number)
+                || self.checker.exempt_hosts.contains(&number)
+            {
+                visible += 1;
+            }
+        }
+
+        // The manager may have rejected a reload, so only it knows which configuration is in force.
+        let Some(process) = &self.managers[manager].process else { return };
+        let all = process.engine.config().hosts.len();
+        if visible * 2 < all {
             self.fail(format!("{host} is fenced while only {visible} of {all} hosts are visible: {reason}"));
         }
     }

@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_ha_core::election::etcd::{Change, Request};
 use coordinatool_ha_core::engine::{Effect, Event};
 use coordinatool_ha_model::command::{Command, Request as OperatorRequest};
-use coordinatool_ha_model::ids::{HostId, ManagerRun};
+use coordinatool_ha_model::ids::ManagerRun;
 use coordinatool_ha_model::protocol::FromAgent;
 use coordinatool_ha_model::state::{Position, Record, State, log};
 use serde::Deserialize;
 
+use super::changes_a_host;
+use super::fencing::StepFacts;
 use crate::ha::clock::SECOND;
 use crate::ha::world::World;
 
@@ -52,9 +54,27 @@ fn position(head: &[u8]) -> Position {
     serde_json::from_slice(head).map(|Head { position }| position).unwrap_or_default()
 }
 
+/// Returns the last batch of each leader in a state's history. It is read from the stored form, because the
+/// manager detects a rollback with the methods of `Lineage`, and the checker must not share their bugs.
+fn last_batches(state: &State) -> Vec<Position> {
+    serde_json::to_value(&state.lineage).and_then(serde_json::from_value).unwrap_or_default()
+}
+
+/// Returns whether a history includes a batch, given the last batch of each of its leaders.
+fn includes(last_batches: &[Position], position: Position) -> bool {
+    last_batches.iter().any(|last| last.run == position.run && last.batch >= position.batch)
+}
+
 impl World {
+    /// Returns whether etcd names this process as the leader.
     fn leads(&self, run: ManagerRun) -> bool {
-        self.etcd.get("reign").is_some_and(|reign| reign.starts_with(format!("{{\"run\":{run},").as_bytes()))
+        #[derive(Deserialize)]
+        struct Leader {
+            run: ManagerRun,
+        }
+
+        let Some(value) = self.etcd.get("reign") else { return false };
+        serde_json::from_slice::<Leader>(value).is_ok_and(|leader| leader.run == run)
     }
 
     /// Checks a request that etcd has executed. `replaced` is the previous head if the request changed the
@@ -116,7 +136,8 @@ impl World {
         let facts = &mut self.checker.etcd;
         facts.elected.insert(run, self.now);
 
-        let lacks_records = facts.written.iter().any(|written| !state.lineage.contains(*written));
+        let last_batches = last_batches(state);
+        let lacks_records = facts.written.iter().any(|written| !includes(&last_batches, *written));
         if facts.went_back() || !leads {
             self.checker.forget_decisions.insert(manager);
         } else if lacks_records || state.went_back.is_some() {
@@ -151,17 +172,26 @@ impl World {
 
     /// Checks that a new leader waits long enough before it relies on a host's watchdog. The previous leader
     /// may have fed the watchdog until the election.
-    pub(super) fn check_watchdog(&mut self, manager: usize, record: &Record) {
-        let Record::Event(event) = record else { return };
-        let Some(elected) = self.checker.etcd.elected.get(&self.managers[manager].run) else { return };
-        // This text must match `OffEvidence::Watchdog` in the engine. If it does not, the check is skipped.
-        if event.event != "fence" || event.comment.as_deref() != Some("reset by its watchdog") {
-            return;
+    pub(super) fn check_watchdogs(&mut self, manager: usize) {
+        let Some(process) = &self.managers[manager].process else { return };
+        let Some(&elected) = self.checker.etcd.elected.get(&self.managers[manager].run) else { return };
+
+        let mut too_early = None;
+        for machine in &self.hosts {
+            if !process.engine.relies_on_watchdog(&machine.id) {
+                continue;
+            }
+
+            // The agent feeds the watchdog until the lease expires, and the hardware can take twice its timeout.
+            let mut configurations = self.configurations.iter();
+            let lease = configurations.find_map(|config| config.hosts.get(&machine.id)?.self_protection);
+            let lease = lease.unwrap_or_default().as_secs() * SECOND;
+            if self.now < elected + lease + 2 * machine.watchdog.unwrap_or(0) {
+                too_early = Some(machine.id.clone());
+            }
         }
-        let host = HostId::from(event.object.as_str());
-        let lease = self.configurations.iter().find_map(|config| config.hosts.get(&host)?.self_protection);
-        let timeout = self.hosts[self.number_of(&host)].watchdog.unwrap_or(0);
-        if self.now < elected + lease.unwrap_or_default().as_secs() * SECOND + 2 * timeout {
+
+        if let Some(host) = too_early {
             self.fail(format!(
                 "manager {manager} relies on the watchdog of {host} too soon after its election"
             ));
@@ -170,9 +200,11 @@ impl World {
 
     /// Observes an event before the engine receives it.
     pub fn observe_event(&mut self, manager: usize, event: &Event) {
+        self.checker.managers[manager].step = StepFacts::of(event);
         if let Event::Request(request) = event {
             self.observe_command(request.token, &request.command, request.dry_run);
         }
+
         let facts = &mut self.checker.etcd;
         let manager = &self.managers[manager];
         match event {
@@ -183,7 +215,9 @@ impl World {
                 };
                 let sealed = welcome.batch.zip(welcome.sealed_by).map(|(batch, run)| Position { batch, run });
                 let is_news = |sealed: Position| {
-                    facts.has_lost(sealed) && sealed.run != manager.run && !state.lineage.contains(sealed)
+                    facts.has_lost(sealed)
+                        && sealed.run != manager.run
+                        && !includes(&last_batches(state), sealed)
                 };
                 if welcome.obeys == state.manager && sealed.is_some_and(is_news) {
                     facts.aware.insert(manager.run);
@@ -197,7 +231,7 @@ impl World {
         let facts = &self.checker.etcd;
         if !facts.is_confirmed
             && facts.aware.contains(&self.managers[manager].run)
-            && effects.iter().any(Effect::changes_a_host)
+            && effects.iter().any(changes_a_host)
         {
             self.fail(format!("manager {manager} acts although it has evidence that etcd was rolled back"));
         }
@@ -211,7 +245,7 @@ impl World {
         let run = self.managers[manager].run;
         if facts.confirmed.get(&run).is_none_or(|at| *at < decided) {
             self.fail(format!("manager {manager} acts before etcd has confirmed its leadership: {effect:?}"));
-        } else if effect.changes_a_host()
+        } else if changes_a_host(effect)
             && facts.renewed.get(&run).is_none_or(|at| self.now > at + lease.as_secs() * SECOND)
         {
             self.fail(format!("manager {manager} acts after its lease has expired: {effect:?}"));

@@ -9,14 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_core::engine::{Effect, LostState};
+use coordinatool_ha_core::engine::Effect;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::ids::{
     CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
 };
 use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
 
+use self::fencing::{FenceOrigin, StepFacts};
 use super::clock::{MILLI, SECOND};
 use super::machines::{Cause, Volume};
 use super::scenario::Scenario;
@@ -42,7 +44,7 @@ pub(super) struct Checker {
     pub(super) unanswered: BTreeMap<ReplyToken, Command>,
     pub(super) converged: bool,
     pub(super) etcd: leaders::EtcdFacts,
-    /// Managers whose state was replaced.
+    /// Managers whose state the simulator has removed, damaged or replaced since their last start.
     pub(super) forget_decisions: BTreeSet<usize>,
     /// Managers for which an operator has confirmed a takeover.
     takeovers: BTreeSet<ManagerId>,
@@ -91,6 +93,7 @@ pub(super) struct ManagerFacts {
     pub(super) decided: Decisions,
     /// Commands that the manager has acknowledged as paused or cancelled.
     pub(super) halted: BTreeSet<CommandId>,
+    step: StepFacts,
 }
 
 /// Identifies an effect that can change a host.
@@ -112,18 +115,37 @@ fn act(effect: &Effect, feeds: &BTreeSet<LinkId>) -> Option<Act> {
     }
 }
 
+/// Returns whether an operation can change the state of a host. The manager has a method for this, which
+/// decides what it holds back, so the checker must not use it.
+fn is_change(action: Action) -> bool {
+    matches!(action, Action::Start | Action::Stop | Action::Change)
+}
+
+/// Returns whether an effect can change the state or the power of a host. See [`is_change`].
+fn changes_a_host(effect: &Effect) -> bool {
+    match effect {
+        Effect::Send { message: ToAgent::Order(order), .. } => is_change(order.operation.action),
+        Effect::CallDevice { action, .. } => {
+            matches!(action, DeviceAction::Off | DeviceAction::On | DeviceAction::Unfence)
+        }
+        _ => false,
+    }
+}
+
 /// A power change in progress.
 #[derive(Debug, Clone)]
 struct Attempt {
     host: HostId,
     action: String,
-
+    /// `None` unless the attempt powers the host off.
+    origin: Option<FenceOrigin>,
     /// The simulation time at which the last fence call of the attempt ends.
     until: u64,
 }
 
 #[derive(Debug, Clone)]
 struct Intent {
+    id: FenceId,
     commit: u64,
     host: HostId,
     action: String,
@@ -281,7 +303,9 @@ impl World {
     /// Checks the effects that an engine has just decided on, and records the decision time.
     pub(super) fn check_decided(&mut self, manager: usize, effects: &[Effect]) {
         self.check_rollback_respected(manager, effects);
+        self.check_watchdogs(manager);
         self.check_steps(manager, effects);
+
         let facts = &mut self.checker.managers[manager];
         for effect in effects {
             if let Effect::Send { link, message: ToAgent::Hello(Hello { lease_ms: Some(_), .. }) } = effect {
@@ -300,7 +324,7 @@ impl World {
             return;
         };
         let feeds = matches!(act, Act::Feed(..));
-        if feeds || effect.changes_a_host() {
+        if feeds || changes_a_host(effect) {
             self.check_leadership(manager, effect, decided);
         }
         if !feeds && self.now - decided > 5 * SECOND {
@@ -313,8 +337,7 @@ impl World {
     /// Checks and records a message from a manager to an agent.
     pub(super) fn check_to_agent(&mut self, manager: usize, message: &ToAgent) {
         let ToAgent::Order(order) = message else { return };
-        let changes = order.operation.action.changes();
-        if changes && !self.managers[manager].manage {
+        if is_change(order.operation.action) && !self.managers[manager].manage {
             return self
                 .fail(format!("manager {manager} is in observe mode but sends {:?}", order.operation));
         }
@@ -422,7 +445,7 @@ impl World {
     }
 
     /// Resets the observations of a manager when its process starts.
-    pub(super) fn observe_manager_start(&mut self, manager: usize, lost: &LostState) {
+    pub(super) fn observe_manager_start(&mut self, manager: usize) {
         let facts = &mut self.checker.managers[manager];
         facts.last_received.clear();
         facts.left.clear();
@@ -430,23 +453,30 @@ impl World {
         facts.false_offs.clear();
         facts.feeds.clear();
         facts.pending.clear();
-        // An attempt that was not stored never began. An attempt without a stored result may be repeated
-        // after it expires.
+        facts.step = StepFacts::default();
+
+        // An attempt whose intent was not durable counts only if the intent has survived the crash. An attempt
+        // without a stored result may be repeated after it expires.
         let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
         for (host, times) in &mut facts.automatic {
             let stored = || state.and_then(|state| state.fences.get(host)).into_iter().flatten();
-            times.retain(|(id, _)| stored().any(|attempt| attempt.id == *id));
+            times.retain(|(id, _)| {
+                facts.intents.iter().any(|intent| intent.id == *id)
+                    || stored().any(|attempt| attempt.id == *id)
+            });
             if stored().any(|attempt| attempt.action == "off" && attempt.result.is_none()) {
                 times.pop();
             }
         }
+
         for (_, attempt) in std::mem::take(&mut facts.open) {
             if facts.intents.iter().any(|i| i.host == attempt.host && i.until == attempt.until) {
                 facts.earlier.push(attempt);
             }
         }
         facts.unsynced.clear();
-        if self.checker.forget_decisions.remove(&manager) | (*lost != LostState::No) {
+
+        if self.checker.forget_decisions.remove(&manager) {
             self.observe_state_replaced(manager);
         } else {
             self.check_decisions(manager);

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_ha_core::engine::Effect;
 use coordinatool_ha_model::command::{Command, Progress};
 use coordinatool_ha_model::file_system::Role;
-use coordinatool_ha_model::file_system::format::label;
 use coordinatool_ha_model::ids::{CommandId, LinkId, ReplyToken};
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::status::JobState;
@@ -274,7 +273,8 @@ impl World {
         let missing = targets.filter_map(|target| {
             let disk = &self.jobs.disks[self.disk_at(&target.device)?];
             let known = self.mgt().and_then(|mgt| self.jobs.disks[mgt].registered.get(&target.name));
-            if disk.label.as_deref() != Some(label(target)) {
+            let label = if target.role == Role::Mgt { "MGS" } else { &target.name };
+            if disk.label.as_deref() != Some(label) {
                 Some(format!("{} has the label {:?}", target.name, disk.label))
             } else if target.role != Role::Mgt && known != Some(&disk.serial) {
                 Some(format!("{} is not registered with the MGS", target.name))

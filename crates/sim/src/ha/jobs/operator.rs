@@ -7,6 +7,8 @@ use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::file_system::FileSystem;
 use coordinatool_ha_model::file_system::format::{MGS, Stage};
 use coordinatool_ha_model::file_system::status::TargetState;
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::job::JobGoal;
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobsStatus};
 
@@ -322,12 +324,20 @@ impl World {
         replaced + all.rivals_same + all.rivals_other > 0
     }
 
+    /// Returns whether a command creates or extends a file system.
+    fn puts_targets_into_service(&self, command: CommandId) -> bool {
+        let Some(planned) = self.engine().and_then(|engine| engine.state().jobs.get(&command)) else {
+            return false;
+        };
+        planned.jobs.iter().any(|job| matches!(job.goal, JobGoal::InService(_)))
+    }
+
     /// Takes a random operator action while a command is running.
     fn supervise_command(&mut self, running: &JobsStatus) {
         let is_wedged = self.tasks().any(|(.., task)| task.is_wedged);
         // The command waits for targets that can start only after the writeconf is repeated.
         let is_blocked = self.jobs.operator.again.is_some()
-            && ["fs create", "fs extend"].iter().any(|verb| running.command.what.starts_with(verb))
+            && self.puts_targets_into_service(running.command.id)
             && !self.has_new_targets();
         if running.control == Control::Paused {
             if self.jobs.rng.one_in(3) {
