@@ -96,7 +96,11 @@ impl FileSystem for Thread<'_> {
     fn entry_at(&self, path: &[u8]) -> Result<Option<Entry>> {
         self.call("entry_at", Error::Lustre, |site, _| {
             let Some(link) = site.namespace.resolve(path) else { return Ok(None) };
-            Ok(site.namespace.target(&link).map(|fid| site.namespace.inodes[&fid].entry(fid, &link)))
+            let Some(fid) = site.namespace.target(&link) else { return Ok(None) };
+
+            let inode = &site.namespace.inodes[&fid];
+            site.ledger.history.record_found_by_path(fid, inode);
+            Ok(Some(inode.entry(fid, &link)))
         })
     }
 

@@ -2,9 +2,19 @@
 
 use crate::report::report;
 
+/// Row labels in the order of the checker's enum `KnownFailure`.
+const KNOWN_FAILURES: [&str; 3] = [
+    "known failure: excluded copy removed, file moved",
+    "known failure: excluded copy removed, directory moved",
+    "known failure: copy kept for an outdated path",
+];
+
 report! {
     width 56;
-    arrays {}
+    arrays {
+        /// Violations that a known bug of the engine causes, by kind.
+        known_failures: KNOWN_FAILURES;
+    }
     scan_only: "sites without changelogs", true;
     steps: "steps of workers", true;
     nested_steps: "  inside another worker's call", true;
@@ -49,6 +59,7 @@ report! {
     raced_releases: "allowed: protected between inspection and release", false;
     unnoticed_moves: "allowed: copy removed after an unrecorded MDT move", false;
     undeleted_moves: "allowed: undeleted before an MDT move was indexed", false;
+    unscanned_moves: "allowed: moved and deleted between two scans", false;
     orphans: "allowed: copy kept that the index never knew", false;
 }
 

@@ -120,6 +120,7 @@ impl Rebuilder for Thread<'_> {
                 return Ok(());
             }
             site.check_import(placeholder, attributes);
+            site.ledger.history.record_first_data(placeholder);
             let content = site.copies.get(&placeholder).map_or(0, |copy| copy.content);
             let hsm = Hsm { flags: HS_EXISTS | HS_ARCHIVED | HS_RELEASED, ..attributes.hsm };
             site.update(placeholder, |inode| {
@@ -142,6 +143,7 @@ impl Rebuilder for Thread<'_> {
                 return Err(no_such_file());
             };
             site.require(has_data, format_args!("undelete exposes {fid} without its data"));
+            site.ledger.history.record_hard_link(fid);
             site.update(fid, |inode| inode.links.push(link));
             Ok(true)
         })?;

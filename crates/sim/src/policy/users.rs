@@ -105,6 +105,7 @@ impl Site {
                 let link = self.random_link();
                 if self.namespace.target(&link).is_none() {
                     self.report.hard_links += 1;
+                    self.ledger.history.record_hard_link(fid);
                     self.update(fid, |inode| inode.links.push(link));
                 }
             }
@@ -168,6 +169,10 @@ impl Site {
 
     /// Only the first write changes the size, so the checker can apply the cap on bytes to the true sizes.
     fn write(&mut self, fid: Fid) {
+        if self.namespace.inodes[&fid].mirrors.is_empty() {
+            self.ledger.history.record_first_data(fid);
+        }
+
         let now = self.time();
         self.update(fid, |inode| {
             if inode.mirrors.is_empty() {
@@ -205,10 +210,12 @@ impl Site {
     pub fn unlink(&mut self, fid: Fid, link: &Link) -> Change {
         let before = self.namespace.inodes[&fid].clone();
         self.namespace.inodes.entry(fid).and_modify(|inode| inode.links.retain(|other| other != link));
+        self.ledger.history.record_lost_link(fid, link);
         if before.links.len() > 1 {
             return Change::Touched(fid);
         }
-        self.record_deletion(fid);
+
+        self.record_deletion(fid, link);
         let had_copy = before.has(HS_EXISTS);
         if before.is_open {
             self.report.deleted_while_open += u64::from(had_copy);
@@ -236,6 +243,7 @@ impl Site {
         self.note(format_args!("renamed to {}, over {replaced:?}", self.namespace.path(&to).escape_ascii()));
         let unlinked = replaced.map(|other| self.unlink(other, &to));
         self.log(mdt_of(to.parent), Change::Touched(fid), unlinked);
+        self.ledger.history.record_lost_link(fid, from);
         self.namespace.inodes.entry(fid).and_modify(|inode| {
             inode.links.retain(|link| link != from);
             inode.links.push(to);
@@ -243,16 +251,26 @@ impl Site {
     }
 
     fn move_to_other_mdt(&mut self, old: Fid) {
+        let Some(link) = self.namespace.inodes.get(&old).map(|inode| inode.links[0].clone()) else { return };
+        self.record_deletion(old, &link);
+
         let Some(mut inode) = self.namespace.inodes.remove(&old) else { return };
         let new = self.namespace.new_fid(1 - mdt_of(old));
+        self.ledger.history.record_mdt_move(old, new, &inode);
         if inode.has(HS_ARCHIVED) {
             self.report.mdt_moves += 1;
             inode.archived_as.get_or_insert(old);
         }
         self.namespace.inodes.insert(new, inode);
-        let links = self.namespace.inodes.values_mut().flat_map(|inode| &mut inode.links);
-        links.filter(|link| link.parent == old).for_each(|link| link.parent = new);
-        self.record_deletion(old);
+
+        // The entries of a directory get a new parent.
+        for (child, inode) in &mut self.namespace.inodes {
+            for link in inode.links.iter_mut().filter(|link| link.parent == old) {
+                self.ledger.history.record_lost_link(*child, link);
+                link.parent = new;
+            }
+        }
+
         self.log(mdt_of(new), Change::Migrated { old, new }, None);
     }
 }

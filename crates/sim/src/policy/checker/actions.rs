@@ -1,15 +1,15 @@
 //! The rules for each action on a file.
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::policy::Action;
 use coordinatool_policy_core::ports::{Operation, Request, RequestKind};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED};
 
+use super::deletions::record_forbids_removal;
 use super::runs::usage_percent;
 use super::{Intent, Watch};
 use crate::policy::namespace::{EXCLUDED, Inode, Link};
-use crate::policy::scenario::{EXCLUDED_DIRECTORY, PINNED_PROJECT};
+use crate::policy::scenario::PINNED_PROJECT;
 use crate::policy::site::Site;
 
 /// The true state of a file when a runner inspected it.
@@ -17,12 +17,6 @@ use crate::policy::site::Site;
 pub struct Inspection {
     pub(super) inode: Inode,
     objection: Option<&'static str>,
-}
-
-/// Returns whether the last known name of a deleted file could be protected.
-pub(super) fn may_be_excluded(file: &Deleted) -> bool {
-    file.attributes.links > 1
-        || file.path.as_ref().is_none_or(|path| path.starts_with(EXCLUDED_DIRECTORY.as_bytes()))
 }
 
 impl Site {
@@ -138,12 +132,16 @@ impl Site {
             !self.ledger.rebound.contains_key(&fid),
             format_args!("the copy of {fid} is removed during its undelete"),
         );
+
+        // The engine must respect its own record too, even where the true path would allow the removal.
         let record = self.database.deleted.get(&fid);
-        let size = record.map_or(0, |file| file.attributes.size);
+        let size = record.map_or(0, |record| self.knowable_size(record));
         self.require(
-            !record.is_some_and(may_be_excluded),
-            format_args!("the excluded copy of {fid} is removed"),
+            record.is_some_and(|record| !record_forbids_removal(record)),
+            format_args!("the copy of {fid} is removed although its last known path is excluded or unknown"),
         );
+        self.check_last_path_is_not_excluded(fid);
+
         self.check_caps(&mut watch.run, &intent.rules.limits, size);
     }
 

@@ -4,7 +4,7 @@ use coordinatool_policy_core::deleted::CopyState;
 use coordinatool_policy_core::documents::RuleState;
 use coordinatool_policy_core::file::{Attributes, Entry};
 
-use super::actions::may_be_excluded;
+use super::deletions::{KeepReason, KnownFailure};
 use super::runs::usage_percent;
 use crate::policy::namespace::Inode;
 use crate::policy::scenario::Placement;
@@ -46,8 +46,7 @@ impl Site {
         if let Some(fid) = self.database.rows.keys().find(|fid| !self.namespace.inodes.contains_key(fid)) {
             return Err(format!("the deleted file {fid} stays in the index"));
         }
-        self.report.orphans = self.count_excused_orphans()?;
-        Ok(())
+        self.check_remaining_copies()
     }
 
     fn due_work(&self, inode: &Inode) -> Option<&'static str> {
@@ -81,25 +80,34 @@ impl Site {
     }
 
     /// Fails if a copy of a deleted file remains that the engine could have removed.
-    fn count_excused_orphans(&self) -> Result<u64, String> {
+    fn check_remaining_copies(&mut self) -> Result<(), String> {
         let mut orphans = 0;
+        let mut with_outdated_path = Vec::new();
         for fid in self.copies.keys().filter(|fid| !self.namespace.inodes.contains_key(fid)) {
             let record = self.database.deleted.get(fid);
-            let is_kept_on_purpose = record.is_some_and(|file| {
-                let has_hidden_name = file.path.as_ref().is_some_and(|path| path.contains(&b'.'));
-                may_be_excluded(file) || has_hidden_name || matches!(file.copy, CopyState::Migrated(_))
-            });
-            if is_kept_on_purpose {
-                continue;
+            let is_known = self.ledger.known_copies.contains(fid)
+                || record.is_some_and(|file| file.copy != CopyState::Absent);
+
+            match record.and_then(|record| self.reason_to_keep(record)) {
+                Some(KeepReason::OutdatedPath) if is_known => with_outdated_path.push(*fid),
+                Some(_) => {}
+                None if is_known => {
+                    return Err(format!("the copy of the deleted file {fid} is never removed"));
+                }
+                None => orphans += 1,
             }
-            if self.ledger.known_copies.contains(fid)
-                || record.is_some_and(|file| file.copy != CopyState::Absent)
-            {
-                return Err(format!("the copy of the deleted file {fid} is never removed"));
-            }
-            orphans += 1;
         }
-        Ok(orphans)
+
+        // Count only now, because the check is repeated until it passes.
+        self.report.orphans = orphans;
+        for fid in with_outdated_path {
+            if self.scenario.scan_only {
+                self.report.unscanned_moves += 1;
+            } else {
+                self.count_known_failure(KnownFailure::KeptAfterMove, fid);
+            }
+        }
+        Ok(())
     }
 }
 

@@ -2,12 +2,11 @@
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::documents::{Cursor, MdtIndex};
 use coordinatool_policy_core::ports::{Change, Transaction};
 use lustreapi_sys::abi::HS_EXISTS;
 
 use super::Watch;
-use crate::policy::namespace::Inode;
+use crate::policy::namespace::{Inode, Link};
 use crate::policy::site::Site;
 
 /// A loss of records that a reader can detect.
@@ -27,7 +26,10 @@ impl Site {
         }
     }
 
-    pub fn record_deletion(&mut self, fid: Fid) {
+    /// Records that a file is about to lose `link`, its last name, or to lose its FID in a move to another MDT.
+    pub fn record_deletion(&mut self, fid: Fid, link: &Link) {
+        self.record_last_path(fid, link);
+
         // A file that comes back and is deleted again before the indexer sees it keeps its grace period.
         if self.database.rows.contains_key(&fid) || !self.ledger.revived.contains(&fid) {
             self.ledger.deleted_at_ms.insert(fid, self.now_ms);
@@ -44,11 +46,9 @@ impl Site {
     }
 
     pub fn record_purge(&mut self, mdt: usize, deregisters: bool) {
-        let text = self.database.documents.get(&Cursor::key(MdtIndex(mdt as u32)));
-        let cursor: Cursor = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        // A reader can notice a purge only if the log still had a record that the reader had committed.
         let log = &self.logs[mdt];
-        let is_being_read = cursor.user == log.user()
-            && log.records.iter().any(|logged| Some(logged.record.position) == cursor.position);
+        let is_being_read = log.records.iter().any(|logged| logged.is_committed);
         let has_unread = log.records.last().is_some_and(|last| !last.was_read);
         if is_being_read && !self.scenario.has_other_reader && (has_unread || deregisters) {
             self.report.gaps += u64::from(has_unread);
@@ -91,6 +91,8 @@ impl Site {
     }
 
     pub fn check_commit(&mut self, watch: &Watch, transaction: &Transaction) {
+        self.observe_paths(transaction);
+
         let queued = || transaction.push.iter().flat_map(|(_, changes)| changes);
         for record in &watch.step.records {
             let mut all_logged = self.logs.iter_mut().flat_map(|log| &mut log.records);
@@ -129,15 +131,22 @@ impl Site {
         self.namespace.named().map(|(_, inode)| inode).find(|inode| inode.archived_as == Some(fid))
     }
 
+    /// Returns whether the file lives on under another FID, and still matches its last row and its path.
     fn has_unchanged_successor(&self, file: &Deleted) -> bool {
         // The unlink record of a lost deletion contradicts the move.
-        !self.ledger.revived.contains(&file.fid)
-            && self.successor(file.fid).is_some_and(|inode| {
-                file.attributes.hsm.flags & HS_EXISTS != 0
-                    && inode.attributes.mtime == file.attributes.mtime
-                    && inode.attributes.size == file.attributes.size
-                    && inode.links.iter().any(|link| Some(self.namespace.path(link)) == file.path)
-            })
+        if self.ledger.revived.contains(&file.fid) {
+            return false;
+        }
+        let (Some(inode), Some(row)) = (self.successor(file.fid), self.database.rows.get(&file.fid)) else {
+            return false;
+        };
+
+        let indexed = &row.entry.attributes;
+        let path = self.knowable_path(file);
+        indexed.hsm.flags & HS_EXISTS != 0
+            && inode.attributes.mtime == indexed.mtime
+            && inode.attributes.size == indexed.size
+            && inode.links.iter().any(|link| Some(self.namespace.path(link).as_slice()) == path)
     }
 
     pub(super) fn is_move_evident(&self, fid: Fid) -> bool {

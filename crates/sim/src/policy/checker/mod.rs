@@ -5,6 +5,7 @@
 
 mod actions;
 mod convergence;
+mod deletions;
 mod index;
 mod runs;
 mod undelete;
@@ -18,6 +19,7 @@ use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_core::{Fid, Step};
 
 use self::actions::Inspection;
+use self::deletions::History;
 use self::index::Purge;
 use self::runs::{ClockHold, RunWatch};
 use super::scenario::Rules;
@@ -30,6 +32,7 @@ pub struct Ledger {
     /// Counts the changes of the file system.
     pub changes: u64,
     pub last_handled: Fid,
+    pub history: History,
     /// The rules when the administrator last enabled them.
     pub approved: Option<Rules>,
     pub completed_at_call: BTreeMap<Fid, u64>,

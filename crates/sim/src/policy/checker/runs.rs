@@ -4,8 +4,10 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::policy::{Action, Limits, Watermark};
 use coordinatool_policy_core::ports::{Outcome, RequestKind, Result};
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_RELEASED};
 
 use super::Watch;
+use crate::policy::namespace::Inode;
 use crate::policy::scenario::{OST_BYTES, POOLS};
 use crate::policy::site::Site;
 
@@ -44,6 +46,14 @@ pub(super) fn usage_percent(watermark: &Watermark, used_bytes: [u64; 4], ost: us
     let group = (0..POOLS.len()).filter(|other| is_watched(*other) && (!watermark.per_ost || *other == ost));
     let used: u64 = group.clone().map(|ost| used_bytes[ost].min(OST_BYTES)).sum();
     (used * 100) as f64 / (group.count() as u64 * OST_BYTES) as f64
+}
+
+/// Returns whether Lustre's flags show that the archive has the file's present data.
+fn has_current_copy(inode: &Inode) -> bool {
+    if inode.has(HS_LOST) {
+        return false;
+    }
+    inode.has(HS_RELEASED) || (inode.has(HS_ARCHIVED) && !inode.has(HS_DIRTY))
 }
 
 impl Watch {
@@ -148,9 +158,10 @@ impl Site {
 
     /// A rule need not wait for the archive request of a file that is deleted or has a current copy.
     pub fn observe_look_up(&self, watch: &mut Watch, fid: Fid) {
-        if self.namespace.inodes.get(&fid).is_some_and(|inode| !inode.attributes.hsm.has_current_copy()) {
+        if self.namespace.inodes.get(&fid).is_some_and(|inode| !has_current_copy(inode)) {
             return;
         }
+
         let mut pending = self.daemon.pending.iter();
         if let Some(request) =
             pending.find(|request| request.fid == fid && request.kind == RequestKind::Archive)

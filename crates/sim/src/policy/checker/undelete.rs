@@ -57,7 +57,7 @@ impl Site {
                 self.require(!has_copy, format_args!("undelete does not find the copy of {fid}"));
             }
             Undeleted::Refused(_) => {}
-            _ if file.attributes.size == 0 => {}
+            _ if self.knowable_size(file) == 0 => {}
             Undeleted::Current | Undeleted::OlderVersion => {
                 self.report.undeletes += 1;
                 self.report.resumed_undeletes += u64::from(matches!(file.copy, CopyState::Undeleting(_)));
