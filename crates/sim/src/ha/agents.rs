@@ -7,6 +7,7 @@ use coordinatool_ha_core::agent::{Agent, Effect, Event, Identity, IntentRecord};
 use coordinatool_ha_model::ids::{Epoch, LinkId, ManagerId, ManagerRun};
 use coordinatool_ha_model::protocol::{FromAgent, Isolation, ToAgent, frame};
 
+use super::Check;
 use super::clock::{MILLI, SECOND};
 use super::links::{AGENT, MANAGER};
 use super::machines::Kernel;
@@ -230,9 +231,12 @@ impl World {
         let machine = &mut self.hosts[host];
         let Some(agent) = &mut machine.agent else { return };
         let Some(due) = machine.clock.reaches(agent.machine.next_deadline()) else { return };
+
+        Check::AgentHandlesItsDeadline.reached();
         if due <= at && agent.machine.next_deadline() <= now.mono {
             return self.fail(format!("h{host}: the agent's deadline is still due after it was handled"));
         }
+
         if agent.wake.is_none_or(|wake| due < wake) {
             agent.wake = Some(due.max(at));
             let incarnation = agent.incarnation;

@@ -1,6 +1,66 @@
 //! The list of the checks of the HA simulator.
 
 crate::coverage::checks! {
+    /// No resource is active or starting on two hosts.
+    ActiveOnOneHost: Common,
+    /// An agent executes only operations of the manager whose epoch is registered.
+    OperationHasRegisteredEpoch: Common,
+    /// An agent executes only operations that a manager has sent.
+    OperationWasSent: Common,
+    /// A start refers to a fresh heartbeat.
+    StartHasFreshHeartbeat: Common,
+    /// An active resource is stopped only after a fault or a command.
+    StopHasCause: Common,
+    /// No operation or fence call is sent more than 5 seconds after it was decided.
+    EffectIsTimely: Common,
+    /// A manager in observe mode sends no operation that changes a host.
+    ObserverSendsNoChange: Common,
+    /// An agent that confirms an epoch lists each script that can still change a resource.
+    RunningScriptsAreListed: Common,
+    /// An agent accepts another manager only after an operator has confirmed a takeover.
+    NewManagerWasConfirmed: Common,
+    /// An acknowledged decision of an operator stays in effect.
+    DecisionsAreKept: Common,
+    /// A fence device that keeps reporting a running host as off is distrusted.
+    LyingDeviceIsDistrusted: Rare,
+    /// Automatic fencing stays within `fence_attempts`.
+    FencingIsWithinLimit: Common,
+    /// A host is fenced only after a fault, and only if a target is in service.
+    FencedHostHadFault: Common,
+    /// A host whose heartbeats arrive is fenced only if a resource cannot be stopped there.
+    FencedHostIsSilent: Common,
+    /// No host is fenced while most hosts are unreachable.
+    MostHostsAreVisible: Common,
+    /// A host's power is switched only after the unfinished attempts of earlier processes have expired.
+    EarlierAttemptHasExpired: Rare,
+    /// Only a manager in manage mode switches power.
+    ObserverSwitchesNoPower: Common,
+    /// Power is switched only with an intent on disk.
+    PowerChangeHasDurableIntent: Common,
+    /// Only the leader writes to etcd.
+    OnlyLeaderWrites: Common,
+    /// etcd's log has no gap.
+    BatchesAreInSequence: Common,
+    /// A leader treats a batch as stored only if etcd has it.
+    StoredBatchIsInEtcd: Common,
+    /// A new leader has all records from etcd.
+    ElectedWithFullState: Common,
+    /// After a rollback of etcd, a leader keeps the candidate hosts in its local copy.
+    CandidatesSurviveRollback: Rare,
+    /// A new leader relies on a host's watchdog only after the lease and the timeout have passed.
+    WatchdogHadTime: Rare,
+    /// A leader with evidence of a rollback changes nothing until an operator confirms a takeover.
+    RollbackSuspendsActions: Rare,
+    /// A manager acts or feeds a watchdog only after etcd has confirmed its leadership.
+    LeadershipWasConfirmed: Common,
+    /// A manager changes a host only while its lease is valid.
+    LeaseIsValid: Common,
+    /// After `confirm-off`, no fence agent can still power the host off.
+    ConfirmOffEndsFenceCalls: Rare,
+    /// Each frozen group has an alert.
+    FrozenGroupHasAlert: Common,
+    /// An agent's deadline is no longer due after it was handled.
+    AgentHandlesItsDeadline: Common,
     /// After the faults have stopped, all resources run.
     ClusterRecovers: Common,
 }

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use coordinatool_ha_model::ids::GroupId;
 use coordinatool_ha_model::status::Phase;
 
+use super::Check;
 use super::device_names::disk_of;
 use super::world::{Task, World};
 
@@ -20,16 +20,15 @@ impl World {
             let now = self.managers[number].clock.now(self.now);
             let Some(process) = &self.managers[number].process else { continue };
             let status = process.engine.status(now);
-            let frozen: Vec<&GroupId> =
-                status.groups.iter().filter(|g| g.phase == Phase::Frozen).map(|g| &g.id).collect();
-            let silent = frozen
-                .iter()
-                .find(|id| !status.alerts.iter().any(|alert| alert.object == id.as_str()))
-                .map(|id| (*id).clone());
-            self.report.frozen += frozen.len() as u64;
-            if let Some(group) = silent {
-                self.fail(format!("{group} is frozen without an alert"));
+
+            for group in status.groups.iter().filter(|group| group.phase == Phase::Frozen) {
+                self.report.frozen += 1;
+                Check::FrozenGroupHasAlert.reached();
+                if !status.alerts.iter().any(|alert| alert.object == group.id.as_str()) {
+                    self.fail(format!("{} is frozen without an alert", group.id));
+                }
             }
+
             if !self.managers[number].process.as_ref().is_some_and(|process| process.is_stopped()) {
                 self.check_decisions(number);
             }

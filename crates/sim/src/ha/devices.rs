@@ -8,6 +8,7 @@ use coordinatool_ha_model::config::{FenceDevice, Parameter};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::ids::{CallId, HostId};
 
+use super::Check;
 use super::clock::{MILLI, SECOND};
 use super::machines::Kernel;
 use super::managers::ManagerInput;
@@ -192,6 +193,8 @@ impl World {
     pub(super) fn check_confirmed_off(&mut self, manager: usize, host: &HostId) {
         let number = self.number_of(host);
         self.checker.confirmed_off.insert(number, self.hosts[number].boot);
+
+        Check::ConfirmOffEndsFenceCalls.reached();
         let mut calls = self.managers[manager].calls.values();
         if calls.any(|call| call.host == number && call.action == DeviceAction::Off) {
             self.fail(format!("a fence agent can still power {host} off after confirm-off"));

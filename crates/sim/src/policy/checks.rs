@@ -1,6 +1,96 @@
 //! The list of the checks of the policy simulator.
 
 crate::coverage::checks! {
+    /// A rule acts only on a file that qualified when it was inspected in the same step.
+    FileQualifies: Common,
+    /// No file is submitted to a paused archive.
+    ArchiveIsNotPaused: Common,
+    /// No copy of a living or open file is removed.
+    RemovedFileIsGone: Common,
+    /// No copy is removed after an evident move to another MDT.
+    RemovedFileHasNotMoved: Rare,
+    /// No copy is removed within its grace period.
+    GracePeriodIsOver: Common,
+    /// No copy is removed between a detectable changelog gap and the end of a scan.
+    RemovalHasNoOpenGap: Common,
+    /// No copy is removed during its undelete.
+    RemovalHasNoUndelete: Common,
+    /// No copy is removed whose last known path is excluded or unknown.
+    RecordAllowsRemoval: Common,
+    /// The last good mirror is not dropped.
+    GoodMirrorRemains: Rare,
+    /// No file with several mirrors is migrated.
+    MigrationKeepsMirrors: Rare,
+    /// A file is released only after its copy was found to be good.
+    ReleaseHasGoodCopy: Common,
+    /// No file is released while a remove request is pending or in doubt.
+    ReleaseHasNoRemoveRequest: Common,
+    /// No file is released into a paused archive.
+    ReleaseHasOpenArchive: Common,
+    /// With a watermark, only files on full OSTs are released.
+    ReleaseFreesFullOst: Rare,
+    /// No copy is removed whose file was truly in the excluded directory.
+    RemovedFileWasNotExcluded: Common,
+    /// A paused rule does not act.
+    PauseIsRespected: Common,
+    /// A rule that is not enabled does not act.
+    DryRunIsRespected: Common,
+    /// A rule that needs approval does not act after a jump of the clock.
+    ClockHoldIsRespected: Rare,
+    /// A run ends after too many errors.
+    ErrorLimitIsRespected: Rare,
+    /// A remove rule takes a step while a changelog gap is open, and removes nothing.
+    GapSuspendsRemovals: Rare,
+    /// An engine confirms its claim before it acts.
+    ClaimIsConfirmed: Common,
+    /// A rule reads the administrator's commands before it acts.
+    ControlsAreRead: Common,
+    /// A run stays within its caps.
+    RunIsWithinCaps: Common,
+    /// No request is submitted to a locked daemon.
+    DaemonIsNotLocked: Common,
+    /// A rule has only a limited number of unfinished requests.
+    RequestsAreWithinLimit: Common,
+    /// Half of an MDT's slots stay free for restores.
+    RestoresKeepTheirSlots: Common,
+    /// No changelog record is cleared before it is committed.
+    ClearedRecordsAreCommitted: Common,
+    /// No living file is dropped from the index.
+    DroppedRowIsDeleted: Common,
+    /// Undelete does not take the copy of a file whose move to another MDT is indexed.
+    UndeletedFileHasNotMoved: Rare,
+    /// Undelete does not take the copy of a living file.
+    UndeletedFileIsGone: Common,
+    /// Undelete does not take a copy that is being removed.
+    UndeleteHasNoRemoval: Common,
+    /// A file is imported only with a matching copy.
+    ImportHasCopy: Common,
+    /// Undelete reports a missing copy only if it is missing.
+    UndeleteFindsCopy: Rare,
+    /// Undelete reports success only for a file with its data.
+    UndeletedFileHasData: Common,
+    /// Undelete creates a file without its copy only if the file was empty.
+    OnlyEmptyFileIsCreated: Common,
+    /// A placeholder has a hidden name.
+    PlaceholderIsHidden: Common,
+    /// Undelete discards no placeholder that has received the copy.
+    DiscardedPlaceholderHasNoCopy: Rare,
+    /// Undelete gives no name to a file without its data.
+    PublishedFileHasData: Common,
+    /// A worker fails only while faults are injected.
+    ErrorHasFault: Common,
+    /// The readers clear the changelogs without any other worker.
+    ChangelogIsCleared: Common,
+    /// The changelog user of a quiet MDT does not become idle.
+    QuietUserStaysActive: Common,
+    /// A paused rule still reports full OSTs.
+    PausedRuleReportsFullOsts: Rare,
     /// After the faults have stopped, the index has a current row for each file.
     IndexConverges: Common,
+    /// After the faults have stopped, all due work gets done.
+    DueWorkIsDone: Common,
+    /// After the faults have stopped, no deleted file has a row.
+    IndexHasNoDeletedFile: Common,
+    /// After the faults have stopped, the copy of a deleted file stays only for a true reason.
+    RemainingCopyHasReason: Common,
 }

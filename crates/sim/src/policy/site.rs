@@ -8,7 +8,6 @@ use coordinatool_policy_core::documents::Controls;
 use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::time::Timestamp;
 
-use super::Report;
 use super::archives::ArchiveCopy;
 use super::changelog::Log;
 use super::checker::Ledger;
@@ -16,6 +15,7 @@ use super::coordinator::Daemon;
 use super::database::Database;
 use super::namespace::Namespace;
 use super::scenario::{Rules, Scenario};
+use super::{Check, Report};
 use crate::rng::Rng;
 
 const START_SECONDS: i64 = 1_800_000_000;
@@ -129,8 +129,9 @@ impl Site {
         }
     }
 
-    /// Fails the run unless the invariant holds.
-    pub fn require(&mut self, holds: bool, violation: Arguments<'_>) {
+    /// Makes a check, and fails the run unless its invariant holds.
+    pub(super) fn require(&mut self, check: Check, holds: bool, violation: Arguments<'_>) {
+        check.reached();
         if !holds {
             self.violation.get_or_insert_with(|| violation.to_string());
         }

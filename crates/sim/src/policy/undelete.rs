@@ -9,6 +9,7 @@ use coordinatool_policy_core::ports::{Creation, Error, Lookup, Rebuilder, Result
 use coordinatool_policy_core::undelete::Undeleter;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
+use super::Check;
 use super::namespace::{Inode, Link, mdt_of};
 use super::site::Site;
 use super::thread::Thread;
@@ -74,7 +75,11 @@ impl Rebuilder for Thread<'_> {
             if site.namespace.target(&link).is_some() {
                 return Ok(Creation::NameInUse);
             }
-            site.require(attributes.size == 0, format_args!("undelete replaces data by an empty file"));
+            site.require(
+                Check::OnlyEmptyFileIsCreated,
+                attributes.size == 0,
+                format_args!("undelete replaces data by an empty file"),
+            );
             let attributes = Attributes { hsm: Hsm::default(), restored: None, ..attributes.clone() };
             site.create(link, Inode { attributes, ..Inode::default() });
             Ok(Creation::Created)
@@ -84,7 +89,11 @@ impl Rebuilder for Thread<'_> {
     fn create_placeholder(&self, path: &[u8]) -> Result<Fid> {
         self.call("create_placeholder", Error::Lustre, |site, _| {
             let link = site.resolve(path)?;
-            site.require(link.name.starts_with(b"."), format_args!("undelete exposes an empty placeholder"));
+            site.require(
+                Check::PlaceholderIsHidden,
+                link.name.starts_with(b"."),
+                format_args!("undelete exposes an empty placeholder"),
+            );
             let existing = site.namespace.target(&link);
             let fid = existing
                 .unwrap_or_else(|| site.create(link, Inode { is_placeholder: true, ..Inode::default() }));
@@ -103,6 +112,7 @@ impl Rebuilder for Thread<'_> {
             if fid == placeholder && site.namespace.inodes[&fid].is_placeholder {
                 site.report.discarded_placeholders += 1;
                 site.require(
+                    Check::DiscardedPlaceholderHasNoCopy,
                     !site.copies.contains_key(&fid),
                     format_args!("undelete discards {fid} with its copy"),
                 );
@@ -142,7 +152,11 @@ impl Rebuilder for Thread<'_> {
             let Lookup::Found(has_data) = site.namespace.look_up(fid, |inode| !inode.is_placeholder) else {
                 return Err(no_such_file());
             };
-            site.require(has_data, format_args!("undelete exposes {fid} without its data"));
+            site.require(
+                Check::PublishedFileHasData,
+                has_data,
+                format_args!("undelete exposes {fid} without its data"),
+            );
             site.ledger.history.record_hard_link(fid);
             site.update(fid, |inode| inode.links.push(link));
             Ok(true)

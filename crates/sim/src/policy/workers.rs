@@ -12,6 +12,7 @@ use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 
+use super::Check;
 use super::changelog::{Device, Handle};
 use super::checker::{Intent, Watch};
 use super::site::ProcessId;
@@ -129,7 +130,11 @@ impl Worker {
             Err(Error::Lustre(_)) if matches!(self.role, Role::Reader { .. }) => {}
             Err(error) => {
                 let has_faults = site.has_faults;
-                site.require(has_faults, format_args!("{name} fails without a fault: {error}"));
+                site.require(
+                    Check::ErrorHasFault,
+                    has_faults,
+                    format_args!("{name} fails without a fault: {error}"),
+                );
             }
         }
         *instance = None;

@@ -4,6 +4,7 @@ use coordinatool_ha_model::command::{Accepted, Command, Denied};
 use coordinatool_ha_model::ids::{GroupId, ReplyToken};
 
 use super::Decisions;
+use crate::ha::Check;
 use crate::ha::world::World;
 
 impl World {
@@ -28,12 +29,18 @@ impl World {
     pub fn check_decisions(&mut self, manager: usize) {
         let found = self.decisions_in_force(manager);
         let decided = &self.checker.managers[manager].decided;
+        // A command without a reply may already have reversed a decision.
+        if *decided == Decisions::default() || !self.checker.unanswered.is_empty() {
+            return;
+        }
+
+        Check::DecisionsAreKept.reached();
         // The state may also contain decisions that are not acknowledged yet.
         let kept = decided.unmanaged.is_subset(&found.unmanaged)
             // Jobs may start groups that an operator stopped.
             && (decided.stopped.is_subset(&found.stopped) || self.jobs.are_simulated())
             && decided.deactivated.is_subset(&found.deactivated);
-        if !kept && self.checker.unanswered.is_empty() {
+        if !kept {
             let why = format!(
                 "manager {manager} lost acknowledged decisions: expected {decided:?}, found {found:?}"
             );

@@ -10,6 +10,7 @@ use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::status::AlertKind;
 
 use super::{Attempt, Intent};
+use crate::ha::Check;
 use crate::ha::clock::SECOND;
 use crate::ha::machines::Kernel;
 use crate::ha::world::World;
@@ -98,11 +99,16 @@ impl World {
     /// Checks that the manager distrusts a device that has failed its regular checks. Status queries from
     /// operators are not such checks, so runs with operators are skipped.
     fn check_distrust(&mut self, manager: usize, host: usize) {
+        if self.scenario.faults.operator > 0 {
+            return;
+        }
         let Some(process) = &self.managers[manager].process else { return };
+
+        Check::LyingDeviceIsDistrusted.reached();
         let state = process.engine.state();
         let id = &self.hosts[host].id;
         let is_trusted = !state.distrusted_devices.contains_key(id) && !state.distrusted.contains_key(id);
-        if is_trusted && self.scenario.faults.operator == 0 {
+        if is_trusted {
             self.fail(format!(
                 "the fence device of h{host} repeatedly reports the running host as off but is \
                      still trusted"
@@ -198,6 +204,7 @@ impl World {
             FenceAttempts::Within { count, window } => (count as usize, window.as_nanos() as u64),
         };
         let count = times.iter().filter(|(_, at)| self.now - at < window).count();
+        Check::FencingIsWithinLimit.reached();
         if count > limit {
             self.fail(format!("{host} is fenced automatically {count} times without a reset"));
         }
@@ -208,6 +215,7 @@ impl World {
     fn check_fence_has_cause(&mut self, host: &HostId, reason: &str) {
         self.log_trace(format_args!("automatic fence of {host}: {reason}"));
 
+        Check::FencedHostHadFault.reached();
         if !self.is_anything_in_service() {
             self.fail(format!("{host} is fenced although no target is in service: {reason}"));
         } else if self.is_steady(self.number_of(host)) {
@@ -230,6 +238,7 @@ impl World {
 
         // Ignore a host that recovered only moments ago, because the manager may have declared it lost just
         // before.
+        Check::FencedHostIsSilent.reached();
         let series = self.checker.managers[manager].beating.get(&number);
         if series
             .is_some_and(|(since, last)| self.now - last < 2 * beat && last - since > detection + 5 * SECOND)
@@ -277,6 +286,7 @@ impl World {
         // The manager may have rejected a reload, so only it knows which configuration is in force.
         let Some(process) = &self.managers[manager].process else { return };
         let all = process.engine.config().hosts.len();
+        Check::MostHostsAreVisible.reached();
         if visible * 2 < all {
             self.fail(format!("{host} is fenced while only {visible} of {all} hosts are visible: {reason}"));
         }
@@ -291,18 +301,22 @@ impl World {
         };
         self.report.power_calls += 1;
 
-        let earlier = self.checker.managers[manager]
-            .earlier
-            .iter()
-            .any(|attempt| attempt.host == *host && attempt.until > self.now + SECOND);
-        if earlier {
-            return self.fail(format!(
-                "{host} is powered {word} while an earlier fence attempt may still take effect"
-            ));
+        let earlier = self.checker.managers[manager].earlier.iter().filter(|attempt| attempt.host == *host);
+        if let Some(until) = earlier.map(|attempt| attempt.until).max() {
+            Check::EarlierAttemptHasExpired.reached();
+            if until > self.now + SECOND {
+                return self.fail(format!(
+                    "{host} is powered {word} while an earlier fence attempt may still take effect"
+                ));
+            }
         }
+
+        Check::ObserverSwitchesNoPower.reached();
         if !self.managers[manager].manage {
             return self.fail(format!("manager {manager} is in observe mode but powers {host} {word}"));
         }
+
+        Check::PowerChangeHasDurableIntent.reached();
         let is_matching =
             |intent: &Intent| intent.host == *host && intent.action == word && intent.until >= self.now;
         if !self.checker.managers[manager].intents.iter().any(is_matching) {

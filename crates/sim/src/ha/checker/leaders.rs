@@ -13,6 +13,7 @@ use serde::Deserialize;
 
 use super::changes_a_host;
 use super::fencing::StepFacts;
+use crate::ha::Check;
 use crate::ha::clock::SECOND;
 use crate::ha::world::World;
 
@@ -94,10 +95,17 @@ impl World {
             .changes
             .iter()
             .any(|change| matches!(change, Change::Put(key, ..) if key.starts_with("log/")));
+
+        Check::OnlyLeaderWrites.reached();
         if !self.leads(run) {
-            self.fail(format!("{head:?} is stored by a manager that is not the leader"));
-        } else if is_batch && head != (Position { batch: before.batch + 1, ..before }) {
-            self.fail(format!("{head:?} is stored out of sequence after {before:?}"));
+            return self.fail(format!("{head:?} is stored by a manager that is not the leader"));
+        }
+
+        if is_batch {
+            Check::BatchesAreInSequence.reached();
+            if head != (Position { batch: before.batch + 1, ..before }) {
+                self.fail(format!("{head:?} is stored out of sequence after {before:?}"));
+            }
         }
     }
 
@@ -110,6 +118,7 @@ impl World {
         let mut ends = own
             .take(2)
             .filter_map(|&position| log::lines(&[Record::Batch { position, detached: false }]).ok());
+        Check::StoredBatchIsInEtcd.reached();
         if !ends.any(|end| copy.ends_with(&end)) {
             self.fail(format!("manager {manager} treats a batch as stored that is not in etcd"));
         }
@@ -140,12 +149,16 @@ impl World {
         let lacks_records = facts.written.iter().any(|written| !includes(&last_batches, *written));
         if facts.went_back() || !leads {
             self.checker.forget_decisions.insert(manager);
-        } else if lacks_records || state.went_back.is_some() {
-            return self.fail(format!(
-                "manager {manager} was elected without the full state from etcd: {:?}",
-                state.went_back
-            ));
+        } else {
+            Check::ElectedWithFullState.reached();
+            if lacks_records || state.went_back.is_some() {
+                return self.fail(format!(
+                    "manager {manager} was elected without the full state from etcd: {:?}",
+                    state.went_back
+                ));
+            }
         }
+
         // Only the lost records showed that a resource may be active elsewhere, or that a host is on again.
         // See docs/ha/multiple-managers.md.
         let faults = &self.scenario.faults;
@@ -155,17 +168,26 @@ impl World {
         {
             self.checker.exempt_hosts.extend(0..self.hosts.len());
         }
+
         if copy.lineage.last().is_some_and(|last| facts.has_lost(last)) {
             let is_first = facts.aware.is_empty();
             facts.aware.insert(run);
-            let mut all =
-                copy.candidates.iter().flat_map(|(what, hosts)| hosts.keys().map(move |host| (what, host)));
-            if is_first
-                && !all.all(|(what, host)| {
-                    state.candidates.get(what).is_some_and(|hosts| hosts.contains_key(host))
-                })
-            {
-                self.fail(format!("manager {manager} drops candidate hosts that its local copy records"));
+            if is_first {
+                self.check_candidates_are_kept(manager, copy, state);
+            }
+        }
+    }
+
+    /// Checks that the first leader after a rollback still knows each host on which a resource may be active.
+    fn check_candidates_are_kept(&mut self, manager: usize, copy: &State, state: &State) {
+        for (identity, hosts) in &copy.candidates {
+            for host in hosts.keys() {
+                Check::CandidatesSurviveRollback.reached();
+                if !state.candidates.get(identity).is_some_and(|kept| kept.contains_key(host)) {
+                    return self.fail(format!(
+                        "manager {manager} drops candidate hosts that its local copy records"
+                    ));
+                }
             }
         }
     }
@@ -186,6 +208,7 @@ impl World {
             let mut configurations = self.configurations.iter();
             let lease = configurations.find_map(|config| config.hosts.get(&machine.id)?.self_protection);
             let lease = lease.unwrap_or_default().as_secs() * SECOND;
+            Check::WatchdogHadTime.reached();
             if self.now < elected + lease + 2 * machine.watchdog.unwrap_or(0) {
                 too_early = Some(machine.id.clone());
             }
@@ -229,10 +252,12 @@ impl World {
 
     pub(super) fn check_rollback_respected(&mut self, manager: usize, effects: &[Effect]) {
         let facts = &self.checker.etcd;
-        if !facts.is_confirmed
-            && facts.aware.contains(&self.managers[manager].run)
-            && effects.iter().any(changes_a_host)
-        {
+        if facts.is_confirmed || !facts.aware.contains(&self.managers[manager].run) {
+            return;
+        }
+
+        Check::RollbackSuspendsActions.reached();
+        if effects.iter().any(changes_a_host) {
             self.fail(format!("manager {manager} acts although it has evidence that etcd was rolled back"));
         }
     }
@@ -243,12 +268,19 @@ impl World {
         let Some(lease) = self.scenario.lease() else { return };
         let facts = &self.checker.etcd;
         let run = self.managers[manager].run;
+
+        Check::LeadershipWasConfirmed.reached();
         if facts.confirmed.get(&run).is_none_or(|at| *at < decided) {
-            self.fail(format!("manager {manager} acts before etcd has confirmed its leadership: {effect:?}"));
-        } else if changes_a_host(effect)
-            && facts.renewed.get(&run).is_none_or(|at| self.now > at + lease.as_secs() * SECOND)
-        {
-            self.fail(format!("manager {manager} acts after its lease has expired: {effect:?}"));
+            return self.fail(format!(
+                "manager {manager} acts before etcd has confirmed its leadership: {effect:?}"
+            ));
+        }
+
+        if changes_a_host(effect) {
+            Check::LeaseIsValid.reached();
+            if facts.renewed.get(&run).is_none_or(|at| self.now > at + lease.as_secs() * SECOND) {
+                self.fail(format!("manager {manager} acts after its lease has expired: {effect:?}"));
+            }
         }
     }
 }

@@ -19,6 +19,7 @@ use coordinatool_ha_model::ids::{
 use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
 
 use self::fencing::{FenceOrigin, StepFacts};
+use super::Check;
 use super::clock::{MILLI, SECOND};
 use super::machines::{Cause, Volume};
 use super::scenario::Scenario;
@@ -221,6 +222,8 @@ impl World {
             if matches!(active, Some((Cause::Manual, _))) {
                 continue;
             }
+
+            Check::ActiveOnOneHost.reached();
             if active.is_some() || machine.is_starting(volume) {
                 let how = if active.is_some() { "is active" } else { "is being started" };
                 return self.fail(format!(
@@ -239,6 +242,7 @@ impl World {
         operation: &Operation,
         volume: &str,
     ) {
+        Check::OperationHasRegisteredEpoch.reached();
         let Some((epoch, run)) = self.checker.hosts[host].sealed else {
             return self
                 .fail(format!("h{host} executes {order} although no manager has registered an epoch"));
@@ -248,9 +252,12 @@ impl World {
                 "h{host} executes {order} although it has registered the superseding epoch {epoch}"
             ));
         }
+
+        Check::OperationWasSent.reached();
         let Some(recorded) = self.checker.orders.get(&order) else {
             return self.fail(format!("h{host} executes {order}, which no manager sent"));
         };
+
         if operation.action == Action::Start {
             self.report.starts += 1;
             if let Some((cause, since)) = self.hosts[host].active.get(volume) {
@@ -261,25 +268,25 @@ impl World {
             let fresh = self.scenario.config.settings.fresh_time + Duration::from_millis(20);
             let now = self.hosts[host].clock.mono(self.now);
             let sent = self.checker.hosts[host].beats.get(&recorded.heartbeat).copied();
+            Check::StartHasFreshHeartbeat.reached();
             if sent.is_none_or(|sent| now.since(sent) > fresh) {
                 return self.fail(format!(
                     "h{host} starts {volume} although the operation refers to an expired heartbeat"
                 ));
             }
-        }
-        if operation.action == Action::Start {
             self.check_mount(host, volume);
         }
+
         if operation.action == Action::Stop {
             self.report.stops += 1;
-            if self.is_steady(host)
-                && !self.may_be_unmounted(volume)
-                && self.hosts[host].active.contains_key(volume)
-            {
-                self.fail(format!(
-                    "{volume} is stopped on h{host} although the host had no fault and no operator \
+            if self.hosts[host].active.contains_key(volume) && !self.may_be_unmounted(volume) {
+                Check::StopHasCause.reached();
+                if self.is_steady(host) {
+                    self.fail(format!(
+                        "{volume} is stopped on h{host} although the host had no fault and no operator \
                          requested a stop"
-                ));
+                    ));
+                }
             }
         }
     }
@@ -327,7 +334,12 @@ impl World {
         if feeds || changes_a_host(effect) {
             self.check_leadership(manager, effect, decided);
         }
-        if !feeds && self.now - decided > 5 * SECOND {
+        if feeds {
+            return;
+        }
+
+        Check::EffectIsTimely.reached();
+        if self.now - decided > 5 * SECOND {
             self.fail(format!(
                 "manager {manager} executes an effect more than 5 s after deciding on it: {effect:?}"
             ));
@@ -337,10 +349,14 @@ impl World {
     /// Checks and records a message from a manager to an agent.
     pub(super) fn check_to_agent(&mut self, manager: usize, message: &ToAgent) {
         let ToAgent::Order(order) = message else { return };
-        if is_change(order.operation.action) && !self.managers[manager].manage {
-            return self
-                .fail(format!("manager {manager} is in observe mode but sends {:?}", order.operation));
+        if !self.managers[manager].manage {
+            Check::ObserverSendsNoChange.reached();
+            if is_change(order.operation.action) {
+                return self
+                    .fail(format!("manager {manager} is in observe mode but sends {:?}", order.operation));
+            }
         }
+
         self.checker
             .orders
             .insert(order.id, SentOperation { heartbeat: order.heartbeat, action: order.operation.action });
@@ -368,11 +384,16 @@ impl World {
                         && started.iter().any(|spec| disk_of(spec).as_ref() == Some(&cgroup.volume))
                 };
                 let is_listed = |order: &OrderId| unfinished.iter().any(|left| left.order == *order);
-                let hidden = self.hosts[host]
-                    .cgroups
-                    .iter()
-                    .find(|(order, cgroup)| cgroup.is_changing() && !is_listed(order) && !adopted(cgroup))
-                    .map(|(order, _)| *order);
+
+                let mut hidden = None;
+                for (order, cgroup) in &self.hosts[host].cgroups {
+                    if cgroup.is_changing() && !adopted(cgroup) {
+                        Check::RunningScriptsAreListed.reached();
+                        if !is_listed(order) {
+                            hidden.get_or_insert(*order);
+                        }
+                    }
+                }
                 if let Some(order) = hidden {
                     self.fail(format!(
                         "h{host} confirms an epoch without listing {order}, whose script is still running"
@@ -406,7 +427,12 @@ impl World {
         if facts.sealed.is_none_or(|(present, _)| present < epoch) {
             facts.sealed = Some((epoch, run));
             let before = facts.accepted_manager.replace(manager);
-            if before.is_some_and(|before| before != manager) && !self.checker.takeovers.contains(&manager) {
+            if before.is_none_or(|before| before == manager) {
+                return;
+            }
+
+            Check::NewManagerWasConfirmed.reached();
+            if !self.checker.takeovers.contains(&manager) {
                 self.fail(format!(
                     "h{host} accepts a different manager although no operator confirmed a takeover"
                 ));

@@ -12,6 +12,7 @@ use coordinatool_ha_model::jobs::status::JobState;
 use coordinatool_ha_model::jobs::task::{Change, operation_on};
 use coordinatool_ha_model::protocol::{Action, Operation, ToAgent};
 
+use super::Check;
 use super::tasks::Window;
 use crate::ha::world::World;
 
@@ -36,25 +37,34 @@ pub(super) struct Facts {
 impl World {
     /// Checks that an agent may write to a disk: the disk must be unused and hold no foreign data.
     pub(super) fn check_access(&mut self, host: usize, disk: usize, change: &Change, window: Window) {
+        Check::WrittenDiskIsUnused.reached();
         if let Some(other) = self.other_user(host, disk).or_else(|| self.missed_incident(window)) {
             return self.fail(format!("h{host} runs `{change}` while {other}"));
         }
+
+        // `check_wipe` protects the data from a format, at the moment when the old label is wiped.
         let found = &self.jobs.disks[disk];
-        match change {
-            Change::Format(_) if !self.jobs.facts.ordered.contains(&found.serial) => {
+        if matches!(change, Change::Format(_)) {
+            Check::FormatWasRequested.reached();
+            if !self.jobs.facts.ordered.contains(&found.serial) {
                 self.fail(format!("h{host} runs `{change}`, which no operator requested"));
             }
-            Change::Format(_) => {}
-            _ if found.has_data && !found.in_service => {
-                self.fail(format!("h{host} runs `{change}` on a disk with foreign data"));
-            }
-            Change::FirstMount(format) if found.mountdata.as_ref() != Some(&format.arguments) => {
+            return;
+        }
+
+        Check::ForeignDataIsUntouched.reached();
+        if found.has_data && !found.in_service {
+            return self.fail(format!("h{host} runs `{change}` on a disk with foreign data"));
+        }
+
+        if let Change::FirstMount(format) = change {
+            Check::FirstMountMatchesFormat.reached();
+            if found.mountdata.as_ref() != Some(&format.arguments) {
                 self.fail(format!(
                     "h{host} runs `{change}` on a disk that was formatted with {:?}",
                     found.mountdata
                 ));
             }
-            _ => {}
         }
     }
 
@@ -84,9 +94,14 @@ impl World {
     /// Checks that a start mounts only a target that is in service and that no task is writing to.
     pub(in crate::ha) fn check_mount(&mut self, host: usize, path: &str) {
         let Some(disk) = self.disk_at(path) else { return };
+
+        Check::StartedTargetIsInService.reached();
         if !self.jobs.disks[disk].in_service || self.jobs.disks[disk].paths[0] != path {
-            self.fail(format!("h{host} starts {path}, which is not in service"));
-        } else if let Some(writer) = self.writer(host, disk) {
+            return self.fail(format!("h{host} starts {path}, which is not in service"));
+        }
+
+        Check::StartedTargetHasNoWriter.reached();
+        if let Some(writer) = self.writer(host, disk) {
             self.fail(format!("h{host} starts {path} while {writer}"));
         }
     }
@@ -95,7 +110,7 @@ impl World {
     pub(super) fn check_wipe(&mut self, disk: usize) {
         let found = &self.jobs.disks[disk];
         self.jobs.report.reformats += u64::from(found.label.is_some());
-        super::Check::FormatDestroysNoData.reached();
+        Check::FormatDestroysNoData.reached();
         if found.has_data {
             self.fail(format!("disk s{disk} is formatted although it holds data: {:?}", found.label));
         }
@@ -104,7 +119,13 @@ impl World {
     pub(super) fn check_formatted(&mut self, disk: usize) {
         self.jobs.report.formats += 1;
         let facts = &mut self.jobs.facts;
-        if !facts.formatted.insert(disk) && !facts.edited.contains(&disk) {
+        let is_first = facts.formatted.insert(disk);
+        if facts.edited.contains(&disk) {
+            return;
+        }
+
+        Check::FormattedOnce.reached();
+        if !is_first {
             self.fail(format!("disk s{disk} is fully formatted a second time"));
         }
     }
@@ -112,6 +133,7 @@ impl World {
     /// Checks that the MGS does not assign an index that another disk owns.
     pub(super) fn check_registration(&mut self, name: String, serial: String) {
         let owner = self.jobs.facts.owners.entry(name.clone()).or_insert_with(|| serial.clone()).clone();
+        Check::IndexHasOneOwner.reached();
         if owner != serial {
             self.fail(format!("disk {serial} takes the index of {name} from disk {owner}"));
         }
@@ -120,6 +142,7 @@ impl World {
     /// Checks that each target that the MGS erases, given by serial, is about to register again.
     pub(super) fn check_erasure(&mut self, mut serials: impl Iterator<Item = String>) {
         let comes_back = |serial: &String| {
+            Check::ErasedTargetsRegisterAgain.reached();
             let disk = self.jobs.disks.iter().find(|disk| disk.serial == *serial);
             disk.is_some_and(|disk| disk.label != disk.name())
         };
@@ -144,11 +167,14 @@ impl World {
         if self.jobs.plan.old_agent == Some(host) {
             match &mut message {
                 ToAgent::Hello(hello) => hello.version = 2,
-                ToAgent::Order(order) if matches!(order.operation.action, Action::Query | Action::Change) => {
-                    self.fail(format!(
-                        "the agent on h{host} supports only protocol version 2 but receives {:?}",
-                        order.operation
-                    ));
+                ToAgent::Order(order) => {
+                    Check::OldAgentGetsNoTask.reached();
+                    if matches!(order.operation.action, Action::Query | Action::Change) {
+                        self.fail(format!(
+                            "the agent on h{host} supports only protocol version 2 but receives {:?}",
+                            order.operation
+                        ));
+                    }
                 }
                 _ => {}
             }
@@ -202,17 +228,18 @@ impl World {
     pub(in crate::ha) fn check_steps(&mut self, manager: usize, effects: &[Effect]) {
         for effect in effects {
             let Effect::Send { message: ToAgent::Order(order), link } = effect else { continue };
-            if order.operation.action == Action::Change {
-                self.check_host_of_step(manager, *link, &order.operation);
+            if order.operation.action != Action::Change {
+                continue;
             }
+            self.check_host_of_step(manager, *link, &order.operation);
+
             let Some(process) = &self.managers[manager].process else { continue };
             let owns = |command: &&CommandId| {
+                Check::HaltedCommandSendsNoStep.reached();
                 let jobs = process.engine.jobs_status(**command).into_iter().flat_map(|status| status.jobs);
                 jobs.flat_map(|job| job.steps).any(|step| step.order == order.id)
             };
-            if order.operation.action == Action::Change
-                && let Some(command) = self.checker.managers[manager].halted.iter().find(owns)
-            {
+            if let Some(command) = self.checker.managers[manager].halted.iter().find(owns) {
                 self.fail(format!(
                     "command {command} is paused or cancelled but still sends {:?}",
                     order.operation
@@ -229,10 +256,18 @@ impl World {
             (ends.manager, ends.manager_incarnation, ends.manager_link) == (manager, incarnation, link)
         });
         let Some(host) = ends.map(|ends| self.hosts[ends.host].id.clone()) else { return };
-        if self.jobs.disks.iter().any(|disk| operation_on(&disk.serial) == operation.resource.id)
-            && self.checker.managers[manager].decided.deactivated.contains(&host)
-            && !self.checker.unanswered.values().any(|command| matches!(command, Command::Activate { .. }))
-        {
+
+        let deactivated = &self.checker.managers[manager].decided.deactivated;
+        let writes_to_disk =
+            self.jobs.disks.iter().any(|disk| operation_on(&disk.serial) == operation.resource.id);
+        let is_being_activated =
+            self.checker.unanswered.values().any(|command| matches!(command, Command::Activate { .. }));
+        if deactivated.is_empty() || !writes_to_disk || is_being_activated {
+            return;
+        }
+
+        Check::DeactivatedHostWritesNothing.reached();
+        if deactivated.contains(&host) {
             self.fail(format!("{host} is deactivated but receives {operation:?}"));
         }
     }
@@ -240,6 +275,7 @@ impl World {
     /// Checks that each target that the manager records as in service has the matching label on its disk.
     pub(super) fn check_names(&mut self) {
         let label_matches = |(name, serial): &(&String, &String)| {
+            Check::RecordedNameMatchesLabel.reached();
             self.jobs
                 .disks
                 .iter()
@@ -255,15 +291,19 @@ impl World {
     /// Checks that no two commands work on the same object.
     pub(super) fn check_commands(&mut self) {
         let running = self.commands().filter(|all| matches!(all.command.progress, Progress::Running { .. }));
-        let open = running.flat_map(|all| {
-            let left =
-                all.jobs.into_iter().filter(|job| !matches!(job.state, JobState::Done | JobState::Failed));
-            left.map(|job| job.object).collect::<BTreeSet<_>>()
-        });
-        let mut seen = BTreeSet::new();
-        let twice = open.filter(|object| !seen.insert(object.clone())).last();
-        if let Some(object) = twice {
-            self.fail(format!("two commands work on {object} at the same time"));
+
+        let mut taken = BTreeSet::new();
+        for command in running.collect::<Vec<_>>() {
+            Check::OneCommandPerObject.reached();
+            let open = command
+                .jobs
+                .into_iter()
+                .filter(|job| !matches!(job.state, JobState::Done | JobState::Failed));
+            for object in open.map(|job| job.object).collect::<BTreeSet<_>>() {
+                if !taken.insert(object.clone()) {
+                    return self.fail(format!("two commands work on {object} at the same time"));
+                }
+            }
         }
     }
 
@@ -274,6 +314,8 @@ impl World {
         let missing = targets.filter_map(|target| {
             let disk = &self.jobs.disks[self.disk_at(&target.device)?];
             let known = self.mgt().and_then(|mgt| self.jobs.disks[mgt].registered.get(&target.name));
+
+            Check::TargetsAreMountable.reached();
             let label = if target.role == Role::Mgt { "MGS" } else { &target.name };
             if disk.label.as_deref() != Some(label) {
                 Some(format!("{} has the label {:?}", target.name, disk.label))

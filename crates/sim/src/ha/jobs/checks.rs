@@ -1,6 +1,52 @@
 //! The list of the checks of the jobs simulator.
 
 crate::coverage::checks! {
+    /// A disk is not in use while a step writes to it.
+    WrittenDiskIsUnused: Common,
+    /// Only a disk that an operator has named is formatted.
+    FormatWasRequested: Common,
+    /// No other step writes to a disk with foreign data.
+    ForeignDataIsUntouched: Common,
+    /// A first mount finds the disk formatted with the arguments of its draft.
+    FirstMountMatchesFormat: Common,
+    /// Only a target that is in service is started.
+    StartedTargetIsInService: Common,
+    /// A target is not started while a step writes to its disk.
+    StartedTargetHasNoWriter: Common,
     /// A disk that holds data is not formatted.
     FormatDestroysNoData: Common,
+    /// A disk is completely formatted only once, unless its draft was changed.
+    FormattedOnce: Common,
+    /// No target takes the index of another.
+    IndexHasOneOwner: Common,
+    /// Each target that a writeconf erases from the MGS is about to register again.
+    ErasedTargetsRegisterAgain: Rare,
+    /// An agent with protocol version 2 receives no task.
+    OldAgentGetsNoTask: Rare,
+    /// No step begins after a pause or cancel was acknowledged.
+    HaltedCommandSendsNoStep: Rare,
+    /// A deactivated host writes to no device.
+    DeactivatedHostWritesNothing: Rare,
+    /// Each target that is recorded as in service has that name on its disk.
+    RecordedNameMatchesLabel: Rare,
+    /// No two commands work on the same object.
+    OneCommandPerObject: Rare,
+    /// In the end, all targets have their labels and are registered with the MGS.
+    TargetsAreMountable: Common,
+    /// A host is shut down only after all targets have stopped.
+    TargetsStopBeforeShutdown: Rare,
+    /// A file system that is reported as stopped has no mounted target.
+    StoppedFileSystemIsUnmounted: Rare,
+    /// A site that is reported as started has no stopped group.
+    StartedSiteHasNoStoppedGroup: Rare,
+    /// Each host of a site that is reported as shut down has been off.
+    ShutDownHostsWereOff: Rare,
+    /// Targets in production fail over in time during a job.
+    FailoverIsTimely: Rare,
+    /// No step writes to a disk that the failover host does not see.
+    UncabledDiskIsRejected: Rare,
+    /// No step writes to a second disk for a target that is in service.
+    SecondDiskIsRejected: Rare,
+    /// No first mount begins during a failover.
+    FirstMountAwaitsFailover: Rare,
 }

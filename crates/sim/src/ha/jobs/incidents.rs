@@ -7,6 +7,7 @@ use coordinatool_ha_model::file_system::{FileSystem, Target};
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus};
 
+use super::Check;
 use super::plan::{FS_NAME, configuration};
 use super::targeted_faults::TargetedFault;
 use super::tasks::Window;
@@ -117,6 +118,8 @@ impl World {
         let is_done = self.remaining_work().is_none();
         let has_failed = |job: &JobStatus| job.state == JobState::Failed;
         let is_refused = self.commands().any(|command| command.jobs.iter().any(has_failed));
+        self.count_forbidden_steps(incident, phase);
+
         match (incident, phase) {
             (_, IncidentPhase::Unattended(until)) if self.now < until => return true,
             (Incident::Outage, IncidentPhase::Begun(since)) => self.check_outage(since),
@@ -149,6 +152,27 @@ impl World {
             _ => {}
         }
         false
+    }
+
+    /// Counts the situations in which [`Self::missed_incident`] forbids a step. A correct manager sends no such
+    /// step, so they cannot be counted there.
+    fn count_forbidden_steps(&self, incident: Incident, phase: IncidentPhase) {
+        match (incident, phase) {
+            (Incident::NotCabled, _) if self.running_command().is_some() => {
+                Check::UncabledDiskIsRejected.reached();
+            }
+            (Incident::OtherDisk, IncidentPhase::Unattended(_)) => {
+                Check::SecondDiskIsRejected.reached();
+            }
+            (Incident::Outage, IncidentPhase::Begun(since))
+                if self.now > since + self.detection_time()
+                    && self.disk_that_is_down().is_some()
+                    && self.running_command().is_some() =>
+            {
+                Check::FirstMountAwaitsFailover.reached();
+            }
+            _ => {}
+        }
     }
 
     fn end_incident(&mut self, incident: Incident) {
@@ -263,6 +287,7 @@ impl World {
 
     /// Checks that the targets that were in production fail over within the usual time.
     fn check_outage(&mut self, since: u64) {
+        Check::FailoverIsTimely.reached();
         match self.disk_that_is_down() {
             None if self.now > since + SECOND => self.end_incident(Incident::Outage),
             Some(disk) if self.now > since + self.detection_time() + MAX_FAILOVER_NS => {

@@ -5,6 +5,7 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::status::{JobState, JobStatus};
 
+use super::Check;
 use crate::ha::clock::SECOND;
 use crate::ha::devices::DeviceStep;
 use crate::ha::world::{Task, World};
@@ -44,12 +45,13 @@ impl World {
     pub(super) fn power_off(&mut self, host: usize) {
         let serves =
             |other: &usize| self.hosts[*other].is_responsive() && !self.hosts[*other].active.is_empty();
-        if let Some(other) = (0..self.hosts.len()).find(serves)
-            && self.is_undisturbed()
-            && self.jobs.plan.fault_odds == 0
-        {
-            self.fail(format!("h{host} is shut down while h{other} has targets mounted"));
+        if self.is_undisturbed() && self.jobs.plan.fault_odds == 0 {
+            Check::TargetsStopBeforeShutdown.reached();
+            if let Some(other) = (0..self.hosts.len()).find(serves) {
+                self.fail(format!("h{host} is shut down while h{other} has targets mounted"));
+            }
         }
+
         self.log_trace(format_args!("h{host} powers itself off"));
         self.hosts[host].last_fault_at = self.now;
         self.notify_agent(host, Event::Leave);
@@ -61,26 +63,15 @@ impl World {
     pub(super) fn check_done(&mut self, order: &JobOrder) {
         match order {
             JobOrder::ShutDownSite { .. } => {
-                let stayed = |host: &usize| {
-                    let machine = &self.hosts[*host];
-                    machine.is_on()
-                        && machine.boot == self.jobs.facts.boots[*host]
-                        && !self.checker.exempt_hosts.contains(host)
-                        // An operator's confirmation stays valid until the host responds, even if the host
-                        // was powered on in the meantime.
-                        && self.checker.confirmed_off.get(host) != Some(&(machine.boot - 1))
-                        // Without a fence device, the manager can only observe that the host stopped
-                        // responding.
-                        && !self.scenario.config.hosts[&machine.id].fencing.is_empty()
-                };
-                if let Some(host) = (0..self.hosts.len()).find(stayed) {
-                    self.fail(format!("the site is reported as shut down, but h{host} was never off"));
+                for host in 0..self.hosts.len() {
+                    self.check_host_was_off(host);
                 }
             }
             JobOrder::Stop(_) if self.is_undisturbed() => {
                 let serves = |host: &usize| {
                     !self.hosts[*host].active.is_empty() && !self.checker.exempt_hosts.contains(host)
                 };
+                Check::StoppedFileSystemIsUnmounted.reached();
                 if let Some(host) = (0..self.hosts.len()).find(serves) {
                     self.fail(format!(
                         "the file system is reported as stopped, but h{host} has targets mounted"
@@ -89,13 +80,39 @@ impl World {
             }
             JobOrder::StartSite { .. } => {
                 self.jobs.report.sites += 1;
-                let groups = self.engine().into_iter().flat_map(|engine| &engine.state().groups);
-                let stopped = groups.filter(|(_, flags)| flags.stopped).map(|(id, _)| id.clone()).next();
-                if let Some(group) = stopped.filter(|_| self.is_undisturbed()) {
+                if !self.is_undisturbed() {
+                    return;
+                }
+                let Some(engine) = self.engine() else { return };
+
+                Check::StartedSiteHasNoStoppedGroup.reached();
+                if let Some((group, _)) = engine.state().groups.iter().find(|(_, flags)| flags.stopped) {
                     self.fail(format!("the site is reported as started, but {group} is still stopped"));
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Checks that a host has been off since the shutdown of the site was submitted.
+    fn check_host_was_off(&mut self, host: usize) {
+        // Without a fence device, the manager can only observe that the host stopped responding.
+        let machine = &self.hosts[host];
+        if self.checker.exempt_hosts.contains(&host)
+            || self.scenario.config.hosts[&machine.id].fencing.is_empty()
+        {
+            return;
+        }
+
+        // An operator's confirmation stays valid until the host responds, even if the host was powered on in the
+        // meantime.
+        if self.checker.confirmed_off.get(&host).is_some_and(|boot| boot + 1 == machine.boot) {
+            return;
+        }
+
+        Check::ShutDownHostsWereOff.reached();
+        if machine.is_on() && machine.boot == self.jobs.facts.boots[host] {
+            self.fail(format!("the site is reported as shut down, but h{host} was never off"));
         }
     }
 }

@@ -8,6 +8,7 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_NOARCHIVE, HS_NORELE
 use super::deletions::record_forbids_removal;
 use super::runs::usage_percent;
 use super::{Intent, Watch};
+use crate::policy::Check;
 use crate::policy::namespace::{EXCLUDED, Inode, Link};
 use crate::policy::scenario::PINNED_PROJECT;
 use crate::policy::site::Site;
@@ -78,11 +79,13 @@ impl Site {
     /// Checks the rules for all actions on living files, and returns the file as it was inspected.
     fn check_living(&mut self, watch: &mut Watch, intent: &Intent, fid: Fid) -> Inode {
         let inspection = watch.step.inspected.get(&fid);
-        if let Some(objection) =
-            inspection.map_or(Some("it was not inspected just before"), |seen| seen.objection)
-        {
-            self.require(false, format_args!("the {} rule acts on {fid}, but {objection}", intent.rule));
-        }
+        let objection = inspection.map_or(Some("it was not inspected just before"), |seen| seen.objection);
+        self.require(
+            Check::FileQualifies,
+            objection.is_none(),
+            format_args!("the {} rule acts on {fid}, but {}", intent.rule, objection.unwrap_or_default()),
+        );
+
         let inode = inspection.map(|seen| seen.inode.clone()).unwrap_or_default();
         self.check_caps(&mut watch.run, &intent.rules.limits, inode.attributes.size);
         inode
@@ -101,7 +104,11 @@ impl Site {
                 let archive = self.archive_for(fid, request.archive);
                 let is_open =
                     watch.step.load.as_ref().is_some_and(|load| !load.paused_archives.contains(&archive));
-                self.require(is_open, format_args!("{fid} is submitted to a paused archive"));
+                self.require(
+                    Check::ArchiveIsNotPaused,
+                    is_open,
+                    format_args!("{fid} is submitted to a paused archive"),
+                );
             }
         }
     }
@@ -111,24 +118,32 @@ impl Site {
         self.report.early_removes += u64::from(self.has_faults);
         self.ledger.removed.insert(fid);
         let is_gone = !self.namespace.inodes.contains_key(&fid);
-        self.require(is_gone, format_args!("the copy of the living or open file {fid} is removed"));
+        self.require(
+            Check::RemovedFileIsGone,
+            is_gone,
+            format_args!("the copy of the living or open file {fid} is removed"),
+        );
         if self.successor(fid).is_some() {
             self.report.unnoticed_moves += 1;
             self.require(
+                Check::RemovedFileHasNotMoved,
                 !self.is_move_evident(fid),
                 format_args!("the copy of {fid} is removed, but the file only moved to another MDT"),
             );
         }
         let age_ms = self.ledger.deleted_at_ms.get(&fid).map_or(0, |deleted| self.now_ms - deleted);
         self.require(
+            Check::GracePeriodIsOver,
             age_ms >= intent.rules.grace * 1000,
             format_args!("the copy of {fid} is removed within its grace period, after {age_ms} ms"),
         );
         self.require(
+            Check::RemovalHasNoOpenGap,
             !self.has_open_gap(watch),
             format_args!("the copy of {fid} is removed after a changelog gap"),
         );
         self.require(
+            Check::RemovalHasNoUndelete,
             !self.ledger.rebound.contains_key(&fid),
             format_args!("the copy of {fid} is removed during its undelete"),
         );
@@ -137,6 +152,7 @@ impl Site {
         let record = self.database.deleted.get(&fid);
         let size = record.map_or(0, |record| self.knowable_size(record));
         self.require(
+            Check::RecordAllowsRemoval,
             record.is_some_and(|record| !record_forbids_removal(record)),
             format_args!("the copy of {fid} is removed although its last known path is excluded or unknown"),
         );
@@ -154,10 +170,15 @@ impl Site {
             Operation::DropMirror(id) => {
                 let mut others = inode.mirrors.iter().filter(|mirror| mirror.id != *id && !mirror.stale);
                 let has_other = others.any(|mirror| watch.step.healthy_osts[mirror.osts[0].0 as usize]);
-                self.require(has_other, format_args!("the last good mirror of {fid} is dropped"));
+                self.require(
+                    Check::GoodMirrorRemains,
+                    has_other,
+                    format_args!("the last good mirror of {fid} is dropped"),
+                );
             }
             Operation::Migrate { .. } => {
                 self.require(
+                    Check::MigrationKeepsMirrors,
                     inode.mirrors.len() == 1,
                     format_args!("a migration drops the mirrors of {fid}"),
                 );
@@ -168,15 +189,25 @@ impl Site {
 
     fn check_release(&mut self, watch: &mut Watch, intent: &Intent, fid: Fid, inode: &Inode) {
         let step = &mut watch.step;
-        let has_copy = !self.scenario.can_check_copies || step.with_good_copy.contains(&fid);
-        self.require(has_copy, format_args!("{fid} is released without a good copy"));
+        if self.scenario.can_check_copies {
+            self.require(
+                Check::ReleaseHasGoodCopy,
+                step.with_good_copy.contains(&fid),
+                format_args!("{fid} is released without a good copy"),
+            );
+        }
         self.require(
+            Check::ReleaseHasNoRemoveRequest,
             step.without_remove.contains(&fid),
             format_args!("{fid} is released despite a pending or doubtful remove request"),
         );
         let archive = inode.attributes.hsm.archive;
         let is_open = step.load.as_ref().is_some_and(|load| !load.paused_archives.contains(&archive));
-        self.require(is_open, format_args!("{fid} is released into a paused archive"));
+        self.require(
+            Check::ReleaseHasOpenArchive,
+            is_open,
+            format_args!("{fid} is released into a paused archive"),
+        );
         if let Some(watermark) = &intent.rules.watermark {
             self.report.watermark_releases += 1;
             let used_bytes = *step.used_bytes_before_batch.get_or_insert(watch.used_bytes);
@@ -184,7 +215,11 @@ impl Site {
                 self.ledger.were_full[ost]
                     && usage_percent(watermark, used_bytes, ost) > watermark.low_percent
             });
-            self.require(is_useful, format_args!("{fid} is released although its OSTs have enough space"));
+            self.require(
+                Check::ReleaseFreesFullOst,
+                is_useful,
+                format_args!("{fid} is released although its OSTs have enough space"),
+            );
         }
         let is_protected_now =
             self.namespace.inodes.get(&fid).is_some_and(|now| {

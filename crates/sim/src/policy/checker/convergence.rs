@@ -6,6 +6,7 @@ use coordinatool_policy_core::file::{Attributes, Entry};
 
 use super::deletions::{KeepReason, KnownFailure};
 use super::runs::usage_percent;
+use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::scenario::Placement;
 use crate::policy::site::Site;
@@ -14,9 +15,13 @@ impl Site {
     pub fn check_changelogs_are_cleared(&self) -> Result<(), String> {
         for (mdt, log) in self.logs.iter().enumerate() {
             let Some(cleared) = log.cleared else { continue };
+
+            Check::ChangelogIsCleared.reached();
             if cleared + 1 < log.last_index {
                 return Err(format!("MDT {mdt} is only cleared up to {cleared} of {}", log.last_index));
             }
+
+            Check::QuietUserStaysActive.reached();
             if log.last_clear_ms != self.now_ms {
                 return Err(format!("the changelog user of the quiet MDT {mdt} is idle"));
             }
@@ -25,9 +30,14 @@ impl Site {
     }
 
     pub fn check_full_osts_are_reported(&self) -> Result<(), String> {
+        if !self.namespace.named().any(|(_, inode)| self.needs_space(inode)) {
+            return Ok(());
+        }
+
+        Check::PausedRuleReportsFullOsts.reached();
         let text = self.database.documents.get(&RuleState::key("release"));
         let state: RuleState = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        if state.full_osts.is_empty() && self.namespace.named().any(|(_, inode)| self.needs_space(inode)) {
+        if state.full_osts.is_empty() {
             return Err("a paused rule does not report full OSTs".to_owned());
         }
         Ok(())
@@ -35,15 +45,19 @@ impl Site {
 
     pub fn check_convergence(&mut self) -> Result<(), String> {
         for (fid, inode) in self.namespace.named() {
-            crate::policy::Check::IndexConverges.reached();
+            Check::IndexConverges.reached();
             let row = self.database.rows.get(&fid).ok_or_else(|| format!("the index lacks {fid}"))?;
             if !is_current(&row.entry, inode) {
                 return Err(format!("the row of {fid} stays outdated"));
             }
+
+            Check::DueWorkIsDone.reached();
             if let Some(work) = self.due_work(inode) {
                 return Err(format!("{fid} is never {work}"));
             }
         }
+
+        Check::IndexHasNoDeletedFile.reached();
         if let Some(fid) = self.database.rows.keys().find(|fid| !self.namespace.inodes.contains_key(fid)) {
             return Err(format!("the deleted file {fid} stays in the index"));
         }
@@ -89,6 +103,7 @@ impl Site {
             let is_known = self.ledger.known_copies.contains(fid)
                 || record.is_some_and(|file| file.copy != CopyState::Absent);
 
+            Check::RemainingCopyHasReason.reached();
             match record.and_then(|record| self.reason_to_keep(record)) {
                 Some(KeepReason::OutdatedPath) if is_known => with_outdated_path.push(*fid),
                 Some(_) => {}

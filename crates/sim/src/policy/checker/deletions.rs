@@ -7,6 +7,7 @@ use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::ports::Transaction;
 use coordinatool_policy_core::time::Timestamp;
 
+use crate::policy::Check;
 use crate::policy::namespace::{EXCLUDED, Inode, Link, ROOT};
 use crate::policy::scenario::EXCLUDED_DIRECTORY;
 use crate::policy::site::Site;
@@ -209,20 +210,22 @@ impl Site {
     /// Checks that a file whose copy is removed was not in the excluded directory when it was deleted.
     pub(super) fn check_last_path_is_not_excluded(&mut self, fid: Fid) {
         let Some(deletion) = self.ledger.history.deletions.get(&fid) else { return };
-        if !deletion.was_excluded {
-            return;
-        }
+        let was_excluded = deletion.was_excluded;
 
         match deletion.outdated {
-            None => {
-                self.require(false, format_args!("the copy of {fid} is removed, but the file was excluded"))
-            }
             // Without a changelog, nothing tells the engine about a move between two scans.
-            Some(_) if self.scenario.scan_only => self.report.unscanned_moves += 1,
-            Some(OutdatedPart::File) => self.count_known_failure(KnownFailure::RemovedAfterFileMove, fid),
-            Some(OutdatedPart::Directory) => {
+            Some(_) if was_excluded && self.scenario.scan_only => self.report.unscanned_moves += 1,
+            Some(OutdatedPart::File) if was_excluded => {
+                self.count_known_failure(KnownFailure::RemovedAfterFileMove, fid)
+            }
+            Some(OutdatedPart::Directory) if was_excluded => {
                 self.count_known_failure(KnownFailure::RemovedAfterDirectoryMove, fid)
             }
+            _ => self.require(
+                Check::RemovedFileWasNotExcluded,
+                !was_excluded,
+                format_args!("the copy of {fid} is removed, but the file was excluded"),
+            ),
         }
     }
 

@@ -6,6 +6,7 @@ use coordinatool_policy_core::ports::{Change, Transaction};
 use lustreapi_sys::abi::HS_EXISTS;
 
 use super::Watch;
+use crate::policy::Check;
 use crate::policy::namespace::{Inode, Link};
 use crate::policy::site::Site;
 
@@ -85,6 +86,7 @@ impl Site {
             .iter()
             .all(|logged| logged.is_committed || !cleared.contains(&logged.record.position.index));
         self.require(
+            Check::ClearedRecordsAreCommitted,
             is_safe,
             format_args!("MDT {mdt} is cleared up to {index} before the records are committed"),
         );
@@ -107,7 +109,11 @@ impl Site {
         self.ledger.evident_moves.extend(moves.map(|change| change.fid()));
         for fid in &transaction.drop_rows {
             let has_name = self.namespace.inodes.get(fid).is_some_and(|inode| !inode.links.is_empty());
-            self.require(!has_name, format_args!("the living file {fid} is dropped from the index"));
+            self.require(
+                Check::DroppedRowIsDeleted,
+                !has_name,
+                format_args!("the living file {fid} is dropped from the index"),
+            );
             if let (Some(row), Some(copy)) = (self.database.rows.get(fid), self.copies.get(fid))
                 && row.entry.attributes.hsm.flags & HS_EXISTS != 0
                 && row.entry.attributes.hsm.archive == copy.stored.archive

@@ -21,7 +21,8 @@ use coordinatool_policy_core::{Fid, Step};
 use self::actions::Inspection;
 use self::deletions::History;
 use self::index::Purge;
-use self::runs::{ClockHold, RunWatch};
+use self::runs::{ClockHold, Prohibition, RunWatch};
+use super::Check;
 use super::scenario::Rules;
 use super::site::Site;
 use super::workers::Role;
@@ -88,7 +89,7 @@ pub struct StepWatch {
     has_clock_jumped: bool,
     new_hold: Option<ClockHold>,
     /// Why the rule must not act in this step.
-    prohibition: Option<&'static str>,
+    prohibition: Option<Prohibition>,
     has_read_controls: bool,
     used_bytes_before_batch: Option<[u64; 4]>,
     healthy_osts: [bool; 4],
@@ -122,6 +123,13 @@ impl Site {
             has_clock_jumped: previous_error.is_some_and(|error| error != self.clock_error_seconds),
             ..StepWatch::default()
         };
+
+        // A correct rule removes nothing in such a step, so the check cannot be counted at a removal.
+        let is_remove_rule =
+            watch.intent.as_ref().is_some_and(|intent| matches!(intent.action, Action::Remove { .. }));
+        if is_remove_rule && self.has_open_gap(watch) {
+            Check::GapSuspendsRemovals.reached();
+        }
     }
 
     /// Takes note of a successful step of the active engine.

@@ -7,6 +7,7 @@ use coordinatool_policy_core::ports::{Outcome, RequestKind, Result};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_RELEASED};
 
 use super::Watch;
+use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::scenario::{OST_BYTES, POOLS};
 use crate::policy::site::Site;
@@ -25,6 +26,26 @@ pub struct ClockHold {
     until_ms: u64,
     /// A further request to run the rule ends the hold.
     run_requests: u64,
+}
+
+/// Why a rule must not act in a step.
+#[derive(Debug, Clone, Copy)]
+pub enum Prohibition {
+    Paused,
+    DryRun,
+    ClockJump,
+    TooManyErrors,
+}
+
+impl Prohibition {
+    fn check(self) -> Check {
+        match self {
+            Self::Paused => Check::PauseIsRespected,
+            Self::DryRun => Check::DryRunIsRespected,
+            Self::ClockJump => Check::ClockHoldIsRespected,
+            Self::TooManyErrors => Check::ErrorLimitIsRespected,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -112,28 +133,42 @@ impl Site {
         let RunWatch { releases, failed_releases, .. } = watch.run;
         step.has_read_controls = true;
         step.prohibition = if self.controls.paused || self.controls.paused_rules.contains(&intent.rule) {
-            Some("while it is paused")
+            Some(Prohibition::Paused)
         } else if is_approved == Some(false) {
-            Some("in a dry run")
+            Some(Prohibition::DryRun)
         } else if hold.is_some_and(|hold| self.now_ms < hold.until_ms && hold.run_requests == run_requests) {
             self.report.clock_holds += 1;
-            Some("after a jump of the clock")
+            Some(Prohibition::ClockJump)
         } else if failed_releases >= intent.rules.limits.min_errors && failed_releases > releases {
-            Some("after too many errors")
+            Some(Prohibition::TooManyErrors)
         } else {
             None
         };
+
+        // A correct rule does nothing more in this step, so the check cannot be counted at an action.
+        if let Some(prohibition) = step.prohibition {
+            prohibition.check().reached();
+        }
     }
 
     pub fn check_permission(&mut self, watch: &Watch, fid: Fid) {
         let step = &watch.step;
-        self.require(step.has_claim, format_args!("an engine acts on {fid} without confirming its claim"));
         self.require(
+            Check::ClaimIsConfirmed,
+            step.has_claim,
+            format_args!("an engine acts on {fid} without confirming its claim"),
+        );
+        self.require(
+            Check::ControlsAreRead,
             step.has_read_controls,
             format_args!("a rule acts on {fid} without reading the controls"),
         );
         if let Some(prohibition) = step.prohibition {
-            self.require(false, format_args!("a rule acts on {fid} {prohibition}"));
+            self.require(
+                prohibition.check(),
+                false,
+                format_args!("a rule acts on {fid} despite {prohibition:?}"),
+            );
         }
     }
 
@@ -141,6 +176,7 @@ impl Site {
         let is_full =
             |run: &RunWatch| run.files >= limits.max_files.min(SHARE_FILES) || run.bytes >= limits.max_bytes;
         self.require(
+            Check::RunIsWithinCaps,
             !is_full(run),
             format_args!("a run exceeds its cap after {} files with {} bytes", run.files, run.bytes),
         );
@@ -172,7 +208,11 @@ impl Site {
 
     pub(super) fn check_back_pressure(&mut self, watch: &mut Watch, limits: &Limits) {
         let load = watch.step.load.clone().unwrap_or_default();
-        self.require(load.dispatching, format_args!("a request is submitted to a locked daemon"));
+        self.require(
+            Check::DaemonIsNotLocked,
+            load.dispatching,
+            format_args!("a request is submitted to a locked daemon"),
+        );
         let own = self.daemon.pending.iter().filter(|request| watch.run.cookies.contains(&request.cookie));
         let timeout_ms = if self.daemon.started_ms >= watch.run.started_ms {
             DELIVERY_TIMEOUT_AFTER_RESTART_MS
@@ -181,14 +221,19 @@ impl Site {
         };
         let unfinished = own.filter(|request| self.now_ms < request.submitted_ms + timeout_ms).count();
         self.require(
+            Check::RequestsAreWithinLimit,
             unfinished < limits.parallel
                 && (load.queued_restores == 0 || unfinished < MAX_REQUESTS_DURING_RESTORES),
             format_args!("a request is submitted although {unfinished} are unfinished"),
         );
+
         watch.step.submitted += 1;
-        self.require(
-            load.mdt_limit.is_none_or(|limit| load.background_requests + watch.step.submitted <= limit / 2),
-            format_args!("a request takes a slot that is reserved for restores"),
-        );
+        if let Some(limit) = load.mdt_limit {
+            self.require(
+                Check::RestoresKeepTheirSlots,
+                load.background_requests + watch.step.submitted <= limit / 2,
+                format_args!("a request takes a slot that is reserved for restores"),
+            );
+        }
     }
 }

@@ -5,6 +5,7 @@ use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::undelete::{Refusal, Undeleted};
 
+use crate::policy::Check;
 use crate::policy::site::Site;
 
 impl Site {
@@ -16,6 +17,7 @@ impl Site {
             let is_known =
                 self.ledger.evident_moves.contains(&fid) && !queued.any(|change| change.fid() == fid);
             self.require(
+                Check::UndeletedFileHasNotMoved,
                 !is_known,
                 format_args!("undelete takes the copy of {fid}, which only moved to another MDT"),
             );
@@ -24,13 +26,21 @@ impl Site {
 
     pub fn check_rebind(&mut self, old: Fid, new: Fid) {
         let is_gone = !self.namespace.inodes.contains_key(&old);
-        self.require(is_gone, format_args!("undelete takes the copy of the living file {old}"));
+        self.require(
+            Check::UndeletedFileIsGone,
+            is_gone,
+            format_args!("undelete takes the copy of the living file {old}"),
+        );
         if self.ledger.rebound.get(&new) == Some(&old) {
             // The copy returns from an unfinished file that was deleted.
             return;
         }
         let is_removing = self.ledger.removed.contains(&old);
-        self.require(!is_removing, format_args!("undelete takes the copy of {old} during its removal"));
+        self.require(
+            Check::UndeleteHasNoRemoval,
+            !is_removing,
+            format_args!("undelete takes the copy of {old} during its removal"),
+        );
         self.ledger.rebound.insert(old, new);
     }
 
@@ -41,7 +51,11 @@ impl Site {
             }
             None => self.ledger.lost_copies.contains(&fid),
         };
-        self.require(has_copy, format_args!("{fid} is imported without a matching copy"));
+        self.require(
+            Check::ImportHasCopy,
+            has_copy,
+            format_args!("{fid} is imported without a matching copy"),
+        );
         self.ledger.imported.insert(fid);
     }
 
@@ -54,7 +68,11 @@ impl Site {
                 let has_copy = self.ledger.known_copies.contains(&fid)
                     && self.copies.contains_key(holder)
                     && !self.ledger.lost_copies.contains(holder);
-                self.require(!has_copy, format_args!("undelete does not find the copy of {fid}"));
+                self.require(
+                    Check::UndeleteFindsCopy,
+                    !has_copy,
+                    format_args!("undelete does not find the copy of {fid}"),
+                );
             }
             Undeleted::Refused(_) => {}
             _ if self.knowable_size(file) == 0 => {}
@@ -63,7 +81,11 @@ impl Site {
                 self.report.resumed_undeletes += u64::from(matches!(file.copy, CopyState::Undeleting(_)));
                 let has_data =
                     self.ledger.rebound.get(&fid).is_some_and(|new| self.ledger.imported.contains(new));
-                self.require(has_data, format_args!("the undelete of {fid} succeeds without its data"));
+                self.require(
+                    Check::UndeletedFileHasData,
+                    has_data,
+                    format_args!("the undelete of {fid} succeeds without its data"),
+                );
             }
         }
     }
