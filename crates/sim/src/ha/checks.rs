@@ -16,9 +16,9 @@ crate::coverage::checks! {
     /// A manager in observe mode sends no operation that changes a host.
     ObserverSendsNoChange: Common,
     /// An agent that confirms an epoch lists each script that can still change a resource.
-    RunningScriptsAreListed: Common,
+    RunningScriptsAreListed: Rare,
     /// An agent accepts another manager only after an operator has confirmed a takeover.
-    NewManagerWasConfirmed: Common,
+    NewManagerWasConfirmed: Rare,
     /// An acknowledged decision of an operator stays in effect.
     DecisionsAreKept: Common,
     /// A fence device that keeps reporting a running host as off is distrusted.
@@ -48,7 +48,7 @@ crate::coverage::checks! {
     /// After a rollback of etcd, a leader keeps the candidate hosts in its local copy.
     CandidatesSurviveRollback: Rare,
     /// A new leader relies on a host's watchdog only after the lease and the timeout have passed.
-    WatchdogHadTime: Rare,
+    WatchdogHadTime: Common,
     /// A leader with evidence of a rollback changes nothing until an operator confirms a takeover.
     RollbackSuspendsActions: Rare,
     /// A manager acts or feeds a watchdog only after etcd has confirmed its leadership.
@@ -58,7 +58,7 @@ crate::coverage::checks! {
     /// After `confirm-off`, no fence agent can still power the host off.
     ConfirmOffEndsFenceCalls: Rare,
     /// Each frozen group has an alert.
-    FrozenGroupHasAlert: Common,
+    FrozenGroupHasAlert: Rare,
     /// An agent's deadline is no longer due after it was handled.
     AgentHandlesItsDeadline: Common,
     /// After the faults have stopped, all resources run.

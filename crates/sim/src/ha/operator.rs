@@ -196,8 +196,9 @@ impl World {
                 .alerts
                 .iter()
                 .any(|alert| alert.kind == AlertKind::FenceDeviceDistrusted && alert.object == id.as_str());
-            let is_connected = process.engine.connected_for(&id, now.mono).is_some();
-            if host.fenced || (is_distrusted && is_connected) {
+            let may_be_back =
+                matches!(host.state, HostState::Connected | HostState::Suspect | HostState::Fencing);
+            if host.fenced || (is_distrusted && may_be_back) {
                 commands.push(Command::Reset { host: id });
             }
         }

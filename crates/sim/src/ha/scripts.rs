@@ -7,6 +7,7 @@ use coordinatool_ha_model::ids::{OrderId, ResourceId};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Operation};
 
+use super::checker::is_change;
 use super::clock::MILLI;
 use super::device_names::disk_of;
 use super::jobs::Running;
@@ -54,7 +55,7 @@ impl Cgroup {
 
     /// Returns whether this is a start, stop or change whose main process is running.
     pub(super) fn is_changing(&self) -> bool {
-        self.main && self.action.changes()
+        self.main && is_change(self.action)
     }
 
     /// Returns whether this is an unfinished start.

@@ -18,9 +18,9 @@ crate::coverage::checks! {
     /// No copy is removed whose last known path is excluded or unknown.
     RecordAllowsRemoval: Common,
     /// The last good mirror is not dropped.
-    GoodMirrorRemains: Rare,
+    GoodMirrorRemains: Common,
     /// No file with several mirrors is migrated.
-    MigrationKeepsMirrors: Rare,
+    MigrationKeepsMirrors: Common,
     /// A file is released only after its copy was found to be good.
     ReleaseHasGoodCopy: Common,
     /// No file is released while a remove request is pending or in doubt.
@@ -28,7 +28,7 @@ crate::coverage::checks! {
     /// No file is released into a paused archive.
     ReleaseHasOpenArchive: Common,
     /// With a watermark, only files on full OSTs are released.
-    ReleaseFreesFullOst: Rare,
+    ReleaseFreesFullOst: Common,
     /// No copy is removed whose file was truly in the excluded directory.
     RemovedFileWasNotExcluded: Common,
     /// A paused rule does not act.
@@ -36,11 +36,11 @@ crate::coverage::checks! {
     /// A rule that is not enabled does not act.
     DryRunIsRespected: Common,
     /// A rule that needs approval does not act after a jump of the clock.
-    ClockHoldIsRespected: Rare,
+    ClockHoldIsRespected: Common,
     /// A run ends after too many errors.
     ErrorLimitIsRespected: Rare,
     /// A remove rule takes a step while a changelog gap is open, and removes nothing.
-    GapSuspendsRemovals: Rare,
+    GapSuspendsRemovals: Common,
     /// An engine confirms its claim before it acts.
     ClaimIsConfirmed: Common,
     /// A rule reads the administrator's commands before it acts.
@@ -66,7 +66,7 @@ crate::coverage::checks! {
     /// A file is imported only with a matching copy.
     ImportHasCopy: Common,
     /// Undelete reports a missing copy only if it is missing.
-    UndeleteFindsCopy: Rare,
+    UndeleteFindsCopy: Common,
     /// Undelete reports success only for a file with its data.
     UndeletedFileHasData: Common,
     /// Undelete creates a file without its copy only if the file was empty.
@@ -84,7 +84,7 @@ crate::coverage::checks! {
     /// The changelog user of a quiet MDT does not become idle.
     QuietUserStaysActive: Common,
     /// A paused rule still reports full OSTs.
-    PausedRuleReportsFullOsts: Rare,
+    PausedRuleReportsFullOsts: Common,
     /// After the faults have stopped, the index has a current row for each file.
     IndexConverges: Common,
     /// After the faults have stopped, all due work gets done.

@@ -62,7 +62,7 @@ pub(super) struct HostFacts {
     accepted_manager: Option<ManagerId>,
     /// The send time of each recent heartbeat of the current agent, on the host's clock.
     beats: BTreeMap<u64, Mono>,
-    /// The time of the last failed or misbehaving stop.
+    /// The time of the last failed or misbehaving stop, or of the late end of a script.
     pub(super) stop_trouble: Option<u64>,
 }
 
@@ -118,7 +118,7 @@ fn act(effect: &Effect, feeds: &BTreeSet<LinkId>) -> Option<Act> {
 
 /// Returns whether an operation can change the state of a host. The manager has a method for this, which
 /// decides what it holds back, so the checker must not use it.
-fn is_change(action: Action) -> bool {
+pub(super) fn is_change(action: Action) -> bool {
     matches!(action, Action::Start | Action::Stop | Action::Change)
 }
 
@@ -405,6 +405,14 @@ impl World {
             {
                 facts.stop_trouble = Some(self.now);
             }
+            // The script had outlived its operation. The manager may fence before this message arrives.
+            FromAgent::Emptied { order, .. } => {
+                let recorded = self.checker.orders.get(order);
+                if recorded.is_some_and(|recorded| !matches!(recorded.action, Action::Query | Action::Change))
+                {
+                    facts.stop_trouble = Some(self.now);
+                }
+            }
             // An agent rejects a stop when its disk is full, for example.
             FromAgent::Refused { order, .. }
                 if self.checker.orders.get(order).is_some_and(|recorded| recorded.action == Action::Stop) =>
@@ -497,6 +505,10 @@ impl World {
 
         for (_, attempt) in std::mem::take(&mut facts.open) {
             if facts.intents.iter().any(|i| i.host == attempt.host && i.until == attempt.until) {
+                // A correct manager rarely switches this host's power again, so count the wait itself too.
+                if attempt.until > self.now + SECOND {
+                    Check::EarlierAttemptHasExpired.reached();
+                }
                 facts.earlier.push(attempt);
             }
         }

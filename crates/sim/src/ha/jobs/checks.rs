@@ -24,7 +24,7 @@ crate::coverage::checks! {
     /// An agent with protocol version 2 receives no task.
     OldAgentGetsNoTask: Rare,
     /// No step begins after a pause or cancel was acknowledged.
-    HaltedCommandSendsNoStep: Rare,
+    HaltedCommandSendsNoStep: Common,
     /// A deactivated host writes to no device.
     DeactivatedHostWritesNothing: Rare,
     /// Each target that is recorded as in service has that name on its disk.

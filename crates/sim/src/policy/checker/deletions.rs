@@ -8,7 +8,7 @@ use coordinatool_policy_core::ports::Transaction;
 use coordinatool_policy_core::time::Timestamp;
 
 use crate::policy::Check;
-use crate::policy::namespace::{EXCLUDED, Inode, Link, ROOT};
+use crate::policy::namespace::{EXCLUDED, Inode, Link};
 use crate::policy::scenario::EXCLUDED_DIRECTORY;
 use crate::policy::site::Site;
 
@@ -36,7 +36,7 @@ enum OutdatedPart {
 /// The truth about a file at the moment when it lost its last name, or its FID in a move to another MDT.
 #[derive(Debug)]
 struct Deletion {
-    /// The file and each directory above it, with their names.
+    /// The file and each directory above it up to the root, with their names.
     chain: Vec<(Fid, Link)>,
     path: Vec<u8>,
     size: u64,
@@ -109,7 +109,7 @@ impl Site {
     pub(super) fn record_last_path(&mut self, fid: Fid, link: &Link) {
         let mut chain = vec![(fid, link.clone())];
         let mut directory = link.parent;
-        while directory != ROOT {
+        while !directory.is_zero() {
             let link = self.namespace.inodes[&directory].links[0].clone();
             let parent = link.parent;
             chain.push((directory, link));
