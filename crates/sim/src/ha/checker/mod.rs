@@ -9,14 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_core::engine::{Effect, LostState};
+use coordinatool_ha_core::engine::Effect;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::ids::{
     CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
 };
 use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
 
+use self::fencing::{FenceOrigin, StepFacts};
+use super::Check;
 use super::clock::{MILLI, SECOND};
 use super::machines::{Cause, Volume};
 use super::scenario::Scenario;
@@ -42,7 +45,7 @@ pub(super) struct Checker {
     pub(super) unanswered: BTreeMap<ReplyToken, Command>,
     pub(super) converged: bool,
     pub(super) etcd: leaders::EtcdFacts,
-    /// Managers whose state was replaced.
+    /// Managers whose state the simulator has removed, damaged or replaced since their last start.
     pub(super) forget_decisions: BTreeSet<usize>,
     /// Managers for which an operator has confirmed a takeover.
     takeovers: BTreeSet<ManagerId>,
@@ -59,7 +62,7 @@ pub(super) struct HostFacts {
     accepted_manager: Option<ManagerId>,
     /// The send time of each recent heartbeat of the current agent, on the host's clock.
     beats: BTreeMap<u64, Mono>,
-    /// The time of the last failed or misbehaving stop.
+    /// The time of the last failed or misbehaving stop, or of the late end of a script.
     pub(super) stop_trouble: Option<u64>,
 }
 
@@ -91,6 +94,7 @@ pub(super) struct ManagerFacts {
     pub(super) decided: Decisions,
     /// Commands that the manager has acknowledged as paused or cancelled.
     pub(super) halted: BTreeSet<CommandId>,
+    step: StepFacts,
 }
 
 /// Identifies an effect that can change a host.
@@ -112,18 +116,37 @@ fn act(effect: &Effect, feeds: &BTreeSet<LinkId>) -> Option<Act> {
     }
 }
 
+/// Returns whether an operation can change the state of a host. The manager has a method for this, which
+/// decides what it holds back, so the checker must not use it.
+pub(super) fn is_change(action: Action) -> bool {
+    matches!(action, Action::Start | Action::Stop | Action::Change)
+}
+
+/// Returns whether an effect can change the state or the power of a host. See [`is_change`].
+fn changes_a_host(effect: &Effect) -> bool {
+    match effect {
+        Effect::Send { message: ToAgent::Order(order), .. } => is_change(order.operation.action),
+        Effect::CallDevice { action, .. } => {
+            matches!(action, DeviceAction::Off | DeviceAction::On | DeviceAction::Unfence)
+        }
+        _ => false,
+    }
+}
+
 /// A power change in progress.
 #[derive(Debug, Clone)]
 struct Attempt {
     host: HostId,
     action: String,
-
+    /// `None` unless the attempt powers the host off.
+    origin: Option<FenceOrigin>,
     /// The simulation time at which the last fence call of the attempt ends.
     until: u64,
 }
 
 #[derive(Debug, Clone)]
 struct Intent {
+    id: FenceId,
     commit: u64,
     host: HostId,
     action: String,
@@ -199,6 +222,8 @@ impl World {
             if matches!(active, Some((Cause::Manual, _))) {
                 continue;
             }
+
+            Check::ActiveOnOneHost.reached();
             if active.is_some() || machine.is_starting(volume) {
                 let how = if active.is_some() { "is active" } else { "is being started" };
                 return self.fail(format!(
@@ -217,6 +242,7 @@ impl World {
         operation: &Operation,
         volume: &str,
     ) {
+        Check::OperationHasRegisteredEpoch.reached();
         let Some((epoch, run)) = self.checker.hosts[host].sealed else {
             return self
                 .fail(format!("h{host} executes {order} although no manager has registered an epoch"));
@@ -226,9 +252,12 @@ impl World {
                 "h{host} executes {order} although it has registered the superseding epoch {epoch}"
             ));
         }
+
+        Check::OperationWasSent.reached();
         let Some(recorded) = self.checker.orders.get(&order) else {
             return self.fail(format!("h{host} executes {order}, which no manager sent"));
         };
+
         if operation.action == Action::Start {
             self.report.starts += 1;
             if let Some((cause, since)) = self.hosts[host].active.get(volume) {
@@ -239,25 +268,25 @@ impl World {
             let fresh = self.scenario.config.settings.fresh_time + Duration::from_millis(20);
             let now = self.hosts[host].clock.mono(self.now);
             let sent = self.checker.hosts[host].beats.get(&recorded.heartbeat).copied();
+            Check::StartHasFreshHeartbeat.reached();
             if sent.is_none_or(|sent| now.since(sent) > fresh) {
                 return self.fail(format!(
                     "h{host} starts {volume} although the operation refers to an expired heartbeat"
                 ));
             }
-        }
-        if operation.action == Action::Start {
             self.check_mount(host, volume);
         }
+
         if operation.action == Action::Stop {
             self.report.stops += 1;
-            if self.is_steady(host)
-                && !self.may_be_unmounted(volume)
-                && self.hosts[host].active.contains_key(volume)
-            {
-                self.fail(format!(
-                    "{volume} is stopped on h{host} although the host had no fault and no operator \
+            if self.hosts[host].active.contains_key(volume) && !self.may_be_unmounted(volume) {
+                Check::StopHasCause.reached();
+                if self.is_steady(host) {
+                    self.fail(format!(
+                        "{volume} is stopped on h{host} although the host had no fault and no operator \
                          requested a stop"
-                ));
+                    ));
+                }
             }
         }
     }
@@ -281,7 +310,9 @@ impl World {
     /// Checks the effects that an engine has just decided on, and records the decision time.
     pub(super) fn check_decided(&mut self, manager: usize, effects: &[Effect]) {
         self.check_rollback_respected(manager, effects);
+        self.check_watchdogs(manager);
         self.check_steps(manager, effects);
+
         let facts = &mut self.checker.managers[manager];
         for effect in effects {
             if let Effect::Send { link, message: ToAgent::Hello(Hello { lease_ms: Some(_), .. }) } = effect {
@@ -300,10 +331,15 @@ impl World {
             return;
         };
         let feeds = matches!(act, Act::Feed(..));
-        if feeds || effect.changes_a_host() {
+        if feeds || changes_a_host(effect) {
             self.check_leadership(manager, effect, decided);
         }
-        if !feeds && self.now - decided > 5 * SECOND {
+        if feeds {
+            return;
+        }
+
+        Check::EffectIsTimely.reached();
+        if self.now - decided > 5 * SECOND {
             self.fail(format!(
                 "manager {manager} executes an effect more than 5 s after deciding on it: {effect:?}"
             ));
@@ -313,11 +349,14 @@ impl World {
     /// Checks and records a message from a manager to an agent.
     pub(super) fn check_to_agent(&mut self, manager: usize, message: &ToAgent) {
         let ToAgent::Order(order) = message else { return };
-        let changes = order.operation.action.changes();
-        if changes && !self.managers[manager].manage {
-            return self
-                .fail(format!("manager {manager} is in observe mode but sends {:?}", order.operation));
+        if !self.managers[manager].manage {
+            Check::ObserverSendsNoChange.reached();
+            if is_change(order.operation.action) {
+                return self
+                    .fail(format!("manager {manager} is in observe mode but sends {:?}", order.operation));
+            }
         }
+
         self.checker
             .orders
             .insert(order.id, SentOperation { heartbeat: order.heartbeat, action: order.operation.action });
@@ -345,11 +384,16 @@ impl World {
                         && started.iter().any(|spec| disk_of(spec).as_ref() == Some(&cgroup.volume))
                 };
                 let is_listed = |order: &OrderId| unfinished.iter().any(|left| left.order == *order);
-                let hidden = self.hosts[host]
-                    .cgroups
-                    .iter()
-                    .find(|(order, cgroup)| cgroup.is_changing() && !is_listed(order) && !adopted(cgroup))
-                    .map(|(order, _)| *order);
+
+                let mut hidden = None;
+                for (order, cgroup) in &self.hosts[host].cgroups {
+                    if cgroup.is_changing() && !adopted(cgroup) {
+                        Check::RunningScriptsAreListed.reached();
+                        if !is_listed(order) {
+                            hidden.get_or_insert(*order);
+                        }
+                    }
+                }
                 if let Some(order) = hidden {
                     self.fail(format!(
                         "h{host} confirms an epoch without listing {order}, whose script is still running"
@@ -360,6 +404,14 @@ impl World {
                 if finished.action == Action::Stop && !finished.outcome.succeeded() =>
             {
                 facts.stop_trouble = Some(self.now);
+            }
+            // The script had outlived its operation. The manager may fence before this message arrives.
+            FromAgent::Emptied { order, .. } => {
+                let recorded = self.checker.orders.get(order);
+                if recorded.is_some_and(|recorded| !matches!(recorded.action, Action::Query | Action::Change))
+                {
+                    facts.stop_trouble = Some(self.now);
+                }
             }
             // An agent rejects a stop when its disk is full, for example.
             FromAgent::Refused { order, .. }
@@ -383,7 +435,12 @@ impl World {
         if facts.sealed.is_none_or(|(present, _)| present < epoch) {
             facts.sealed = Some((epoch, run));
             let before = facts.accepted_manager.replace(manager);
-            if before.is_some_and(|before| before != manager) && !self.checker.takeovers.contains(&manager) {
+            if before.is_none_or(|before| before == manager) {
+                return;
+            }
+
+            Check::NewManagerWasConfirmed.reached();
+            if !self.checker.takeovers.contains(&manager) {
                 self.fail(format!(
                     "h{host} accepts a different manager although no operator confirmed a takeover"
                 ));
@@ -422,7 +479,7 @@ impl World {
     }
 
     /// Resets the observations of a manager when its process starts.
-    pub(super) fn observe_manager_start(&mut self, manager: usize, lost: &LostState) {
+    pub(super) fn observe_manager_start(&mut self, manager: usize) {
         let facts = &mut self.checker.managers[manager];
         facts.last_received.clear();
         facts.left.clear();
@@ -430,23 +487,34 @@ impl World {
         facts.false_offs.clear();
         facts.feeds.clear();
         facts.pending.clear();
-        // An attempt that was not stored never began. An attempt without a stored result may be repeated
-        // after it expires.
+        facts.step = StepFacts::default();
+
+        // An attempt whose intent was not durable counts only if the intent has survived the crash. An attempt
+        // without a stored result may be repeated after it expires.
         let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
         for (host, times) in &mut facts.automatic {
             let stored = || state.and_then(|state| state.fences.get(host)).into_iter().flatten();
-            times.retain(|(id, _)| stored().any(|attempt| attempt.id == *id));
+            times.retain(|(id, _)| {
+                facts.intents.iter().any(|intent| intent.id == *id)
+                    || stored().any(|attempt| attempt.id == *id)
+            });
             if stored().any(|attempt| attempt.action == "off" && attempt.result.is_none()) {
                 times.pop();
             }
         }
+
         for (_, attempt) in std::mem::take(&mut facts.open) {
             if facts.intents.iter().any(|i| i.host == attempt.host && i.until == attempt.until) {
+                // A correct manager rarely switches this host's power again, so count the wait itself too.
+                if attempt.until > self.now + SECOND {
+                    Check::EarlierAttemptHasExpired.reached();
+                }
                 facts.earlier.push(attempt);
             }
         }
         facts.unsynced.clear();
-        if self.checker.forget_decisions.remove(&manager) | (*lost != LostState::No) {
+
+        if self.checker.forget_decisions.remove(&manager) {
             self.observe_state_replaced(manager);
         } else {
             self.check_decisions(manager);

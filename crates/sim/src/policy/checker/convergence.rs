@@ -4,8 +4,9 @@ use coordinatool_policy_core::deleted::CopyState;
 use coordinatool_policy_core::documents::RuleState;
 use coordinatool_policy_core::file::{Attributes, Entry};
 
-use super::actions::may_be_excluded;
+use super::deletions::{KeepReason, KnownFailure};
 use super::runs::usage_percent;
+use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::scenario::Placement;
 use crate::policy::site::Site;
@@ -14,9 +15,13 @@ impl Site {
     pub fn check_changelogs_are_cleared(&self) -> Result<(), String> {
         for (mdt, log) in self.logs.iter().enumerate() {
             let Some(cleared) = log.cleared else { continue };
+
+            Check::ChangelogIsCleared.reached();
             if cleared + 1 < log.last_index {
                 return Err(format!("MDT {mdt} is only cleared up to {cleared} of {}", log.last_index));
             }
+
+            Check::QuietUserStaysActive.reached();
             if log.last_clear_ms != self.now_ms {
                 return Err(format!("the changelog user of the quiet MDT {mdt} is idle"));
             }
@@ -25,9 +30,14 @@ impl Site {
     }
 
     pub fn check_full_osts_are_reported(&self) -> Result<(), String> {
+        if !self.namespace.named().any(|(_, inode)| self.needs_space(inode)) {
+            return Ok(());
+        }
+
+        Check::PausedRuleReportsFullOsts.reached();
         let text = self.database.documents.get(&RuleState::key("release"));
         let state: RuleState = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        if state.full_osts.is_empty() && self.namespace.named().any(|(_, inode)| self.needs_space(inode)) {
+        if state.full_osts.is_empty() {
             return Err("a paused rule does not report full OSTs".to_owned());
         }
         Ok(())
@@ -35,20 +45,23 @@ impl Site {
 
     pub fn check_convergence(&mut self) -> Result<(), String> {
         for (fid, inode) in self.namespace.named() {
-            crate::policy::Check::IndexConverges.reached();
+            Check::IndexConverges.reached();
             let row = self.database.rows.get(&fid).ok_or_else(|| format!("the index lacks {fid}"))?;
             if !is_current(&row.entry, inode) {
                 return Err(format!("the row of {fid} stays outdated"));
             }
+
+            Check::DueWorkIsDone.reached();
             if let Some(work) = self.due_work(inode) {
                 return Err(format!("{fid} is never {work}"));
             }
         }
+
+        Check::IndexHasNoDeletedFile.reached();
         if let Some(fid) = self.database.rows.keys().find(|fid| !self.namespace.inodes.contains_key(fid)) {
             return Err(format!("the deleted file {fid} stays in the index"));
         }
-        self.report.orphans = self.count_excused_orphans()?;
-        Ok(())
+        self.check_remaining_copies()
     }
 
     fn due_work(&self, inode: &Inode) -> Option<&'static str> {
@@ -82,25 +95,35 @@ impl Site {
     }
 
     /// Fails if a copy of a deleted file remains that the engine could have removed.
-    fn count_excused_orphans(&self) -> Result<u64, String> {
+    fn check_remaining_copies(&mut self) -> Result<(), String> {
         let mut orphans = 0;
+        let mut with_outdated_path = Vec::new();
         for fid in self.copies.keys().filter(|fid| !self.namespace.inodes.contains_key(fid)) {
             let record = self.database.deleted.get(fid);
-            let is_kept_on_purpose = record.is_some_and(|file| {
-                let has_hidden_name = file.path.as_ref().is_some_and(|path| path.contains(&b'.'));
-                may_be_excluded(file) || has_hidden_name || matches!(file.copy, CopyState::Migrated(_))
-            });
-            if is_kept_on_purpose {
-                continue;
+            let is_known = self.ledger.known_copies.contains(fid)
+                || record.is_some_and(|file| file.copy != CopyState::Absent);
+
+            Check::RemainingCopyHasReason.reached();
+            match record.and_then(|record| self.reason_to_keep(record)) {
+                Some(KeepReason::OutdatedPath) if is_known => with_outdated_path.push(*fid),
+                Some(_) => {}
+                None if is_known => {
+                    return Err(format!("the copy of the deleted file {fid} is never removed"));
+                }
+                None => orphans += 1,
             }
-            if self.ledger.known_copies.contains(fid)
-                || record.is_some_and(|file| file.copy != CopyState::Absent)
-            {
-                return Err(format!("the copy of the deleted file {fid} is never removed"));
-            }
-            orphans += 1;
         }
-        Ok(orphans)
+
+        // Count only now, because the check is repeated until it passes.
+        self.report.orphans = orphans;
+        for fid in with_outdated_path {
+            if self.scenario.scan_only {
+                self.report.unscanned_moves += 1;
+            } else {
+                self.count_known_failure(KnownFailure::KeptAfterMove, fid);
+            }
+        }
+        Ok(())
     }
 }
 
