@@ -119,6 +119,9 @@ impl Site {
                 && row.entry.attributes.hsm.archive == copy.stored.archive
             {
                 self.ledger.known_copies.insert(*fid);
+            } else if self.database.rows.contains_key(fid) {
+                // A file whose deletion was lost can have got another copy, which its new row does not show.
+                self.ledger.known_copies.remove(fid);
             }
         }
         for file in &transaction.add_deleted {
