@@ -120,7 +120,7 @@ impl Site {
             if self.scenario.scan_only {
                 self.report.unscanned_moves += 1;
             } else {
-                self.count_known_failure(KnownFailure::KeptAfterMove, fid);
+                self.count_known_failure(KnownFailure::KeptForOutdatedPath, fid);
             }
         }
         Ok(())

@@ -23,7 +23,7 @@ pub enum KnownFailure {
     /// The copy of an excluded file is removed. The index had a directory above it at an earlier or later place.
     RemovedAfterDirectoryMove,
     /// The copy of a file that was not excluded is kept, because its outdated path is excluded.
-    KeptAfterMove,
+    KeptForOutdatedPath,
 }
 
 /// The part of a deleted file's path that the index had at a place where it truly was at another time.
@@ -283,6 +283,6 @@ pub(super) enum KeepReason {
     UnknownPath,
     /// The last known name is the hidden one that undelete uses.
     HiddenName,
-    /// See [`KnownFailure::KeptAfterMove`].
+    /// See [`KnownFailure::KeptForOutdatedPath`].
     OutdatedPath,
 }
