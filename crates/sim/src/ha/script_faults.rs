@@ -19,10 +19,14 @@ impl World {
         let faults = &self.scenario.faults;
         let possible = !self.faults_over && faults.scripts > 0 && faults.victims.contains(&host);
         let odds = faults.scripts;
-        possible && self.rng.scripts.one_in(odds) && {
-            self.hosts[host].last_fault_at = self.now;
-            true
+        if !possible || !self.rng.scripts.one_in(odds) {
+            return false;
         }
+
+        // Record the trouble now, because a crash of the host leaves no trace of a stuck script.
+        self.checker.hosts[host].script_trouble = Some(self.now);
+        self.hosts[host].last_fault_at = self.now;
+        true
     }
 
     fn usual_time(&mut self) -> u64 {
@@ -101,7 +105,6 @@ impl World {
         }
         let kind = self.rng.scripts.below(5);
         self.report.script_faults[6 + kind as usize] += 1;
-        self.checker.hosts[host].stop_trouble = Some(self.now);
         self.log_trace(format_args!("h{host}: the stop of {volume} misbehaves (fault kind {kind})"));
         let rng = &mut self.rng.scripts;
         let mut others = false;

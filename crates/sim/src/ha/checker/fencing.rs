@@ -247,11 +247,11 @@ impl World {
         }
     }
 
-    /// Returns whether a stop has failed on a host, or a script there has not finished.
+    /// Returns whether a stop has failed on a host, or a script there has misbehaved or not finished.
     fn had_trouble_with_scripts(&self, host: usize) -> bool {
         // A hung job task does not justify fencing.
         let mut scripts = self.hosts[host].cgroups.values().filter(|cgroup| cgroup.task.is_none());
-        self.checker.hosts[host].stop_trouble.is_some()
+        self.checker.hosts[host].script_trouble.is_some()
             || scripts.any(|cgroup| cgroup.timed_out || !cgroup.main)
     }
 

@@ -62,8 +62,8 @@ pub(super) struct HostFacts {
     accepted_manager: Option<ManagerId>,
     /// The send time of each recent heartbeat of the current agent, on the host's clock.
     beats: BTreeMap<u64, Mono>,
-    /// The time of the last failed or misbehaving stop, or of the late end of a script.
-    pub(super) stop_trouble: Option<u64>,
+    /// The last time that a stop failed, or that a script misbehaved or ended late.
+    pub(super) script_trouble: Option<u64>,
 }
 
 /// The checker's observations of a manager.
@@ -403,21 +403,21 @@ impl World {
             FromAgent::Finished(finished)
                 if finished.action == Action::Stop && !finished.outcome.succeeded() =>
             {
-                facts.stop_trouble = Some(self.now);
+                facts.script_trouble = Some(self.now);
             }
             // The script had outlived its operation. The manager may fence before this message arrives.
             FromAgent::Emptied { order, .. } => {
                 let recorded = self.checker.orders.get(order);
                 if recorded.is_some_and(|recorded| !matches!(recorded.action, Action::Query | Action::Change))
                 {
-                    facts.stop_trouble = Some(self.now);
+                    facts.script_trouble = Some(self.now);
                 }
             }
             // An agent rejects a stop when its disk is full, for example.
             FromAgent::Refused { order, .. }
                 if self.checker.orders.get(order).is_some_and(|recorded| recorded.action == Action::Stop) =>
             {
-                facts.stop_trouble = Some(self.now);
+                facts.script_trouble = Some(self.now);
             }
             _ => {}
         }
