@@ -7,7 +7,7 @@ use coordinatool_hsm_protocol::action::Kind;
 use super::Table;
 use super::request::{CLAIMED, RELEASED, State};
 use super::slab::List;
-use crate::ids::{Handle, Id};
+use crate::ids::Handle;
 
 impl Table {
     /// # Panics
@@ -34,7 +34,7 @@ impl Table {
 
     /// Iterates over all requests.
     pub fn handles(&self) -> impl Iterator<Item = Handle> + '_ {
-        (0..self.slab.capacity()).map(Handle::new).filter(|&handle| self.at(handle).state != State::Free)
+        self.slab.used_handles().filter(|&handle| self.at(handle).state != State::Free)
     }
 
     /// Calls `visit` for each request of a list and checks the list's links.

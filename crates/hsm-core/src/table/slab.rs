@@ -39,6 +39,8 @@ pub struct RequestSlab {
     chunks: Vec<Box<[Request; CHUNK]>>,
     free: Handle,
     live: u64,
+    /// The most requests that were ever stored at one time.
+    peak: u64,
 }
 
 impl RequestSlab {
@@ -57,6 +59,11 @@ impl RequestSlab {
     /// Returns an exclusive upper bound of all handles allocated so far.
     pub(super) fn capacity(&self) -> u32 {
         u32::try_from(self.chunks.len() << CHUNK_BITS).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the handles that were ever in use. Released entries are reused first, and new ones in order.
+    pub(super) fn used_handles(&self) -> impl Iterator<Item = Handle> {
+        (0..u32::try_from(self.peak).unwrap_or(u32::MAX)).map(Handle::new)
     }
 
     pub(super) fn allocate(&mut self) -> Handle {
@@ -95,6 +102,7 @@ impl RequestSlab {
         let handle = self.free;
         self.free = self.at(handle).next;
         self.live += 1;
+        self.peak = self.peak.max(self.live);
         handle
     }
 
