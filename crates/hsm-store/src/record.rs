@@ -283,7 +283,13 @@ pub fn scan(head: &SegmentHead, bytes: &[u8]) -> Scan {
     let damaged: Vec<_> = gaps.into_iter().filter(|gap| gap.0 < durable).collect();
     let end = frames.last().map_or(FIRST_FRAME, FrameAt::end).max(durable);
     let rest = bytes.get(end..).unwrap_or_default();
-    Scan { frames, damaged, end, clean_rest: rest.iter().all(|b| *b == 0) }
+    Scan { frames, damaged, end, clean_rest: is_all_zeros(rest) }
+}
+
+/// Compares whole pages, which is much faster than testing each byte. Spare segments consist of zeros.
+fn is_all_zeros(bytes: &[u8]) -> bool {
+    static ZEROS: [u8; 4096] = [0; 4096];
+    bytes.chunks(ZEROS.len()).all(|page| page == &ZEROS[..page.len()])
 }
 
 /// Returns the first offset at or after `from` that has a valid frame header.

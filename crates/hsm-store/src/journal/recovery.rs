@@ -268,7 +268,8 @@ impl<S: Segments> Journal<S> {
         let len = FRAME_HEAD + location.payload as usize;
         if window.get(location, len).is_none() {
             let context = format!("cannot read segment {}", location.segment);
-            window.bytes = vec![0; len.max(READ_AHEAD_BYTES)];
+            let read_ahead = READ_AHEAD_BYTES.min(self.options.segment_bytes as usize);
+            window.bytes = vec![0; len.max(read_ahead)];
             let mut read = self.disk.read(location.segment, location.offset, &mut window.bytes);
             if read.is_err() {
                 // The read-ahead may have hit a bad sector. The frame itself was readable during replay, so
