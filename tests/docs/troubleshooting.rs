@@ -176,7 +176,7 @@ fn drain_a_mover_host() {
 #[test]
 fn one_user_has_flooded_the_queue() {
     if !rustix::process::geteuid().is_root() {
-        return harness::skip("one_user_has_flooded_the_queue", "needs root to change the owner of files");
+        return harness::skip("needs root to change the owner of files");
     }
     let bed = Testbed::start("guide-cancel");
     let daemon = Daemon::start(&bed, &Settings::new().line("fair_share uid"));

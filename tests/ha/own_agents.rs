@@ -12,7 +12,7 @@ use serde_json::json;
 /// `NID.dead` in the root make the mocks report failures. Returns `None` if the test must be skipped.
 fn ocf_root() -> Option<TestDirectory> {
     if !rustix::process::geteuid().is_root() {
-        harness::skip("own_resource_agents", "needs root, to write to /run");
+        harness::skip("needs root, to write to /run");
         return None;
     }
     let root = TestDirectory::new("ocf");

@@ -153,12 +153,12 @@ impl Drop for Disk {
 fn a_file_system_fails_over() {
     assert_installed("Filesystem");
     if !rustix::process::geteuid().is_root() {
-        return harness::skip("a_file_system_fails_over", "needs root, to mount");
+        return harness::skip("needs root, to mount");
     }
     let scratch = harness::TestDirectory::new("disk");
     let disk = match Disk::make(&scratch.join("image")) {
         Ok(disk) => disk,
-        Err(why) => return harness::skip("a_file_system_fails_over", &format!("no loop device: {why}")),
+        Err(why) => return harness::skip(&format!("no loop device: {why}")),
     };
     let point = scratch.subdirectory("mounted");
     let name = unique("disk");
@@ -196,13 +196,13 @@ fn a_file_system_fails_over() {
 #[test]
 fn a_mounted_device_is_not_stopped() {
     if !rustix::process::geteuid().is_root() {
-        return harness::skip("a_mounted_device_is_not_stopped", "needs root, to mount");
+        return harness::skip("needs root, to mount");
     }
     let scratch = harness::TestDirectory::new("in-use");
     let disk = match Disk::make(&scratch.join("image")) {
         Ok(disk) => disk,
         Err(why) => {
-            return harness::skip("a_mounted_device_is_not_stopped", &format!("no loop device: {why}"));
+            return harness::skip(&format!("no loop device: {why}"));
         }
     };
     let point = scratch.subdirectory("mounted");
@@ -227,7 +227,7 @@ fn a_mounted_device_is_not_stopped() {
 fn a_faulted_pool_is_exported_first() {
     assert_installed("ZFS");
     if !rustix::process::geteuid().is_root() {
-        return harness::skip("a_faulted_pool_is_exported_first", "needs root, to mount");
+        return harness::skip("needs root, to mount");
     }
     let scratch = harness::TestDirectory::new("pool");
     let programs = scratch.subdirectory("sbin");
@@ -271,7 +271,7 @@ esac
 fn an_address_is_kept() {
     assert_installed("IPaddr2");
     if !rustix::process::geteuid().is_root() {
-        return harness::skip("an_address_is_kept", "needs root, to make a network namespace");
+        return harness::skip("needs root, to make a network namespace");
     }
     let namespace = format!("ct-{}", std::process::id());
     let ip = |arguments: &[&str]| {
@@ -280,7 +280,7 @@ fn an_address_is_kept() {
         run("ip", &all)
     };
     if let Err(why) = run("ip", &["netns", "add", &namespace]) {
-        return harness::skip("an_address_is_kept", &format!("no network namespace: {why}"));
+        return harness::skip(&format!("no network namespace: {why}"));
     }
     struct Namespace(String);
     impl Drop for Namespace {

@@ -454,7 +454,7 @@ fn ask_as(path: std::path::PathBuf, uid: u32, gid: u32, method: &'static str, wh
 #[test]
 fn read_group_has_read_only_access() {
     if !rustix::process::geteuid().is_root() {
-        return harness::skip("read_group_has_read_only_access", "needs root to connect as another user");
+        return harness::skip("needs root to connect as another user");
     }
     // Numeric ids need no entry in the user or group database.
     let daemon = Setup::conf("api_group 54321\napi_read_group 54322\n").start();

@@ -154,8 +154,8 @@ fn assignments_survive(bed: &Testbed, end: impl Fn(&mut Daemon<'_>)) {
     daemon.start_again();
     let second = MoverSettings::new(bed, "agent_2", 2).start(bed);
     bed.wait("the second mover has archived the other files", || files.archived() == 7);
-    daemon.wait_mover("agent_2");
-    assert_eq!(known(&daemon.status()), 3);
+    // The mover reports to the MDT first, and then to the daemon.
+    daemon.wait_known(3);
     first.signal(Signal::CONT);
     gate.open();
     files.wait_archived();
@@ -442,7 +442,7 @@ fn a_cut_off_mover_does_not_block_its_id() {
     let mut bed = Testbed::start("half-open");
     let network = match FarNetwork::start(&bed) {
         Ok(network) => network,
-        Err(reason) => return skip("a_cut_off_mover_does_not_block_its_id", &reason),
+        Err(reason) => return skip(&reason),
     };
     bed.listen_on(network.near().into());
     let bed = bed;

@@ -106,6 +106,8 @@ fn files_are_archived_released_and_removed() {
     if rustix::process::geteuid().is_root() {
         let (code, out, errors) = client(&bed, &["archive", "-"], &names);
         assert_eq!((code, errors.matches("user_request_mask").count()), (1, 60), "{out}{errors}");
+    } else {
+        harness::skip("needs root, to run the client as another user");
     }
     bed.lustre().set_parameter("hsm.user_request_mask", "ARCHIVE RESTORE REMOVE");
     let (code, out, errors) = client(&bed, &["archive", "--wait", "-A", "1", "-D", "tag=a", "-"], &names);
@@ -210,6 +212,8 @@ fn a_lost_copy_is_archived_again() {
         let (code, _, errors) = client(&bed, &["archive", "-"], &present);
         assert!(code == 1 && errors.contains("user_request_mask"), "{errors}");
         assert_eq!(files.states(), before, "a rejected request must leave the file clean");
+    } else {
+        harness::skip("needs root, to run the client as another user");
     }
     bed.lustre().set_parameter("hsm.user_request_mask", "ARCHIVE RESTORE");
     let (code, out, errors) = client(&bed, &["archive", "--wait", "-"], &present);
@@ -338,6 +342,8 @@ fn file_lists_in_common_formats_are_read() {
         assert!(code == 1 && errors.contains("use paths, or run the command as root"), "{errors}");
         // Gives the user the access that root has.
         fs::set_permissions(bed.mount(0).join(".lustre/fid"), Permissions::from_mode(0o711)).unwrap();
+    } else {
+        harness::skip("needs root, to run the client as another user");
     }
     let (code, out, errors) = client(&bed, &["restore", "--wait", "--fs", &fsname, "-"], fid);
     assert!(code == 0 && out.starts_with("1 file restored"), "{out}{errors}");

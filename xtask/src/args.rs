@@ -1,5 +1,8 @@
 //! A minimal command-line parser. Compiling clap would delay every CI run.
 
+use std::num::NonZeroU32;
+use std::time::Duration;
+
 use crate::Result;
 
 /// The arguments that have not been consumed yet.
@@ -25,6 +28,15 @@ impl Args {
             return Err(format!("{name} needs a value").into());
         }
         Ok(Some(self.0.remove(index)))
+    }
+
+    /// Consumes the first `NAME SECONDS`.
+    pub fn seconds(&mut self, name: &str) -> Result<Option<Duration>> {
+        let Some(text) = self.value(name)? else { return Ok(None) };
+        match text.parse::<NonZeroU32>() {
+            Ok(seconds) => Ok(Some(Duration::from_secs(seconds.get().into()))),
+            Err(error) => Err(format!("invalid value `{text}` for {name}: {error}").into()),
+        }
     }
 
     /// Consumes every `NAME VALUE,VALUE...`.

@@ -1,18 +1,18 @@
 //! `cargo xtask ci`: runs all checks, continues after a failure, and prints the time of each step.
 
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::args::Args;
 use crate::debian::{self, Requirement};
-use crate::process::{BUILT_VARIABLE, CommandExt, command};
+use crate::process::{BUILT_VARIABLE, CommandExt};
+use crate::supervisor::{self, Exit, Times};
 use crate::{Result, workspace};
 
 const BUILD_STEP: &str = "build";
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The unit of the times in /proc/PID/stat (USER_HZ).
-const TICKS_PER_SECOND: u64 = 100;
+const TIME_LIMIT: Duration = Duration::from_secs(45 * 60);
+const FULL_TIME_LIMIT: Duration = Duration::from_secs(3 * 60 * 60);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
@@ -31,12 +31,20 @@ struct Step {
     script: String,
     needs_build: bool,
     requirements: &'static [Requirement],
+    time_limit: Duration,
 }
 
 impl Step {
     fn new(name: &str, stage: Stage, script: &str) -> Self {
         let needs_build = stage == Stage::Foreground;
-        Self { name: name.to_owned(), stage, script: script.to_owned(), needs_build, requirements: &[] }
+        Self {
+            name: name.to_owned(),
+            stage,
+            script: script.to_owned(),
+            needs_build,
+            requirements: &[],
+            time_limit: TIME_LIMIT,
+        }
     }
 
     /// Returns true if the selector is the step's name or its prefix: `readme` selects all steps named
@@ -58,6 +66,8 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
     let mut steps = vec![
         Step::new("fmt", Prepare, "cargo fmt --all --check"),
         Step::new("shellcheck", Prepare, "cargo xtask shellcheck"),
+        Step::new("actionlint", Prepare, "cargo xtask actionlint"),
+        Step::new("deny", Prepare, "cargo xtask deny"),
         Step::new("architecture", Prepare, "cargo xtask architecture"),
         Step::new("mutation-texts", Prepare, "cargo xtask mutate --check"),
         Step::new(BUILD_STEP, Prepare, "cargo xtask test --no-run"),
@@ -74,24 +84,24 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
     steps.extend([
         // Unoptimized: this only checks that the benchmark still works.
         Step::new("benchmark", Foreground, "cargo test --workspace --bench hsm --bench mover -- --quick"),
-        Step::new("packages", Foreground, "tests/packages.sh"),
-        // Runs the README's `sh host` blocks and the acceptance suite, with the packages of the previous step.
-        Step::new("fresh-host", Foreground, "tests/fresh_host.sh target/packages-dev"),
         Step::new("clippy", Background, clippy),
         Step {
             requirements: &[Requirement::Library("libclang-", "libclang-dev")],
             ..Step::new("bindgen", Background, bindgen)
         },
-        Step { needs_build: true, ..Step::new("sim", Background, "cargo xtask sim") },
     ]);
     if full {
         let doc = "RUSTDOCFLAGS='-D warnings' cargo doc --target-dir target/lints --workspace --no-deps";
-        steps.extend([
+        let full_steps = [
+            Step::new("packages", Foreground, "tests/packages.sh"),
+            // Runs the README's `sh host` blocks and the acceptance suite, with the packages of the previous step.
+            Step::new("fresh-host", Foreground, "tests/fresh_host.sh target/packages-dev"),
             Step::new("doc", Background, doc),
             Step::new("features", Background, "CARGO_TARGET_DIR=target/lints cargo xtask features"),
             Step::new("sim-full", Background, "CARGO_TARGET_DIR=target/lints cargo xtask sim --full"),
             Step::new("mutations", Background, "cargo xtask mutate --search"),
-        ]);
+        ];
+        steps.extend(full_steps.map(|step| Step { time_limit: FULL_TIME_LIMIT, ..step }));
     }
     Ok(steps)
 }
@@ -158,8 +168,7 @@ pub fn run(mut args: Args) -> Result {
 struct Outcome {
     name: String,
     passed: bool,
-    wall_time: Duration,
-    cpu_time: Duration,
+    times: Times,
     /// The output of a background step. The output of other steps is not captured.
     output: Option<String>,
 }
@@ -173,43 +182,29 @@ fn run_step(step: &Step, logs: &Path) -> Result<Outcome> {
     } else {
         println!("\n== {}", step.name);
     }
-    let start = Instant::now();
-    let mut child = shell.spawn()?;
-    let cpu_time = wait_for_cpu_time(&child)?;
-    let passed = child.wait()?.success();
+    let (exit, times) = supervisor::run(&mut shell)?;
+    let passed = exit == Exit::Success;
+
     let mut output = None;
     if in_background {
         let result = if passed { "passed" } else { "FAILED" };
         println!("== background step {} {result}: {}", step.name, log.display());
         output = Some(workspace::read(log)?);
     }
-    Ok(Outcome { name: step.name.clone(), passed, wall_time: start.elapsed(), cpu_time, output })
+    Ok(Outcome { name: step.name.clone(), passed, times, output })
 }
 
 fn shell_command(step: &Step) -> Command {
     let niceness = if step.stage == Stage::Background { "19" } else { "0" };
-    let mut shell = command("nice");
-    shell.args(["-n", niceness, "bash", "-euo", "pipefail", "-c", &step.script]);
+    let mut shell = supervisor::supervised(step.time_limit);
+    shell.args(["nice", "-n", niceness, "bash", "-euo", "pipefail", "-c", &step.script]);
+
+    // With this variable, a skipped test is an error.
+    shell.env("CI", "true");
     if step.needs_build {
         shell.env(BUILT_VARIABLE, "1");
     }
     shell
-}
-
-/// Waits until a child has exited, without reaping it. Returns the CPU time of the child and its reaped
-/// descendants.
-fn wait_for_cpu_time(child: &Child) -> Result<Duration> {
-    loop {
-        // See proc_pid_stat(5). The state follows the name; utime, stime, cutime and cstime start 11 fields later.
-        let stat = workspace::read(format!("/proc/{}/stat", child.id()))?;
-        let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-        if fields.first() == Some(&"Z") {
-            let ticks: u64 =
-                fields.iter().skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum();
-            return Ok(Duration::from_secs(ticks / TICKS_PER_SECOND));
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
 }
 
 fn report(outcomes: &[Outcome], wall_time: Duration) -> Result {
@@ -226,12 +221,12 @@ fn report(outcomes: &[Outcome], wall_time: Duration) -> Result {
     for outcome in outcomes {
         print_row(
             if outcome.passed { "ok" } else { "FAILED" },
-            outcome.wall_time,
-            outcome.cpu_time,
+            outcome.times.wall,
+            outcome.times.cpu(),
             &outcome.name,
         );
     }
-    print_row("", wall_time, outcomes.iter().map(|outcome| outcome.cpu_time).sum(), "total");
+    print_row("", wall_time, outcomes.iter().map(|outcome| outcome.times.cpu()).sum(), "total");
     if failed.is_empty() {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::Result;
-use crate::process::{CommandExt, command, is_installed};
+use crate::process::{CommandExt, command, is_installed, is_root};
 
 /// A required program, file or library, and the Debian package that provides it.
 pub enum Requirement {
@@ -30,18 +30,29 @@ impl Requirement {
     }
 }
 
+/// Returns the missing packages. Fails if there are some, and this is not root on Debian.
+pub fn check_installable<'a>(
+    requirements: impl IntoIterator<Item = &'a Requirement>,
+) -> Result<Vec<&'static str>> {
+    let missing: BTreeSet<&str> = requirements.into_iter().filter_map(Requirement::missing_package).collect();
+    let missing = Vec::from_iter(missing);
+
+    let can_install = is_root() && is_installed("apt-get");
+    if !missing.is_empty() && !can_install {
+        let names = missing.join(" ");
+        return Err(format!("packages are missing; install them as root: apt-get install {names}").into());
+    }
+    Ok(missing)
+}
+
 /// Installs the missing packages when run as root on Debian. Otherwise, returns an error that lists them.
 pub fn install<'a>(requirements: impl IntoIterator<Item = &'a Requirement>) -> Result {
-    let missing: BTreeSet<&str> = requirements.into_iter().filter_map(Requirement::missing_package).collect();
+    let missing = check_installable(requirements)?;
     if missing.is_empty() {
         return Ok(());
     }
-    let names = Vec::from_iter(missing.iter().copied()).join(" ");
-    let is_root = command("id").arg("-u").read()?.trim() == "0";
-    if !is_root || !is_installed("apt-get") {
-        return Err(format!("packages are missing; install them as root: apt-get install {names}").into());
-    }
-    println!("Installing {names} ...");
+
+    println!("Installing {} ...", missing.join(" "));
     command("apt-get").args(["-qq", "update"]).run()?;
     command("apt-get")
         .args(["-qq", "-y", "install", "--no-install-recommends"])

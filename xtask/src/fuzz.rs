@@ -3,23 +3,19 @@
 //! Fuzzing starts from `fuzz/corpus`. New inputs go to the build directory, and failing ones to `fuzz/artifacts`.
 
 use std::process::Command;
+use std::time::Duration;
 
 use crate::args::Args;
 use crate::process::{CommandExt, cargo, is_installed};
 use crate::{Result, workspace};
 
-const DEFAULT_SECONDS: u32 = 60;
+const DEFAULT_DURATION: Duration = Duration::from_secs(60);
 /// libFuzzer's limits on input size, time per input and memory. Longer inputs are slow and find no more bugs.
 const LIMITS: [&str; 3] = ["-max_len=8192", "-timeout=10", "-rss_limit_mb=1024"];
 const FAILURE_LOG_LINES: usize = 60;
 
 pub fn run(mut args: Args) -> Result {
-    let seconds = match args.value("--seconds")? {
-        Some(text) => {
-            text.parse().map_err(|error| format!("invalid value `{text}` for --seconds: {error}"))?
-        }
-        None => DEFAULT_SECONDS,
-    };
+    let seconds = args.seconds("--seconds")?.unwrap_or(DEFAULT_DURATION).as_secs();
     let mut targets = args.positional()?;
     if cargo("fuzz --version").read().is_err() || !is_installed("c++") {
         return Err(

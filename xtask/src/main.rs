@@ -14,12 +14,14 @@ mod mutate;
 mod process;
 mod shellcheck;
 mod sim;
+mod supervisor;
 mod test;
 mod workspace;
 
 use std::process::ExitCode;
 
 use args::Args;
+use process::CommandExt;
 
 /// Errors are only ever printed, so they need no type of their own.
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -35,7 +37,7 @@ Usage: cargo xtask COMMAND
 
   test [OPTIONS] [FILTER...] Build and run the tests whose PROGRAM::MODULE::NAME contains a filter
       --test PROGRAM,...     Build and run only these integration test programs
-      --no-retry             Do not repeat a failed test on its own
+      --time-limit SECONDS   Fail a test that runs longer than this (default: 300)
       --no-run               Only build
       --list                 Print the selected tests
 
@@ -51,6 +53,7 @@ Usage: cargo xtask COMMAND
 
   actionlint                 Check the GitHub Actions workflows
   architecture               Check the dependency rules between the crates
+  build                      Build the programs in the same way as for the tests
   deny                       Check the licenses, sources and security advisories of the dependencies
   features                   Check that each feature builds alone
   man                        Regenerate the commands and options in the man pages
@@ -58,13 +61,15 @@ Usage: cargo xtask COMMAND
 ";
 
 fn main() -> ExitCode {
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    let result = if std::env::args().nth(1).is_some_and(|command| command == supervisor::COMMAND) {
+        supervisor::supervise(std::env::args().skip(2))
+    } else {
+        run().map(|()| ExitCode::SUCCESS)
+    };
+    result.unwrap_or_else(|error| {
+        eprintln!("error: {error}");
+        ExitCode::FAILURE
+    })
 }
 
 fn run() -> Result {
@@ -79,6 +84,7 @@ fn run() -> Result {
     match command.as_str() {
         "actionlint" => args.finish().and_then(|()| actionlint::run()),
         "architecture" => args.finish().and_then(|()| architecture::run()),
+        "build" => args.finish().and_then(|()| workspace::build_command().run()),
         "ci" => ci::run(args),
         "deny" => args.finish().and_then(|()| deny::run()),
         "features" => args.finish().and_then(|()| features::run()),

@@ -70,3 +70,7 @@ pub fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
 }
+
+pub fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}

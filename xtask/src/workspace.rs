@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::Value;
 
@@ -20,6 +21,12 @@ pub fn root() -> PathBuf {
 /// Returns the absolute path of cargo's build directory.
 pub fn target_directory() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+}
+
+/// Returns the command that builds all programs and libraries in the same way as for the tests.
+pub fn build_command() -> Command {
+    // Always the whole workspace: a smaller selection enables other features, and compiles most crates again.
+    cargo("build --workspace --lib --bins --examples")
 }
 
 /// Creates an empty subdirectory of the build directory.

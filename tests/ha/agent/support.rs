@@ -44,7 +44,7 @@ impl Agent {
         let mut mount = Command::new("mount");
         let mount = mount.args(["-t", "tmpfs", "-o", "size=64k", "none"]).arg(state).status();
         if !mount.is_ok_and(|status| status.success()) {
-            harness::skip(name, "needs to mount a tmpfs");
+            harness::skip("needs to mount a tmpfs");
             return None;
         }
         Some(Self::within(directory, &[]))

@@ -360,7 +360,7 @@ fn a_real_device_is_known_under_another_name() {
     let image = server.root.join("image");
     fs::File::create(&image).unwrap().set_len(8 << 20).unwrap();
     let (Some(first), Some(second)) = (Loop::on(&image), Loop::on(&image)) else {
-        return harness::skip("a_real_device_is_known_under_another_name", "needs loop devices");
+        return harness::skip("needs loop devices");
     };
     fs::remove_dir_all(server.root.join("sys/block/sdb")).unwrap();
     for Loop(device) in [&first, &second] {

@@ -240,12 +240,11 @@ fn the_state_is_lost() {
 /// there is free space.
 #[test]
 fn the_state_directory_is_full() {
-    const NAME: &str = "the_state_directory_is_full";
     let mut cluster = Cluster::new(Shape::pair());
     let state = cluster.manager_state("manager");
     fs::create_dir_all(&state).unwrap();
     let Some(_mount) = SmallFileSystem::mount(&state) else {
-        return skip(NAME, "needs root, to mount a small file system");
+        return skip("needs root, to mount a small file system");
     };
     cluster.start_agents();
     cluster.start_manager();

@@ -8,11 +8,11 @@ use super::{NO_HOSTS, starts_and_stops};
 
 /// Starts a pair with both groups on their home hosts. Returns `None` and skips the test if network
 /// namespaces are not available.
-fn isolated(test: &str, shape: Shape) -> Option<Cluster> {
+fn isolated(shape: Shape) -> Option<Cluster> {
     let mut cluster = match Cluster::isolated(shape) {
         Ok(cluster) => cluster,
         Err(reason) => {
-            skip(test, &reason);
+            skip(&reason);
             return None;
         }
     };
@@ -26,7 +26,7 @@ fn isolated(test: &str, shape: Shape) -> Option<Cluster> {
 /// The lost host's resources are still active, so it must be fenced before the failover.
 #[test]
 fn a_host_is_cut_off() {
-    let Some(mut cluster) = isolated("a_host_is_cut_off", Shape::pair()) else { return };
+    let Some(mut cluster) = isolated(Shape::pair()) else { return };
     cluster.link("h1").cut();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
@@ -42,8 +42,7 @@ fn a_host_is_cut_off() {
 /// Without fencing there is no failover. When the link is restored, the placement is unchanged.
 #[test]
 fn a_host_is_cut_off_and_cannot_be_fenced() {
-    let name = "a_host_is_cut_off_and_cannot_be_fenced";
-    let Some(mut cluster) = isolated(name, Shape::pair()) else { return };
+    let Some(mut cluster) = isolated(Shape::pair()) else { return };
     let before = starts_and_stops(&cluster);
     cluster.behave("fence.off.h1", &["code 1"]);
     cluster.link("h1").cut();
@@ -62,7 +61,7 @@ fn a_host_is_cut_off_and_cannot_be_fenced() {
 /// The manager is cut off from all hosts. It fences none, and changes nothing when the network returns.
 #[test]
 fn the_management_network_fails() {
-    let Some(cluster) = isolated("the_management_network_fails", Shape::pair()) else { return };
+    let Some(cluster) = isolated(Shape::pair()) else { return };
     let before = starts_and_stops(&cluster);
     cluster.link("h0").cut();
     cluster.link("h1").cut();
@@ -80,11 +79,10 @@ fn the_management_network_fails() {
 /// The host's kernel still responds, so the host is alive and only its agent counts as down.
 #[test]
 fn a_firewall_rejects_the_manager() {
-    let name = "a_firewall_rejects_the_manager";
-    let Some(cluster) = isolated(name, Shape::pair().set("agent_grace", "30s")) else { return };
+    let Some(cluster) = isolated(Shape::pair().set("agent_grace", "30s")) else { return };
     let before = starts_and_stops(&cluster);
     if let Err(reason) = cluster.link("h1").reject(true) {
-        return skip(name, &format!("cannot create firewall rules: {reason}"));
+        return skip(&format!("cannot create firewall rules: {reason}"));
     }
     cluster.wait_host("h1", "agent_down");
     cluster.settle();
@@ -96,8 +94,7 @@ fn a_firewall_rejects_the_manager() {
 
 #[test]
 fn a_link_fails_for_a_moment() {
-    let name = "a_link_fails_for_a_moment";
-    let Some(cluster) = isolated(name, Shape::pair().set("detection_time", "20s")) else { return };
+    let Some(cluster) = isolated(Shape::pair().set("detection_time", "20s")) else { return };
     let before = starts_and_stops(&cluster);
     cluster.link("h1").cut();
     cluster.wait_host("h1", "suspect");
@@ -112,7 +109,7 @@ fn a_link_fails_for_a_moment() {
 #[test]
 fn commands_during_a_partition() {
     let shape = Shape::pair().set("fence_attempts", "once");
-    let Some(cluster) = isolated("commands_during_a_partition", shape) else { return };
+    let Some(cluster) = isolated(shape) else { return };
     cluster.behave("fence.off", &["code 1"]);
     cluster.link("h1").cut();
     cluster.wait_host("h1", "fencing");

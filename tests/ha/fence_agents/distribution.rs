@@ -14,11 +14,11 @@ use harness::{Process, Programs, TestDirectory, poll, wait_limit};
 use super::support::*;
 
 /// Returns whether all programs are installed. If not, it records the test as skipped.
-fn are_installed(test: &str, programs: &[&str]) -> bool {
+fn are_installed(programs: &[&str]) -> bool {
     let path = agents(&TestDirectory::new("have"));
     match programs.iter().find_map(|program| path.find(program).err()) {
         Some(missing) => {
-            harness::skip(test, &missing);
+            harness::skip(&missing);
             false
         }
         None => true,
@@ -27,7 +27,7 @@ fn are_installed(test: &str, programs: &[&str]) -> bool {
 
 #[test]
 fn fence_dummy() {
-    if !are_installed("distribution::fence_dummy", &["fence_dummy"]) {
+    if !are_installed(&["fence_dummy"]) {
         return;
     }
     let directory = TestDirectory::new("dummy");
@@ -58,7 +58,7 @@ fn fence_dummy() {
 #[test]
 fn agents_without_status_report_unsupported() {
     let blind = ["fence_kdump", "fence_heuristics_ping", "fence_rcd_serial"];
-    if !are_installed("distribution::agents_without_status_report_unsupported", &blind) {
+    if !are_installed(&blind) {
         return;
     }
     let path = agents(&TestDirectory::new("blind"));
@@ -70,10 +70,7 @@ fn agents_without_status_report_unsupported() {
 
 #[test]
 fn meta_data_of_all_installed_agents() {
-    if !are_installed(
-        "distribution::meta_data_of_all_installed_agents",
-        &["fence_scsi", "fence_brocade", "fence_ipmilan"],
-    ) {
+    if !are_installed(&["fence_scsi", "fence_brocade", "fence_ipmilan"]) {
         return;
     }
     for (agent, unfencing) in [
@@ -187,7 +184,7 @@ const IPMI: [&str; 3] = ["fence_ipmilan", "ipmitool", "ipmi_sim"];
 
 #[test]
 fn fence_ipmilan() {
-    if !are_installed("distribution::fence_ipmilan", &IPMI) {
+    if !are_installed(&IPMI) {
         return;
     }
     let bmc = Bmc::start("5ecret", true);
@@ -224,7 +221,7 @@ fn fence_ipmilan() {
 
 #[test]
 fn a_bmc_that_ignores_power_off_is_detected() {
-    if !are_installed("distribution::a_bmc_that_ignores_power_off_is_detected", &IPMI) {
+    if !are_installed(&IPMI) {
         return;
     }
     let bmc = Bmc::start("5ecret-of-a-liar", false);
@@ -237,7 +234,7 @@ fn a_bmc_that_ignores_power_off_is_detected() {
 
 #[test]
 fn a_bmc_password_is_in_no_process_list() {
-    if !are_installed("distribution::a_bmc_password_is_in_no_process_list", &IPMI) {
+    if !are_installed(&IPMI) {
         return;
     }
     let bmc = Bmc::start("vErY-5ecret-bmc", true);
@@ -265,7 +262,7 @@ fn a_bmc_password_is_in_no_process_list() {
 
 #[test]
 fn fence_powerman() {
-    if !are_installed("distribution::fence_powerman", &["fence_powerman", "powermand", "powerman", "vpcd"]) {
+    if !are_installed(&["fence_powerman", "powermand", "powerman", "vpcd"]) {
         return;
     }
     let directory = TestDirectory::new("powerman");

@@ -155,7 +155,7 @@ fn the_manager_drains_over_tls() {
     let shape = Shape::hosts(1).set("check_service_nodes", "false").set("detection_time", "50s");
     let mut cluster = match Cluster::isolated(shape.ocf_root(agents.to_str().unwrap())) {
         Ok(cluster) => cluster,
-        Err(why) => return harness::skip("the_manager_drains_over_tls", &why),
+        Err(why) => return harness::skip(&why),
     };
     let tls = cluster.certificates().display().to_string();
     let address = bed.address().ip();

@@ -40,9 +40,7 @@ impl Site {
             .fold(Shape::hosts(5), Shape::group)
             .set("detection_time", "3s")
             .set("monitor_interval", "2s");
-        let cluster = Cluster::isolated(shape)
-            .map_err(|why| harness::skip("several_managers_in_networks", &why))
-            .ok()?;
+        let cluster = Cluster::isolated(shape).map_err(|why| harness::skip(&why)).ok()?;
         let tls = cluster.certificates().display().to_string();
         run_ok(
             &cluster,

@@ -17,6 +17,9 @@ use crate::wait::poll;
 /// down.
 static EXISTING_DIRECTORIES: Mutex<Option<Vec<PathBuf>>> = Mutex::new(Some(Vec::new()));
 
+/// Leaves room for the names of Unix sockets, whose paths are limited to 107 bytes.
+const MAX_NAME_LENGTH: usize = 40;
+
 /// A temporary directory for one test.
 #[derive(Debug)]
 pub struct TestDirectory {
@@ -25,9 +28,9 @@ pub struct TestDirectory {
 }
 
 impl TestDirectory {
-    /// Creates a directory in the system's temporary directory, with `name` in its name.
+    /// Creates a directory in the system's temporary directory, with the start of `name` in its name.
     ///
-    /// The build directory is not used because Unix socket paths are limited to 107 bytes.
+    /// The build directory is not used, because its path may be too long for a Unix socket.
     pub fn new(name: &str) -> Self {
         let mut existing = EXISTING_DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner);
         if existing.is_none() {
@@ -37,6 +40,8 @@ impl TestDirectory {
                 std::thread::park();
             }
         }
+
+        let name: String = name.chars().take(MAX_NAME_LENGTH).collect();
         let path = tempfile::Builder::new()
             .prefix(&format!("ct-{name}-"))
             .tempdir()

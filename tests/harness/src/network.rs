@@ -161,14 +161,3 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
         Err(format!("{program} {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
     }
 }
-
-/// Records that a test cannot run here. The test must be listed in `tests/skipped.txt`.
-pub fn skip(test: &str, reason: &str) {
-    use std::io::Write;
-
-    eprintln!("skipped {test}: {reason}");
-    if let Some(path) = std::env::var_os("COORDINATOOL_SKIP_LOG") {
-        let log = std::fs::OpenOptions::new().create(true).append(true).open(path);
-        let _ = log.and_then(|mut log| writeln!(log, "{test}\t{reason}"));
-    }
-}

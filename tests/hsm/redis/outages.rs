@@ -321,14 +321,13 @@ fn random_kills_lose_no_acknowledged_request() {
 
 #[test]
 fn a_full_disk_while_redis_is_away_refuses_queues_and_loses_nothing() {
-    let name = "a_full_disk_while_redis_is_away_refuses_queues_and_loses_nothing";
     let bed = small_bed("redis-full");
     let state = bed.directory().join("state");
     std::fs::create_dir_all(&state).unwrap();
     let mut mount = std::process::Command::new("mount");
     let mounted = mount.args(["-t", "tmpfs", "-o", "size=512k,mode=0700", "none"]).arg(&state).status();
     if !mounted.is_ok_and(|status| status.success()) {
-        return harness::skip(name, "needs to mount a small tmpfs");
+        return harness::skip("needs to mount a small tmpfs");
     }
     let mut redis = Redis::start(&bed);
     let daemon = start_without_lustre(&bed, &redis, &Settings::new());

@@ -89,7 +89,7 @@ fn random_faults_lose_no_request_and_repeat_no_remove() {
     let bed = TestbedSettings::new("failover").released().start();
     let lan = match Lan::start(&bed, HOSTS) {
         Ok(lan) => lan,
-        Err(reason) => return skip("random_faults_lose_no_request_and_repeat_no_remove", &reason),
+        Err(reason) => return skip(&reason),
     };
     let site = Site::start(&bed, lan);
     let mut run = Run { site, users: Users::new(&bed), faults: Faults::new(), random, gate_opens: None };

@@ -73,8 +73,7 @@ fn a_full_disk_of_the_embedded_store_refuses_and_loses_nothing() {
     let mut mount = Command::new("mount");
     let mounted = mount.args(["-t", "tmpfs", "-o", "size=32m,mode=0700", "none"]).arg(&state).status();
     if !mounted.is_ok_and(|status| status.success()) {
-        let name = "a_full_disk_of_the_embedded_store_refuses_and_loses_nothing";
-        return harness::skip(name, "needs to mount a small tmpfs");
+        return harness::skip("needs to mount a small tmpfs");
     }
     // Disable keepalives, which would drop the filler requests because the MDT does not have them.
     let settings = Store::Embedded.settings(&bed).line("request_timeout_sec 0");

@@ -38,7 +38,7 @@ impl Storage {
         fs::create_dir(&root).unwrap();
         let is_tmpfs = mount(&["-t", "tmpfs", "-o", DIRECTORY_SIZE, "none"], &root);
         if !is_tmpfs {
-            harness::skip("full_archive_directory", "needs to mount a tmpfs");
+            harness::skip("needs to mount a tmpfs");
         }
         Some(Self { proxy: Proxy::start(server.address()), server, root, is_tmpfs })
     }

@@ -2,22 +2,26 @@
 
 mod axe;
 mod catalog;
+mod report;
 mod runner;
 mod s3_server;
+mod schedule;
+mod temporary;
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::time::Duration;
 
-use self::catalog::{Phase, Test};
-use self::runner::{Outcome, Runner, Verdict};
+use self::catalog::Test;
+use self::report::Skips;
+use self::runner::Runner;
 use crate::args::Args;
 use crate::debian::Requirement::{self, File, Program};
 use crate::process::{CommandExt, cargo};
-use crate::{Result, debian, workspace};
+use crate::{Result, debian};
 
 const REQUIREMENTS: &[Requirement] = &[
     File("/usr/lib/ocf/resource.d/heartbeat/Dummy", "resource-agents"),
     Program("chromedriver", "chromium-driver"),
+    Program("chromium-headless-shell", "chromium-headless-shell"),
     Program("curl", "curl"),
     Program("etcd", "etcd-server"),
     Program("etcdctl", "etcd-client"),
@@ -39,24 +43,23 @@ const REQUIREMENTS: &[Requirement] = &[
     Program("zsh", "zsh"),
 ];
 
-const ALLOWED_SKIPS: &str = "tests/skipped.txt";
-/// With more failures than this, the cause is a bug rather than load, and retries would only delay the report.
-const MAX_RETRIED_TESTS: usize = 10;
-const SLOWEST_TESTS_SHOWN: usize = 10;
+/// Several times as long as the slowest test takes on a busy machine.
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(300);
 
 pub fn run(mut args: Args) -> Result {
     let programs = args.list("--test")?;
-    let retry = !args.flag("--no-retry");
+    let time_limit = args.seconds("--time-limit")?.unwrap_or(DEFAULT_TIME_LIMIT);
     let build_only = args.flag("--no-run");
     let list_only = args.flag("--list");
+    // No test is ever retried. Scripts may still pass this option.
+    args.flag("--no-retry");
     let filters = args.positional()?;
 
-    debian::install(REQUIREMENTS)?;
-    s3_server::install()?;
-    let mut tests = catalog::build(&programs)?;
+    let mut tests = install_and_build(&programs)?;
     if build_only {
         return Ok(());
     }
+
     tests.retain(|test| filters.is_empty() || filters.iter().any(|filter| test.full_name.contains(filter)));
     if tests.is_empty() {
         return Err("no test matches the filters; see `cargo xtask test --list`".into());
@@ -68,99 +71,29 @@ pub fn run(mut args: Args) -> Result {
         return Ok(());
     }
 
-    if tests.iter().any(|test| test.phase == Phase::Browser) {
+    if tests.iter().any(Test::may_use_browser) {
         axe::install()?;
     }
-    let runner = Runner::new()?;
-    let mut outcomes = Vec::new();
-    for phase in Phase::ALL {
-        let selected: Vec<&Test> = tests.iter().filter(|test| test.phase == phase).collect();
-        if !selected.is_empty() {
-            let jobs = phase.jobs()?;
-            println!("-- {phase:?}: {} tests, {jobs} at a time", selected.len());
-            outcomes.extend(runner.run_all(&selected, jobs)?);
-        }
-    }
-    if retry {
-        retry_failures(&runner, &mut outcomes)?;
-    }
+    let runner = Runner::new(time_limit)?;
+    let outcomes = schedule::run_all(&runner, &tests)?;
     let run_all = programs.is_empty() && filters.is_empty();
     let doc_tests = if run_all { cargo("test --quiet --workspace --doc").run() } else { Ok(()) };
-    let skips = check_skips(&runner.skip_log(), &outcomes);
-    report(&mut outcomes).and(skips).and(doc_tests)
+
+    let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
+    let skips = if is_ci { Skips::Forbidden } else { Skips::Allowed };
+    report::print_times(&outcomes, &runner.logs.join("times.tsv"))?;
+    report::conclude(&outcomes, skips).and(doc_tests)
 }
 
-/// Repeats each failed test with no other test running. A test that then passes is reported as flaky.
-fn retry_failures(runner: &Runner, outcomes: &mut [Outcome]) -> Result {
-    let failed: Vec<&mut Outcome> =
-        outcomes.iter_mut().filter(|outcome| outcome.verdict == Verdict::Failed).collect();
-    if failed.len() > MAX_RETRIED_TESTS {
-        return Ok(());
-    }
-    for outcome in failed {
-        println!("-- Repeating {} alone", outcome.test.full_name);
-        if runner.retry(outcome.test)? == Verdict::Passed {
-            outcome.verdict = Verdict::Flaky;
-        }
-    }
-    Ok(())
-}
+/// Installs the programs that tests use while the tests compile. The installation mostly waits for downloads.
+fn install_and_build(programs: &[String]) -> Result<Vec<Test>> {
+    // Without the right to install, report the missing packages before the long build.
+    debian::check_installable(REQUIREMENTS)?;
 
-/// Fails if a test was skipped or ignored that `tests/skipped.txt` does not list.
-fn check_skips(skip_log: &Path, outcomes: &[Outcome]) -> Result {
-    let allowed = workspace::read(ALLOWED_SKIPS)?;
-    let allowed: Vec<&str> = allowed.lines().filter_map(|line| line.split_whitespace().next()).collect();
-    let log = workspace::read(skip_log)?;
-    let ignored = outcomes.iter().filter(|outcome| outcome.verdict == Verdict::Ignored);
-    let skipped: BTreeSet<(&str, &str)> = log
-        .lines()
-        .map(|line| line.split_once('\t').unwrap_or((line, "no reason given")))
-        .chain(ignored.map(|outcome| (outcome.test.name.as_str(), "ignored")))
-        .collect();
-    let mut unlisted = Vec::new();
-    for (name, reason) in skipped {
-        println!("Skipped: {name} ({reason})");
-        if !allowed.contains(&name) {
-            unlisted.push(name);
-        }
-    }
-    if !unlisted.is_empty() {
-        return Err(
-            format!("skipped tests are not listed in {ALLOWED_SKIPS}: {}", unlisted.join(", ")).into()
-        );
-    }
-    Ok(())
-}
-
-fn report(outcomes: &mut [Outcome]) -> Result {
-    outcomes.sort_by_key(|outcome| std::cmp::Reverse(outcome.duration));
-    println!("\nSlowest tests:");
-    for outcome in outcomes.iter().take(SLOWEST_TESTS_SHOWN) {
-        println!("{:>5} s  {}", outcome.duration.as_secs(), outcome.test.full_name);
-    }
-    println!();
-    let mut failed = 0;
-    let mut passed = 0;
-    let mut flaky = 0;
-    for outcome in outcomes {
-        let name = &outcome.test.full_name;
-        match outcome.verdict {
-            Verdict::Passed => passed += 1,
-            Verdict::Ignored => {}
-            Verdict::Flaky => {
-                flaky += 1;
-                println!("FLAKY   {name}: failed, then passed when retried alone");
-            }
-            Verdict::Failed | Verdict::SafetyViolation => {
-                failed += 1;
-                println!("test {name} ... FAILED");
-            }
-        }
-    }
-    let result = if failed == 0 { "ok" } else { "FAILED" };
-    println!("test result: {result}. {passed} passed; {failed} failed; {flaky} passed only on retry");
-    if failed > 0 {
-        return Err(format!("{failed} tests failed; their output is above and in target/test-logs").into());
-    }
-    Ok(())
+    std::thread::scope(|scope| {
+        let installation = scope.spawn(|| debian::install(REQUIREMENTS).and_then(|()| s3_server::install()));
+        let tests = catalog::build(programs);
+        installation.join().map_err(|_| "the installation panicked")??;
+        tests
+    })
 }

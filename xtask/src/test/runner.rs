@@ -1,123 +1,151 @@
-//! Runs tests as child processes.
+//! Runs one test as a child process, and decides its verdict.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::catalog::Test;
-use crate::process::{BUILT_VARIABLE, CommandExt, command};
+use super::schedule::Load;
+use super::temporary;
+use crate::process::{BUILT_VARIABLE, CommandExt, is_root};
+use crate::supervisor::{self, Exit, Times};
 use crate::{Result, workspace};
 
 const SEED_VARIABLE: &str = "COORDINATOOL_TEST_SEED";
-/// If no test finishes for this long, the running tests are printed, so that a hang can be identified.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// Text in a test's output that marks a safety violation: a resource was active on two hosts, or a kill test
-/// found a lost or repeated request. Load on the machine cannot excuse either, so such a test is never
-/// retried.
-const SAFETY_VIOLATION_MARKERS: [&str; 2] = ["started twice: ", "safety violation: "];
+/// Names the file to which `harness::skip` appends its reason.
+const SKIP_LOG_VARIABLE: &str = "COORDINATOOL_SKIP_LOG";
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Verdict {
     Passed,
-    Ignored,
+    /// The test, or a part of it, did not run.
+    Skipped {
+        reason: String,
+    },
     Failed,
-    /// A failure that is never retried.
-    SafetyViolation,
-    /// Failed beside other tests and passed alone.
-    Flaky,
+    TimedOut,
 }
 
 pub struct Outcome<'a> {
     pub test: &'a Test,
     pub verdict: Verdict,
-    pub duration: Duration,
+    pub times: Times,
 }
 
 pub struct Runner {
-    logs: PathBuf,
-    /// The seed of randomized tests. It is fixed for the whole run, so that a retry makes the same choices.
+    pub logs: PathBuf,
+    /// The default seed of all randomized tests in this run.
     seed: String,
+    temporary_directory: PathBuf,
+    time_limit: Duration,
 }
 
 impl Runner {
-    pub fn new() -> Result<Self> {
+    pub fn new(time_limit: Duration) -> Result<Self> {
         let seed = std::env::var(SEED_VARIABLE).unwrap_or_else(|_| std::process::id().to_string());
-        let runner = Self { logs: workspace::empty_directory("test-logs")?, seed };
-        std::fs::write(runner.skip_log(), "")?;
-        Ok(runner)
+        let temporary_directory = temporary::directory();
+        println!("{SEED_VARIABLE}={seed} TMPDIR={}", temporary_directory.display());
+
+        Ok(Self { logs: workspace::empty_directory("test-logs")?, seed, temporary_directory, time_limit })
     }
 
-    /// Returns the path of the skip log. A test that cannot run on this machine appends its name, a tab and
-    /// the reason to it.
-    pub fn skip_log(&self) -> PathBuf {
-        self.logs.join("skipped.tsv")
-    }
+    /// Runs a test once, and prints its result.
+    pub fn run<'a>(&self, test: &'a Test) -> Result<Outcome<'a>> {
+        let log = self.logs.join(format!("{}.log", test.full_name));
+        let skip_log = log.with_extension("skipped");
 
-    pub fn run_all<'a>(&self, tests: &[&'a Test], jobs: usize) -> Result<Vec<Outcome<'a>>> {
-        let (sender, receiver) = mpsc::channel();
-        let mut pending = tests.iter().copied().enumerate();
-        let mut running = BTreeMap::new();
-        let mut outcomes = Vec::new();
-        std::thread::scope(|scope| {
-            while outcomes.len() < tests.len() {
-                for (index, test) in pending.by_ref().take(jobs - running.len()) {
-                    running.insert(index, test.full_name.as_str());
-                    let sender = sender.clone();
-                    scope.spawn(move || sender.send((index, self.run_one(test, "log"))).is_ok());
-                }
-                match receiver.recv_timeout(PROGRESS_INTERVAL) {
-                    Ok((index, outcome)) => {
-                        running.remove(&index);
-                        outcomes.push(outcome?);
-                    }
-                    Err(_) => {
-                        println!("still running: {}", Vec::from_iter(running.values().copied()).join(", "))
-                    }
-                }
-            }
-            Ok(outcomes)
-        })
-    }
-
-    pub fn retry(&self, test: &Test) -> Result<Verdict> {
-        Ok(self.run_one(test, "retry.log")?.verdict)
-    }
-
-    fn run_one<'a>(&self, test: &'a Test, log_extension: &str) -> Result<Outcome<'a>> {
-        // Use a file rather than a pipe, which a leaked child process would keep open.
-        let log = self.logs.join(format!("{}.{log_extension}", test.full_name));
-        let start = Instant::now();
-        let status = command(&test.executable)
-            .args(["--exact", &test.name])
+        // Without `--nocapture`, a test that is killed at its time limit would leave no output.
+        let mut command = supervisor::supervised(self.time_limit);
+        command
+            .args(command_prefix(test))
+            .arg(&test.executable)
+            .args(["--exact", &test.name, "--nocapture"])
             .current_dir(&test.directory)
+            .env("TMPDIR", &self.temporary_directory)
             .env(BUILT_VARIABLE, "1")
             .env(SEED_VARIABLE, &self.seed)
-            .env("COORDINATOOL_SKIP_LOG", self.skip_log())
-            .log_to(&log)?
-            .status()?;
-        let duration = start.elapsed();
+            .env(SKIP_LOG_VARIABLE, &skip_log)
+            .log_to(&log)?;
+        let (exit, times) = supervisor::run(&mut command)?;
 
         let output = workspace::read(log)?;
-        let verdict = if status.success() && output.contains(" 1 passed;") {
-            Verdict::Passed
-        } else if status.success() && output.contains(" 1 ignored;") {
-            Verdict::Ignored
-        } else if SAFETY_VIOLATION_MARKERS.iter().any(|marker| output.contains(marker)) {
-            Verdict::SafetyViolation
-        } else {
-            Verdict::Failed
-        };
-        let name = &test.full_name;
-        match verdict {
-            Verdict::Passed => println!("test {name} ... ok ({:.1} s)", duration.as_secs_f64()),
-            Verdict::Ignored => println!("test {name} ... ignored"),
-            _ => {
-                // Indent the output, so that tools that count failed tests match only the final report.
-                let output: String = output.lines().flat_map(|line| ["  | ", line, "\n"]).collect();
-                println!("Failure of {name} ({status}):\n{output}");
-            }
+        let skip_reason = if skip_log.exists() { Some(workspace::read(skip_log)?) } else { None };
+        let outcome = Outcome { test, verdict: verdict(exit, &output, skip_reason.as_deref()), times };
+        print_outcome(&outcome, &output);
+        Ok(outcome)
+    }
+}
+
+/// Returns the command that prepares the environment of a test, and then executes the test.
+fn command_prefix(test: &Test) -> &'static [&'static str] {
+    if test.load == Load::Computing {
+        return &["nice", "-n", "19"];
+    }
+    // Chromium drops its connections when another test adds a network interface, which only root can do.
+    if test.may_use_browser() && is_root() {
+        return &["unshare", "--net", "sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"];
+    }
+    &[]
+}
+
+fn verdict(exit: Exit, output: &str, skip_reason: Option<&str>) -> Verdict {
+    match exit {
+        Exit::Success => {}
+        Exit::Failure => return Verdict::Failed,
+        Exit::TimedOut => return Verdict::TimedOut,
+    }
+    if let Some(reason) = skip_reason {
+        return Verdict::Skipped { reason: reason.lines().next().unwrap_or_default().to_owned() };
+    }
+
+    // A test program also succeeds if it ran no test, or if the test ended the process early. On stable Rust,
+    // only its summary shows that. A test that executes itself again prints two, and the last one counts.
+    let summary = output.rsplit_once("test result: ok. ").map_or("", |(_, summary)| summary);
+    if summary.starts_with("1 passed;") {
+        Verdict::Passed
+    } else if summary.starts_with("0 passed; 0 failed; 1 ignored;") {
+        Verdict::Skipped { reason: "marked with #[ignore]".to_owned() }
+    } else {
+        Verdict::Failed
+    }
+}
+
+fn print_outcome(outcome: &Outcome, output: &str) {
+    let name = &outcome.test.full_name;
+    match &outcome.verdict {
+        Verdict::Passed => println!("test {name} ... ok ({:.1} s)", outcome.times.wall.as_secs_f64()),
+        Verdict::Skipped { reason } => println!("test {name} ... skipped: {reason}"),
+        Verdict::Failed | Verdict::TimedOut => {
+            // Indent the output, so that tools that count failed tests match only the final report.
+            let output: String = output.lines().flat_map(|line| ["  | ", line, "\n"]).collect();
+            println!("Failure of {name}:\n{output}");
         }
-        Ok(Outcome { test, verdict, duration })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PASSED: &str = "test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 7 filtered out";
+    const IGNORED: &str = "test result: ok. 0 passed; 0 failed; 1 ignored; 0 measured; 7 filtered out";
+    const NONE_RAN: &str = "test result: ok. 0 passed; 0 failed; 0 ignored; 0 measured; 8 filtered out";
+
+    #[test]
+    fn a_test_passes_only_if_all_of_it_ran() {
+        let skipped = |reason: &str| Verdict::Skipped { reason: reason.to_owned() };
+        let nested = format!("{PASSED}\n{NONE_RAN}");
+        let cases = [
+            (Exit::Success, PASSED, None, Verdict::Passed),
+            (Exit::Success, PASSED, Some("needs root\n"), skipped("needs root")),
+            (Exit::Success, IGNORED, None, skipped("marked with #[ignore]")),
+            (Exit::Success, NONE_RAN, None, Verdict::Failed),
+            (Exit::Success, "running 1 test", None, Verdict::Failed),
+            (Exit::Success, &nested, None, Verdict::Failed),
+            (Exit::Failure, PASSED, Some("needs root\n"), Verdict::Failed),
+            (Exit::TimedOut, PASSED, None, Verdict::TimedOut),
+        ];
+        for (exit, output, skip_reason, expected) in cases {
+            assert_eq!(verdict(exit, output, skip_reason), expected, "{exit:?}, {output}");
+        }
     }
 }

@@ -360,9 +360,19 @@ impl Drop for Cluster {
                 |Entry { host, what, serial, detail }| Record { host, what, resource: serial, code: detail };
             found.extend(site.violations().into_iter().map(record));
         }
-        if !found.is_empty() && !self.expect_double && !std::thread::panicking() {
-            self.directory.keep();
-            panic!("started twice: {found:?}; logs: {}", self.directory.path().display());
+
+        if found.is_empty() || self.expect_double {
+            return;
+        }
+        self.directory.keep();
+        let message = format!("started twice: {found:?}; logs: {}", self.directory.path().display());
+
+        // A lasting double mount first makes a wait time out. It is the cause of that failure, so report it too.
+        // A second panic would abort the process.
+        if std::thread::panicking() {
+            eprintln!("{message}");
+        } else {
+            panic!("{message}");
         }
     }
 }

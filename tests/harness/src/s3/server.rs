@@ -30,7 +30,7 @@ impl S3Server {
     /// is not installed, records the test as skipped and returns `None`.
     pub fn start(directory: &Path) -> Option<Self> {
         let Some(program) = find_minio() else {
-            crate::skip("s3_server", "minio is not installed");
+            crate::skip("minio is not installed");
             return None;
         };
         let (address, reservation) = reserve_address();

@@ -115,7 +115,6 @@ fn files_do_not_go_to_a_directory_that_another_user_controls() {
     symlink("../elsewhere", site.path("linked/d")).unwrap();
     assert!(site.run("undelete linked", 1).contains("linked/d exists and is not a directory"));
     assert!(!site.path("elsewhere/f").exists());
-    // Only root can create a directory for another user.
     if rustix::process::geteuid().is_root() {
         for name in &names[1..] {
             fs::create_dir(site.path(name)).unwrap();
@@ -123,6 +122,8 @@ fn files_do_not_go_to_a_directory_that_another_user_controls() {
             assert!(site.run(&format!("undelete --no-wait {name}/d/f"), 1).contains("belongs to 4242"));
             assert!(!site.path(name).join("d").exists());
         }
+    } else {
+        harness::skip("needs root, to create a directory for another user");
     }
     for name in names {
         site.run(&format!("undelete --no-wait {name} --to {name}.back"), 0);

@@ -1,0 +1,144 @@
+//! Decides which tests run at the same time.
+//!
+//! Tests with real processes have deadlines, such as heartbeats, and spend much of their time waiting. As many of
+//! them run as the processors can serve promptly. Tests that only compute have no deadlines. They run beside the
+//! others at the lowest priority, and so use the idle time.
+
+use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use super::catalog::Test;
+use super::runner::{Outcome, Runner};
+use crate::Result;
+
+const LIGHT_TESTS_PER_PROCESSOR: usize = 3;
+const JOBS_VARIABLE: &str = "COORDINATOOL_TEST_JOBS";
+/// If no test finishes for this long, the running tests are printed.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What a test asks of the processors.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Load {
+    /// It only computes.
+    Computing,
+    /// It runs processes that mostly wait for timers.
+    Light,
+    /// Its processes keep a processor busy.
+    Heavy,
+}
+
+/// Name prefixes of the integration tests that are not [`Load::Light`].
+const LOADS: &[(&str, Load)] = &[
+    ("client::command_tree::", Load::Computing),
+    ("docs::commands::", Load::Computing),
+    ("embedded::", Load::Computing),
+    ("fuzz::", Load::Computing),
+    ("lustre_sim::mdt_", Load::Computing),
+    ("page::false_alarms::", Load::Computing),
+    ("properties::", Load::Computing),
+    ("seeds::", Load::Computing),
+    ("page::accessibility::", Load::Heavy),
+    ("page::actions::", Load::Heavy),
+    ("page::configure::", Load::Heavy),
+    ("page::navigation::", Load::Heavy),
+    ("page::workflows::", Load::Heavy),
+    ("preload::stress::", Load::Heavy),
+    ("stress::", Load::Heavy),
+];
+
+impl Load {
+    pub fn of_integration_test(full_name: &str) -> Self {
+        let entry = LOADS.iter().find(|(prefix, _)| full_name.starts_with(prefix));
+        entry.map_or(Self::Light, |(_, load)| *load)
+    }
+
+    /// Returns how many tests with this load run at a time.
+    fn jobs(self) -> Result<usize> {
+        let processors = std::thread::available_parallelism()?.get();
+        if self != Self::Light {
+            return Ok(processors);
+        }
+
+        let Ok(text) = std::env::var(JOBS_VARIABLE) else {
+            return Ok(LIGHT_TESTS_PER_PROCESSOR * processors);
+        };
+        match text.parse() {
+            Ok(jobs @ 1..) => Ok(jobs),
+            _ => Err(format!("{JOBS_VARIABLE} must be a positive number, not `{text}`").into()),
+        }
+    }
+}
+
+/// The tests with one kind of load.
+struct Queue<'a> {
+    jobs: usize,
+    waiting: VecDeque<&'a Test>,
+    running: Vec<&'a Test>,
+}
+
+impl<'a> Queue<'a> {
+    fn new(load: Load, all_tests: &'a [Test]) -> Result<Self> {
+        let mut tests: Vec<&Test> = all_tests.iter().filter(|test| test.load == load).collect();
+
+        // Similar tests would all be busy at the same time, so mix them. The order is the same in every run.
+        tests.sort_by_cached_key(|test| hash(&test.full_name));
+        Ok(Self { jobs: load.jobs()?, waiting: tests.into(), running: Vec::new() })
+    }
+
+    fn start_next(&mut self) -> Option<&'a Test> {
+        if self.running.len() == self.jobs {
+            return None;
+        }
+
+        let test = self.waiting.pop_front()?;
+        self.running.push(test);
+        Some(test)
+    }
+
+    fn finish(&mut self, finished: &Test) {
+        self.running.retain(|test| !std::ptr::eq(*test, finished));
+    }
+}
+
+/// Runs each test once.
+pub fn run_all<'a>(runner: &Runner, tests: &'a [Test]) -> Result<Vec<Outcome<'a>>> {
+    let mut queues = [
+        Queue::new(Load::Heavy, tests)?,
+        Queue::new(Load::Light, tests)?,
+        Queue::new(Load::Computing, tests)?,
+    ];
+
+    let (sender, receiver) = mpsc::channel();
+    let mut outcomes = Vec::new();
+    std::thread::scope(|scope| {
+        while outcomes.len() < tests.len() {
+            for queue in &mut queues {
+                while let Some(test) = queue.start_next() {
+                    let sender = sender.clone();
+                    scope.spawn(move || sender.send(runner.run(test)).is_ok());
+                }
+            }
+
+            let Ok(outcome) = receiver.recv_timeout(PROGRESS_INTERVAL) else {
+                let running = queues.iter().flat_map(|queue| &queue.running);
+                let names: Vec<&str> = running.map(|test| test.full_name.as_str()).collect();
+                println!("still running: {}", names.join(", "));
+                continue;
+            };
+            let outcome = outcome?;
+            for queue in &mut queues {
+                queue.finish(outcome.test);
+            }
+            outcomes.push(outcome);
+        }
+        Ok(outcomes)
+    })
+}
+
+fn hash(text: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    text.hash(&mut hasher);
+    hasher.finish()
+}
