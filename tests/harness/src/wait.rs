@@ -2,6 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const USUAL_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+
 /// Returns the timeout for waits in tests. It is generous, because it only delays failing tests.
 /// `COORDINATOOL_TEST_PATIENCE` overrides it, in seconds.
 pub fn wait_limit() -> Duration {
@@ -12,16 +16,20 @@ pub fn wait_limit() -> Duration {
 /// Calls `probe` repeatedly until it returns a value. Returns `None` on timeout.
 pub fn poll<T>(wait_limit: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = Instant::now() + wait_limit;
-    let mut pause = Duration::from_millis(2);
+    let mut pause = FIRST_PAUSE;
     loop {
+        let probe_start = Instant::now();
         if let Some(found) = probe() {
             return Some(found);
         }
         if Instant::now() >= deadline {
             return None;
         }
-        std::thread::sleep(pause);
-        pause = (pause * 2).min(Duration::from_millis(50));
+
+        // A probe that starts a program or renders a page must leave the processors to the programs under test.
+        let pause_for_cost = (probe_start.elapsed() * 4).min(LONGEST_PAUSE);
+        std::thread::sleep(pause.max(pause_for_cost));
+        pause = (pause * 2).min(USUAL_PAUSE);
     }
 }
 

@@ -21,18 +21,31 @@ use tally::Tally;
 
 /// A new test bed is built after this many kills.
 const KILLS_PER_ROUND: usize = 30;
+const MAX_EXTRA_ROUNDS: usize = 2;
 
 fn kill_at_random(store: Store) -> Tally {
     let seed = harness::seed("COORDINATOOL_KILL_SEED");
     let kills: usize = std::env::var("COORDINATOOL_KILLS")
         .map_or(KILLS_PER_ROUND, |text| text.parse().expect("COORDINATOOL_KILLS is a number"));
+    let planned_rounds = kills.div_ceil(KILLS_PER_ROUND);
+
+    // Timing decides which request states a kill hits, so go on until the kills have hit all of them.
     let mut tally = Tally::default();
-    for round in 0..kills.div_ceil(KILLS_PER_ROUND) {
+    for round in 0..planned_rounds + MAX_EXTRA_ROUNDS {
+        let round_kills = if round < planned_rounds {
+            KILLS_PER_ROUND.min(kills - round * KILLS_PER_ROUND)
+        } else if tally.has_hit_all(store == Store::Redis) {
+            break;
+        } else {
+            KILLS_PER_ROUND
+        };
+
         let seed = seed + round as u64;
         println!("{store:?}: COORDINATOOL_KILL_SEED={seed}");
         log(&format!("{store:?}: seed {seed}"));
-        tally.add(&run::round(store, seed, KILLS_PER_ROUND.min(kills - round * KILLS_PER_ROUND)));
+        tally.add(&run::round(store, seed, round_kills));
     }
+
     println!("{store:?}\n{tally}");
     log(&format!("{store:?}, at least {kills} kills:\n{tally}"));
     assert!(tally.has_hit_all(store == Store::Redis), "the kills did not cover all request states: {tally}");

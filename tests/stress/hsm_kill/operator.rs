@@ -111,7 +111,7 @@ fn queue_some(
         // Check `hold` after connecting. A later kill closes this connection, so the message cannot reach the
         // next daemon.
         if keys.is_empty() || hold.load(Ordering::SeqCst) {
-            std::thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(Duration::from_millis(20));
             continue;
         }
         writer.end(&mut message);

@@ -19,6 +19,10 @@ const MAX_REQUESTS_PER_ACTION: usize = 3;
 const FILES_IN_USE: u32 = 60;
 /// The maximum time between two kills.
 const MAX_KILL_INTERVAL: Duration = Duration::from_millis(2500);
+/// How often the users check their files. With a shorter interval, the checks take more time than the requests.
+const STEP_INTERVAL: Duration = Duration::from_millis(20);
+/// The additional pause between steps that read the whole ledger.
+const LEDGER_INTERVAL: Duration = Duration::from_millis(100);
 /// The id of the mock C mover.
 const C_MOVER_ID: &str = "c_mover";
 
@@ -219,7 +223,7 @@ impl<'bed> Run<'bed> {
         if self.operator.is_held() && self.movers_are_back() {
             self.operator.hold(false);
         }
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(STEP_INTERVAL);
     }
 
     /// Returns whether all movers that are not down are connected to the daemon.
@@ -424,6 +428,7 @@ impl<'bed> Run<'bed> {
                 );
                 self.bed.fail(&text);
             }
+            std::thread::sleep(LEDGER_INTERVAL);
         }
         self.daemon.wait_known(0);
         if let Some(redis) = &self.redis {
@@ -437,7 +442,6 @@ impl<'bed> Run<'bed> {
         self.tally.strays = self.bed.lustre().strays().len();
         let violations = judge(&self.bed.lustre().ledger(), &self.marks, &mut self.tally);
         if !violations.is_empty() {
-            // The test runner never retries a failure that contains this marker.
             self.bed.fail(&format!("safety violation: {}", violations.join("\n")));
         }
         self.tally

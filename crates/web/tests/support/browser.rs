@@ -1,14 +1,20 @@
 //! Controls Chromium through the W3C WebDriver protocol.
 
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use harness::{Process, Programs, TestDirectory, Value, json};
 
 use super::page::{PASSWORD, WebUi};
-use super::{curl, logged, spawn, wait};
+use super::{logged, spawn, wait};
 
+/// Chromium without its user interface, which needs much less CPU time. Without it, the driver starts Chromium.
+const HEADLESS_SHELL: &str = "/usr/bin/chromium-headless-shell";
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
 const TAB: &str = "\u{e004}";
 const ENTER: &str = "\u{e007}";
 /// A JavaScript expression that finds the element for the XPath in the first argument.
@@ -28,6 +34,8 @@ pub enum Input {
 }
 
 pub struct Browser {
+    driver_address: String,
+    /// The path of the session at the driver.
     session: String,
     site: String,
     input: Input,
@@ -41,9 +49,11 @@ impl Browser {
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").env("TMPDIR", directory.path());
         let mut driver = spawn("chromedriver (package chromium-driver)", command, directory.path());
-        let session =
-            format!("http://127.0.0.1:{}/session", logged(&mut driver, "successfully on port ", "."));
-        let mut browser = Self { session, site: page.url.clone(), input, _driver: driver, directory };
+        let driver_address = format!("127.0.0.1:{}", logged(&mut driver, "successfully on port ", "."));
+        let session = "/session".to_owned();
+        let mut browser =
+            Self { driver_address, session, site: page.url.clone(), input, _driver: driver, directory };
+
         let mut arguments = vec![
             "--headless",
             "--disable-gpu",
@@ -54,22 +64,46 @@ impl Browser {
             "--window-size=1440,1000",
         ];
         arguments.extend(rustix::process::geteuid().is_root().then_some("--no-sandbox"));
-        let wanted = json!({"acceptInsecureCerts": true, "timeouts": {"script": 120_000}, "goog:chromeOptions": {"args": arguments}});
+        let mut options = json!({"args": arguments});
+        if Path::new(HEADLESS_SHELL).exists() {
+            options["binary"] = HEADLESS_SHELL.into();
+        }
+
+        let wanted = json!({
+            "acceptInsecureCerts": true,
+            "timeouts": {"script": SCRIPT_TIMEOUT.as_secs() * 1000},
+            "goog:chromeOptions": options,
+        });
         let id = browser.call("", json!({"capabilities": {"alwaysMatch": wanted}}))["sessionId"].take();
         browser.session += &format!("/{}", id.as_str().unwrap());
         browser
     }
 
     fn try_call(&self, path: &str, body: &Value) -> Result<Value, Value> {
-        // The body goes through a file, because axe-core is too large for a command-line argument.
-        let file = self.directory.join("request.json");
-        std::fs::write(&file, body.to_string()).unwrap();
-        let output = curl()
-            .args(["-d", &format!("@{}", file.display()), &format!("{}{path}", self.session)])
-            .output()
-            .unwrap();
-        let value = serde_json::from_slice::<Value>(&output.stdout).unwrap()["value"].take();
+        let value = self.request("POST", path, &body.to_string()).unwrap()["value"].take();
         if value["error"].is_null() { Ok(value) } else { Err(value["message"].clone()) }
+    }
+
+    /// Sends a request to the session. A test sends thousands, so starting curl for each would be too slow.
+    fn request(&self, method: &str, path: &str, body: &str) -> io::Result<Value> {
+        let mut stream = TcpStream::connect(&self.driver_address)?;
+        stream.set_read_timeout(Some(SCRIPT_TIMEOUT))?;
+        let request = format!(
+            "{method} {}{path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{body}",
+            self.session,
+            body.len()
+        );
+        stream.write_all(request.as_bytes())?;
+
+        // The headers end with an empty line. The body is one JSON object, which shows its own end.
+        let mut response = BufReader::new(stream);
+        for line in response.by_ref().lines() {
+            if line?.is_empty() {
+                break;
+            }
+        }
+        let value = serde_json::Deserializer::from_reader(response).into_iter().next();
+        Ok(value.ok_or(io::ErrorKind::UnexpectedEof)??)
     }
 
     pub fn call(&self, path: &str, body: Value) -> Value {
@@ -267,7 +301,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        let _ = curl().args(["-X", "DELETE", &self.session]).output();
+        let _ = self.request("DELETE", "", "");
         harness::kill_processes_of(self.directory.path());
     }
 }

@@ -99,7 +99,8 @@ impl Shape {
             ("fresh_time", "800ms"),
             ("proof_age", "1500ms"),
             ("agent_grace", "300ms"),
-            ("monitor_interval", "200ms"),
+            // Each monitor starts two processes, so this period decides the CPU time of most tests.
+            ("monitor_interval", "400ms"),
             // React to a single injected monitor failure.
             ("monitor", "{failures: 1}"),
             ("fence_monitor_interval", "0"),
