@@ -7,7 +7,7 @@
 case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# \?//;p}' "tests/${0##*/}"; exit ;; esac
 
 build() {
-	local missing=() options=() roles=$1
+	local missing=() options=() package roles=$1
 	shift
 	# shellcheck disable=SC2034 # Used by the script that sources this file.
 	programs=${CARGO_TARGET_DIR:-target}/debug
@@ -19,18 +19,29 @@ build() {
 		printf 'Missing: %s\n' "${missing[@]}" >&2
 		exit 1
 	fi
+
+	# If the tests have been built, their programs will do. Only their build includes the examples.
+	if [[ -e $programs/examples/demo-site ]]; then
+		xtask/run build
+		return
+	fi
+
 	while [[ $1 != -- ]]; do
 		options+=(-p "$1")
 		shift
 	done
 	shift
-	# Without a terminal, print only errors.
-	[[ -t 2 ]] || options+=(--quiet)
-	# rustc's allocator, jemalloc, is faster with huge pages.
-	MALLOC_CONF=thp:always,metadata_thp:always cargo build --no-default-features --features "$roles" -p coordinatool -p harness "${options[@]}" --lib "${@/#/--bin=}"
-}
+	(
+		# These settings make the first build fast. rustc's allocator, jemalloc, is faster with huge pages.
+		export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG-false} CARGO_INCREMENTAL=${CARGO_INCREMENTAL-0}
+		export CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false CARGO_PROFILE_DEV_PANIC=abort
+		export CARGO_PROFILE_DEV_CODEGEN_UNITS=2 CARGO_PROFILE_DEV_BUILD_OVERRIDE_CODEGEN_UNITS=1
+		export MALLOC_CONF=thp:always,metadata_thp:always
 
-# These settings make the first build fast. A demo needs neither debug information nor incremental builds.
-export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG-false} CARGO_INCREMENTAL=${CARGO_INCREMENTAL-0}
-export CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false CARGO_PROFILE_DEV_PANIC=abort
-export CARGO_PROFILE_DEV_CODEGEN_UNITS=2 CARGO_PROFILE_DEV_BUILD_OVERRIDE_CODEGEN_UNITS=1
+		# A demo moves little data, so it does not need the crates that Cargo.toml optimizes for the tests.
+		for package in coordinatool-hsm-protocol crc-fast crc32fast memchr ring; do
+			options+=(--config "profile.dev.package.$package.opt-level=0")
+		done
+		cargo build --no-default-features --features "$roles" -p coordinatool -p harness "${options[@]}" --lib "${@/#/--bin=}"
+	)
+}

@@ -11,5 +11,5 @@
 set -euo pipefail
 case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# \?//;p}' "$0"; exit ;; esac
 top=$(dirname "$0")/..
-cargo build --manifest-path "$top/Cargo.toml" --workspace --lib --bins --example demo-site
+"$top/xtask/run" build
 exec "${CARGO_TARGET_DIR:-$top/target}/debug/examples/demo-site" "$@"
