@@ -57,7 +57,11 @@ impl<'bed> ServiceManager<'bed> {
 
     /// Starts a daemon with the stored descriptors, and waits until it is ready.
     fn start(&mut self) -> Process {
-        let mut process = self.spawn();
+        let process = self.spawn();
+        self.wait_ready(process)
+    }
+
+    fn wait_ready(&mut self, mut process: Process) -> Process {
         let mut ready = false;
         self.bed.wait_for("the daemon is ready", || {
             ready |= self.message().is_some_and(|text| text.lines().any(|line| line == "READY=1"));
@@ -236,7 +240,11 @@ fn check_mismatched_registration_is_replaced(bed: &Testbed) {
     for (name, _) in &mut manager.store {
         *name = name.replace("coordinatool.1.", "coordinatool.9.");
     }
-    let daemon = manager.start();
+
+    // A slow service manager still has its copy of the old socket when the daemon binds the port.
+    let daemon = manager.spawn();
+    bed.wait("the daemon finds the port busy", || daemon.log().contains("Address already in use"));
+    let daemon = manager.wait_ready(daemon);
     bed.wait("the daemon has registered again", || bed.lustre().agents() == bed.mdts());
     assert!(daemon.log().contains("closing unexpected file descriptor"), "{}", daemon.log());
     manager.stop(daemon);

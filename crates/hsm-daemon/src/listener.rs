@@ -124,7 +124,28 @@ pub fn adopt_or_bind(
         others.push(listener);
     }
     others.into_iter().for_each(|other| inherited.put_back(other.into()));
-    found.map_or_else(|| bind(host, port, log_label), Ok)
+
+    match found {
+        Some(listener) => Ok(listener),
+        None if inherited.has_closed_a_socket() => bind_when_released(host, port, log_label),
+        None => bind(host, port, log_label),
+    }
+}
+
+/// Like [`bind`], but first gives the service manager time to close its copy of the previous socket.
+fn bind_when_released(host: &str, port: &str, log_label: &str) -> io::Result<std::net::TcpListener> {
+    const TIME_LIMIT: Duration = Duration::from_secs(10);
+    const INTERVAL: Duration = Duration::from_millis(100);
+
+    let deadline = Instant::now() + TIME_LIMIT;
+    loop {
+        match bind(host, port, log_label) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
+                std::thread::sleep(INTERVAL);
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Closes the inherited listening sockets that were not reused.
