@@ -81,7 +81,11 @@ fn a_full_etcd_raises_an_alert_and_stops_no_resource() {
     let site = site.start();
     let Site { cluster, etcd } = &site;
     let fill = || etcd.ctl(&["put", "other", &"x".repeat(100_000)]);
-    (0..16).for_each(|_| drop(fill().unwrap()));
+
+    // The space that a write takes depends on when etcd commits it, so measure the database.
+    while etcd.database_bytes() < 1_600_000 {
+        fill().unwrap();
+    }
     cluster.wait("an alert reports that half of the quota is used", |status| {
         status.has_alert("cluster", "of its quota")
     });

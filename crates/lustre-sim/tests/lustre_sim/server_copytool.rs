@@ -491,12 +491,15 @@ fn a_full_pipe_blocks_only_its_writer() {
         let fds = [root.as_fd(), end];
         lustre_sim::protocol::call_vec(path, lustreapi_sys::ioctl::HSM_CT_START, 0, &body, &fds).unwrap().0
     };
-    assert_eq!(register(lustreapi_sys::abi::LK_FLG_DATANR, write.as_fd()), 0);
-    drop(write);
+
+    // Register last, so that all requests form one list. A shorter list would fit into the pipe and be lost with it.
     let files: Vec<_> = (0..100).map(|i| sim.file(&format!("f{i}"), b"data")).collect();
     for file in &files {
         sim.request(HUA_ARCHIVE, file, b"").unwrap();
     }
+    assert_eq!(register(lustreapi_sys::abi::LK_FLG_DATANR, write.as_fd()), 0);
+    drop(write);
+
     while !sim.client.status().unwrap().clients[0].pipe_full {
         std::thread::yield_now();
     }

@@ -116,6 +116,13 @@ impl Etcd {
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
+    /// Returns the size of the first member's database.
+    pub fn database_bytes(&self) -> u64 {
+        let text = self.ctl(&["endpoint", "status", "-w", "json"]).expect("cannot read etcd's status");
+        let status: Value = serde_json::from_str(&text).expect("etcd's status is not JSON");
+        status[0]["Status"]["dbSize"].as_u64().expect("etcd's status has no size")
+    }
+
     /// Returns the process of the current etcd leader.
     pub fn leader(&mut self) -> &mut Process {
         let found = poll(wait_limit(), || {
