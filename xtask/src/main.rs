@@ -37,7 +37,7 @@ Usage: cargo xtask COMMAND
 
   test [OPTIONS] [FILTER...] Build and run the tests whose PROGRAM::MODULE::NAME contains a filter
       --test PROGRAM,...     Build and run only these integration test programs
-      --time-limit SECONDS   Fail a test that runs longer than this (default: 300)
+      --time-limit SECONDS   Fail a test that runs longer than this (default: 600)
       --no-run               Only build
       --list                 Print the selected tests
 

@@ -2,6 +2,7 @@
 
 mod axe;
 mod catalog;
+mod congestion;
 mod report;
 mod runner;
 mod s3_server;
@@ -44,7 +45,7 @@ const REQUIREMENTS: &[Requirement] = &[
 ];
 
 /// Several times as long as the slowest test takes on a busy machine.
-const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(300);
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(600);
 
 pub fn run(mut args: Args) -> Result {
     let programs = args.list("--test")?;

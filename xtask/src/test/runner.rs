@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::catalog::Test;
-use super::schedule::Load;
 use super::temporary;
 use crate::process::{BUILT_VARIABLE, CommandExt, is_root};
 use crate::supervisor::{self, Exit, Times};
@@ -77,9 +76,6 @@ impl Runner {
 
 /// Returns the command that prepares the environment of a test, and then executes the test.
 fn command_prefix(test: &Test) -> &'static [&'static str] {
-    if test.load == Load::Computing {
-        return &["nice", "-n", "19"];
-    }
     // Chromium drops its connections when another test adds a network interface, which only root can do.
     if test.may_use_browser() && is_root() {
         return &["unshare", "--net", "sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"];

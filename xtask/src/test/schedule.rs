@@ -1,15 +1,15 @@
 //! Decides which tests run at the same time.
 //!
-//! Tests with real processes have deadlines, such as heartbeats, and spend much of their time waiting. As many of
-//! them run as the processors can serve promptly. Tests that only compute have no deadlines. They run beside the
-//! others at the lowest priority, and so use the idle time.
+//! Most tests with real processes spend their time waiting, so many of them run at once, beside a few tests that
+//! keep the processors busy. Fewer tests run while the machine is overloaded.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::catalog::Test;
+use super::congestion::{Congestion, SAMPLE_INTERVAL};
 use super::runner::{Outcome, Runner};
 use crate::Result;
 
@@ -54,9 +54,8 @@ impl Load {
         entry.map_or(Self::Light, |(_, load)| *load)
     }
 
-    /// Returns how many tests with this load run at a time.
-    fn jobs(self) -> Result<usize> {
-        let processors = std::thread::available_parallelism()?.get();
+    /// Returns the most tests with this load that run at a time.
+    fn jobs(self, processors: usize) -> Result<usize> {
         if self != Self::Light {
             return Ok(processors);
         }
@@ -79,16 +78,17 @@ struct Queue<'a> {
 }
 
 impl<'a> Queue<'a> {
-    fn new(load: Load, all_tests: &'a [Test]) -> Result<Self> {
+    fn new(load: Load, all_tests: &'a [Test], processors: usize) -> Result<Self> {
         let mut tests: Vec<&Test> = all_tests.iter().filter(|test| test.load == load).collect();
 
         // Similar tests would all be busy at the same time, so mix them. The order is the same in every run.
         tests.sort_by_cached_key(|test| hash(&test.full_name));
-        Ok(Self { jobs: load.jobs()?, waiting: tests.into(), running: Vec::new() })
+        Ok(Self { jobs: load.jobs(processors)?, waiting: tests.into(), running: Vec::new() })
     }
 
-    fn start_next(&mut self) -> Option<&'a Test> {
-        if self.running.len() == self.jobs {
+    fn start_next(&mut self, congestion: &Congestion) -> Option<&'a Test> {
+        let jobs = if congestion.is_overloaded() { 1 } else { self.jobs };
+        if self.running.len() >= jobs {
             return None;
         }
 
@@ -104,37 +104,46 @@ impl<'a> Queue<'a> {
 
 /// Runs each test once.
 pub fn run_all<'a>(runner: &Runner, tests: &'a [Test]) -> Result<Vec<Outcome<'a>>> {
-    let mut queues = [
-        Queue::new(Load::Heavy, tests)?,
-        Queue::new(Load::Light, tests)?,
-        Queue::new(Load::Computing, tests)?,
-    ];
+    let processors = std::thread::available_parallelism()?.get();
+    let mut congestion = Congestion::new(processors);
+    let mut queues = Vec::new();
+    for load in [Load::Heavy, Load::Light, Load::Computing] {
+        queues.push(Queue::new(load, tests, processors)?);
+    }
 
     let (sender, receiver) = mpsc::channel();
     let mut outcomes = Vec::new();
+    let mut last_output = Instant::now();
     std::thread::scope(|scope| {
         while outcomes.len() < tests.len() {
+            congestion.update()?;
             for queue in &mut queues {
-                while let Some(test) = queue.start_next() {
+                while let Some(test) = queue.start_next(&congestion) {
                     let sender = sender.clone();
                     scope.spawn(move || sender.send(runner.run(test)).is_ok());
                 }
             }
 
-            let Ok(outcome) = receiver.recv_timeout(PROGRESS_INTERVAL) else {
-                let running = queues.iter().flat_map(|queue| &queue.running);
-                let names: Vec<&str> = running.map(|test| test.full_name.as_str()).collect();
-                println!("still running: {}", names.join(", "));
-                continue;
-            };
-            let outcome = outcome?;
-            for queue in &mut queues {
-                queue.finish(outcome.test);
+            if let Ok(outcome) = receiver.recv_timeout(SAMPLE_INTERVAL) {
+                let outcome = outcome?;
+                for queue in &mut queues {
+                    queue.finish(outcome.test);
+                }
+                outcomes.push(outcome);
+                last_output = Instant::now();
+            } else if last_output.elapsed() > PROGRESS_INTERVAL {
+                print_running(&queues);
+                last_output = Instant::now();
             }
-            outcomes.push(outcome);
         }
         Ok(outcomes)
     })
+}
+
+fn print_running(queues: &[Queue]) {
+    let running = queues.iter().flat_map(|queue| &queue.running);
+    let names: Vec<&str> = running.map(|test| test.full_name.as_str()).collect();
+    println!("still running: {}", names.join(", "));
 }
 
 fn hash(text: &str) -> u64 {
