@@ -35,7 +35,7 @@ impl Args {
         let Some(text) = self.value(name)? else { return Ok(None) };
         match text.parse::<NonZeroU32>() {
             Ok(seconds) => Ok(Some(Duration::from_secs(seconds.get().into()))),
-            Err(error) => Err(format!("invalid value `{text}` for {name}: {error}").into()),
+            Err(_) => Err(format!("{name} must be a positive number of seconds, not `{text}`").into()),
         }
     }
 

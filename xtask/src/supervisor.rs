@@ -3,6 +3,7 @@
 //! Tests start daemons that leave their process group and clear their environment. The only reliable way to find
 //! them all is to be their *subreaper* (prctl(2)), so each job gets a supervisor process: `xtask supervise`.
 
+use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -19,6 +20,7 @@ pub const COMMAND: &str = "supervise";
 const TIMED_OUT: u8 = 124;
 /// A process that waits in the kernel may not die. It must not block the whole run.
 const KILL_TIME_LIMIT: Duration = Duration::from_secs(10);
+const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const KILL_INTERVAL: Duration = Duration::from_millis(5);
 /// The unit of the times in /proc/PID/stat (USER_HZ).
 const CLOCK_TICK: Duration = Duration::from_millis(10);
@@ -49,6 +51,9 @@ pub fn supervised(time_limit: Duration) -> Command {
     // This path stays valid when a build replaces the file of the running xtask.
     let mut supervisor = command("/proc/self/exe");
     supervisor.arg(COMMAND).arg(time_limit.as_secs().to_string());
+
+    // Ctrl-C must not reach the supervisor. It notices that its parent is gone, and then kills the job.
+    supervisor.process_group(0);
     supervisor
 }
 
@@ -78,28 +83,39 @@ pub fn supervise(mut arguments: impl Iterator<Item = String>) -> Result<ExitCode
     };
     let time_limit = Duration::from_secs(seconds.parse()?);
 
+    let parent = process::getppid();
     process::set_child_subreaper(Some(process::getpid()))?;
     let job = Command::new(&program).args(arguments).spawn();
     let job = job.map_err(|error| format!("cannot run {program}: {error}"))?;
     let job_status = reap_children(Pid::from_child(&job));
 
-    let exit_code = match job_status.recv_timeout(time_limit) {
-        Ok(status) if status.exit_status() == Some(0) => ExitCode::SUCCESS,
-        Ok(status) => {
-            if let Some(signal) = status.terminating_signal() {
-                eprintln!("{program} was killed by signal {signal}");
-            }
-            ExitCode::FAILURE
+    let deadline = Instant::now() + time_limit;
+    let exit_code = loop {
+        if let Ok(status) = job_status.recv_timeout(PARENT_CHECK_INTERVAL) {
+            break exit_code_for(&program, status);
         }
-        Err(_) => {
+        if process::getppid() != parent {
+            break ExitCode::FAILURE;
+        }
+        if Instant::now() > deadline {
             eprintln!("\nThe time limit of {seconds} s has expired. These processes were running:");
             print_process_tree(process::getpid(), 1);
-            ExitCode::from(TIMED_OUT)
+            break ExitCode::from(TIMED_OUT);
         }
     };
 
     kill_descendants(&job_status)?;
     Ok(exit_code)
+}
+
+/// Prints why a job has failed, and returns the exit code of its supervisor.
+fn exit_code_for(program: &str, status: WaitStatus) -> ExitCode {
+    match (status.exit_status(), status.terminating_signal()) {
+        (Some(0), _) => return ExitCode::SUCCESS,
+        (Some(code), _) => eprintln!("{program} exited with code {code}"),
+        (None, signal) => eprintln!("{program} was killed by signal {}", signal.unwrap_or_default()),
+    }
+    ExitCode::FAILURE
 }
 
 /// Reaps children in a thread, and sends the status of `job`. The channel closes when no child is left.

@@ -61,10 +61,12 @@ pub fn run(mut args: Args) -> Result {
         return Ok(());
     }
 
-    tests.retain(|test| filters.is_empty() || filters.iter().any(|filter| test.full_name.contains(filter)));
-    if tests.is_empty() {
-        return Err("no test matches the filters; see `cargo xtask test --list`".into());
+    for filter in &filters {
+        if !tests.iter().any(|test| test.full_name.contains(filter)) {
+            return Err(format!("no test matches `{filter}`; see `cargo xtask test --list`").into());
+        }
     }
+    tests.retain(|test| filters.is_empty() || filters.iter().any(|filter| test.full_name.contains(filter)));
     if list_only {
         for test in &tests {
             println!("{}", test.full_name);
@@ -80,7 +82,7 @@ pub fn run(mut args: Args) -> Result {
     let run_all = programs.is_empty() && filters.is_empty();
     let doc_tests = if run_all { cargo("test --quiet --workspace --doc").run() } else { Ok(()) };
 
-    let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
+    let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true" || value == "1");
     let skips = if is_ci { Skips::Forbidden } else { Skips::Allowed };
     report::print_times(&outcomes, &runner.logs.join("times.tsv"))?;
     report::conclude(&outcomes, skips).and(doc_tests)

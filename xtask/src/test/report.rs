@@ -58,6 +58,7 @@ pub fn conclude(outcomes: &[Outcome], skips: Skips) -> Result {
             Verdict::Passed => {}
             Verdict::Skipped { reason } => println!("test {name} ... skipped: {reason}"),
             Verdict::Failed => println!("test {name} ... FAILED"),
+            Verdict::EndedEarly => println!("test {name} ... FAILED: its process ended before the test did"),
             Verdict::TimedOut => println!("test {name} ... FAILED: timed out"),
         }
         totals.add(&outcome.verdict);
@@ -80,7 +81,7 @@ impl Totals {
         match verdict {
             Verdict::Passed => self.passed += 1,
             Verdict::Skipped { .. } => self.skipped += 1,
-            Verdict::Failed | Verdict::TimedOut => self.failed += 1,
+            Verdict::Failed | Verdict::EndedEarly | Verdict::TimedOut => self.failed += 1,
         }
     }
 

@@ -12,6 +12,7 @@ use crate::{Result, workspace};
 const SEED_VARIABLE: &str = "COORDINATOOL_TEST_SEED";
 /// Names the file to which `harness::skip` appends its reason.
 const SKIP_LOG_VARIABLE: &str = "COORDINATOOL_SKIP_LOG";
+const SUMMARY_START: &str = "test result: ";
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Verdict {
@@ -21,6 +22,8 @@ pub enum Verdict {
         reason: String,
     },
     Failed,
+    /// The process succeeded, but the test did not run to its end.
+    EndedEarly,
     TimedOut,
 }
 
@@ -89,19 +92,22 @@ fn verdict(exit: Exit, output: &str, skip_reason: Option<&str>) -> Verdict {
         Exit::Failure => return Verdict::Failed,
         Exit::TimedOut => return Verdict::TimedOut,
     }
-    if let Some(reason) = skip_reason {
-        return Verdict::Skipped { reason: reason.lines().next().unwrap_or_default().to_owned() };
-    }
 
     // A test program also succeeds if it ran no test, or if the test ended the process early. On stable Rust,
     // only its summary shows that. A test that executes itself again prints two, and the last one counts.
-    let summary = output.rsplit_once("test result: ok. ").map_or("", |(_, summary)| summary);
-    if summary.starts_with("1 passed;") {
-        Verdict::Passed
-    } else if summary.starts_with("0 passed; 0 failed; 1 ignored;") {
-        Verdict::Skipped { reason: "marked with #[ignore]".to_owned() }
-    } else {
-        Verdict::Failed
+    let has_all_summaries =
+        output.matches("running 1 test\n").count() == output.matches(SUMMARY_START).count();
+    let summary = output.rsplit_once(SUMMARY_START).map_or("", |(_, summary)| summary);
+    if summary.starts_with("ok. 0 passed; 0 failed; 1 ignored;") {
+        return Verdict::Skipped { reason: "marked with #[ignore]".to_owned() };
+    }
+    if !has_all_summaries || !summary.starts_with("ok. 1 passed;") {
+        return Verdict::EndedEarly;
+    }
+
+    match skip_reason {
+        Some(reasons) => Verdict::Skipped { reason: reasons.trim_end().replace('\n', "; ") },
+        None => Verdict::Passed,
     }
 }
 
@@ -110,7 +116,7 @@ fn print_outcome(outcome: &Outcome, output: &str) {
     match &outcome.verdict {
         Verdict::Passed => println!("test {name} ... ok ({:.1} s)", outcome.times.wall.as_secs_f64()),
         Verdict::Skipped { reason } => println!("test {name} ... skipped: {reason}"),
-        Verdict::Failed | Verdict::TimedOut => {
+        Verdict::Failed | Verdict::EndedEarly | Verdict::TimedOut => {
             // Indent the output, so that tools that count failed tests match only the final report.
             let output: String = output.lines().flat_map(|line| ["  | ", line, "\n"]).collect();
             println!("Failure of {name}:\n{output}");
@@ -122,21 +128,24 @@ fn print_outcome(outcome: &Outcome, output: &str) {
 mod tests {
     use super::*;
 
-    const PASSED: &str = "test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 7 filtered out";
-    const IGNORED: &str = "test result: ok. 0 passed; 0 failed; 1 ignored; 0 measured; 7 filtered out";
+    const PASSED: &str =
+        "running 1 test\ntest result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 7 filtered out";
+    const IGNORED: &str =
+        "running 1 test\ntest result: ok. 0 passed; 0 failed; 1 ignored; 0 measured; 7 filtered out";
     const NONE_RAN: &str = "test result: ok. 0 passed; 0 failed; 0 ignored; 0 measured; 8 filtered out";
 
     #[test]
     fn a_test_passes_only_if_all_of_it_ran() {
         let skipped = |reason: &str| Verdict::Skipped { reason: reason.to_owned() };
-        let nested = format!("{PASSED}\n{NONE_RAN}");
+        let only_inner_process_ended = format!("running 1 test\n{PASSED}");
         let cases = [
             (Exit::Success, PASSED, None, Verdict::Passed),
             (Exit::Success, PASSED, Some("needs root\n"), skipped("needs root")),
             (Exit::Success, IGNORED, None, skipped("marked with #[ignore]")),
-            (Exit::Success, NONE_RAN, None, Verdict::Failed),
-            (Exit::Success, "running 1 test", None, Verdict::Failed),
-            (Exit::Success, &nested, None, Verdict::Failed),
+            (Exit::Success, NONE_RAN, None, Verdict::EndedEarly),
+            (Exit::Success, "running 1 test\n", None, Verdict::EndedEarly),
+            (Exit::Success, "running 1 test\n", Some("needs root\n"), Verdict::EndedEarly),
+            (Exit::Success, &only_inner_process_ended, None, Verdict::EndedEarly),
             (Exit::Failure, PASSED, Some("needs root\n"), Verdict::Failed),
             (Exit::TimedOut, PASSED, None, Verdict::TimedOut),
         ];
