@@ -224,6 +224,7 @@ impl World {
                 boot: state.connection_boot,
                 cancel_acked: false,
                 cannot_cancel: false,
+                cancel_received: false,
                 steps,
                 volatile: None,
                 data_version: 0,
@@ -453,8 +454,7 @@ impl World {
         self.note(format_args!("mover{mover}: completed {} with status {status}", attempt.item.key()));
         // The daemon draws no conclusion about the archive from a cancelled request, even if the copytool
         // continued with it.
-        let is_cancelled = attempt.cancel_acked || attempt.cannot_cancel;
-        self.archive_ended(mover, &attempt.item, if is_cancelled { ECANCELED } else { status });
+        self.archive_ended(mover, &attempt.item, if attempt.cancel_received { ECANCELED } else { status });
         let key = attempt.item.key();
         let dfid = attempt.item.dfid;
         if self.end_is_lost(mover) {
@@ -494,6 +494,10 @@ impl World {
     fn cancel(&mut self, mover: usize, item: ActionItem) -> Result<(), String> {
         self.excuse_if_cancelled(item.key());
         let state = &mut self.movers[mover];
+        for attempt in state.attempts.values_mut().filter(|a| a.item.key() == item.key()) {
+            attempt.cancel_received = true;
+        }
+
         let errno = match state.plan.cancels {
             OnCancel::Ignore => return Ok(()),
             OnCancel::Acknowledge => ECANCELED,

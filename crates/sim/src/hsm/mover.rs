@@ -49,6 +49,8 @@ pub struct Attempt {
     /// Whether the mover reported that it cannot cancel the request. The MDT and a restarted daemon both
     /// treat that report as the completion of the request.
     pub cannot_cancel: bool,
+    /// Whether the mover received a cancel for the request, even if the copytool ignored it.
+    pub cancel_received: bool,
     /// Number of remaining copy steps.
     pub steps: u64,
     /// The volatile file that a restore writes to.
