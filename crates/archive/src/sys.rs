@@ -4,18 +4,33 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 
-use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl, fstatfs};
+use rustix::fs::{OFlags, SeekFrom, fcntl_getfl, fcntl_setfl, fstatfs, seek};
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
 pub const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// `EXT4_SUPER_MAGIC` and `XFS_SUPER_MAGIC` of linux/magic.h.
 const LOCAL_DISK_MAGICS: [u32; 2] = [0xef53, 0x5846_5342];
+/// `LL_SUPER_MAGIC` of lustre_user.h.
+const LUSTRE_MAGIC: u32 = 0x0bd0_0bd0;
 
 /// Returns whether direct I/O is known to be fast, and `syncfs` to be as strong as `fsync`. FUSE, for
 /// example, does not pass `syncfs` to its server.
 pub fn is_on_local_disk(file: &File) -> bool {
     fstatfs(file).is_ok_and(|stat| LOCAL_DISK_MAGICS.contains(&(stat.f_type as u32)))
+}
+
+pub fn is_on_lustre(file: &File) -> bool {
+    fstatfs(file).is_ok_and(|stat| stat.f_type as u32 == LUSTRE_MAGIC)
+}
+
+/// Returns the first offset from `offset` on that the file system does not report as a hole.
+pub fn seek_data(file: &File, offset: u64) -> rustix::io::Result<u64> {
+    #[cfg(test)]
+    if crate::tests::offline::hides_data_at(offset) {
+        return Err(rustix::io::Errno::NXIO);
+    }
+    seek(file, SeekFrom::Data(offset))
 }
 
 pub fn set_direct_io(file: &File, enabled: bool) -> io::Result<()> {

@@ -19,7 +19,7 @@ pub(crate) const DEFAULT_STREAMS: usize = 8;
 const ALIGNMENT: usize = 4096;
 /// Shorter runs of zeros are written, because skipping them would fragment the file.
 const ZERO_BLOCK_BYTES: usize = 64 << 10;
-const MIN_DIRECT_IO_BYTES: u64 = 8 << 20;
+const MIN_DIRECT_WRITE_BYTES: u64 = 8 << 20;
 /// Overlaps write-back with copying, and shortens the final sync, which cannot be cancelled.
 const FLUSH_INTERVAL_BYTES: u64 = 256 << 20;
 
@@ -32,7 +32,7 @@ pub fn checksum(file: &File, size: u64, control: &Control) -> Result<Checksum> {
         streams: DEFAULT_STREAMS,
         read_error: &lustre_read_error,
     };
-    source.for_each_chunk(control, &|_, _| Ok(()))
+    Ok(source.for_each_chunk(Holes::Skip, control, &|_, _| Ok(()))?.checksum)
 }
 
 pub(crate) fn lustre_read_error(error: io::Error) -> Error {
@@ -40,6 +40,10 @@ pub(crate) fn lustre_read_error(error: io::Error) -> Error {
         io::ErrorKind::UnexpectedEof => Error::Changed,
         _ => Error::lustre("read the Lustre file", error),
     }
+}
+
+fn lustre_write_error(error: io::Error) -> Error {
+    Error::lustre("write the Lustre file", error)
 }
 
 /// Writes `data` into a hole of `file`, but skips blocks of zeros. The caller sets the file's length.
@@ -68,22 +72,77 @@ pub(crate) struct Source<'a> {
     pub read_error: ErrorMapper<'a>,
 }
 
+/// How to read the ranges that the file system reports as holes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Holes {
+    Skip,
+    Read,
+}
+
+/// The result of one pass over a file.
+#[derive(Debug, Clone, Copy)]
+struct Pass {
+    /// Skipped ranges count as zeros.
+    checksum: Checksum,
+    skipped_bytes: u64,
+}
+
 impl Source<'_> {
-    /// Copies the file to the empty file `target`. The caller sets its final length and syncs it.
+    /// Copies a Lustre file to the empty file `target`. The caller sets its final length and syncs it.
     pub fn copy_to(
         &self,
         target: &File,
         write_error: ErrorMapper<'_>,
         control: &Control,
     ) -> Result<Checksum> {
-        let is_large = self.size >= MIN_DIRECT_IO_BYTES;
+        Ok(self.write_to(target, Holes::Skip, write_error, control)?.checksum)
+    }
+
+    /// Reads a copy in an archive, and writes it to the empty Lustre file `target` if there is one.
+    ///
+    /// A file system in front of a tape library can report data that is offline as a hole. The holes of a
+    /// copy therefore count as zeros only if the result has the `recorded` checksum.
+    pub fn read_copy(
+        &self,
+        recorded: Option<Checksum>,
+        target: Option<&File>,
+        control: &Control,
+    ) -> Result<Checksum> {
+        if let Some(recorded) = recorded {
+            let pass = self.read_copy_once(Holes::Skip, target, control)?;
+            if pass.checksum == recorded || pass.skipped_bytes == 0 {
+                return Ok(pass.checksum);
+            }
+            if let Some(target) = target {
+                target.set_len(0).map_err(lustre_write_error)?;
+            }
+        }
+        Ok(self.read_copy_once(Holes::Read, target, control)?.checksum)
+    }
+
+    fn read_copy_once(&self, holes: Holes, target: Option<&File>, control: &Control) -> Result<Pass> {
+        match target {
+            Some(target) => self.write_to(target, holes, &lustre_write_error, control),
+            None => self.for_each_chunk(holes, control, &|_, data| control.advance(data.len() as u64)),
+        }
+    }
+
+    fn write_to(
+        &self,
+        target: &File,
+        holes: Holes,
+        write_error: ErrorMapper<'_>,
+        control: &Control,
+    ) -> Result<Pass> {
+        let is_large = self.size >= MIN_DIRECT_WRITE_BYTES;
         let direct = is_large && sys::is_on_local_disk(target) && sys::set_direct_io(target, true).is_ok();
         if direct {
             // Direct writes that extend a file run one at a time.
             target.set_len(self.size).map_err(write_error)?;
         }
+
         let written = AtomicU64::new(0);
-        let result = self.for_each_chunk(control, &|offset, data| {
+        let result = self.for_each_chunk(holes, control, &|offset, data| {
             let length = data.len() as u64;
             control.advance(length)?;
             match write_sparse(target, offset, data) {
@@ -94,64 +153,135 @@ impl Source<'_> {
                 result => result,
             }
             .map_err(write_error)?;
+
             let unflushed = written.fetch_add(length, Ordering::Relaxed) % FLUSH_INTERVAL_BYTES + length;
             if !direct && unflushed >= FLUSH_INTERVAL_BYTES {
                 target.sync_data().map_err(write_error)?;
             }
             Ok(())
         });
+
         if direct {
             sys::set_direct_io(target, false).map_err(write_error)?;
         }
         result
     }
 
-    /// Passes all data to `consume`, in any order and from several threads. Each thread reads, hashes and
+    /// Passes the data to `consume`, in any order and from several threads. Each thread reads, hashes and
     /// consumes a chunk while it is in the processor's cache.
-    pub fn for_each_chunk(&self, control: &Control, consume: Consumer<'_>) -> Result<Checksum> {
+    fn for_each_chunk(&self, holes: Holes, control: &Control, consume: Consumer<'_>) -> Result<Pass> {
         let max_chunk_bytes = self.chunk_bytes.min(control.memory_bytes() / 4) as u64;
         let chunk_bytes = max_chunk_bytes.min(self.size).max(1).next_multiple_of(ALIGNMENT as u64);
-        let page_bytes = if self.size >= MIN_DIRECT_IO_BYTES { sys::HUGE_PAGE_BYTES } else { ALIGNMENT };
+        let page_bytes = if self.size >= MIN_DIRECT_WRITE_BYTES { sys::HUGE_PAGE_BYTES } else { ALIGNMENT };
         let buffer_bytes = (chunk_bytes as usize).next_multiple_of(page_bytes);
-        let chunks = Mutex::new(Chunks::new(self.file, self.size, chunk_bytes).map_err(self.read_error)?);
+
+        let chunks = Chunks::new(self.file, self.size, chunk_bytes, holes).map_err(self.read_error)?;
+        let chunks = Mutex::new(chunks);
+        let reader = if self.size > chunk_bytes && sys::is_on_lustre(self.file) {
+            Reader::direct(self.file)
+        } else {
+            Reader::buffered(self.file)
+        };
+
         let hasher = RangeHasher::new(self.size);
-        let failure = OnceLock::new();
-        let process = |range: Range<u64>, buffer: &mut [u8]| {
+        let read_bytes = AtomicU64::new(0);
+        let streams = (self.size / chunk_bytes).min(self.streams as u64);
+        in_parallel(&chunks, streams, buffer_bytes, control, &|range, buffer| {
             control.check()?;
-            let data = &mut buffer[..(range.end - range.start) as usize];
-            self.file.read_exact_at(data, range.start).map_err(self.read_error)?;
+            let data = reader.read(&range, buffer).map_err(self.read_error)?;
+            read_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
             hasher.add(range.start, data);
             consume(range.start, data)
+        })?;
+        Ok(Pass { checksum: hasher.finish(), skipped_bytes: self.size - read_bytes.into_inner() })
+    }
+}
+
+/// Processes a range of a file with the help of a buffer.
+type Processor<'a> = &'a (dyn Fn(Range<u64>, &mut [u8]) -> Result<()> + Sync);
+
+/// Processes all chunks in up to `streams` threads, each with its own buffer. Stops at the first error.
+fn in_parallel(
+    chunks: &Mutex<Chunks<'_>>,
+    streams: u64,
+    buffer_bytes: usize,
+    control: &Control,
+    process: Processor<'_>,
+) -> Result<()> {
+    let failure = OnceLock::new();
+    let run_stream = |_memory: Reservation, before_chunk: &mut dyn FnMut()| {
+        let Ok(mut buffer) = sys::Buffer::new(buffer_bytes) else {
+            let message = format!("cannot allocate {buffer_bytes} bytes");
+            failure.get_or_init(|| Error::other(Errno::NOMEM, message));
+            return;
         };
-        let run_stream = |_memory: Reservation, before_chunk: &mut dyn FnMut()| {
-            let Ok(mut buffer) = sys::Buffer::new(buffer_bytes) else {
-                failure.get_or_init(|| {
-                    Error::other(Errno::NOMEM, format!("cannot allocate {buffer_bytes} bytes"))
-                });
-                return;
-            };
-            while failure.get().is_none() {
-                let Some(range) = chunks.lock().next() else { break };
-                before_chunk();
-                if let Err(error) = process(range, buffer.as_mut_slice()) {
-                    failure.get_or_init(|| error);
-                }
+        while failure.get().is_none() {
+            let Some(range) = chunks.lock().next() else { break };
+            before_chunk();
+            if let Err(error) = process(range, buffer.as_mut_slice()) {
+                failure.get_or_init(|| error);
             }
-        };
-        let memory = control.reserve(buffer_bytes)?;
-        let mut wanted_streams = (self.size / chunk_bytes).min(self.streams as u64);
-        thread::scope(|scope| {
-            // Other requests can free memory at any time, so try to add streams before every chunk.
-            run_stream(memory, &mut || {
-                while wanted_streams > 1
-                    && let Some(memory) = control.try_reserve(buffer_bytes)
-                    && thread::Builder::new().spawn_scoped(scope, || run_stream(memory, &mut || ())).is_ok()
-                {
-                    wanted_streams -= 1;
-                }
-            });
+        }
+    };
+
+    let memory = control.reserve(buffer_bytes)?;
+    let mut started_streams = 1;
+    thread::scope(|scope| {
+        // Other requests can free memory at any time, so try to add streams before every chunk.
+        run_stream(memory, &mut || {
+            while started_streams < streams
+                && let Some(memory) = control.try_reserve(buffer_bytes)
+                && thread::Builder::new().spawn_scoped(scope, || run_stream(memory, &mut || ())).is_ok()
+            {
+                started_streams += 1;
+            }
         });
-        failure.into_inner().map_or_else(|| Ok(hasher.finish()), Err)
+    });
+    failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// Reads the chunks of one file, from any number of threads.
+struct Reader<'a> {
+    file: &'a File,
+    is_direct: bool,
+}
+
+impl<'a> Reader<'a> {
+    fn buffered(file: &'a File) -> Self {
+        Self { file, is_direct: false }
+    }
+
+    /// Bypasses the page cache if the file system allows it, until the reader is dropped.
+    ///
+    /// Lustre has one read-ahead window per descriptor (`ll_ras_enter` in llite/rw.c). Threads that share a
+    /// descriptor move each other's window, and then fetch single pages. A direct read is one RPC.
+    fn direct(file: &'a File) -> Self {
+        Self { file, is_direct: sys::set_direct_io(file, true).is_ok() }
+    }
+
+    /// Returns the data of `range`. The length of `buffer` must be a multiple of [`ALIGNMENT`].
+    fn read<'b>(&self, range: &Range<u64>, buffer: &'b mut [u8]) -> io::Result<&'b [u8]> {
+        let length = (range.end - range.start) as usize;
+        if self.is_direct {
+            // A direct read needs an aligned length, even at the end of the file.
+            match self.file.read_at(&mut buffer[..length.next_multiple_of(ALIGNMENT)], range.start) {
+                Ok(count) if count >= length => return Ok(&buffer[..length]),
+                // The pages may be larger than `ALIGNMENT`. A buffered read also reports a real error.
+                Ok(_) | Err(_) => sys::set_direct_io(self.file, false)?,
+            }
+        }
+
+        self.file.read_exact_at(&mut buffer[..length], range.start)?;
+        Ok(&buffer[..length])
+    }
+}
+
+impl Drop for Reader<'_> {
+    fn drop(&mut self) {
+        if self.is_direct {
+            // Clearing the flag fails only for an invalid descriptor.
+            let _ = sys::set_direct_io(self.file, false);
+        }
     }
 }
 
@@ -165,9 +295,11 @@ struct Chunks<'a> {
 }
 
 impl<'a> Chunks<'a> {
-    fn new(file: &'a File, size: u64, chunk_bytes: u64) -> io::Result<Self> {
+    fn new(file: &'a File, size: u64, chunk_bytes: u64, holes: Holes) -> io::Result<Self> {
         // Searching for holes costs round trips, so skip it for small and for fully allocated files.
-        let is_dense = size <= ZERO_BLOCK_BYTES as u64 || file.metadata()?.blocks() >= size.div_ceil(512);
+        let is_dense = holes == Holes::Read
+            || size <= ZERO_BLOCK_BYTES as u64
+            || file.metadata()?.blocks() >= size.div_ceil(512);
         Ok(Self { file, size, chunk_bytes, data: 0..if is_dense { size } else { 0 } })
     }
 
@@ -175,7 +307,7 @@ impl<'a> Chunks<'a> {
     /// flushed all clients, and OSTs on ZFS sync before they report a hole (`osd_lseek`, LU-14217).
     fn extent_from(&self, offset: u64) -> Range<u64> {
         let alignment = ALIGNMENT as u64;
-        match seek(self.file, SeekFrom::Data(offset)) {
+        match sys::seek_data(self.file, offset) {
             Ok(start) => {
                 let end = seek(self.file, SeekFrom::Hole(start)).ok().filter(|end| *end > start.max(offset));
                 let end = end.map_or(self.size, |end| end.next_multiple_of(alignment).min(self.size));
@@ -201,5 +333,37 @@ impl Iterator for Chunks<'_> {
         let start = self.data.start;
         self.data.start = (start + 1).next_multiple_of(self.chunk_bytes).min(self.data.end);
         Some(start..self.data.start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{OFlags, fcntl_getfl};
+
+    use super::*;
+
+    #[test]
+    fn direct_reads_return_unaligned_ranges_and_leave_the_descriptor_unchanged() {
+        let content: Vec<u8> = (0..3 * ALIGNMENT + 17).map(|index| (index % 251) as u8).collect();
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(&content, 0).unwrap();
+        let is_direct = || fcntl_getfl(&file).unwrap().contains(OFlags::DIRECT);
+        let mut buffer = sys::Buffer::new(2 * ALIGNMENT).unwrap();
+        let mut read = |reader: &Reader<'_>, range: Range<usize>| {
+            let data = reader.read(&(range.start as u64..range.end as u64), buffer.as_mut_slice())?;
+            assert_eq!(data, &content[range]);
+            io::Result::Ok(())
+        };
+
+        let reader = Reader::direct(&file);
+        read(&reader, 2 * ALIGNMENT..content.len()).unwrap();
+        read(&reader, 0..2 * ALIGNMENT).unwrap();
+        assert_eq!(is_direct(), reader.is_direct, "the end of the file must not end direct I/O");
+        drop(reader);
+        assert!(!is_direct());
+
+        read(&Reader::direct(&file), 1..100).unwrap();
+        let beyond_the_end = read(&Reader::direct(&file), 3 * ALIGNMENT..4 * ALIGNMENT);
+        assert_eq!(beyond_the_end.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     }
 }

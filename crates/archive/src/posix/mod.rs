@@ -330,13 +330,9 @@ impl Destination for Posix {
         };
         // Only the owner and root may use O_NOATIME.
         let file = open(libc::O_NOATIME).or_else(|_| open(0)).map_err(failed)?;
-        let source = self.source(&file, copy.attributes.size, &failed);
-        let checksum = match target {
-            Some(target) => {
-                source.copy_to(target, &|error| Error::lustre("write the Lustre file", error), control)
-            }
-            None => source.for_each_chunk(control, &|_, data| control.advance(data.len() as u64)),
-        }?;
+        let recorded = copy.version.map(|version| version.checksum);
+        let checksum =
+            self.source(&file, copy.attributes.size, &failed).read_copy(recorded, target, control)?;
         // The search for holes cannot tell a truncated end from a hole.
         if file.metadata().map_err(failed)?.len() < copy.attributes.size {
             return Err(failed(io::ErrorKind::UnexpectedEof.into()));

@@ -1,6 +1,7 @@
 //! Tests of archives in temporary directories.
 
 mod limits;
+pub mod offline;
 mod one_copy;
 pub mod power_loss;
 mod two_copies;
