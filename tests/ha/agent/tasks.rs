@@ -379,6 +379,10 @@ fn a_real_device_is_known_under_another_name() {
     // Simulate another server on which a process keeps the blank device in the page cache.
     let mut open = fs::File::open(&second.0).unwrap();
     std::io::copy(&mut open, &mut std::io::sink()).unwrap();
+    // A page that is in use, here by a pipe, survives the usual ways to drop a cache.
+    let (_reader, writer) = std::io::pipe().unwrap();
+    rustix::pipe::splice(&open, Some(&mut 0), &writer, None, 32 << 10, rustix::pipe::SpliceFlags::empty())
+        .unwrap();
     server.apply(Change::Format(wanted.clone()));
     assert_eq!(
         server.examine(&Format { device: on(&second), ..wanted.clone() }),

@@ -40,8 +40,11 @@ async fn inspect(paths: &TaskPaths, wanted: &Format) -> Result<(Content, Option<
     }
     REQUIRED_PROGRAMS.iter().try_for_each(|name| root.program(name).map(drop))?;
     let intent = format_intents::load(&paths.state, &wanted.device.serial)?;
-    let (signature, is_empty) = signature::inspect(root, path).await?;
     let in_use = devices.in_use(block);
+    let (signature, is_empty) = match in_use {
+        Some(_) => signature::inspect(root, path).await?,
+        None => signature::inspect_afresh(root, path).await?,
+    };
     let has_unknown_data = signature.is_none() && !is_empty;
     let may_be_ours = signature.is_some() && intent.is_some() && in_use.is_none();
     let has_mountdata = may_be_ours && has_mountdata(root, path).await?;

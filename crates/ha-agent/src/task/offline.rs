@@ -34,7 +34,7 @@ pub(super) async fn work(
     if let Some(how) = devices.in_use(devices.find(device)?) {
         return Err(format!("{path} is in use: {how}").into());
     }
-    match signature::inspect(root, path).await?.0 {
+    match signature::inspect_afresh(root, path).await?.0 {
         Some(found) if is_label_of(&found.label, label) => {}
         Some(found) => return Err(format!("{path} contains {found}, not the target {label}").into()),
         None => {

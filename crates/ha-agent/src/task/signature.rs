@@ -8,8 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use coordinatool_ha_model::file_system::device::Signature;
-use coordinatool_system::block::text;
-use rustix::fs::{Advice, fadvise};
+use coordinatool_system::block::{drop_cache, text};
 
 use super::capture;
 use crate::root::Root;
@@ -47,6 +46,15 @@ pub(super) async fn inspect(root: &Root, path: &str) -> Result<(Option<Signature
     // Linux keeps stale partition devices after another server has overwritten the whole disk.
     let is_stale = !is_in_table && is_partition(root, path);
     Ok((found.or_else(|| is_stale.then(|| unlabelled(STALE_PARTITION))), is_empty))
+}
+
+/// Like [`inspect`], before a change to a device that is not in use on this host. Neither the result nor the program
+/// that runs next can see what the device held before another server wrote to it.
+pub(super) async fn inspect_afresh(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
+    File::open(root.path(path))
+        .and_then(|device| drop_cache(&device))
+        .map_err(|error| format!("cannot read {path}: {error}"))?;
+    inspect(root, path).await
 }
 
 /// Returns whether the device is a partition created by the kernel or by `kpartx`.
@@ -93,9 +101,7 @@ fn unescape(text: &str) -> String {
 /// byte, as on a new disk.
 fn read_ends(path: &Path) -> io::Result<bool> {
     let mut device = File::open(path)?;
-    // While any process has the device open, Linux keeps its cached pages, even if another server has written
-    // to it.
-    fadvise(&device, 0, None, Advice::DontNeed)?;
+    drop_cache(&device)?;
     let size = device.seek(SeekFrom::End(0))?;
     let length = size.min(SIGNATURE_AREA_BYTES);
     let mut bytes = vec![0; length as usize];
