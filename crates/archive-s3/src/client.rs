@@ -196,6 +196,15 @@ impl Client {
         })
     }
 
+    /// Like [`Self::head`], for an object that may not exist.
+    pub fn head_if_found(&self, key: &str) -> Result<Option<Object>> {
+        self.call(Retry::Briefly, "look up", key, async |session| {
+            let options = object_store::GetOptions { head: true, ..Default::default() };
+            let found = if_found(session.store.get_opts(&self.settings.path(key), options).await)?;
+            Ok(found.map(|found| Object { size: found.meta.size, headers: found.attributes, content: None }))
+        })
+    }
+
     pub fn content(&self, key: &str) -> Result<Option<Vec<u8>>> {
         Ok(self.get(key)?.and_then(|object| object.content))
     }

@@ -2,20 +2,21 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::sync::Arc;
+use std::ops::RangeBounds;
 use std::time::{Duration, Instant};
 
 use coordinatool_archive::{
-    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, Generation, NewCopy, Result, Stored,
+    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation, NewCopy, Purpose,
+    Result, Trashed, Version,
 };
 use parking_lot::Mutex;
 
 use crate::client::{Client, Listed, Object, Retry};
 use crate::download::Download;
-use crate::keys::{self, COPIES, Key, MARKER};
+use crate::keys::{self, COPIES, Key, MARKER, OWNER};
 use crate::metadata::{self, LAYOUT};
 use crate::settings::Settings;
-use crate::{multipart, upload};
+use crate::{multipart, trash, upload};
 
 /// The format covers the keys, the metadata and the records of uploads.
 const MARKER_CONTENT: &str = "coordinatool S3 archive, format 1";
@@ -27,7 +28,7 @@ const MAX_PREFETCHED_BYTES: u64 = 32 << 10;
 
 pub struct S3 {
     name: String,
-    client: Arc<Client>,
+    client: Client,
     probed_at: Mutex<Option<Instant>>,
     /// The error of the latest lookup, if the server was unavailable.
     outage: Mutex<Option<Error>>,
@@ -43,7 +44,7 @@ impl S3 {
             .map_err(|error| format!("invalid S3 destination: {error}"))?;
         Ok(Self {
             name: settings.location("").trim_end_matches('/').to_owned(),
-            client: Arc::new(Client::new(settings)?),
+            client: Client::new(settings)?,
             probed_at: Mutex::default(),
             outage: Mutex::default(),
             outage_lookup: Mutex::default(),
@@ -51,26 +52,70 @@ impl S3 {
         })
     }
 
-    /// Lists the objects of a file. During an outage only one caller at a time waits for the server, so that
-    /// restores from the other destination are not delayed.
-    fn look_up(&self, fid: Fid) -> Result<Vec<Listed>> {
+    /// During an outage only one caller at a time waits for the server, so that restores from the other
+    /// destination are not delayed.
+    fn unless_down<T>(&self, request: impl FnOnce() -> Result<T>) -> Result<T> {
         let outage = self.outage.lock().clone();
         let _turn = outage.map(|error| self.outage_lookup.try_lock().ok_or(error)).transpose()?;
-        let objects = objects_of(&self.client, fid);
-        *self.outage.lock() =
-            objects.as_ref().err().filter(|error| matches!(error, Error::Unavailable(_))).cloned();
-        let objects = objects?;
+
+        let result = request();
+        *self.outage.lock() = match &result {
+            Err(error @ Error::Unavailable(_)) => Some(error.clone()),
+            _ => None,
+        };
+        result
+    }
+
+    /// Returns the keys and sizes of a file's copies outside the trash, the oldest first.
+    fn copies_of(&self, fid: Fid) -> Result<Vec<(Key, u64)>> {
+        let objects = self.unless_down(|| objects_of(&self.client, fid))?;
         let probed_at = *self.probed_at.lock();
         if probed_at.is_none_or(|time| objects.is_empty() && time.elapsed() > PROBE_VALIDITY) {
             self.probe(Adopt::Never)?;
         }
-        Ok(objects)
+        if objects.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let trashed = trash::entries_of(&self.client, fid)?;
+        let copies = objects.iter().filter_map(|object| Some((Key::parse(&object.key)?, object.size)));
+        Ok(copies.filter(|(key, _)| trashed.iter().all(|entry| entry.key != *key)).collect())
     }
 
-    /// Returns the key and the size of the current copy.
-    fn newest(&self, fid: Fid) -> Result<Option<(Key, u64)>> {
-        self.prefetched.lock().retain(|(key, _)| key.fid != fid);
-        Ok(self.look_up(fid)?.iter().rev().find_map(|object| Some((Key::parse(&object.key)?, object.size))))
+    /// Moves the copies of a file whose generations are in `generations` to the trash. Returns whether there was one.
+    fn move_to_trash(&self, fid: Fid, generations: impl RangeBounds<Generation>) -> Result<bool> {
+        let mut found = false;
+        for (key, _) in self.copies_of(fid)? {
+            if generations.contains(&key.generation) {
+                trash::add(&self.client, key)?;
+                found = true;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Describes an object with one request. `size` is its expected length.
+    fn fetch(&self, key: Key, size: u64, purpose: Purpose) -> Result<Option<CopyInfo>> {
+        let name = key.to_string();
+        let object = if purpose == Purpose::Read && size <= MAX_PREFETCHED_BYTES {
+            match self.client.get(&name) {
+                Err(error @ Error::Unavailable(_)) => return Err(error),
+                // An object in cold storage cannot be read, but its version is still needed to judge the other copy.
+                Err(_) => self.client.head_if_found(&name)?,
+                Ok(object) => object,
+            }
+        } else {
+            self.client.head_if_found(&name)?
+        };
+        let Some(object) = object else { return Ok(None) };
+
+        let copy = self.describe(key, &object);
+        if purpose == Purpose::Read {
+            let mut prefetched = self.prefetched.lock();
+            prefetched.push_front((key, object));
+            prefetched.truncate(MAX_PREFETCHED_OBJECTS);
+        }
+        Ok(Some(copy))
     }
 
     fn describe(&self, key: Key, object: &Object) -> CopyInfo {
@@ -86,6 +131,16 @@ impl S3 {
         })
     }
 
+    /// Deletes a copy with its side objects, and then its entry in the trash.
+    fn delete_objects(&self, key: Key) -> Result<()> {
+        for object in objects_of(&self.client, key.fid)? {
+            if Key::owner_of(&object.key) == Some(key) {
+                self.client.delete(&object.key)?;
+            }
+        }
+        trash::remove(&self.client, key)
+    }
+
     fn take_prefetched(&self, key: Key) -> Option<Object> {
         let mut prefetched = self.prefetched.lock();
         let index = prefetched.iter().position(|(other, _)| *other == key)?;
@@ -93,15 +148,26 @@ impl S3 {
     }
 
     fn list_fids(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
-        let mut fids = Vec::new();
         // `z` sorts after the name of every copy.
-        let mut objects = self.client.list(COPIES, after.map(|fid| keys::directory(fid) + "z"));
+        let start = after.map(|fid| keys::directory(fid) + "z");
+        let mut objects = self.client.list(COPIES, start.clone());
+        let mut trash = trash::entries_after(&self.client, start);
+        let mut next_trashed = trash.next().transpose()?;
+
+        let mut fids = Vec::new();
         while fids.len() < limit
             && let Some(object) = objects.next()
         {
-            let fid = Key::parse(&object?.key).map(|key| key.fid);
-            if fid != fids.last().copied().or(after) {
-                fids.extend(fid);
+            let name = object?.key;
+            let Some(key) = Key::parse(&name) else { continue };
+
+            // Both listings have the same order.
+            while next_trashed.as_ref().is_some_and(|entry| entry.key.to_string() < name) {
+                next_trashed = trash.next().transpose()?;
+            }
+            let is_trashed = next_trashed.as_ref().is_some_and(|entry| entry.key == key);
+            if !is_trashed && Some(key.fid) != fids.last().copied().or(after) {
+                fids.push(key.fid);
             }
         }
         Ok(fids)
@@ -134,27 +200,58 @@ impl Destination for S3 {
         Ok(())
     }
 
-    fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<Box<dyn Stored>> {
-        let key = upload::store(&self.client, new, control)?;
-        Ok(Box::new(NewObject { client: Arc::clone(&self.client), key, is_first: new.previous.is_none() }))
+    fn owner(&self) -> Result<Option<FileSystemId>> {
+        let Some(content) = self.client.content(OWNER)? else { return Ok(None) };
+        match String::from_utf8_lossy(content.trim_ascii()).parse() {
+            Ok(owner) => Ok(Some(owner)),
+            Err(error) => Err(Error::Unavailable(format!("{} is damaged: {error}", self.owner_location()))),
+        }
+    }
+
+    fn set_owner(&self, owner: FileSystemId) -> Result<()> {
+        self.client.put(Retry::Briefly, OWNER, format!("{owner}\n").as_bytes())
+    }
+
+    fn owner_location(&self) -> String {
+        self.client.settings.location(OWNER)
+    }
+
+    fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {
+        upload::store(&self.client, new, control)?;
+        if new.metadata.is_first_archive() {
+            return Ok(());
+        }
+
+        // Copies that are older than the reference are in the trash already, or belong to an earlier file with this FID.
+        let oldest = new.metadata.reference.map_or(Generation(0), |reference| reference.generation);
+        self.move_to_trash(new.fid, oldest..new.generation).map(drop)
     }
 
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
-        let Some((key, _)) = self.newest(fid)? else { return Ok(None) };
-        Ok(Some(self.describe(key, &self.client.head(&key.to_string())?)))
+        self.find(fid, None, Purpose::Inspect)
     }
 
-    fn stat_before_read(&self, fid: Fid) -> Result<Option<CopyInfo>> {
-        let Some((key, size)) = self.newest(fid)? else { return Ok(None) };
-        let name = key.to_string();
-        // An object in cold storage cannot be read, but its version is still needed to judge the other copy.
-        let whole = if size <= MAX_PREFETCHED_BYTES { self.client.get(&name).ok().flatten() } else { None };
-        let object = whole.map_or_else(|| self.client.head(&name), Ok)?;
-        let copy = self.describe(key, &object);
-        let mut prefetched = self.prefetched.lock();
-        prefetched.push_front((key, object));
-        prefetched.truncate(MAX_PREFETCHED_OBJECTS);
-        Ok(Some(copy))
+    fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
+        self.prefetched.lock().retain(|(key, _)| key.fid != fid);
+        if let Some(Version { generation, checksum, size, .. }) = reference
+            && let Some(copy) =
+                self.unless_down(|| self.fetch(Key::new(fid, generation, checksum), size, purpose))?
+        {
+            return Ok(Some(copy));
+        }
+
+        // A mover without references has written the copy, or it has another generation than in the other destination.
+        let copies = self.copies_of(fid)?;
+        let is_referenced = |key: &Key| reference.is_some_and(|reference| reference.checksum == key.checksum);
+        let referenced = copies.iter().rfind(|(key, _)| is_referenced(key));
+        let Some(&(key, size)) = referenced.or(copies.last()) else { return Ok(None) };
+        match self.fetch(key, size, purpose)? {
+            None => Err(Error::Unavailable(format!(
+                "{} is listed, but cannot be found",
+                self.client.settings.location(&key.to_string())
+            ))),
+            copy => Ok(copy),
+        }
     }
 
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
@@ -185,9 +282,7 @@ impl Destination for S3 {
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {
-        let objects = self.look_up(fid)?;
-        delete_copies(&self.client, &objects, |_| true)?;
-        Ok(objects.iter().any(|object| Key::parse(&object.key).is_some()))
+        self.move_to_trash(fid, ..)
     }
 
     fn list(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
@@ -195,45 +290,50 @@ impl Destination for S3 {
         self.list_fids(after, limit)
     }
 
-    fn rebind(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()> {
+    fn duplicate(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()> {
         let source = self.key_of(copy)?;
-        if source.fid == new {
-            return Ok(());
-        }
-        let replaced = self.newest(new)?.map(|(key, _)| key.generation);
-        // Keep the generation if possible, because it orders this copy against the other destination's.
-        let lowest = Generation(replaced.map_or(0, |generation| generation.0.saturating_add(1)));
-        let key = Key::new(new, source.generation.max(lowest), source.checksum);
+        self.remove(new)?;
+
+        // The generation stays, because it orders this copy against the other destination's.
+        let key = Key::new(new, source.generation, source.checksum);
         upload::duplicate(&self.client, source, key, control)?;
-        Box::new(NewObject { client: Arc::clone(&self.client), key, is_first: replaced.is_none() })
-            .confirm()?;
-        self.remove(source.fid).map(drop)
+        // The same key is in the trash if this call is repeated, or undoes an earlier rebind.
+        trash::remove(&self.client, key)
+    }
+
+    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
+        let mut last_fid = None;
+        for entry in trash::entries_after(&self.client, None) {
+            let fid = entry?.key.fid;
+            if last_fid.replace(fid) != Some(fid) {
+                visit(fid)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {
+        let mut copies = Vec::new();
+        for entry in trash::entries_of(&self.client, fid)? {
+            match self.fetch(entry.key, 0, Purpose::Inspect)? {
+                Some(copy) => copies.push(Trashed { copy, since: entry.since }),
+                // Its deletion was interrupted. A failure only leaves that to the next caller.
+                None => drop(self.delete_objects(entry.key)),
+            }
+        }
+        Ok(copies)
+    }
+
+    fn reinstate(&self, trashed: &Trashed) -> Result<()> {
+        trash::remove(&self.client, self.key_of(&trashed.copy)?)
+    }
+
+    fn delete(&self, trashed: &Trashed) -> Result<()> {
+        self.delete_objects(self.key_of(&trashed.copy)?)
     }
 
     fn clean(&self, min_age: Duration) -> Result<u64> {
         multipart::abort_abandoned(&self.client, min_age)
-    }
-}
-
-struct NewObject {
-    client: Arc<Client>,
-    key: Key,
-    is_first: bool,
-}
-
-impl Stored for NewObject {
-    fn confirm(self: Box<Self>) -> Result<()> {
-        if self.is_first {
-            return Ok(());
-        }
-        let objects = objects_of(&self.client, self.key.fid)?;
-        // If the copy is gone, the file was removed from the archive, and any other copy is a later one.
-        let exists = objects.iter().any(|object| Key::parse(&object.key) == Some(self.key));
-        delete_copies(&self.client, &objects, |key| exists && key.generation < self.key.generation)
-    }
-
-    fn roll_back(self: Box<Self>) -> Result<()> {
-        delete_copies(&self.client, &objects_of(&self.client, self.key.fid)?, |key| key == self.key)
     }
 }
 
@@ -242,12 +342,4 @@ fn objects_of(client: &Client, fid: Fid) -> Result<Vec<Listed>> {
     let mut objects = client.list(&keys::directory(fid), None).collect::<Result<Vec<_>>>()?;
     objects.sort_by(|one, other| one.key.cmp(&other.key));
     Ok(objects)
-}
-
-/// Deletes the selected copies with their side objects. Objects that the mover did not write are kept.
-fn delete_copies(client: &Client, objects: &[Listed], select: impl Fn(Key) -> bool) -> Result<()> {
-    objects
-        .iter()
-        .filter(|object| Key::owner_of(&object.key).is_some_and(&select))
-        .try_for_each(|object| client.delete(&object.key))
 }

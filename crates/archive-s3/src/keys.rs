@@ -7,6 +7,10 @@ use coordinatool_archive::{Checksum, Fid, Generation};
 
 /// Distinguishes an archive from a mistyped prefix or a recreated bucket.
 pub(crate) const MARKER: &str = "coordinatool-archive";
+/// Holds the id of the Lustre file system.
+pub(crate) const OWNER: &str = "coordinatool-file-system-id";
+/// The start of the entries of the trash. The key of the copy follows.
+pub(crate) const TRASH: &str = "trash/";
 /// The start of all keys of copies.
 pub(crate) const COPIES: &str = "0x";
 /// The start of the records of unfinished uploads. The key of the copy follows.
@@ -20,13 +24,13 @@ pub struct Key {
     pub fid: Fid,
     pub generation: Generation,
     pub checksum: Checksum,
-    /// Keeps two movers that choose the same generation from overwriting or deleting each other's object.
+    /// Zero in new keys, so that a file's reference gives the whole key. Movers without references choose it at random.
     nonce: u32,
 }
 
 impl Key {
     pub(crate) fn new(fid: Fid, generation: Generation, checksum: Checksum) -> Self {
-        Self { fid, generation, checksum, nonce: random() }
+        Self { fid, generation, checksum, nonce: 0 }
     }
 
     pub fn parse(text: &str) -> Option<Self> {

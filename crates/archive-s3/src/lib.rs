@@ -2,7 +2,7 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | operations | `destination`, `upload`, `multipart`, `download`, `parts` |
+//! | operations | `destination`, `upload`, `multipart`, `download`, `parts`, `trash` |
 //! | formats | [`settings`], [`credentials`], [`keys`], `metadata`, `failure` |
 //! | requests | `client` (retries), `session` (timeouts), `transport` (connections) |
 //!
@@ -21,6 +21,7 @@ mod parts;
 mod session;
 pub mod settings;
 mod transport;
+mod trash;
 mod upload;
 
 pub use destination::S3;

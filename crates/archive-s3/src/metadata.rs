@@ -73,7 +73,14 @@ pub fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyI
         checksum: key.checksum,
         mtime: attributes.mtime,
     };
-    CopyInfo { fid: key.fid, location, attributes, version: Some(version), retimed: false }
+    CopyInfo {
+        fid: key.fid,
+        location,
+        attributes,
+        version: Some(version),
+        retimed: false,
+        copied_reference: None,
+    }
 }
 
 pub fn inline_layout(headers: &Headers) -> Option<Vec<u8>> {

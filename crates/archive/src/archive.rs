@@ -1,17 +1,28 @@
 //! The operations on one archive id, over its one or two destinations.
 
 use std::fs::File;
-use std::sync::OnceLock;
-use std::time::SystemTime;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use crate::selection::{Candidate, select};
+use parking_lot::Mutex;
+
+use crate::error::overall_error;
+use crate::owner::{Claim, Ownership};
+use crate::restore::Located;
+use crate::selection::{self, select};
+use crate::trash::{Emptied, Trash};
 use crate::{
-    Adopt, Checksum, Control, CopyInfo, Destination, Error, Expected, Fid, Generation, Metadata, NewCopy,
-    Result, Stamp, Stored,
+    Adopt, Control, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, Generation, Metadata,
+    NewCopy, Purpose, Result, Version, rebind,
 };
 
 pub struct Archive {
     destinations: Vec<Box<dyn Destination>>,
+    /// In the order of the destinations.
+    ownership: [Ownership; 2],
+    files: Arc<dyn FileSystem>,
+    /// When a destination is full, all running requests notice it. One of them empties the trash.
+    making_room: Mutex<()>,
 }
 
 /// How thoroughly [`Archive::verify`] checks a copy.
@@ -31,8 +42,17 @@ pub struct Finding {
 
 impl Archive {
     /// Restores prefer `first`.
-    pub fn new(first: Box<dyn Destination>, second: Option<Box<dyn Destination>>) -> Self {
-        Self { destinations: [first].into_iter().chain(second).collect() }
+    pub fn new(
+        first: Box<dyn Destination>,
+        second: Option<Box<dyn Destination>>,
+        files: Arc<dyn FileSystem>,
+    ) -> Self {
+        Self {
+            destinations: [first].into_iter().chain(second).collect(),
+            ownership: Default::default(),
+            files,
+            making_room: Mutex::default(),
+        }
     }
 
     pub fn destinations(&self) -> &[Box<dyn Destination>] {
@@ -41,15 +61,33 @@ impl Archive {
 
     /// Probes every destination, and returns the first error.
     pub fn probe(&self, adopt: Adopt) -> Result<()> {
-        let results: Vec<_> = self.destinations.iter().map(|destination| destination.probe(adopt)).collect();
+        let results: Vec<_> = self.indexes().map(|index| self.probe_destination(index, adopt)).collect();
         results.into_iter().collect()
     }
 
-    /// Makes a durable copy of `file` the current one in every destination.
+    /// Checks that a destination is available, and that it belongs to the file system.
+    pub fn probe_destination(&self, index: usize, adopt: Adopt) -> Result<()> {
+        let destination = &*self.destinations[index];
+        destination.probe(adopt)?;
+
+        let claim = if adopt == Adopt::Never { Claim::Never } else { Claim::IfItsCopiesMatch };
+        self.ownership[index].verify(destination, &*self.files, claim)
+    }
+
+    /// Gives a destination without an owner to the file system, whatever it holds. Only an administrator's command
+    /// may cause this.
+    pub fn adopt_destination(&self, index: usize, adopt: Adopt) -> Result<()> {
+        let destination = &*self.destinations[index];
+        destination.probe(adopt)?;
+        self.ownership[index].verify(destination, &*self.files, Claim::Always)
+    }
+
+    /// Makes a durable copy of `file` the current one in every destination, and returns the reference that the
+    /// file must get before Lustre learns of the success.
     ///
     /// `unchanged` must fail with [`Error::Changed`] if the file's data version differs from the one that was
-    /// read before `metadata`. Every visible copy is therefore a consistent snapshot, and the newest one is
-    /// right for a released file, whether or not Lustre learns of this archive.
+    /// read before `metadata`. Every copy is therefore a consistent snapshot, and the newest one is right for a
+    /// released file, whether or not Lustre learns of this archive.
     pub fn store(
         &self,
         fid: Fid,
@@ -57,50 +95,67 @@ impl Archive {
         metadata: &Metadata,
         unchanged: &(dyn Fn() -> Result<()> + Sync),
         control: &Control,
-    ) -> Result<Pending> {
-        let previous = self.stat_all(fid);
-        if let Some(error) = errors(&previous).find(|error| !error.is_loss()) {
-            return Err(error.clone());
-        }
-        let generation = next_generation(&previous, metadata.stamp).max(clock_generation());
+    ) -> Result<Version> {
+        self.check_writable()?;
+
+        // Without a reference, only the earlier copies can tell which generations the file has had.
+        let has_unknown_copies = metadata.was_archived && metadata.reference.is_none();
+        let previous = if has_unknown_copies { self.stat_all(fid) } else { Vec::new() };
+        check_reachable(&previous)?;
+        let generation = Generation::after(&previous, metadata).max(Generation::now());
+
         let checksum = OnceLock::new();
         let approve = |written| {
             control.check()?;
             if *checksum.get_or_init(|| written) == written { unchanged() } else { Err(Error::Changed) }
         };
-        let mut pending = Pending { stored: Vec::new(), stamp: None };
-        for (destination, previous) in self.destinations.iter().zip(&previous) {
+        for index in self.indexes() {
             let checksum = checksum.get().copied();
-            let previous = previous.as_ref().ok();
-            let new = NewCopy { fid, file, metadata, generation, checksum, previous, approve: &approve };
-            match destination.store(&new, control) {
-                Ok(stored) => pending.stored.push(stored),
-                Err(error) => {
-                    if let Err(error) = pending.roll_back() {
-                        tracing::warn!("cannot roll back the failed archive of {fid}: {error}");
-                    }
-                    return Err(error);
-                }
-            }
+            let new = NewCopy { fid, file, metadata, generation, checksum, approve: &approve };
+            self.store_in(index, &new, control)?;
         }
-        let is_first = previous.iter().all(|copy| matches!(copy, Err(Error::Missing(_))));
-        if !is_first || metadata.stamp.is_some() {
-            pending.stamp = checksum.get().map(|&checksum| Stamp { generation, checksum });
+
+        let checksum = *checksum.get().ok_or(Error::Changed)?;
+        Ok(Version { generation, size: metadata.attributes.size, checksum, mtime: metadata.attributes.mtime })
+    }
+
+    /// A full destination empties its trash before it refuses a copy.
+    pub(crate) fn store_in(&self, index: usize, new: &NewCopy<'_>, control: &Control) -> Result<()> {
+        self.require_owner(index, Claim::IfItsCopiesMatch)?;
+        let destination = &self.destinations[index];
+        match destination.store(new, control) {
+            Err(full @ Error::Full(_)) if !self.make_room(index) => Err(full),
+            Err(Error::Full(_)) => destination.store(new, control),
+            result => result,
         }
-        Ok(pending)
+    }
+
+    /// Returns whether a destination may have more free space than before.
+    fn make_room(&self, index: usize) -> bool {
+        let Some(_turn) = self.making_room.try_lock() else {
+            drop(self.making_room.lock());
+            return true;
+        };
+
+        let (emptied, result) = self.empty_trash(index, Duration::ZERO);
+        let name = self.destinations[index].name();
+        if let Err(error) = result {
+            tracing::warn!("cannot empty the trash of the full archive {name}: {error}");
+        }
+        if emptied.deleted > 0 {
+            tracing::warn!("the archive {name} is full; deleted {} copies from its trash", emptied.deleted);
+        }
+        emptied.deleted > 0
     }
 
     /// Finds the copies to restore from. Fails if none can be right.
     pub fn locate(&self, fid: Fid, expected: &Expected) -> Result<Located<'_>> {
-        let copies = self.stat_each(fid, |index, destination| match index {
-            0 => destination.stat_before_read(fid),
-            _ => destination.stat(fid),
-        });
-        let candidates = select(copies.clone(), expected);
-        if candidates.iter().all(Result::is_err) {
-            return Err(overall_error(&candidates));
+        let locate = || Located::new(self, self.find_all(fid, expected, Purpose::Read), expected);
+        match locate() {
+            // The search misses a copy that leaves the trash at the same time.
+            Err(error) if error.is_loss() => locate(),
+            result => result,
         }
-        Ok(Located { archive: self, copies, candidates })
     }
 
     /// Returns the current copy of each destination without judging it.
@@ -108,60 +163,163 @@ impl Archive {
         self.findings(self.stat_all(fid))
     }
 
-    /// Checks the copy of each destination by the rules of a restore.
+    /// Checks the copy of each destination by the rules of a restore. A copy that has lost its record gets the
+    /// `version` of the file's reference.
     pub fn verify(&self, fid: Fid, expected: &Expected, depth: Depth, control: &Control) -> Vec<Finding> {
-        let candidates = select(self.stat_all(fid), expected);
+        let candidates = select(self.find_all(fid, expected, Purpose::Inspect), expected);
         self.findings(self.destinations.iter().zip(candidates).map(|(destination, candidate)| {
             let candidate = candidate?;
             if depth == Depth::Checksum {
-                candidate.check(destination.read(&candidate.copy, None, control)?)?;
+                candidate.read(&**destination, None, control)?;
             }
-            Ok(candidate.copy)
+            Ok(candidate.described_copy())
         }))
     }
 
-    /// Deletes all copies. Returns whether there was one.
+    /// Moves all copies to the trash. Returns whether there was one.
     pub fn remove(&self, fid: Fid) -> Result<bool> {
-        // After a failed remove the file can still be released, so do not start one that cannot finish.
-        for destination in &self.destinations[1..] {
-            destination.probe(Adopt::Never)?;
+        self.check_writable()?;
+
+        let mut found = false;
+        for destination in &self.destinations {
+            found |= destination.remove(fid)?;
         }
-        self.destinations.iter().try_fold(false, |found, destination| Ok(destination.remove(fid)? || found))
+        Ok(found)
     }
 
-    /// Moves the copies of `old` to `new`, replacing its copies. An interrupted call can be repeated.
+    /// Gives the copies of `old` to `new`. They also stay with `old` if that is a living file which needs them.
+    /// Fails if `new` has data that would be lost. An interrupted call can be repeated.
     pub fn rebind(&self, old: Fid, new: Fid, control: &Control) -> Result<()> {
-        let copies = self.stat_all(old);
-        if copies.iter().all(Result::is_err) || errors(&copies).any(|error| !error.is_loss()) {
-            return Err(overall_error(&copies));
+        self.check_writable()?;
+        let copies = self.check_rebind(old, new, control)?;
+        if old == new {
+            return Ok(());
         }
-        for (destination, copy) in self.destinations.iter().zip(&copies) {
-            if let Ok(copy) = copy
-                && old != new
-            {
-                destination.rebind(copy, new, control)?;
-            }
+
+        for (index, copy) in &copies {
+            self.destinations[*index].duplicate(copy, new, control)?;
+        }
+        // If one copy has no record, it is unknown whether the other one's record is current.
+        let versions: Option<Vec<Version>> = copies.iter().map(|(_, copy)| copy.version).collect();
+        self.files.set_reference(new, versions.and_then(|versions| versions.first().copied()))?;
+
+        let is_still_needed = self.files.inspect(old)?.is_some_and(|file| {
+            let is_own_copy = |copy: &CopyInfo| {
+                file.expected.size.is_some() && select(vec![Ok(copy.clone())], &file.expected)[0].is_ok()
+            };
+            file.copy_state == CopyState::Current && copies.iter().any(|(_, copy)| is_own_copy(copy))
+        });
+        if !is_still_needed {
+            self.remove(old)?;
         }
         Ok(())
     }
 
-    fn stat_all(&self, fid: Fid) -> Vec<Result<CopyInfo>> {
-        self.stat_each(fid, |_, destination| destination.stat(fid))
+    /// Returns the copies that [`Self::rebind`] would move, each with the index of its destination. Changes nothing.
+    pub fn check_rebind(&self, old: Fid, new: Fid, control: &Control) -> Result<Vec<(usize, CopyInfo)>> {
+        let candidates = select(self.stat_all(old), &Expected::default());
+        check_reachable(&candidates)?;
+        let mut copies = Vec::new();
+        for (index, candidate) in candidates.iter().enumerate() {
+            if let Ok(candidate) = candidate {
+                copies.push((index, candidate.copy.clone()));
+            }
+        }
+        let Some((source_index, source)) = copies.first() else { return Err(overall_error(&candidates)) };
+
+        let mut replaced = Vec::new();
+        for (index, copy) in self.stat_all(new).into_iter().enumerate() {
+            match copy {
+                Ok(copy) => replaced.push(self.with_checksum(index, copy, control)?),
+                Err(Error::Missing(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+
+        // Reading the source can recall it from tape, so do that only if there is something to compare it with.
+        let source = if replaced.iter().any(|copy| copy.attributes.size > 0) {
+            self.with_checksum(*source_index, source.clone(), control)?
+        } else {
+            source.clone()
+        };
+        rebind::check_target(&source, self.files.inspect(new)?.as_ref(), &replaced)?;
+        Ok(copies)
     }
 
-    fn stat_each(
-        &self,
-        fid: Fid,
-        stat: impl Fn(usize, &dyn Destination) -> Result<Option<CopyInfo>>,
-    ) -> Vec<Result<CopyInfo>> {
-        let missing = |name| Error::Missing(format!("{name} has no copy of {fid}"));
-        self.destinations
-            .iter()
-            .enumerate()
-            .map(|(index, destination)| {
-                stat(index, &**destination)?.ok_or_else(|| missing(destination.name()))
-            })
-            .collect()
+    /// Reads a copy if it has no record.
+    fn with_checksum(&self, index: usize, mut copy: CopyInfo, control: &Control) -> Result<CopyInfo> {
+        if copy.version.is_none() {
+            let checksum = self.destinations[index].read(&copy, None, control)?;
+            let (size, mtime) = (copy.attributes.size, copy.attributes.mtime);
+            copy.version = Some(Version { generation: Generation(0), size, checksum, mtime });
+        }
+        Ok(copy)
+    }
+
+    /// Deletes the copies that have been in the trash of a destination for `grace_period`, unless a living file
+    /// needs them. Returns what was done, also after an error.
+    pub fn empty_trash(&self, index: usize, grace_period: Duration) -> (Emptied, Result<()>) {
+        let mut trash = self.trash(index, grace_period);
+        // A wrong mount would make every file appear deleted, so an earlier check of the owner is not enough.
+        let result = self.probe_destination(index, Adopt::IfItHoldsCopies).and_then(|()| trash.empty());
+        (trash.emptied, result)
+    }
+
+    /// Like [`Self::empty_trash`], for one file in all destinations and without a grace period.
+    pub fn empty_trash_of(&self, fid: Fid) -> Result<()> {
+        for index in self.indexes() {
+            self.probe_destination(index, Adopt::IfItHoldsCopies)?;
+            self.trash(index, Duration::ZERO).empty_file(fid)?;
+        }
+        Ok(())
+    }
+
+    fn trash(&self, index: usize, grace_period: Duration) -> Trash<'_> {
+        let destination = &*self.destinations[index];
+        Trash { destination, files: &*self.files, grace_period, emptied: Emptied::default() }
+    }
+
+    /// A change must reach all destinations, so do not start one that cannot finish.
+    fn check_writable(&self) -> Result<()> {
+        self.require_owner(0, Claim::IfItsCopiesMatch)?;
+        for index in self.indexes().skip(1) {
+            self.destinations[index].probe(Adopt::Never)?;
+            self.require_owner(index, Claim::IfItsCopiesMatch)?;
+        }
+        Ok(())
+    }
+
+    fn require_owner(&self, index: usize, claim: Claim) -> Result<()> {
+        self.ownership[index].require(&*self.destinations[index], &*self.files, claim)
+    }
+
+    fn indexes(&self) -> std::ops::Range<usize> {
+        0..self.destinations.len()
+    }
+
+    fn stat_all(&self, fid: Fid) -> Vec<Result<CopyInfo>> {
+        self.find_all(fid, &Expected::default(), Purpose::Inspect)
+    }
+
+    fn find_all(&self, fid: Fid, expected: &Expected, purpose: Purpose) -> Vec<Result<CopyInfo>> {
+        // A restore reads the second copy only if the first one is bad.
+        let purposes = [purpose, Purpose::Inspect];
+        self.indexes().map(|index| self.find(index, fid, expected, purposes[index])).collect()
+    }
+
+    /// Returns the best copy that a destination has, which can be in its trash.
+    fn find(&self, index: usize, fid: Fid, expected: &Expected, purpose: Purpose) -> Result<CopyInfo> {
+        self.require_owner(index, Claim::Never)?;
+        let destination = &self.destinations[index];
+        let current = destination.find(fid, expected.standing_reference(), purpose)?;
+
+        if selection::may_be_in_trash(current.as_ref(), expected)
+            && let Some(copy) =
+                selection::better_in_trash(current.as_ref(), &destination.trashed(fid)?, expected)
+        {
+            return Ok(copy.clone());
+        }
+        current.ok_or_else(|| Error::Missing(format!("{} has no copy of {fid}", destination.name())))
     }
 
     fn findings(&self, results: impl IntoIterator<Item = Result<CopyInfo>>) -> Vec<Finding> {
@@ -170,150 +328,8 @@ impl Archive {
     }
 }
 
-/// An archive that Lustre has not accepted yet. Drop it if the outcome is unknown: that is always safe.
-#[must_use]
-pub struct Pending {
-    stored: Vec<Box<dyn Stored>>,
-    stamp: Option<Stamp>,
-}
-
-impl Pending {
-    /// Returns the stamp to set on the Lustre file before reporting success. A first archive needs none.
-    pub fn stamp(&self) -> Option<Stamp> {
-        self.stamp
-    }
-
-    /// Deletes the previous copies, after Lustre has accepted the archive. An error only wastes space.
-    pub fn confirm(self) -> Result<()> {
-        let results: Vec<_> = self.stored.into_iter().map(Stored::confirm).collect();
-        results.into_iter().collect()
-    }
-
-    /// Returns to the previous copies. Only allowed if Lustre has certainly not accepted the archive.
-    pub fn roll_back(self) -> Result<()> {
-        let results: Vec<_> = self.stored.into_iter().map(Stored::roll_back).collect();
-        results.into_iter().collect()
-    }
-}
-
-/// The copies of a file, in the order of the destinations.
-pub struct Located<'a> {
-    archive: &'a Archive,
-    copies: Vec<Result<CopyInfo>>,
-    candidates: Vec<Result<Candidate>>,
-}
-
-impl<'a> Located<'a> {
-    /// Returns the stored layout, if there is one.
-    pub fn layout(&self) -> Result<Option<Vec<u8>>> {
-        let mut layout = None;
-        for (destination, candidate) in self.archive.destinations.iter().zip(&self.candidates) {
-            if let Ok(candidate) = candidate
-                && !matches!(layout, Some(Ok(_)))
-            {
-                layout = Some(destination.layout(&candidate.copy));
-            }
-        }
-        layout.unwrap_or(Ok(None))
-    }
-
-    /// Writes the first good copy to the empty file `target`, which the caller then syncs. After an error,
-    /// `target` can hold wrong data.
-    pub fn restore(mut self, target: &File, control: &Control) -> Result<Restored<'a>> {
-        let resize = |size| target.set_len(size).map_err(|error| Error::lustre("resize the file", error));
-        // If either copy could be current, only reading the one without a checksum shows that they agree.
-        let undecided = self
-            .candidates
-            .iter()
-            .position(|candidate| matches!(candidate, Ok(Candidate { must_equal: Some(_), .. })));
-        for (index, destination) in self.archive.destinations.iter().enumerate() {
-            let Ok(candidate) = &self.candidates[index] else { continue };
-            if undecided.is_some_and(|undecided| undecided != index) {
-                continue;
-            }
-            let read = destination.read(&candidate.copy, Some(target), control);
-            match read.and_then(|checksum| candidate.check(checksum).map(|()| checksum)) {
-                Ok(checksum) => {
-                    resize(candidate.copy.attributes.size)?;
-                    return Ok(Restored { copy: candidate.copy.clone(), checksum, located: self });
-                }
-                Err(error @ (Error::Cancelled | Error::Lustre { .. })) => return Err(error),
-                Err(error) => self.candidates[index] = Err(error),
-            }
-            resize(0)?;
-        }
-        Err(overall_error(&self.candidates))
-    }
-}
-
-pub struct Restored<'a> {
-    /// The copy that was used.
-    pub copy: CopyInfo,
-    checksum: Checksum,
-    located: Located<'a>,
-}
-
-impl Restored<'_> {
-    /// Returns the problem of the other destination's copy, if one was noticed.
-    pub fn fault(&self) -> Option<&Error> {
-        errors(&self.located.candidates).next()
-    }
-
-    pub fn needs_repair(&self) -> bool {
-        self.fault().is_some_and(Error::is_loss)
-    }
-
-    /// Replaces the other destination's missing or damaged copy with the restored data in `file`.
-    ///
-    /// Call it before completing the restore, while the file cannot change. `still_running` must fail if
-    /// Lustre has ended the request.
-    pub fn repair(
-        &self,
-        file: &File,
-        metadata: &Metadata,
-        still_running: &(dyn Fn() -> Result<()> + Sync),
-        control: &Control,
-    ) -> Result<()> {
-        let Located { archive, copies, candidates } = &self.located;
-        let Some(index) = candidates.iter().position(|copy| copy.as_ref().is_err_and(Error::is_loss)) else {
-            return Ok(());
-        };
-        let new = NewCopy {
-            fid: self.copy.fid,
-            file,
-            metadata,
-            // Not from the clock: a delayed repair must not outrank a later archive.
-            generation: next_generation(copies, metadata.stamp),
-            checksum: Some(self.checksum),
-            previous: copies[index].as_ref().ok(),
-            approve: &|written| if written == self.checksum { still_running() } else { Err(Error::Changed) },
-        };
-        archive.destinations[index].store(&new, control)?.confirm()
-    }
-}
-
-fn clock_generation() -> Generation {
-    Generation(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64)
-}
-
-fn next_generation(copies: &[Result<CopyInfo>], stamp: Option<Stamp>) -> Generation {
-    let stored = copies.iter().flatten().filter_map(|copy| Some(copy.version?.generation));
-    let newest = stored.chain(stamp.map(|stamp| stamp.generation)).max();
-    newest.map_or_else(clock_generation, |newest| Generation(newest.0.saturating_add(1)))
-}
-
-fn errors<T>(results: &[Result<T>]) -> impl Iterator<Item = &Error> {
-    results.iter().filter_map(|result| result.as_ref().err())
-}
-
-/// Combines the errors of all destinations. Data is lost only if every copy is known to be unusable.
-fn overall_error<T>(results: &[Result<T>]) -> Error {
-    let message = errors(results).map(Error::to_string).collect::<Vec<_>>().join("; ");
-    match errors(results).find(|error| !error.is_loss()) {
-        Some(Error::Unavailable(_)) => Error::Unavailable(message),
-        Some(&Error::Other { errno, .. }) => Error::Other { errno, message },
-        Some(error) => error.clone(),
-        None if errors(results).any(|error| matches!(error, Error::Damaged(_))) => Error::Damaged(message),
-        None => Error::Missing(message),
-    }
+/// Fails unless each destination has a copy, or is known to have no usable one.
+fn check_reachable<T>(results: &[Result<T>]) -> Result<()> {
+    let is_unknown = |result: &Result<T>| result.as_ref().is_err_and(|error| !error.is_loss());
+    if results.iter().any(is_unknown) { Err(overall_error(results)) } else { Ok(()) }
 }

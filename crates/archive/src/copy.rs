@@ -5,6 +5,7 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::SystemTime;
 
 use crate::checksum::parse_hex;
 use crate::{Checksum, Fid};
@@ -13,6 +14,20 @@ use crate::{Checksum, Fid};
 /// known generation. Written as 16 hexadecimal digits, which sort like the number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
+
+impl Generation {
+    pub(crate) fn now() -> Self {
+        Self(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64)
+    }
+
+    /// Returns the lowest generation above those of a file's copies, stamp and reference.
+    pub(crate) fn after(copies: &[crate::Result<CopyInfo>], metadata: &Metadata) -> Self {
+        let versions = copies.iter().flatten().filter_map(|copy| copy.version).chain(metadata.reference);
+        let stamped = metadata.stamp.map(|stamp| stamp.generation);
+        let newest = versions.map(|version| version.generation).chain(stamped).max();
+        newest.map_or_else(Self::now, |newest| Self(newest.0.saturating_add(1)))
+    }
+}
 
 impl fmt::Display for Generation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -73,8 +88,17 @@ pub struct Metadata {
     /// The content of the `.lov` file, stored unchanged.
     pub layout: Option<Vec<u8>>,
     pub xattrs: Vec<(OsString, Vec<u8>)>,
-    /// The file's current stamp. It is not stored with the copy.
+    /// Lustre's flag `archived`. Like the following fields, it is not stored with the copy.
+    pub was_archived: bool,
     pub stamp: Option<Stamp>,
+    pub reference: Option<Version>,
+}
+
+impl Metadata {
+    /// Returns whether a copy that exists under the file's FID must belong to another file.
+    pub fn is_first_archive(&self) -> bool {
+        !self.was_archived && self.stamp.is_none() && self.reference.is_none()
+    }
 }
 
 /// A copy as it is now.
@@ -90,6 +114,8 @@ pub struct CopyInfo {
     /// The copy's mtime was set to another whole second after `version` was recorded. `lhsmtool_posix` does
     /// that when it rewrites a copy in place.
     pub retimed: bool,
+    /// The reference that the Lustre file had when another tool copied it with all its extended attributes.
+    pub copied_reference: Option<Version>,
 }
 
 /// The properties of the Lustre file that its copy must match. The default suits a deleted or dirty file.
@@ -99,10 +125,20 @@ pub struct Expected {
     /// Only decides between conflicting copies, because users can change it on a released file.
     pub mtime: Option<i64>,
     pub stamp: Option<Stamp>,
+    pub reference: Option<Version>,
 }
 
-/// Kept on a Lustre file that was archived more than once. It exposes an outdated copy even if all newer
-/// copies are lost. Lustre's data version cannot do that, because restores and migrations change it.
+impl Expected {
+    /// Returns the reference, unless the file itself shows that it was archived again without a new one.
+    pub fn standing_reference(&self) -> Option<Version> {
+        let reference = self.reference?;
+        let has_other_size = self.size.is_some_and(|size| size != reference.size);
+        let has_later_stamp = self.stamp.is_some_and(|stamp| stamp.generation > reference.generation);
+        if has_other_size || has_later_stamp { None } else { Some(reference) }
+    }
+}
+
+/// The predecessor of the reference. Movers without references set it when they archive a file again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
     pub generation: Generation,

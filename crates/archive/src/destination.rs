@@ -1,9 +1,9 @@
 //! The interface of a place that holds copies.
 
 use std::fs::File;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use crate::{Checksum, Control, CopyInfo, Fid, Generation, Metadata, Result};
+use crate::{Checksum, Control, CopyInfo, Fid, FileSystemId, Generation, Metadata, Result, Version};
 
 /// When to create the marker in a destination that has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,23 +22,29 @@ pub struct NewCopy<'a> {
     pub generation: Generation,
     /// Present if the file has already been read for another destination.
     pub checksum: Option<Checksum>,
-    /// The result of [`Destination::stat`] just before this call.
-    pub previous: Option<&'a CopyInfo>,
     /// Must be called with the checksum of the written bytes, after the last read of `file` and before the
     /// copy becomes visible. If it fails, the copy must be discarded.
     pub approve: &'a (dyn Fn(Checksum) -> Result<()> + Sync),
 }
 
-/// A visible and durable copy whose predecessor still exists. Dropping it keeps both.
-pub trait Stored: Send {
-    /// Deletes older copies, but never one of a later generation.
-    fn confirm(self: Box<Self>) -> Result<()>;
+/// What the caller of [`Destination::find`] does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Inspect,
+    /// [`Destination::layout`] and [`Destination::read`] will follow, so their data may be fetched early.
+    Read,
+}
 
-    /// Makes the previous copy current again, unless another mover has stored a copy since.
-    fn roll_back(self: Box<Self>) -> Result<()>;
+/// A copy that was removed or replaced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Trashed {
+    pub copy: CopyInfo,
+    pub since: SystemTime,
 }
 
 /// An unreachable destination fails every call with [`crate::Error::Unavailable`]. It never appears empty.
+///
+/// Only [`Self::delete`] destroys a copy. All other calls are harmless, however late they take effect.
 pub trait Destination: Send + Sync {
     /// A path or URL without secrets.
     fn name(&self) -> &str;
@@ -46,13 +52,26 @@ pub trait Destination: Send + Sync {
     /// Checks that the destination is available.
     fn probe(&self, adopt: Adopt) -> Result<()>;
 
-    fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<Box<dyn Stored>>;
+    /// Returns the file system whose copies the destination holds, if that is recorded.
+    fn owner(&self) -> Result<Option<FileSystemId>>;
 
-    /// Returns the copy with the highest generation.
+    /// Records the owner of a destination that has none.
+    fn set_owner(&self, owner: FileSystemId) -> Result<()>;
+
+    /// The path or URL of the record of the owner, for messages.
+    fn owner_location(&self) -> String;
+
+    /// Writes a durable copy, makes it the current one, and moves the file's earlier copy to the trash.
+    ///
+    /// A copy that exists before the file's first archive belongs to an earlier file with the same FID, as after
+    /// the restore of an MDT from a backup. It is kept outside the trash.
+    fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()>;
+
+    /// Returns the current copy.
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>>;
 
-    /// Like [`Self::stat`], when [`Self::layout`] and [`Self::read`] will follow. May fetch their data early.
-    fn stat_before_read(&self, fid: Fid) -> Result<Option<CopyInfo>> {
+    /// Like [`Self::stat`], but may return the copy that `reference` names without looking for others.
+    fn find(&self, fid: Fid, _reference: Option<Version>, _purpose: Purpose) -> Result<Option<CopyInfo>> {
         self.stat(fid)
     }
 
@@ -62,15 +81,27 @@ pub trait Destination: Send + Sync {
     /// be written. The caller sets its length and compares the checksum.
     fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum>;
 
-    /// Deletes all generations, the oldest first. Returns whether there was a copy.
+    /// Moves all copies of a file to the trash. Returns whether there was one.
     fn remove(&self, fid: Fid) -> Result<bool>;
 
     /// Returns up to `limit` FIDs that follow `after` in a fixed order of the destination's choice. An empty
-    /// result ends the list.
+    /// result ends the list. The trash is not listed.
     fn list(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>>;
 
-    /// Moves a copy to the FID `new`, where it becomes the current copy.
-    fn rebind(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()>;
+    /// Makes a copy also the current one of the FID `new`, whose earlier copies go to the trash.
+    fn duplicate(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()>;
+
+    /// Passes each FID that has copies in the trash to `visit`, and stops at its first error.
+    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()>;
+
+    /// Returns the copies of a file that are in the trash.
+    fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>>;
+
+    /// Takes a copy out of the trash. It never replaces another copy.
+    fn reinstate(&self, trashed: &Trashed) -> Result<()>;
+
+    /// Deletes a copy from the trash for good.
+    fn delete(&self, trashed: &Trashed) -> Result<()>;
 
     /// Deletes the leftovers of crashes that are older than `min_age`, and returns their number.
     fn clean(&self, min_age: Duration) -> Result<u64>;

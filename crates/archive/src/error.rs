@@ -68,3 +68,16 @@ impl Error {
         matches!(self, Self::Missing(_) | Self::Damaged(_))
     }
 }
+
+/// Combines the errors of all destinations. Data is lost only if every copy is known to be unusable.
+pub(crate) fn overall_error<T>(results: &[Result<T>]) -> Error {
+    let errors: Vec<&Error> = results.iter().filter_map(|result| result.as_ref().err()).collect();
+    let message = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    match errors.iter().find(|error| !error.is_loss()) {
+        Some(Error::Unavailable(_)) => Error::Unavailable(message),
+        Some(&&Error::Other { errno, .. }) => Error::Other { errno, message },
+        Some(&error) => error.clone(),
+        None if errors.iter().any(|error| matches!(error, Error::Damaged(_))) => Error::Damaged(message),
+        None => Error::Missing(message),
+    }
+}

@@ -1,4 +1,5 @@
-//! Verified copies of Lustre files in one or two destinations. All calls block, and none talks to Lustre.
+//! Verified copies of Lustre files in one or two destinations. All calls block. Lustre is behind the trait
+//! [`FileSystem`].
 //! `docs/hsm/archive-format.md` describes the stored format and why a restore returns the right version.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
@@ -10,17 +11,27 @@ mod control;
 mod copy;
 mod destination;
 mod error;
+mod file_system;
+pub mod model;
+mod owner;
 pub mod posix;
+mod rebind;
+pub mod reference;
+mod restore;
 mod selection;
 mod sys;
 #[cfg(test)]
 mod tests;
 pub mod transfer;
+mod trash;
 
-pub use archive::{Archive, Depth, Finding, Located, Pending, Restored};
+pub use archive::{Archive, Depth, Finding};
 pub use checksum::{Checksum, RangeHasher};
 pub use control::{Control, Limits, Reservation};
 pub use copy::{Attributes, CopyInfo, Expected, Generation, Metadata, Stamp, Version};
-pub use destination::{Adopt, Destination, NewCopy, Stored};
+pub use destination::{Adopt, Destination, NewCopy, Purpose, Trashed};
 pub use error::{Error, Result};
+pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile};
 pub use lustreapi_sys::Fid;
+pub use restore::{Located, Restored};
+pub use trash::Emptied;

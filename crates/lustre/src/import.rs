@@ -1,6 +1,6 @@
 //! Creates released files for data that already exists in an archive.
 
-use std::fs::{self, Metadata};
+use std::fs::Metadata;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
@@ -21,7 +21,8 @@ pub fn import_into(file: impl AsFd, mut attributes: hsm_user_import) -> io::Resu
 /// Creates a released file with the attributes of `copy`. `bind` must attach the copy to the new FID. It runs
 /// first, so that a crash cannot leave a released file without a copy. After an error, the file is deleted.
 pub fn import(
-    path: &Path,
+    directory: impl AsFd,
+    name: &Path,
     copy: &Metadata,
     archive_id: u32,
     bind: impl FnOnce(Fid) -> io::Result<()>,
@@ -37,11 +38,11 @@ pub fn import(
         hui_mode: copy.mode(),
         hui_archive_id: archive_id,
     };
-    let file = create_new(rustix::fs::CWD, path, DELAY_LAYOUT)?;
+    let file = create_new(&directory, name, DELAY_LAYOUT)?;
     let result =
         sys::fid_of(file.as_fd()).and_then(bind).and_then(|()| sys::import(file.as_fd(), &mut attributes));
     if result.is_err() {
-        let _ = fs::remove_file(path);
+        let _ = rustix::fs::unlinkat(&directory, name, rustix::fs::AtFlags::empty());
     }
     result
 }

@@ -31,6 +31,8 @@ pub struct Config {
     /// The `destination` lines. Only `coordinatool-mover` interprets them and `archive_format`.
     pub destinations: Vec<Setting>,
     pub archive_format: Option<Setting>,
+    /// How long `coordinatool-mover` keeps removed and replaced copies.
+    pub trash_period: Duration,
 }
 
 /// A value of the configuration file that has not been validated.
@@ -57,6 +59,7 @@ impl Default for Config {
             verbosity: Verbosity::Normal,
             destinations: Vec::new(),
             archive_format: None,
+            trash_period: Duration::from_secs(7 * 24 * 3600),
         }
     }
 }
@@ -170,6 +173,9 @@ impl Config {
             }
             "begin_timeout_ms" => {
                 self.begin_timeout = Duration::from_millis(parse_int(text, 0, u64::from(u32::MAX))?);
+            }
+            "archive_trash_sec" => {
+                self.trash_period = Duration::from_secs(parse_int(text, 0, u64::from(u32::MAX))?);
             }
             "verbose" => self.verbosity = text.parse()?,
             _ => {

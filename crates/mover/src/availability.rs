@@ -57,7 +57,7 @@ impl ServedArchive {
     }
 
     fn probe(&self, index: usize, adopt: Adopt) {
-        let result = self.archive.destinations()[index].probe(adopt);
+        let result = self.archive.probe_destination(index, adopt);
         self.health[index].was_available.fetch_or(result.is_ok(), Ordering::Relaxed);
         *self.health[index].problem.lock() = result.err().map(|error| error.to_string());
     }

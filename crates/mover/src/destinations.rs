@@ -7,10 +7,13 @@ use std::path::{Path, PathBuf};
 use coordinatool_archive::posix::{self, Format, Posix};
 use coordinatool_archive::{Archive, Destination};
 use coordinatool_base::config::{LineKind, decode, lines, parse_int};
+use coordinatool_lustre::mount::Mount;
 use coordinatool_mover_link::Config;
 pub use coordinatool_mover_link::Setting;
 use coordinatool_system::files::read_whole;
 use lustreapi_sys::abi::LL_HSM_MAX_ARCHIVES_PER_AGENT;
+
+use crate::lustre_files::LustreFiles;
 
 /// The protocol and liblustreapi store an archive id in an `int`.
 const MAX_ARCHIVE_ID: u32 = i32::MAX as u32;
@@ -134,10 +137,11 @@ impl Locations {
         self.archives.iter().find(|archive| archive.serves(archive_id))
     }
 
-    /// Opens an archive of the file system `fsname`. It need not be available.
-    pub fn open(&self, archive: &ArchiveLocation, fsname: &str) -> Result<Archive, String> {
-        let open = |location: &str| self.open_destination(location, fsname);
-        Ok(Archive::new(open(&archive.first)?, archive.second.as_deref().map(open).transpose()?))
+    /// Opens an archive of the file system at `mount`. It need not be available.
+    pub fn open(&self, archive: &ArchiveLocation, mount: &Mount) -> Result<Archive, String> {
+        let files = LustreFiles::open(mount.path()).map_err(|error| error.to_string())?;
+        let open = |location: &str| self.open_destination(location, mount.fsname());
+        Ok(Archive::new(open(&archive.first)?, archive.second.as_deref().map(open).transpose()?, files))
     }
 
     /// Opens `location` if it is a directory and not a URL.

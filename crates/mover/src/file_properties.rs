@@ -1,16 +1,13 @@
 //! Reads the properties of a Lustre file that are stored with its copy or compared with it.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 
+use coordinatool_archive::reference::{References, XATTR_NAMESPACE, Xattrs};
 use coordinatool_archive::{Attributes, Error, Expected, Fid, Result, Stamp};
 use coordinatool_lustre::attributes;
-use rustix::fs::{SeekFrom, XattrFlags, flistxattr, fremovexattr, fsetxattr, seek};
-use rustix::io::Errno;
-
-const XATTR_LIST_MAX: usize = 64 << 10;
+use rustix::fs::{SeekFrom, seek};
 
 /// Turns the error of a Lustre call into an [`Error`].
 pub trait LustreResult<T> {
@@ -50,18 +47,21 @@ pub fn expected_copy(file: &File, fid: Fid, size: u64) -> Result<Expected> {
         size: Some(size).filter(|size| *size > 0),
         mtime: Some(released_attributes(file)?.mtime),
         stamp: stamp(file, fid)?,
+        reference: References::read(file, fid)?.current(),
     })
 }
 
-/// Returns the extended attributes, except for the stamp and the layout, which has its own place in a copy.
+/// Returns the extended attributes, except for our own and the layout, which has its own place in a copy.
 pub fn xattrs(file: &File) -> Result<Vec<(OsString, Vec<u8>)>> {
-    let skipped = ["", "lustre.lov", "trusted.lov", Stamp::XATTR].map(str::as_bytes);
-    let mut names = vec![0; XATTR_LIST_MAX];
-    let length = flistxattr(file, &mut names[..]).or_cannot("list the extended attributes")?;
     let mut xattrs = Vec::new();
-    for name in names[..length].split(|byte| *byte == 0).filter(|name| !skipped.contains(name)) {
-        let value = attributes::extended(file, name).or_cannot("read an extended attribute")?;
-        xattrs.extend(value.map(|value| (OsStr::from_bytes(name).to_owned(), value)));
+    for name in file.names().or_cannot("list the extended attributes")? {
+        let bytes = name.as_encoded_bytes();
+        if name == "lustre.lov" || name == "trusted.lov" || bytes.starts_with(XATTR_NAMESPACE.as_bytes()) {
+            continue;
+        }
+
+        let value = attributes::extended(file, bytes).or_cannot("read an extended attribute")?;
+        xattrs.extend(value.map(|value| (name, value)));
     }
     Ok(xattrs)
 }
@@ -72,25 +72,5 @@ pub fn stamp(file: &File, fid: Fid) -> Result<Option<Stamp>> {
             Stamp::decode(fid, &value).map_err(|message| Error::Lustre { errno: libc::EPROTO, message })
         }
         None => Ok(None),
-    }
-}
-
-/// Sets or removes the stamp.
-pub fn set_stamp(file: &File, fid: Fid, new: Option<Stamp>) -> Result<()> {
-    let result = match new {
-        Some(new) => fsetxattr(file, Stamp::XATTR, new.encode(fid).as_bytes(), XattrFlags::empty()),
-        None if stamp(file, fid) == Ok(None) => Ok(()),
-        None => fremovexattr(file, Stamp::XATTR),
-    };
-    match result {
-        // An append-only or immutable file accepts no attributes, but must still be archived.
-        Err(Errno::PERM) if new.is_some() => {
-            tracing::warn!(
-                "not permitted to set {} on {fid}; a restore cannot detect an outdated copy of it",
-                Stamp::XATTR
-            );
-            Ok(())
-        }
-        result => result.or_cannot("update the file's stamp"),
     }
 }

@@ -14,6 +14,7 @@ pub mod destinations;
 mod event_fifo;
 mod file_properties;
 mod lease;
+mod lustre_files;
 pub mod maintenance;
 pub mod options;
 mod service;

@@ -10,8 +10,13 @@ use super::{archive, native};
 
 /// A slow mover needs 17 minutes for this.
 const FILE_BYTES: usize = 1 << 20;
-/// An archive without copies has one file, which names its Lustre file system.
-const MARKER_FILES: usize = 1;
+
+/// Counts the files of copies, including staged ones.
+fn stored_files(mover: &Mover<'_>) -> usize {
+    let marker = mover.archive().join(".coordinatool").read_dir().unwrap();
+    let marker_files = marker.filter(|entry| entry.as_ref().unwrap().path().is_file()).count();
+    copies(mover.archive()) - marker_files
+}
 
 fn slow_mover(bed: &Testbed) -> Mover<'_> {
     native(bed, "slow").argument("--bandwidth=1K").argument("--update-interval=1").start(bed)
@@ -47,7 +52,7 @@ fn cancels_of_operators_and_users_stop_a_copy_and_leave_no_file() {
     files.cancel();
     assert_eq!(files.wait_ended()[1].status, Status::Cancelled);
     daemon.wait_known(0);
-    assert_eq!((files.archived(), copies(mover.archive())), (0, MARKER_FILES));
+    assert_eq!((files.archived(), stored_files(&mover)), (0, 0));
 }
 
 #[test]
@@ -97,5 +102,5 @@ fn a_file_that_changes_during_its_archive_gets_no_copy() {
     wait_progress(&bed, &files);
     fs::write(files.path(0), vec![8; FILE_BYTES]).unwrap();
     assert_eq!(i32::from(files.wait_ended()[0].errno()), libc::EBUSY);
-    assert_eq!((mover.wait_end().code(), copies(mover.archive())), (Some(1), MARKER_FILES));
+    assert_eq!((mover.wait_end().code(), stored_files(&mover)), (Some(1), 0));
 }

@@ -37,12 +37,13 @@ fn a_rebound_and_converted_copy_is_restored() {
     let files = FileSet::create(&bed, 0..2);
     fs::write(files.path(0), "old").unwrap();
     archive(&files);
-    // The second archive gives the file a stamp, which the rebind must clear. It is an empty placeholder.
+    // The second file is an empty placeholder, whose reference the rebind must replace.
     fs::write(files.path(1), "").unwrap();
     archive(&files);
     files.release();
     mover.stop();
     let fids = files.fids();
+    fs::remove_file(files.path(0)).unwrap();
     let rebind = || run(&bed, &settings, &["--rebind", &fids[0], &fids[1]]);
     rebind().unwrap();
     assert!(rebind().unwrap_err().contains("has no copy"));

@@ -2,6 +2,7 @@
 
 mod availability;
 mod copies;
+mod identity;
 mod interruptions;
 mod maintenance;
 

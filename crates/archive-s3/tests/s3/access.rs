@@ -25,7 +25,7 @@ fn errors_name_their_cause_and_are_not_data_loss() {
 
     site.proxy.inject("PUT", 1, Fault::error(507, "XMinioStorageFull"));
     assert!(matches!(site.store(FID, b"data"), Err(Error::Full(_))));
-    site.store(FID, b"data").unwrap().confirm().unwrap();
+    site.store(FID, b"data").unwrap();
     site.proxy.inject("GET /fs/0x", 2, Fault::error(403, "InvalidObjectState"));
     assert_error(site.restore(FID), "cold storage");
     site.proxy.inject("", 1, Fault::error(301, "PermanentRedirect"));
@@ -74,7 +74,7 @@ fn https_requires_a_trusted_certificate() {
     let url = site.server.url("").replace("http:", "https:");
     site.archive = open(&format!("{url}&ca={}", ca.display()));
     poll(wait_limit(), || site.archive.probe(Adopt::Never).ok());
-    site.store(FID, &content(TWO_PARTS)).unwrap().confirm().unwrap();
+    site.store(FID, &content(TWO_PARTS)).unwrap();
     assert!(site.restore(FID).unwrap() == content(TWO_PARTS));
     assert_error(open(&url).probe(Adopt::Never), "invalid peer certificate");
 }

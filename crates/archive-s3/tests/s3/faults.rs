@@ -20,7 +20,7 @@ fn transient_faults_are_retried_and_no_copy_is_written_twice() {
     site.proxy.inject("list-type", 2, Fault::error(503, "SlowDown"));
     site.proxy.inject("PUT", 1, Fault::FlipRequest);
     site.proxy.inject("PUT", 1, Fault::LoseResponse);
-    site.store(FID, b"small").unwrap().confirm().unwrap();
+    site.store(FID, b"small").unwrap();
     assert_eq!(
         site.proxy.take_requests().iter().filter(|line| line.starts_with("PUT /archive/fs/0x")).count(),
         2
@@ -34,12 +34,13 @@ fn transient_faults_are_retried_and_no_copy_is_written_twice() {
     site.proxy.inject("POST uploadId", 1, Fault::error(200, "InternalError"));
     site.proxy.inject("POST uploadId", 1, Fault::LoseResponse);
     site.proxy.inject("GET /fs/0x", 4, Fault::CutResponse);
-    site.store(FID, &content(TWO_PARTS)).unwrap().confirm().unwrap();
+    site.store(FID, &content(TWO_PARTS)).unwrap();
     assert!(site.restore(FID).unwrap() == content(TWO_PARTS));
     assert!(site.proxy.all_applied());
 
     site.proxy.inject("GET /fs/0x", 1, Fault::FlipResponse);
-    assert!(site.restore(FID).is_err());
+    assert!(site.restore(FID).unwrap() == content(TWO_PARTS));
+    assert!(site.proxy.all_applied());
 }
 
 #[test]
@@ -96,7 +97,7 @@ fn another_mover_aborts_an_abandoned_upload() {
 
     // A record that outlives its completed upload must not cost the copy.
     site.proxy.inject("DELETE", 1, Fault::error(403, "AccessDenied"));
-    site.store(FID, &content(3 << 20)).unwrap().confirm().unwrap();
+    site.store(FID, &content(3 << 20)).unwrap();
     assert_eq!(other.clean(Duration::ZERO), Ok(1));
     assert!(site.restore(FID).unwrap() == content(3 << 20));
 }
@@ -110,7 +111,7 @@ fn a_silent_or_dead_server_is_unavailable_and_not_empty() {
     assert!(matches!(impatient.stat(FID), Err(Error::Unavailable(text)) if text.contains("did not respond")));
 
     site.archive = open(&site.server.url(""));
-    site.store(FID, &content(TWO_PARTS)).unwrap().confirm().unwrap();
+    site.store(FID, &content(TWO_PARTS)).unwrap();
     site.server.kill();
     assert!(matches!(site.restore(FID), Err(Error::Unavailable(text)) if text.contains("refused")));
     site.server.start_again();

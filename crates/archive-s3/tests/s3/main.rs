@@ -8,8 +8,9 @@ mod objects;
 use std::fs::File;
 use std::io::{Read, Write};
 
+use coordinatool_archive::model::ModelFileSystem;
 use coordinatool_archive::{
-    Adopt, Archive, Control, Destination, Expected, Fid, Limits, Metadata, Pending, Result,
+    Adopt, Archive, Control, Destination, Expected, Fid, FileSystemId, Limits, Metadata, Result, Version,
 };
 use coordinatool_archive_s3::S3;
 use harness::s3::{Proxy, S3Server};
@@ -39,14 +40,18 @@ impl Site {
         &*self.archive.destinations()[0]
     }
 
-    fn store(&self, fid: Fid, content: &[u8]) -> Result<Pending> {
+    fn store(&self, fid: Fid, content: &[u8]) -> Result<Version> {
         let (file, metadata) = source(content);
         self.archive.store(fid, &file, &metadata, &|| Ok(()), &control())
     }
 
     fn restore(&self, fid: Fid) -> Result<Vec<u8>> {
+        self.restore_expecting(fid, &Expected::default())
+    }
+
+    fn restore_expecting(&self, fid: Fid, expected: &Expected) -> Result<Vec<u8>> {
         let mut target = tempfile::tempfile().unwrap();
-        let located = self.archive.locate(fid, &Expected::default())?;
+        let located = self.archive.locate(fid, expected)?;
         located.layout()?;
         located.restore(&target, &control())?;
         let mut content = Vec::new();
@@ -58,14 +63,19 @@ impl Site {
         self.server.keys("fs/0x")
     }
 
+    /// No file of this site is alive, so everything in the trash is deleted.
+    fn empty_trash(&self) {
+        self.archive.empty_trash(0, std::time::Duration::ZERO).1.unwrap();
+    }
+
     fn assert_empty(&self) {
-        assert_eq!(self.server.keys(""), ["fs/coordinatool-archive"]);
+        assert_eq!(self.server.keys(""), ["fs/coordinatool-archive", "fs/coordinatool-file-system-id"]);
         assert_eq!(self.server.unfinished_uploads(), [""; 0]);
     }
 }
 
 fn open(url: &str) -> Archive {
-    Archive::new(Box::new(S3::open(url, "fs").unwrap()), None)
+    Archive::new(Box::new(S3::open(url, "fs").unwrap()), None, ModelFileSystem::new(FileSystemId(1)))
 }
 
 /// The memory budget is smaller than one part.

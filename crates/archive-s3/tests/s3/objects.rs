@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 
-use coordinatool_archive::{Attributes, Error};
+use coordinatool_archive::{Attributes, CopyState, Emptied, Error};
 
 use super::*;
 
@@ -14,42 +14,67 @@ fn an_object_holds_the_unchanged_bytes_and_survives_a_rebind() {
     let new = Fid { oid: 0x10, ..FID };
     for size in [0, 1, 100_000, 3 << 20, TWO_PARTS] {
         let data = content(size);
-        site.store(FID, &data).unwrap().confirm().unwrap();
+        site.store(FID, &data).unwrap();
         assert!(site.server.get(&site.copies()[0]).unwrap() == data, "{size}");
         let metadata = site.server.metadata(&site.copies()[0]);
 
-        site.store(new, b"replaced").unwrap().confirm().unwrap();
+        site.store(new, b"").unwrap();
         site.archive.rebind(FID, new, &control()).unwrap();
+        site.empty_trash();
         assert!(matches!(site.restore(FID), Err(Error::Missing(_))));
         assert!(site.restore(new).unwrap() == data, "{size}");
         assert_eq!(site.server.metadata(&site.copies()[0]), metadata);
 
         assert_eq!((site.archive.remove(new), site.archive.remove(new)), (Ok(true), Ok(false)));
+        site.empty_trash();
         site.assert_empty();
     }
 }
 
 #[test]
-fn the_previous_copy_stays_until_the_new_one_is_confirmed() {
+fn replaced_and_removed_copies_stay_until_no_file_needs_them() {
     let Some(site) = Site::start() else { return };
-    site.store(FID, b"one").unwrap().confirm().unwrap();
-    site.store(FID, b"two").unwrap().roll_back().unwrap();
-    assert_eq!(site.restore(FID).unwrap(), b"one");
-    let delayed = site.store(FID, b"three").unwrap();
-    let latest = site.store(FID, b"four").unwrap();
-    assert_eq!(site.copies().len(), 3);
-    delayed.confirm().unwrap();
-    assert_eq!(site.restore(FID).unwrap(), b"four");
+    let files = ModelFileSystem::new(FileSystemId(1));
+    let destination = S3::open(&site.server.url_through(site.proxy.address(), ""), "fs").unwrap();
+    let archive = Archive::new(Box::new(destination), None, files.clone());
+    let store = |content: &[u8], reference| {
+        let (file, metadata) = source(content);
+        Some(archive.store(FID, &file, &Metadata { reference, ..metadata }, &|| Ok(()), &control()).unwrap())
+    };
 
-    let others = [2, 3].map(|oid| Fid { oid, ..FID });
-    for fid in others {
-        site.store(fid, b"").unwrap().confirm().unwrap();
+    // The first copy belongs to an earlier file with the same FID.
+    store(b"old", None);
+    let reference = store(b"two", store(b"one", None));
+    let expected =
+        Expected { mtime: reference.map(|version| version.mtime), reference, ..Expected::default() };
+    files.put(FID, CopyState::Current, expected);
+    let empty_trash = || archive.empty_trash(0, std::time::Duration::ZERO);
+    assert_eq!(empty_trash(), (Emptied { deleted: 1, reinstated: 0 }, Ok(())));
+    assert_eq!(site.server.get(&site.copies()[0]).unwrap(), b"old");
+
+    assert_eq!(archive.remove(FID), Ok(true));
+    assert_eq!(site.destination().stat(FID), Ok(None));
+    assert_eq!(site.restore_expecting(FID, &expected).unwrap(), b"two");
+    assert_eq!(empty_trash(), (Emptied { deleted: 1, reinstated: 1 }, Ok(())));
+    assert_eq!(site.restore(FID).unwrap(), b"two");
+
+    let foreign = S3::open(&site.server.url_through(site.proxy.address(), ""), "fs").unwrap();
+    let foreign = Archive::new(Box::new(foreign), None, ModelFileSystem::new(FileSystemId(2)));
+    assert!(matches!(foreign.remove(FID), Err(Error::Unavailable(_))));
+}
+
+#[test]
+fn a_listing_names_each_file_once_and_omits_the_trash() {
+    let Some(site) = Site::start() else { return };
+    let fids = [1, 2, 3, 4].map(|oid| Fid { oid, ..FID });
+    for fid in [FID].into_iter().chain(fids) {
+        site.store(fid, b"").unwrap();
     }
-    assert_eq!(site.destination().list(None, 2).unwrap(), [FID, others[0]]);
-    assert_eq!(site.destination().list(Some(FID), 9).unwrap(), others);
-    assert_eq!(site.destination().list(Some(others[1]), 9).unwrap(), []);
-    latest.confirm().unwrap();
-    assert_eq!(site.copies().len(), 3);
+    site.archive.remove(fids[1]).unwrap();
+
+    assert_eq!(site.destination().list(None, 2).unwrap(), [FID, fids[2]]);
+    assert_eq!(site.destination().list(Some(FID), 9).unwrap(), fids[2..]);
+    assert_eq!(site.destination().list(Some(fids[3]), 9).unwrap(), []);
 }
 
 #[test]
@@ -69,7 +94,7 @@ fn format_1_is_read_and_written() {
 
     let path = Some(OsStr::from_bytes(b"run 7/\xff\n.h5").into());
     let metadata = Metadata { attributes, path, layout, ..Metadata::default() };
-    drop(site.archive.store(FID, &source(b"123456789").0, &metadata, &|| Ok(()), &control()).unwrap());
+    site.archive.store(FID, &source(b"123456789").0, &metadata, &|| Ok(()), &control()).unwrap();
     let keys = site.copies();
     assert_eq!(site.server.metadata(&keys[1]), site.server.metadata(&keys[0]));
 
@@ -83,9 +108,10 @@ fn long_paths_wide_layouts_and_holes_are_kept() {
     let (file, mut metadata) = source(&[vec![0; 1 << 20], vec![1]].concat());
     metadata.path = Some("\u{e4}/".repeat(1300).into());
     metadata.layout = Some(content(48_032));
-    site.archive.store(FID, &file, &metadata, &|| Ok(()), &control()).unwrap().confirm().unwrap();
+    site.archive.store(FID, &file, &metadata, &|| Ok(()), &control()).unwrap();
     let new = Fid { oid: 2, ..FID };
     site.archive.rebind(FID, new, &control()).unwrap();
+    site.empty_trash();
     assert_eq!(site.server.get(&format!("{}.path", site.copies()[0])).unwrap().len(), 3900);
 
     let located = site.archive.locate(new, &Expected::default()).unwrap();
@@ -94,14 +120,15 @@ fn long_paths_wide_layouts_and_holes_are_kept() {
     located.restore(&target, &control()).unwrap();
     assert!(target.metadata().unwrap().blocks() * 512 < 1 << 18);
     site.archive.remove(new).unwrap();
+    site.empty_trash();
     site.assert_empty();
 }
 
 #[test]
 fn damage_is_detected_even_without_metadata() {
     let Some(site) = Site::start() else { return };
-    drop(site.store(FID, b"older").unwrap());
-    drop(site.store(FID, b"right").unwrap());
+    site.store(FID, b"older").unwrap();
+    site.store(FID, b"right").unwrap();
     let key = &site.copies()[1];
     for metadata in [site.server.metadata(key), Vec::new()] {
         for damaged in ["wrong", "righ", "right\0", ""] {
@@ -114,11 +141,14 @@ fn damage_is_detected_even_without_metadata() {
 }
 
 #[test]
-fn a_small_file_needs_two_requests_in_each_direction() {
+fn a_small_file_needs_one_request_in_each_direction() {
     let Some(site) = Site::start() else { return };
-    let requests = || site.proxy.take_requests().iter().filter(|line| line.contains("0x2")).count();
-    site.store(FID, &content(16 << 10)).unwrap().confirm().unwrap();
-    assert_eq!(requests(), 2);
-    site.restore(FID).unwrap();
-    assert_eq!(requests(), 2);
+    let requests = || site.proxy.take_requests().len();
+    requests();
+
+    let version = site.store(FID, &content(16 << 10)).unwrap();
+    assert_eq!(requests(), 1);
+    let expected = Expected { mtime: Some(version.mtime), reference: Some(version), ..Expected::default() };
+    site.restore_expecting(FID, &expected).unwrap();
+    assert_eq!(requests(), 1);
 }

@@ -1,4 +1,4 @@
-//! One attempt to store a copy: write it in a staging directory, publish it, then confirm or roll back.
+//! One attempt to store a copy: write it in a staging directory, save the earlier copy, and publish the new one.
 //!
 //! An attempt changes the visible copy only by moving its own staged files, and it starts by deleting those
 //! of other attempts for the same FID. A mover that was presumed dead therefore cannot overwrite its
@@ -10,37 +10,33 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Timespec, Timestamps, XattrFlags, fsetxattr, futimens};
-use rustix::rand::{GetRandomFlags, getrandom};
 
 use super::record::{self, Identity, Record};
-use super::tree::{self, DATA, LAYOUT, PARTS, RECORD, if_exists, with_suffix};
+use super::trash::Bin;
+use super::tree::{self, DATA, LAYOUT, RECORD, if_exists, with_suffix};
 use super::{Posix, inspect};
+use crate::reference::XATTR_NAMESPACE;
 use crate::transfer::lustre_read_error;
-use crate::{
-    Adopt, Control, CopyInfo, Destination, Error, Fid, Generation, Metadata, NewCopy, Result, Stamp, Stored,
-    Version, sys,
-};
+use crate::{Adopt, Control, Destination, Error, Fid, Metadata, NewCopy, Result, Version, sys};
 
 const NEW: &str = ".new";
+/// Movers without a trash stage the earlier copy, and may move it back until this name is deleted.
 const PREVIOUS: &str = ".old";
 
-pub struct Attempt {
-    posix: Posix,
+pub struct Attempt<'a> {
+    posix: &'a Posix,
     fid: Fid,
     /// `STAGING/FID_RANDOM`, the start of the names of all staged files.
     stem: PathBuf,
     /// The staged parts that are not published yet.
     new_parts: Vec<&'static str>,
-    previous_parts: Vec<&'static str>,
-    previous: Option<CopyInfo>,
-    generation: Generation,
 }
 
-impl Attempt {
-    pub fn run(posix: &Posix, new: &NewCopy<'_>, control: &Control) -> Result<Self> {
+impl<'a> Attempt<'a> {
+    pub fn run(posix: &'a Posix, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         let fid = new.fid;
         let failed = |error| Error::destination(format_args!("write {}", posix.path(fid).display()), error);
-        let mut attempt = Self::new(posix, new).map_err(failed)?;
+        let mut attempt = Self::new(posix, fid).map_err(failed)?;
         let data = match if_exists(attempt.create(DATA)).map_err(failed)? {
             Some(data) => data,
             None => {
@@ -59,28 +55,21 @@ impl Attempt {
         let is_local = sys::is_on_local_disk(&data);
         attempt.finish(data, version, new.metadata).map_err(failed)?;
         (new.approve)(checksum)?;
-        attempt.publish(is_local).map_err(failed)?;
+
+        attempt.publish(version, new.metadata, is_local).map_err(failed)?;
         if let Some(path) = new.metadata.path.as_ref().filter(|_| posix.options.shadow) {
             let linked = tree::link_shadow(&posix.root, path, &posix.options.format.path(fid));
             posix.warn_on_error("create the shadow link", fid, linked);
         }
         posix.sync_parents(&posix.path(fid)).map_err(failed)?;
-        Ok(attempt)
+
+        let [_, other_format] = posix.paths(fid);
+        attempt.set_aside(&other_format, version, new.metadata, Posix::move_to).map(drop).map_err(failed)
     }
 
-    fn new(posix: &Posix, new: &NewCopy<'_>) -> io::Result<Self> {
-        let mut random = [0; 8];
-        getrandom(&mut random, GetRandomFlags::empty())?;
-        let name = format!("{}_{:016x}", new.fid.file_name(), u64::from_ne_bytes(random));
-        Ok(Self {
-            posix: posix.clone(),
-            fid: new.fid,
-            stem: posix.staging(new.fid).join(name),
-            new_parts: Vec::new(),
-            previous_parts: Vec::new(),
-            previous: new.previous.cloned(),
-            generation: new.generation,
-        })
+    fn new(posix: &'a Posix, fid: Fid) -> io::Result<Self> {
+        let name = format!("{}_{:016x}", fid.file_name(), tree::random()?);
+        Ok(Self { posix, fid, stem: posix.staging(fid).join(name), new_parts: Vec::new() })
     }
 
     fn staged(&self, role: &str, part: &str) -> PathBuf {
@@ -124,7 +113,9 @@ impl Attempt {
     fn copy_attributes(&self, data: &File, metadata: &Metadata, mtime_nanos: i64) {
         let report = |operation, result| self.posix.warn_on_error(operation, self.fid, result);
         for (name, value) in &metadata.xattrs {
-            if self.posix.options.xattrs && name != record::XATTR && name != Stamp::XATTR {
+            let is_ours =
+                name == record::XATTR || name.as_encoded_bytes().starts_with(XATTR_NAMESPACE.as_bytes());
+            if self.posix.options.xattrs && !is_ours {
                 match fsetxattr(data, name, value, XattrFlags::empty()) {
                     Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
                     Err(errno) => report("copy an extended attribute", Err(errno.into())),
@@ -147,7 +138,7 @@ impl Attempt {
         }
     }
 
-    fn publish(&mut self, is_local: bool) -> io::Result<()> {
+    fn publish(&mut self, version: Version, metadata: &Metadata, is_local: bool) -> io::Result<()> {
         // An aborted attempt must not publish the parts that it created after the abort either.
         if if_exists(fs::metadata(self.staged(NEW, DATA)))?.is_none() {
             let message =
@@ -156,16 +147,15 @@ impl Attempt {
         }
         let path = self.posix.path(self.fid);
         tree::create_parents(&self.posix.root, &path)?;
-        if self.previous.is_some() {
-            self.keep_previous(&path)?;
-        }
+        let is_replacement = self.set_aside(&path, version, metadata, Posix::save_in)?;
+
         // The record follows the data. Otherwise a crash during a repair could strip the damaged copy of its
         // record, and it would pass for another tool's copy.
         for part in [LAYOUT, DATA, RECORD].into_iter().filter(|part| self.new_parts.contains(part)) {
             let staged = self.staged(NEW, part);
             let visible = with_suffix(&path, part);
             // Linux runs one rename between directories at a time, which is slow over a network.
-            if !is_local && self.previous.is_none() && fs::hard_link(&staged, &visible).is_ok() {
+            if !is_local && !is_replacement && fs::hard_link(&staged, &visible).is_ok() {
                 if_exists(fs::remove_file(staged))?;
             } else {
                 fs::rename(staged, visible)?;
@@ -175,65 +165,39 @@ impl Attempt {
         Ok(())
     }
 
-    fn keep_previous(&mut self, path: &Path) -> io::Result<()> {
-        for part in PARTS {
-            match if_exists(fs::hard_link(with_suffix(path, part), self.staged(PREVIOUS, part))) {
-                Ok(Some(())) => self.previous_parts.push(part),
-                Ok(None) => {}
-                // The file system has no hard links.
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported
-                    ) =>
-                {
-                    self.posix.warn_on_error("keep the previous copy", self.fid, Err(error));
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        self.posix.sync_parents(&self.stem)
-    }
+    /// Puts the earlier copy at `path` into the right bin. Returns whether there was one.
+    fn set_aside(
+        &self,
+        path: &Path,
+        new: Version,
+        metadata: &Metadata,
+        transfer: fn(&Posix, Bin, Fid, &Path) -> io::Result<Option<PathBuf>>,
+    ) -> io::Result<bool> {
+        let earlier_version = match inspect(self.fid, path) {
+            Ok(None) => return Ok(false),
+            Ok(Some(copy)) => copy.version,
+            // The transfer fails too if the archive is at fault.
+            Err(_) => None,
+        };
 
-    fn delete_previous(&self) -> io::Result<()> {
-        for part in &self.previous_parts {
-            if_exists(fs::remove_file(self.staged(PREVIOUS, part)))?;
-        }
-        Ok(())
-    }
+        // An interrupted first archive leaves a copy with the same content.
+        let has_same_content = earlier_version.is_some_and(|earlier| earlier.checksum == new.checksum);
+        let bin = if metadata.is_first_archive() && !has_same_content { Bin::Displaced } else { Bin::Trash };
 
-    /// A first copy stays: deleting it could race with another mover, and it is harmless.
-    fn reinstate_previous(&self) -> io::Result<()> {
-        let path = self.posix.path(self.fid);
-        // Other copytools replace the copy without aborting this attempt.
-        let current = inspect(self.fid, &path).map_err(io::Error::other)?.and_then(|copy| copy.version);
-        let is_ours = current.is_some_and(|version| version.generation == self.generation);
-        if !is_ours || !self.previous_parts.contains(&DATA) {
-            return self.delete_previous();
+        let entry = transfer(self.posix, bin, self.fid, path)?;
+        if let (Bin::Displaced, Some(entry)) = (bin, &entry) {
+            tracing::warn!(
+                "{} was never archived, but its FID had a copy, which is now {}; it may belong to a file that was \
+                 lost with an MDT, and stays until you delete it",
+                self.fid,
+                entry.display()
+            );
         }
-        for part in &self.previous_parts {
-            if_exists(fs::rename(self.staged(PREVIOUS, part), with_suffix(&path, part)))?;
-        }
-        self.posix.sync_parents(&path)
+        Ok(entry.is_some())
     }
 }
 
-impl Stored for Attempt {
-    fn confirm(self: Box<Self>) -> Result<()> {
-        let failed = self.posix.failure("delete the previous copy of", self.fid);
-        let [_, other_format] = self.posix.paths(self.fid);
-        if self.previous.is_some() && inspect(self.fid, &other_format)? == self.previous {
-            tree::remove_copy(&other_format).map_err(&failed)?;
-        }
-        self.delete_previous().map_err(failed)
-    }
-
-    fn roll_back(self: Box<Self>) -> Result<()> {
-        self.reinstate_previous().map_err(self.posix.failure("return to the previous copy of", self.fid))
-    }
-}
-
-impl Drop for Attempt {
+impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         if !self.new_parts.is_empty() {
             self.posix.warn_on_error("delete the staged copy", self.fid, delete_staged(&self.stem));
@@ -256,5 +220,5 @@ pub fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io::Resul
 
 /// The order matters: an attempt that has lost its new copy can no longer publish, and so not roll back.
 fn delete_staged(stem: &Path) -> io::Result<()> {
-    [NEW, PREVIOUS].iter().try_for_each(|role| tree::remove_copy(&with_suffix(stem, role)).map(drop))
+    [NEW, PREVIOUS].iter().try_for_each(|role| tree::remove_copy(&with_suffix(stem, role)))
 }

@@ -3,6 +3,7 @@
 mod attempt;
 pub mod record;
 mod sync;
+mod trash;
 mod tree;
 
 use std::collections::HashMap;
@@ -19,16 +20,23 @@ use rustix::io::Errno;
 
 use self::attempt::{Attempt, abort_attempts};
 use self::record::{Identity, Record, RecordError};
+use self::trash::Bin;
 pub use self::tree::Format;
 use self::tree::{LAYOUT, PARTS, RECORD, if_exists, with_suffix};
+use crate::reference::References;
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS, Source};
-use crate::{Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, NewCopy, Result, Stored};
+use crate::{
+    Adopt, Attributes, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation,
+    Metadata, NewCopy, Result, Trashed,
+};
 
 /// The directory that marks a mounted archive. It holds the staging directories, so that no copy can be
 /// written without it.
 pub const MARKER: &str = ".coordinatool";
 /// The file in the marker that names the Lustre file system.
-const OWNER_FILE: &str = "file-system";
+const NAME_FILE: &str = "file-system";
+/// The file in the marker that holds the id of the Lustre file system.
+const OWNER_FILE: &str = "file-system-id";
 /// Part of the format: all movers must stage a FID in the same directory.
 const STAGING_DIRECTORIES: u32 = 16;
 /// `XATTR_SIZE_MAX` of Linux.
@@ -76,7 +84,7 @@ pub struct Posix {
 #[derive(Debug, Default)]
 struct Shared {
     syncer: sync::Syncer,
-    owner_is_verified: AtomicBool,
+    name_is_verified: AtomicBool,
     failures_by_operation: Mutex<HashMap<&'static str, u64>>,
 }
 
@@ -145,15 +153,15 @@ impl Posix {
         Ok(moved)
     }
 
-    /// Fails if the root belongs to another file system. With `claim`, an unowned root becomes ours.
-    fn check_owner(&self, claim: bool) -> Result<()> {
-        let is_verified = self.shared.owner_is_verified.load(Ordering::Relaxed);
+    /// Fails if the root belongs to a file system of another name. With `claim`, an unowned root becomes ours.
+    fn check_name(&self, claim: bool) -> Result<()> {
+        let is_verified = self.shared.name_is_verified.load(Ordering::Relaxed);
         let Some(fsname) = self.fsname.as_ref().filter(|_| claim || !is_verified) else { return Ok(()) };
-        let path = self.root.join(MARKER).join(OWNER_FILE);
+        let path = self.root.join(MARKER).join(NAME_FILE);
         let failed = |error| Error::destination(format_args!("read {}", path.display()), error);
         let text = if_exists(fs::read_to_string(&path)).map_err(failed)?.unwrap_or_default();
         let owner = text.split_whitespace().next();
-        self.shared.owner_is_verified.store(owner == Some(fsname), Ordering::Relaxed);
+        self.shared.name_is_verified.store(owner == Some(fsname), Ordering::Relaxed);
         match owner {
             Some(owner) if owner != fsname => Err(Error::Unavailable(format!(
                 "the archive {} belongs to the file system {owner}; give {fsname} its own directory, or \
@@ -170,7 +178,7 @@ impl Posix {
                     .and_then(|mut file| file.write_all(format!("{fsname}\n").as_bytes()));
                 // A full or read-only archive can still serve restores.
                 self.warn_on_error("record the name", fsname, written);
-                self.check_owner(false)
+                self.check_name(false)
             }
             _ => Ok(()),
         }
@@ -182,8 +190,42 @@ impl Posix {
     }
 
     fn path_of(&self, copy: &CopyInfo) -> PathBuf {
-        let [configured, other] = self.paths(copy.fid);
-        if other.to_string_lossy() == copy.location { other } else { configured }
+        // The location is for messages, so it has lost the bytes of the root that are not UTF-8.
+        let below_root = copy.location.strip_prefix(&self.name).unwrap_or(&copy.location);
+        self.root.join(below_root.trim_start_matches('/'))
+    }
+
+    fn owner_path(&self) -> PathBuf {
+        self.root.join(MARKER).join(OWNER_FILE)
+    }
+
+    /// Writes a copy again under another FID, for a file system without hard links.
+    fn rewrite(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()> {
+        let file = File::open(self.path_of(copy)).map_err(self.failure("read the copy of", copy.fid))?;
+        let mtime = copy.version.map_or(copy.attributes.mtime, |version| version.mtime);
+        let metadata = Metadata {
+            attributes: Attributes { mtime, ..copy.attributes },
+            layout: self.layout(copy)?,
+            was_archived: true,
+            ..Metadata::default()
+        };
+
+        let approve = |checksum| match copy.version {
+            Some(version) if version.checksum != checksum => {
+                Err(Error::Damaged(format!("the copy {} is damaged: its checksum is wrong", copy.location)))
+            }
+            _ => Ok(()),
+        };
+        let generation = copy.version.map_or_else(Generation::now, |version| version.generation);
+        let new = NewCopy {
+            fid: new,
+            file: &file,
+            metadata: &metadata,
+            generation,
+            checksum: None,
+            approve: &approve,
+        };
+        self.store(&new, control)
     }
 
     fn staging(&self, fid: Fid) -> PathBuf {
@@ -262,7 +304,7 @@ impl Destination for Posix {
         };
         let marker = self.root.join(MARKER);
         if if_exists(fs::metadata(&marker)).map_err(unavailable)?.is_some() {
-            return self.check_owner(adopt != Adopt::Never);
+            return self.check_name(adopt != Adopt::Never);
         }
         self.root.read_dir().map_err(unavailable)?;
         if adopt != Adopt::EvenIfEmpty && tree::list(&self.root, None, 1).map_err(unavailable)?.is_empty() {
@@ -276,7 +318,7 @@ impl Destination for Posix {
             return Ok(());
         }
         match tree::create_directory(&marker).and_then(|()| self.sync_parents(&marker)) {
-            Ok(()) => self.check_owner(true),
+            Ok(()) => self.check_name(true),
             // A full or read-only archive can still serve restores.
             error @ Err(_) if self.probe(Adopt::Never).is_ok() => {
                 self.warn_on_error("create the marker", "the archive", error);
@@ -286,12 +328,40 @@ impl Destination for Posix {
         }
     }
 
-    fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<Box<dyn Stored>> {
-        Ok(Box::new(Attempt::run(self, new, control)?))
+    fn owner(&self) -> Result<Option<FileSystemId>> {
+        let path = self.owner_path();
+        let failed = |error| Error::destination(format_args!("read {}", path.display()), error);
+        let text = if_exists(fs::read_to_string(&path)).map_err(failed)?.unwrap_or_default();
+
+        let Some(first_line) = text.split_whitespace().next() else { return Ok(None) };
+        match first_line.parse() {
+            Ok(owner) => Ok(Some(owner)),
+            Err(error) => Err(Error::Unavailable(format!("{} is damaged: {error}", path.display()))),
+        }
+    }
+
+    fn set_owner(&self, owner: FileSystemId) -> Result<()> {
+        let path = self.owner_path();
+        let write = || {
+            // If two movers append at once, the first line wins.
+            let mut file = File::options().create(true).append(true).open(&path)?;
+            file.write_all(format!("{owner}\n").as_bytes())?;
+            self.shared.syncer.sync(&[file], &[])?;
+            self.sync_parents(&path)
+        };
+        write().map_err(|error| Error::destination(format_args!("write {}", path.display()), error))
+    }
+
+    fn owner_location(&self) -> String {
+        self.owner_path().display().to_string()
+    }
+
+    fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {
+        Attempt::run(self, new, control)
     }
 
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
-        self.check_owner(false)?;
+        self.check_name(false)?;
         let [configured, other] = self.paths(fid).map(|path| inspect(fid, &path));
         match (configured?, other?) {
             (None, None) => self.probe(Adopt::Never).map(|()| None),
@@ -333,6 +403,9 @@ impl Destination for Posix {
         let recorded = copy.version.map(|version| version.checksum);
         let checksum =
             self.source(&file, copy.attributes.size, &failed).read_copy(recorded, target, control)?;
+        // Otherwise the second read of a copy that seems damaged would get the same bytes from the page cache.
+        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+
         // The search for holes cannot tell a truncated end from a hole.
         if file.metadata().map_err(failed)?.len() < copy.attributes.size {
             return Err(failed(io::ErrorKind::UnexpectedEof.into()));
@@ -341,15 +414,14 @@ impl Destination for Posix {
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {
-        self.probe(Adopt::Never)?;
-        let failed = self.failure("delete the copy of", fid);
+        // The trash is in the marker.
+        self.probe(Adopt::IfItHoldsCopies)?;
+
+        let failed = self.failure("remove the copy of", fid);
         abort_attempts(self, fid, None).map_err(&failed)?;
         let mut existed = false;
         for path in self.paths(fid).iter().rev() {
-            if tree::remove_copy(path).map_err(&failed)? {
-                self.sync_parents(path).map_err(&failed)?;
-                existed = true;
-            }
+            existed |= self.move_to(Bin::Trash, fid, path).map_err(&failed)?.is_some();
         }
         Ok(existed)
     }
@@ -360,12 +432,28 @@ impl Destination for Posix {
         fids.map_err(|error| Error::destination(format_args!("list {}", self.name), error))
     }
 
-    fn rebind(&self, copy: &CopyInfo, new: Fid, _control: &Control) -> Result<()> {
-        let [configured, other] = self.paths(new);
-        abort_attempts(self, new, None)
-            .and_then(|()| self.move_copy(&self.path_of(copy), &configured))
-            .and_then(|()| tree::remove_copy(&other).map(drop))
-            .map_err(self.failure("rebind the copy of", copy.fid))
+    fn duplicate(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()> {
+        self.remove(new)?;
+
+        let failed = self.failure("rebind the copy of", copy.fid);
+        let is_linked = self.link_copy(&self.path_of(copy), &self.path(new)).map_err(failed)?;
+        if is_linked { Ok(()) } else { self.rewrite(copy, new, control) }
+    }
+
+    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
+        self.visit_trashed_files(visit)
+    }
+
+    fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {
+        self.trashed_copies(fid)
+    }
+
+    fn reinstate(&self, Trashed { copy, .. }: &Trashed) -> Result<()> {
+        self.reinstate_entry(copy).map_err(self.failure("reinstate the copy of", copy.fid))
+    }
+
+    fn delete(&self, Trashed { copy, .. }: &Trashed) -> Result<()> {
+        self.delete_entry(copy).map_err(self.failure("delete the copy of", copy.fid))
     }
 
     fn clean(&self, min_age: Duration) -> Result<u64> {
@@ -414,7 +502,14 @@ fn inspect(fid: Fid, path: &Path) -> Result<Option<CopyInfo>> {
         .filter(|record| record.identity.is_none_or(|identity| identity.describes(&Identity::of(&stat))))
         .map(|record| record.version);
     let retimed = stat.mtime_nsec() == 0 && version.is_some_and(|version| version.mtime != stat.mtime());
-    Ok(Some(CopyInfo { fid, location, attributes: (&stat).into(), version, retimed }))
+
+    // Our own copies never have a reference, and one that cannot be read is no evidence.
+    let copied_reference = if version.is_none() || retimed {
+        References::read(path, fid).ok().and_then(|references| references.current())
+    } else {
+        None
+    };
+    Ok(Some(CopyInfo { fid, location, attributes: (&stat).into(), version, retimed, copied_reference }))
 }
 
 fn read_part(copy: &Path, part: &str, max_bytes: usize) -> io::Result<Option<Vec<u8>>> {

@@ -6,6 +6,8 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
+use rustix::rand::{GetRandomFlags, getrandom};
+
 use crate::Fid;
 
 pub const DATA: &str = "";
@@ -57,6 +59,13 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     path
 }
 
+/// Returns a number that makes a name unique among all movers.
+pub fn random() -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    getrandom(&mut bytes, GetRandomFlags::empty())?;
+    Ok(u64::from_ne_bytes(bytes))
+}
+
 /// Turns the error for a missing file into `None`.
 pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
@@ -95,13 +104,12 @@ pub fn create_parents(root: &Path, path: &Path) -> io::Result<()> {
     parents(root, path).into_iter().rev().skip(1).try_for_each(create_directory)
 }
 
-/// Deletes the files of a copy, and returns whether its data existed.
-pub fn remove_copy(path: &Path) -> io::Result<bool> {
-    let existed = if_exists(fs::remove_file(path))?.is_some();
-    for part in [LAYOUT, RECORD] {
+/// Deletes the files of a staged copy, the data first.
+pub fn remove_copy(path: &Path) -> io::Result<()> {
+    for part in [DATA, LAYOUT, RECORD] {
         if_exists(fs::remove_file(with_suffix(path, part)))?;
     }
-    Ok(existed)
+    Ok(())
 }
 
 /// Makes `ROOT/shadow/LUSTRE_PATH` a relative symbolic link to `ROOT/COPY`.

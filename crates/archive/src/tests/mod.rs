@@ -3,15 +3,20 @@
 mod limits;
 pub mod offline;
 mod one_copy;
+mod owners;
 pub mod power_loss;
+mod references;
+mod trash;
 mod two_copies;
 
 use std::fs::{self, File};
 use std::io::{Read, Seek};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use crate::model::ModelFileSystem;
 use crate::posix::{Format, MARKER, Options, Posix};
 use crate::*;
 
@@ -21,6 +26,7 @@ const MTIME: i64 = 1_700_000_000;
 struct Site {
     directory: tempfile::TempDir,
     roots: Vec<Posix>,
+    files: Arc<ModelFileSystem>,
     archive: Archive,
 }
 
@@ -38,10 +44,10 @@ impl Site {
             roots.push(Posix::new(&root, Options { format, ..Options::default() }));
             roots[index].record_in_xattr = xattrs;
         }
-        let boxed = |root: &Posix| Box::new(root.clone()) as Box<dyn Destination>;
-        let archive = Archive::new(boxed(&roots[0]), roots.get(1).map(boxed));
+        let files = ModelFileSystem::new(FileSystemId(1));
+        let archive = open(&roots, &files);
         archive.probe(Adopt::EvenIfEmpty).unwrap();
-        Self { directory, roots, archive }
+        Self { directory, roots, files, archive }
     }
 
     fn root(&self, index: usize) -> &Path {
@@ -52,12 +58,12 @@ impl Site {
         self.roots[index].path(FID)
     }
 
-    fn store_if(&self, data: &[u8], unchanged: &(dyn Fn() -> Result<()> + Sync)) -> Result<Pending> {
+    fn store_if(&self, data: &[u8], unchanged: &(dyn Fn() -> Result<()> + Sync)) -> Result<Version> {
         let file = file_with(data);
         self.archive.store(FID, &file, &metadata(&file), unchanged, &Control::default())
     }
 
-    fn store(&self, data: &[u8]) -> Pending {
+    fn store(&self, data: &[u8]) -> Version {
         self.store_if(data, &|| Ok(())).unwrap()
     }
 
@@ -66,7 +72,8 @@ impl Site {
         let mut file = file_with(b"");
         let control = Control::default();
         let restored = self.archive.locate(FID, &expected)?.restore(&file, &control)?;
-        restored.repair(&file, &metadata(&file), &|| Ok(()), &control)?;
+        let metadata = Metadata { reference: expected.reference, ..metadata(&file) };
+        restored.repair(&file, &metadata, &|| Ok(()), &control)?;
         let mut data = Vec::new();
         file.rewind().and_then(|()| file.read_to_end(&mut data)).unwrap();
         Ok(data)
@@ -80,6 +87,34 @@ impl Site {
     fn delete_leftovers(&self) -> u64 {
         self.roots[0].clean(Duration::ZERO).unwrap()
     }
+
+    /// Archives a file that Lustre can then release, and returns what its restore expects.
+    fn archive_file(&self, data: &[u8]) -> Expected {
+        let expected = Expected { reference: Some(self.store(data)), ..sized(data.len()) };
+        self.files.put(FID, CopyState::Current, expected);
+        expected
+    }
+
+    /// Empties the first destination's trash without a grace period.
+    fn empty_trash(&self) -> Emptied {
+        let (emptied, result) = self.archive.empty_trash(0, Duration::ZERO);
+        result.unwrap();
+        emptied
+    }
+
+    /// Returns the sorted contents of the copies in the first destination's trash.
+    fn trash(&self) -> Vec<String> {
+        let trashed = self.roots[0].trashed(FID).unwrap();
+        let mut contents: Vec<_> =
+            trashed.iter().map(|one| fs::read_to_string(&one.copy.location).unwrap()).collect();
+        contents.sort();
+        contents
+    }
+}
+
+fn open(roots: &[Posix], files: &Arc<ModelFileSystem>) -> Archive {
+    let boxed = |root: &Posix| Box::new(root.clone()) as Box<dyn Destination>;
+    Archive::new(boxed(&roots[0]), roots.get(1).map(boxed), files.clone())
 }
 
 fn file_with(data: &[u8]) -> File {
@@ -94,12 +129,13 @@ fn metadata(file: &File) -> Metadata {
         path: Some("dir/file".into()),
         layout: Some(b"layout".to_vec()),
         xattrs: vec![("user.a".into(), b"b".to_vec()), (posix::record::XATTR.into(), b"stale".to_vec())],
-        stamp: None,
+        was_archived: true,
+        ..Metadata::default()
     }
 }
 
 fn sized(size: usize) -> Expected {
-    Expected { size: Some(size as u64), mtime: Some(MTIME), stamp: None }
+    Expected { size: Some(size as u64), mtime: Some(MTIME), ..Expected::default() }
 }
 
 fn write_in_place(path: &Path, data: &[u8], mtime: i64) {

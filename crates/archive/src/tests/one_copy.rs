@@ -7,7 +7,7 @@ use super::*;
 fn copies_have_the_names_and_attributes_of_lhsmtool_posix() {
     for (format, directory) in [(Format::V1, "0002/0001/0401/0000/0002/0000"), (Format::V2, "0403")] {
         let site = Site::with(1, format, true);
-        site.store(b"one").confirm().unwrap();
+        site.store(b"one");
         let relative = Path::new(directory).join("0x200000401:0x10002:0x0");
         let copy = site.root(0).join(&relative);
         assert_eq!(fs::read(&copy).unwrap(), b"one");
@@ -30,7 +30,7 @@ fn files_of_any_size_come_back() {
     let site = Site::new(1);
     let pattern = [b"0123456".repeat(20_000), vec![0; 140_000]].concat().repeat(35);
     for size in [0, 1, 4096, 280_000, 1 << 20, (2 << 20) + 1, (8 << 20) + 12_345] {
-        site.store(&pattern[..size]).confirm().unwrap();
+        site.store(&pattern[..size]);
         assert!(site.restore(sized(size)).unwrap() == pattern[..size], "{size}");
         let version = site.roots[0].stat(FID).unwrap().unwrap().version.unwrap();
         assert_eq!(version.checksum, Checksum::of(&pattern[..size]));
@@ -44,7 +44,7 @@ fn holes_are_neither_read_nor_written() {
     let file = file_with(b"start");
     file.write_all_at(b"middle", (50 << 30) - 3).and_then(|()| file.set_len(100 << 30)).unwrap();
     let control = Control::default();
-    site.archive.store(FID, &file, &metadata(&file), &|| Ok(()), &control).unwrap().confirm().unwrap();
+    site.archive.store(FID, &file, &metadata(&file), &|| Ok(()), &control).unwrap();
     let target = file_with(b"");
     site.archive.locate(FID, &sized(100 << 30)).unwrap().restore(&target, &control).unwrap();
     assert!(control.transferred_bytes() < 16 << 20);
@@ -81,7 +81,7 @@ fn damage_is_told_from_a_rewrite_by_another_tool() {
     for xattrs in [true, false] {
         for (name, change, mtime, is_good) in cases {
             let site = Site::with(1, Format::V2, xattrs);
-            site.store(b"one").confirm().unwrap();
+            site.store(b"one");
             change(&site.copy(0));
             match site.restore(Expected { mtime: Some(mtime), ..sized(3) }) {
                 Ok(data) if is_good => assert_eq!(data, b"two"),
@@ -93,39 +93,32 @@ fn damage_is_told_from_a_rewrite_by_another_tool() {
 }
 
 #[test]
-fn the_previous_copy_stays_until_the_new_one_is_accepted() {
+fn a_file_that_changes_during_its_archive_keeps_its_copy() {
     for xattrs in [true, false] {
         let site = Site::with(1, Format::V2, xattrs);
-        site.store(b"one").confirm().unwrap();
+        site.store(b"one");
         let first = site.archive.stat(FID);
         assert_eq!(site.store_if(b"torn", &|| Err(Error::Changed)).err(), Some(Error::Changed));
-        site.store(b"two").roll_back().unwrap();
         assert_eq!(site.archive.stat(FID), first);
         assert_eq!(site.delete_leftovers(), 0);
-
-        drop(site.store(b"new"));
-        assert_eq!(site.roots[0].clean(Duration::from_secs(3600)), Ok(0));
-        assert!(site.delete_leftovers() > 0);
-        assert_eq!(site.restore(sized(3)).unwrap(), b"new");
     }
+}
+
+#[test]
+fn the_staged_files_of_a_crashed_mover_are_deleted_when_they_are_old() {
+    let site = Site::new(1);
+    site.store(b"one");
+    fs::write(site.root(0).join(MARKER).join("2/0x200000401:0x10002:0x0_0000000000000001.new"), "t").unwrap();
+    assert_eq!(site.roots[0].clean(Duration::from_secs(3600)), Ok(0));
+    assert_eq!(site.delete_leftovers(), 1);
+    assert_eq!(site.restore(sized(3)).unwrap(), b"one");
 }
 
 #[test]
 fn a_stalled_mover_cannot_undo_its_successors_archive() {
     let site = Site::new(1);
-    assert!(site.store_if(b"old", &|| site.store(b"one").confirm()).is_err());
+    assert!(site.store_if(b"old", &|| site.store_if(b"one", &|| Ok(())).map(drop)).is_err());
     assert_eq!(site.restore(sized(3)).unwrap(), b"one");
-
-    let stalled = site.store(b"old");
-    site.store(b"two").confirm().unwrap();
-    stalled.roll_back().unwrap();
-    assert_eq!(site.restore(sized(3)).unwrap(), b"two");
-
-    let stalled = site.store(b"old");
-    replace(&site.copy(0), b"tmp", MTIME);
-    replace(&site.copy(0), b"new", MTIME);
-    stalled.roll_back().unwrap();
-    assert_eq!(site.restore(sized(3)).unwrap(), b"new");
     assert_eq!(site.delete_leftovers(), 0);
 }
 
@@ -146,6 +139,7 @@ fn an_unmounted_archive_is_unavailable_and_stays_empty() {
     assert_eq!(site.root(0).read_dir().unwrap().count(), 0);
 
     replace(&site.copy(0), b"one", MTIME);
+    site.files.put(FID, CopyState::Current, sized(3));
     for (adopt, is_marked) in [(Adopt::Never, false), (Adopt::IfItHoldsCopies, true)] {
         site.archive.probe(adopt).unwrap();
         assert_eq!(site.root(0).join(MARKER).exists(), is_marked);
@@ -178,10 +172,10 @@ fn a_new_copy_replaces_one_in_the_other_format() {
     let old = site.root(0).join(Format::V2.path(FID));
     replace(&old, b"one", MTIME);
     assert_eq!(site.restore(sized(3)).unwrap(), b"one");
-    let pending = site.store(b"two");
+    site.store(b"two");
     assert_eq!(site.restore(sized(3)).unwrap(), b"two");
-    pending.confirm().unwrap();
     assert!(!old.exists());
+    assert_eq!(site.trash(), ["one"]);
 }
 
 #[test]
@@ -189,7 +183,7 @@ fn rebind_and_import_keep_the_checksum_and_the_layout() {
     for xattrs in [true, false] {
         let site = Site::with(1, Format::V2, xattrs);
         let other = Fid::new(FID.seq, 7, 0);
-        site.store(b"one").confirm().unwrap();
+        site.store(b"one");
         let before = site.archive.stat(FID);
         site.archive.rebind(FID, other, &Control::default()).unwrap();
         assert!(matches!(site.archive.rebind(FID, other, &Control::default()), Err(Error::Missing(_))));
@@ -231,7 +225,7 @@ fn records_of_format_1_are_read() {
 #[test]
 fn a_root_serves_one_file_system() {
     let site = Site::new(1);
-    site.store(b"one").confirm().unwrap();
+    site.store(b"one");
     let [home, scratch] = ["home", "scratch"].map(|name| site.roots[0].clone().for_file_system(name));
     scratch.probe(Adopt::Never).unwrap();
     home.probe(Adopt::IfItHoldsCopies).unwrap();

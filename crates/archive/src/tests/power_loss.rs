@@ -95,10 +95,8 @@ fn every_change_is_atomic_and_durable_when_it_returns() {
         DISK.set(Some(Disk { root: site.root(0).to_owned(), copy: copy.clone(), ..Disk::default() }));
         // Another mover has created the directories and crashed before syncing them.
         fs::create_dir_all(copy.parent().unwrap()).unwrap();
-        assert_atomic_and_durable(&copy, || site.store(b"one")).confirm().unwrap();
-        assert_atomic_and_durable(&copy, || site.store(b"two")).confirm().unwrap();
-        let rejected = assert_atomic_and_durable(&copy, || site.store(b"three"));
-        assert_atomic_and_durable(&copy, || rejected.roll_back().unwrap());
+        assert_atomic_and_durable(&copy, || site.store(b"one"));
+        assert_atomic_and_durable(&copy, || site.store(b"two"));
 
         let other = Fid::new(FID.seq, 7, 0);
         for (old, new) in [(FID, other), (other, FID)] {

@@ -9,7 +9,7 @@ fn good_copies(site: &Site) -> usize {
 fn a_restore_uses_the_good_copy_and_repairs_the_other() {
     let site = Site::new(2);
     // Zeros are not written, so they reveal data that a failed attempt has left in the target.
-    site.store(&[0; 3]).confirm().unwrap();
+    site.store(&[0; 3]);
     for (index, damage) in [(0, Some("bad")), (0, Some("")), (0, None), (1, Some("")), (1, None)] {
         let path = site.copy(index);
         damage.map_or_else(|| fs::remove_file(&path), |data| fs::write(&path, data)).unwrap();
@@ -22,7 +22,7 @@ fn a_restore_uses_the_good_copy_and_repairs_the_other() {
 #[test]
 fn an_unavailable_destination_stops_archives_but_is_no_data_loss() {
     let site = Site::new(2);
-    site.store(b"one").confirm().unwrap();
+    site.store(b"one");
     site.unmount(1);
     assert!(matches!(site.store_if(b"two", &|| Ok(())), Err(Error::Unavailable(_))));
     assert!(matches!(site.archive.remove(FID), Err(Error::Unavailable(_))));
@@ -32,13 +32,16 @@ fn an_unavailable_destination_stops_archives_but_is_no_data_loss() {
 }
 
 #[test]
-fn a_failure_of_the_second_destination_rolls_back_the_first() {
+fn after_a_failure_of_the_second_destination_both_still_hold_the_referenced_version() {
     let site = Site::new(2);
-    site.store(b"one").confirm().unwrap();
+    let expected = site.archive_file(b"one");
     let before = site.archive.stat(FID);
     let unchanged = || if site.archive.stat(FID) == before { Ok(()) } else { Err(Error::Changed) };
     assert_eq!(site.store_if(b"two", &unchanged).err(), Some(Error::Changed));
-    assert_eq!(site.archive.stat(FID), before);
+
+    let findings = site.archive.verify(FID, &expected, Depth::Checksum, &Control::default());
+    assert!(findings.iter().all(|finding| finding.result.is_ok()), "{findings:?}");
+    assert_eq!(site.restore(expected).unwrap(), b"one");
 }
 
 #[test]
@@ -46,9 +49,10 @@ fn an_outdated_copy_is_never_restored() {
     for outdated in [0, 1] {
         let site = Site::new(2);
         let backup = site.directory.path().join("backup");
-        site.store(b"one").confirm().unwrap();
+        site.store(b"one");
         fs::hard_link(site.copy(outdated), &backup).unwrap();
-        let stamp = site.store(b"two").stamp();
+        let Version { generation, checksum, .. } = site.store(b"two");
+        let stamp = Some(Stamp { generation, checksum });
         let revert = || {
             fs::remove_file(site.copy(outdated)).unwrap();
             fs::hard_link(&backup, site.copy(outdated)).unwrap();
@@ -78,11 +82,19 @@ fn the_mtime_decides_between_our_copy_and_another_tools() {
     ];
     for index in [0, 1] {
         for case @ (data, their_mtime, mtime, want) in cases {
-            let site = Site::with(2, Format::V2, true);
-            site.store(b"one").confirm().unwrap();
-            replace(&site.copy(index), data.as_bytes(), their_mtime);
-            let restored = site.restore(Expected { mtime: Some(mtime), ..sized(3) });
-            assert_eq!(restored.ok().as_deref(), want.map(str::as_bytes), "{index} {case:?}");
+            for has_reference in [false, true] {
+                let site = Site::with(2, Format::V2, true);
+                let version = site.store(b"one");
+                replace(&site.copy(index), data.as_bytes(), their_mtime);
+
+                let reference = has_reference.then_some(version);
+                let restored = site.restore(Expected { mtime: Some(mtime), reference, ..sized(3) });
+                assert_eq!(
+                    restored.ok().as_deref(),
+                    want.map(str::as_bytes),
+                    "{index} {case:?} {reference:?}"
+                );
+            }
         }
     }
 }
@@ -90,7 +102,7 @@ fn the_mtime_decides_between_our_copy_and_another_tools() {
 #[test]
 fn without_the_first_destination_the_second_copy_needs_the_files_mtime() {
     let site = Site::new(2);
-    site.store(b"one").confirm().unwrap();
+    site.store(b"one");
     site.unmount(0);
     assert_eq!(site.restore(sized(3)).unwrap(), b"one");
     assert!(matches!(

@@ -143,6 +143,7 @@ pub const KEYS: &[Key] = &[
     key("begin_timeout_ms", Owner::Client, Some("COORDINATOOL_BEGIN_TIMEOUT")),
     key("destination", Owner::Client, None),
     key("archive_format", Owner::Client, None),
+    key("archive_trash_sec", Owner::Client, None),
     // Security.
     key("tls", Owner::Both, Some("COORDINATOOL_TLS")),
     key("tls_port", Owner::Both, Some("COORDINATOOL_TLS_PORT")),

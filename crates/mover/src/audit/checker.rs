@@ -6,9 +6,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use coordinatool_archive::{Archive, Control, Depth, Expected};
+use coordinatool_archive::reference::References;
+use coordinatool_archive::{Archive, Control, Depth, Expected, Fid, Finding, Version};
 use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::copy::CommonOptions;
+use coordinatool_lustre::attributes;
 use coordinatool_lustre::file::{HsmFile, look};
 use coordinatool_lustre::mount::Mount;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
@@ -55,10 +57,10 @@ impl Checker {
     }
 
     /// Fails if a destination is invalid.
-    pub fn destination_names(&self, fsname: &str) -> Result<Vec<String>, String> {
+    pub fn destination_names(&self, mount: &Mount) -> Result<Vec<String>, String> {
         let mut names = Vec::new();
         for location in &self.locations.archives {
-            let archive = self.locations.open(location, fsname)?;
+            let archive = self.locations.open(location, mount)?;
             names.extend(archive.destinations().iter().map(|destination| destination.name().to_owned()));
         }
         Ok(names)
@@ -118,6 +120,12 @@ impl Checker {
         });
         if let Some(expected) = expected {
             let findings = self.archive(path, file)?.verify(file.fid, expected, self.depth, &self.control);
+            if self.depth == Depth::Checksum
+                && let Err(error) = add_missing_reference(path, file.fid, expected, &findings)
+            {
+                print_error(&format!("warning: {}: {error}", path.display()));
+            }
+
             report.copies = findings.into_iter().map(CopyReport::from).collect();
             report.state = FileState::of(&report.copies, released);
         }
@@ -133,16 +141,46 @@ impl Checker {
         let location =
             self.locations.of(id).ok_or_else(|| format!("archive {id} has no destination on this host"))?;
         let mount = mount_of(&path.canonicalize().map_err(|error| error.to_string())?)?;
-        let archive = Arc::new(self.locations.open(location, mount.fsname())?);
+        let archive = Arc::new(self.locations.open(location, &mount)?);
         archives.insert((file.device, id), Arc::clone(&archive));
         Ok(archive)
     }
 }
 
+/// Gives a file without a reference one, if its copies were just read and all have the same record.
+fn add_missing_reference(
+    path: &Path,
+    fid: Fid,
+    expected: &Expected,
+    findings: &[Finding],
+) -> coordinatool_archive::Result<()> {
+    let versions: Option<Vec<Version>> =
+        findings.iter().map(|finding| finding.result.as_ref().ok()?.version).collect();
+    let (None, Some([version, others @ ..])) = (expected.reference, versions.as_deref()) else {
+        return Ok(());
+    };
+    if others.iter().any(|other| other.checksum != version.checksum) {
+        return Ok(());
+    }
+
+    // Since the check, the name can have gone to another file, and the file can have been archived again.
+    let file = open(path)?;
+    let references = References::read(&file, fid)?;
+    let is_unchanged = attributes::fid(&file).or_cannot("read the FID")? == fid
+        && references.current().is_none()
+        && file_properties::expected_copy(&file, fid, expected.size.unwrap_or(0))? == *expected;
+    if is_unchanged {
+        let _ = references.replace(&file, fid, *version)?;
+    }
+    Ok(())
+}
+
+fn open(path: &Path) -> coordinatool_archive::Result<File> {
+    File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path).or_cannot("open the file")
+}
+
 fn expected(path: &Path, state: &HsmFile) -> coordinatool_archive::Result<Expected> {
-    let file =
-        File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path).or_cannot("open the file")?;
-    file_properties::expected_copy(&file, state.fid, state.size)
+    file_properties::expected_copy(&open(path)?, state.fid, state.size)
 }
 
 pub fn mount_of(path: &Path) -> Result<Mount, String> {

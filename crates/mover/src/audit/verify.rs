@@ -50,7 +50,7 @@ pub fn run(options: &VerifyOptions) -> Result<ExitCode, String> {
     for root in &roots {
         let mount = mount_of(root)?;
         if !mounts.iter().any(|known| known.fsname() == mount.fsname()) {
-            destinations.extend(checker.destination_names(mount.fsname())?);
+            destinations.extend(checker.destination_names(&mount)?);
             mounts.push(mount);
         }
     }

@@ -1,8 +1,6 @@
 //! `--import`, with the operands of `ct_import_recurse` in lhsmtool_posix.c.
 
-use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path, PathBuf};
 
 use coordinatool_archive::posix::Posix;
@@ -11,6 +9,7 @@ use coordinatool_lustre::mount::{Mount, by_fid};
 use coordinatool_system::files::entries;
 use coordinatool_system::service::Failure;
 
+use super::target::create_directories;
 use super::{Tally, failure, only_archive};
 use crate::destinations::Locations;
 use crate::options::Options;
@@ -47,7 +46,7 @@ pub fn import(
     let metadata = path.metadata().map_err(|error| format!("cannot import {}: {error}", path.display()))?;
     if !options.dry_run {
         // The source proves that the archive is mounted.
-        directory.probe(Adopt::EvenIfEmpty).map_err(failure)?;
+        locations.open(archive, &mount)?.adopt_destination(0, Adopt::EvenIfEmpty).map_err(failure)?;
     }
     // With id 0, the MDT restores from its default archive.
     let archive_id = options.destinations.archive.first().or(archive.ids.first()).copied().unwrap_or(0);
@@ -103,10 +102,12 @@ impl Importer<'_> {
             println!("would import {} as {}", source.display(), target.display());
             return Ok(());
         }
-        if let Some(parent) = target.parent() {
-            DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
-        }
+
+        let (Some(parent), Some(name)) = (target.parent(), target.file_name()) else {
+            return Err(io::Error::other("the target has no file name"));
+        };
+        let directory = create_directories(parent)?;
         let bind = |fid| self.directory.import(source, fid).map_err(io::Error::other);
-        coordinatool_lustre::import::import(target, &metadata, self.archive_id, bind)
+        coordinatool_lustre::import::import(&directory, Path::new(name), &metadata, self.archive_id, bind)
     }
 }

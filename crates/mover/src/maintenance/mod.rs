@@ -2,6 +2,7 @@
 
 mod import;
 mod rebind;
+mod target;
 
 use std::path::Path;
 
@@ -18,12 +19,12 @@ const LIST_PAGE_SIZE: usize = 10_000;
 
 pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
     // One archive only: another one may be empty because it is not mounted.
-    let archive = locations.open(only_archive(locations)?, crate::open_mount(mount)?.fsname())?;
-    for destination in archive.destinations() {
+    let archive = locations.open(only_archive(locations)?, &crate::open_mount(mount)?)?;
+    for (index, destination) in archive.destinations().iter().enumerate() {
         if options.dry_run {
             println!("would mark {} as an archive", destination.name());
         } else {
-            destination.probe(Adopt::EvenIfEmpty).map_err(failure)?;
+            archive.adopt_destination(index, Adopt::EvenIfEmpty).map_err(failure)?;
             println!("{} is marked as an archive", destination.name());
         }
     }
@@ -34,7 +35,7 @@ pub(crate) fn max_sequence(locations: &Locations, mount: &Path) -> Result<(), Fa
     let mount = crate::open_mount(mount)?;
     let mut sequence = 0;
     for archive in &locations.archives {
-        for destination in locations.open(archive, mount.fsname())?.destinations() {
+        for destination in locations.open(archive, &mount)?.destinations() {
             let mut after = None;
             while let page @ [.., last] = &destination.list(after, LIST_PAGE_SIZE).map_err(failure)?[..] {
                 sequence = page.iter().map(|fid| fid.seq).fold(sequence, u64::max);

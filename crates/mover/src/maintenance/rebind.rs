@@ -1,18 +1,15 @@
 //! `--rebind`: moves copies to other FIDs, for example after the files were recreated from a backup.
 
-use std::io;
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use coordinatool_archive::{Control, Expected, Fid};
+use coordinatool_archive::{Adopt, Control, Fid};
 use coordinatool_base::config::{LineKind, decode, lines};
-use coordinatool_lustre::mount::Mount;
-use coordinatool_lustre::transfer;
 use coordinatool_system::files::read_whole;
 use coordinatool_system::service::Failure;
 
-use super::{Tally, only_archive};
+use super::{Tally, failure, only_archive};
 use crate::destinations::Locations;
-use crate::file_properties::{LustreResult, set_stamp};
 use crate::options::Options;
 
 /// About 20 million lines.
@@ -32,27 +29,44 @@ pub fn rebind(
             .map_err(|error| format!("cannot read {name}: {error}"))?;
         parse_rebind_list(&text).map_err(|error| format!("{name}:{error}"))?
     };
-    let mount = crate::open_mount(mount)?;
-    let archive = locations.open(only_archive(locations)?, mount.fsname())?;
+    check_order(&pairs)?;
+
+    let archive = locations.open(only_archive(locations)?, &crate::open_mount(mount)?)?;
+    if !options.dry_run {
+        // The files of these copies are gone, so only the administrator can know whose archive this is.
+        for index in 0..archive.destinations().len() {
+            archive.adopt_destination(index, Adopt::IfItHoldsCopies).map_err(failure)?;
+        }
+    }
+
     let control = Control::new(&options.limits());
     let mut tally = Tally::new(options);
     for (old, new) in pairs {
         let result = if options.dry_run {
-            archive.locate(old, &Expected::default()).map(|_| println!("would rebind {old} to {new}"))
+            archive.check_rebind(old, new, &control).map(|_| println!("would rebind {old} to {new}"))
         } else {
-            archive.rebind(old, new, &control).and_then(|()| clear_stamp(&mount, new))
+            archive.rebind(old, new, &control)
         };
         tally.add(result.map_err(|error| format!("cannot rebind {old} to {new}: {error}")))?;
     }
     tally.finish("rebound")
 }
 
-/// The stamp describes the file's former copy, and would reject the new one as outdated.
-fn clear_stamp(mount: &Mount, fid: Fid) -> coordinatool_archive::Result<()> {
-    match transfer::open(mount, fid) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        file => set_stamp(&file.or_cannot("open the new file")?, fid, None),
+/// Rejects a list in which a line would use the copy that an earlier line has bound to a FID. Old and new FIDs
+/// overlap after a reformat.
+fn check_order(pairs: &[(Fid, Fid)]) -> Result<(), String> {
+    let mut new_fids = HashSet::new();
+    for (old, new) in pairs {
+        if new_fids.contains(old) {
+            return Err(format!(
+                "{old} is a new FID, and in a later line an old one; move the line `{old} {new}` before the other"
+            ));
+        }
+        if !new_fids.insert(new) {
+            return Err(format!("{new} is the new FID of two lines; delete one of them"));
+        }
     }
+    Ok(())
 }
 
 /// Parses lines of `OLD_FID NEW_FID`. An error starts with the line number.
@@ -77,6 +91,18 @@ fn parse_fid(text: &str) -> Result<Fid, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fid_must_give_up_its_copy_before_it_gets_another() {
+        let fid = |oid| Fid::new(0x2_0000_0401, oid, 0);
+        let is_accepted =
+            |pairs: [(u32, u32); 2]| check_order(&pairs.map(|(old, new)| (fid(old), fid(new)))).is_ok();
+
+        assert!(is_accepted([(2, 3), (1, 2)]));
+        for pairs in [[(1, 2), (2, 3)], [(1, 2), (2, 1)], [(1, 3), (2, 3)]] {
+            assert!(!is_accepted(pairs), "{pairs:?}");
+        }
+    }
 
     #[test]
     fn a_list_is_accepted_or_rejected_as_a_whole() {

@@ -7,6 +7,7 @@ mod offer;
 mod process;
 mod requests;
 mod statistics;
+mod trash;
 
 use std::io;
 use std::path::Path;
@@ -38,7 +39,7 @@ pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Pa
     let servers = Servers::new(config, link::log)?;
     let mut archives = Vec::new();
     for location in &locations.archives {
-        archives.push(ServedArchive::new(location.clone(), locations.open(location, mount.fsname())?));
+        archives.push(ServedArchive::new(location.clone(), locations.open(location, &mount)?));
     }
     if options.dry_run {
         return check_destinations(&archives);
@@ -62,11 +63,13 @@ pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Pa
         events: EventFifo::open(options.event_fifo.as_deref())
             .map_err(|error| format!("cannot open --event-fifo: {error}"))?,
         copies_xattrs: !options.no_xattr,
+        trash_period: config.trash_period,
         checksum_failures: 0.into(),
         repaired_copies: 0.into(),
     });
     let link = Link::new(Shim::new(shim), servers, shared.lease.clock);
-    let main_loop = MainLoop::new(options, &shared, link)
+    let main_loop = trash::start_threads(&shared)
+        .and_then(|()| MainLoop::new(options, &shared, link))
         .map_err(|error| Failure::System(format!("cannot start the mover's threads: {error}")))?;
     tracing::info!(target: NOTICE, "{summary}");
     shared.events.registration("REGISTER", &shared.mount, archive_count);
@@ -90,9 +93,13 @@ fn shim_config(config: &Config, fsname: &str, archive_ids: Vec<u32>) -> ShimConf
 
 /// Implements `--dry-run`. `lhsmtool_posix` instead reports requests as done without copying, which loses data.
 fn check_destinations(archives: &[ServedArchive]) -> Result<(), Failure> {
-    for destination in archives.iter().flat_map(|served| served.archive.destinations()) {
-        destination.probe(Adopt::Never).map_err(|error| Failure::System(error.to_string()))?;
-        println!("{} is available", destination.name());
+    for ServedArchive { archive, .. } in archives {
+        for (index, destination) in archive.destinations().iter().enumerate() {
+            archive
+                .probe_destination(index, Adopt::Never)
+                .map_err(|error| Failure::System(error.to_string()))?;
+            println!("{} is available", destination.name());
+        }
     }
     Ok(())
 }

@@ -2,50 +2,54 @@
 
 use std::fs::File;
 
-use coordinatool_archive::{Error, Metadata, Result};
+use coordinatool_archive::reference::store_and_refer;
+use coordinatool_archive::{Archive, Error, Metadata, Result};
 use coordinatool_lustre::{attributes, transfer};
+use lustreapi_sys::abi::HS_ARCHIVED;
 
 use super::{MdtReply, Worker};
 use crate::file_properties::{self, LustreResult};
 
 impl Worker<'_> {
     pub(super) fn archive(&self) -> Result<MdtReply> {
-        let fid = self.item.fid;
         let archive = self.own_archive()?;
         let file = self.open_file()?;
-        if attributes::state(&file).or_cannot("read the HSM state")?.is_released() {
+        let state = attributes::state(&file).or_cannot("read the HSM state")?;
+        if state.is_released() {
             let message = "the file was released while the request was queued".to_owned();
             return Err(Error::Lustre { errno: libc::EALREADY, message });
         }
+
         let data_version =
             transfer::start_archive(self.mount, self.item).or_cannot("begin the request on the MDT")?;
-        let metadata = self.metadata(&file)?;
-        self.begin_transfer(&metadata, archive.destinations().len());
+        let was_archived = state.states & HS_ARCHIVED != 0;
+        self.store(archive, &file, data_version, was_archived)?;
+        self.prepare_success()?;
+
+        // An open file cannot be released, and users release as soon as the MDT shows the file as archived.
+        drop(file);
+        let reply = transfer::end_archive(self.mount, self.item, data_version);
+        if was_archived {
+            self.empty_trash_if_immediate(archive);
+        }
+        Ok(reply)
+    }
+
+    /// Writes the copies, and makes the file refer to them.
+    fn store(&self, archive: &Archive, file: &File, data_version: u64, was_archived: bool) -> Result<()> {
+        let fid = self.item.fid;
         let unchanged = || {
-            if attributes::data_version(&file).or_cannot("read the data version")? != data_version {
+            if attributes::data_version(file).or_cannot("read the data version")? != data_version {
                 return Err(Error::Changed);
             }
             self.check_assigned()
         };
-        let pending = archive.store(fid, &file, &metadata, &unchanged, &self.attempt.control)?;
-        self.prepare_success()?;
-        if pending.stamp().is_some() {
-            file_properties::set_stamp(&file, fid, pending.stamp())?;
-        }
-        // An open file cannot be released, and users release as soon as the MDT shows the file as archived.
-        drop(file);
-        let reply = transfer::end_archive(self.mount, self.item, data_version);
-        let cleanup = match &reply {
-            Ok(()) => pending.confirm(),
-            // The file has changed, so Lustre has certainly rejected the archive.
-            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => pending.roll_back(),
-            // The MDT may have accepted the archive although the call failed.
-            Err(_) => Ok(()),
-        };
-        if let Err(error) = cleanup {
-            tracing::warn!("cannot delete an obsolete copy of {fid}: {error}");
-        }
-        Ok(reply)
+
+        store_and_refer(file, fid, |reference| {
+            let metadata = Metadata { was_archived, reference, ..self.metadata(file)? };
+            self.begin_transfer(&metadata, archive.destinations().len());
+            archive.store(fid, file, &metadata, &unchanged, &self.attempt.control)
+        })
     }
 
     fn metadata(&self, file: &File) -> Result<Metadata> {
@@ -56,6 +60,7 @@ impl Worker<'_> {
             layout: attributes::layout(file).or_cannot("read the layout")?,
             xattrs: if self.shared.copies_xattrs { file_properties::xattrs(file)? } else { Vec::new() },
             stamp: file_properties::stamp(file, self.item.fid)?,
+            ..Metadata::default()
         })
     }
 }

@@ -32,6 +32,8 @@ pub struct Shared {
     pub lease: Lease,
     pub events: EventFifo,
     pub copies_xattrs: bool,
+    /// How long removed and replaced copies stay in the trash.
+    pub trash_period: std::time::Duration,
     pub checksum_failures: AtomicU64,
     pub repaired_copies: AtomicU64,
 }

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 
-use coordinatool_archive::{Error, Result};
+use coordinatool_archive::{Archive, Error, Result};
 use coordinatool_lustre::{attributes, transfer};
 use lustreapi_sys::abi::HS_ARCHIVED;
 
@@ -32,10 +32,24 @@ impl Worker<'_> {
             return Err(Error::Missing("the archive has no copy of the file".to_owned()));
         }
         self.prepare_success()?;
-        Ok(transfer::end(self.mount, self.item, 0))
+        let reply = transfer::end(self.mount, self.item, 0);
+
+        for served in self.archives() {
+            self.empty_trash_if_immediate(&served.archive);
+        }
+        Ok(reply)
     }
 
-    /// Ensures that the file is not released, and stays so if this process dies after it has deleted a copy.
+    /// Deletes the file's removed and replaced copies now if the site allows them no time in the trash.
+    pub(super) fn empty_trash_if_immediate(&self, archive: &Archive) {
+        if self.shared.trash_period.is_zero()
+            && let Err(error) = archive.empty_trash_of(self.item.fid)
+        {
+            tracing::warn!("cannot delete the obsolete copies of {} yet: {error}", self.item.fid);
+        }
+    }
+
+    /// Ensures that the file is not released, and stays so if this process dies after it has removed a copy.
     fn forbid_release(&self, file: &File) -> Result<()> {
         let state = attributes::state(file).or_cannot("read the HSM state")?;
         if state.is_released() {

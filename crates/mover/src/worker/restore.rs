@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::sync::atomic::Ordering;
 
+use coordinatool_archive::reference::References;
 use coordinatool_archive::{Error, Expected, Metadata, Restored, Result};
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::transfer::{self, Volatile};
@@ -22,10 +23,14 @@ impl Worker<'_> {
         let fid = self.item.fid;
         self.check_active()?;
         let released = self.open_file()?;
+
+        let references = References::read(&released, fid)?;
         let mut metadata = Metadata {
             attributes: file_properties::released_attributes(&released)?,
             path: self.mount.path_of(fid).ok(),
+            was_archived: true,
             stamp: file_properties::stamp(&released, fid)?,
+            reference: references.current(),
             ..Metadata::default()
         };
         let size_at_release = attributes::size_at_release(&released).or_cannot("read the size at release")?;
@@ -34,7 +39,9 @@ impl Worker<'_> {
             size: size_at_release.filter(|size| *size > 0),
             mtime: Some(metadata.attributes.mtime),
             stamp: metadata.stamp,
+            reference: metadata.reference,
         };
+
         let located = self.own_archive()?.locate(fid, &expected)?;
         metadata.layout = match located.layout() {
             Err(error) if !matches!(error, Error::Unavailable(_)) => {
@@ -43,9 +50,18 @@ impl Worker<'_> {
             }
             layout => layout?,
         };
+
         let volatile = self.create_volatile(&released, &metadata)?;
         self.begin_transfer(&metadata, 1);
         let restored = located.restore(volatile.file(), &self.attempt.control)?;
+
+        // The data is right in any case, so a failure only leaves the next restore with less evidence.
+        if let Some(version) = restored.new_reference(&metadata)
+            && let Err(error) = references.replace(&released, fid, version)
+        {
+            tracing::warn!("restored {fid}, but {error}");
+        }
+
         if let Some(fault) = restored.fault() {
             self.count_damage(fault);
             tracing::warn!("restored {fid} from {}, but {fault}", restored.copy.location);

@@ -32,7 +32,7 @@ impl Destinations {
         let mut archives = BTreeMap::new();
         for location in &locations.archives {
             for id in &location.ids {
-                archives.insert(ArchiveId(*id), locations.open(location, mount.fsname())?);
+                archives.insert(ArchiveId(*id), locations.open(location, &mount)?);
             }
         }
         Ok(Self { mount, archives, unknown_line, control: Control::default() })

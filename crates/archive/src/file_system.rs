@@ -1,0 +1,68 @@
+//! What an archive needs to know about the Lustre file system whose copies it holds.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::{Expected, Fid, Result, Version};
+
+/// Tells a file system from others of the same name. All of them use the same FIDs for different files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileSystemId(pub u128);
+
+impl FileSystemId {
+    /// The attribute of Lustre's root directory that holds the id.
+    pub const XATTR: &str = "trusted.coordinatool.id";
+}
+
+impl fmt::Display for FileSystemId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected a file system id of 32 hexadecimal digits")]
+pub struct InvalidFileSystemId;
+
+impl FromStr for FileSystemId {
+    type Err = InvalidFileSystemId;
+
+    fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
+        if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Err(InvalidFileSystemId);
+        }
+        u128::from_str_radix(text, 16).map(Self).map_err(|_| InvalidFileSystemId)
+    }
+}
+
+/// What Lustre's flags say about a file's copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyState {
+    /// The file was never archived, or its copy was removed.
+    None,
+    /// The file has changed since it was archived.
+    Outdated,
+    /// The file is released, or can be released at any time.
+    Current,
+}
+
+/// A file that exists in Lustre.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LivingFile {
+    pub copy_state: CopyState,
+    pub expected: Expected,
+}
+
+pub trait FileSystem: Send + Sync {
+    /// Returns the id, after creating it if necessary. `None` means that the caller is not permitted to read it.
+    fn ensure_id(&self) -> Result<Option<FileSystemId>>;
+
+    /// Returns `None` if the file is deleted. Reads the flags before the reference.
+    fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>>;
+
+    /// Returns whether the MDT has a waiting or running request for a file. It searches its whole log for that.
+    fn has_request(&self, fid: Fid) -> Result<bool>;
+
+    /// Replaces the reference and the stamp of a file that gets another file's copy.
+    fn set_reference(&self, fid: Fid, version: Option<Version>) -> Result<()>;
+}

@@ -1,0 +1,125 @@
+//! Keeps a file system from using the destination of another one.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::{Adopt, CopyState, Destination, Error, FileSystem, FileSystemId, LivingFile, Result};
+
+/// How many copies are compared with their files before a destination counts as foreign. Most copies of an old
+/// archive can belong to deleted files.
+const MAX_SAMPLED_COPIES: usize = 10_000;
+const SAMPLE_PAGE_SIZE: usize = 100;
+
+/// When a destination without a recorded owner becomes the property of the file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// The caller only reads, and may do that without an owner.
+    Never,
+    IfItsCopiesMatch,
+    /// An administrator has decided it.
+    Always,
+}
+
+/// Remembers that a destination belongs to the file system.
+#[derive(Debug, Default)]
+pub struct Ownership {
+    is_verified: AtomicBool,
+}
+
+impl Ownership {
+    /// Like [`Self::verify`], but costs nothing after a success.
+    pub fn require(&self, destination: &dyn Destination, files: &dyn FileSystem, claim: Claim) -> Result<()> {
+        if self.is_verified.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+
+        destination.probe(if claim == Claim::Never { Adopt::Never } else { Adopt::IfItHoldsCopies })?;
+        self.verify(destination, files, claim)
+    }
+
+    /// Fails if an available destination belongs to another file system.
+    pub fn verify(&self, destination: &dyn Destination, files: &dyn FileSystem, claim: Claim) -> Result<()> {
+        let owner = destination.owner()?;
+        let result = match (owner, files.ensure_id()?) {
+            (Some(owner), Some(id)) => compare(destination, owner, id),
+            (None, _) | (_, None) if claim == Claim::Never => return Ok(()),
+            (None, Some(id)) => take_possession(destination, files, id, claim),
+            (Some(_), None) => Err(Error::Unavailable(format!(
+                "cannot check that the archive {} belongs to this file system; run as root",
+                destination.name()
+            ))),
+            // Only root can have recorded an owner.
+            (None, None) => Ok(()),
+        };
+
+        self.is_verified.store(result.is_ok(), Ordering::Relaxed);
+        result
+    }
+}
+
+fn compare(destination: &dyn Destination, owner: FileSystemId, id: FileSystemId) -> Result<()> {
+    if owner == id {
+        return Ok(());
+    }
+    Err(Error::Unavailable(format!(
+        "the archive {} belongs to another file system (id {owner}, not {id}), and FIDs would collide; use \
+         another archive, or if this file system replaces that one, delete {} and run `coordinatool-mover --adopt`",
+        destination.name(),
+        destination.owner_location()
+    )))
+}
+
+fn take_possession(
+    destination: &dyn Destination,
+    files: &dyn FileSystem,
+    id: FileSystemId,
+    claim: Claim,
+) -> Result<()> {
+    if claim != Claim::Always && holds_only_foreign_copies(destination, files)? {
+        return Err(Error::Unavailable(format!(
+            "the copies in the archive {} belong to no file of this file system; use another archive, or run \
+             `coordinatool-mover --adopt` with the usual options if this is the right one",
+            destination.name()
+        )));
+    }
+
+    match destination.set_owner(id) {
+        // Another file system can have claimed the destination at the same time.
+        Ok(()) => destination.owner()?.map_or(Ok(()), |owner| compare(destination, owner, id)),
+        Err(error) if claim == Claim::Always => Err(error),
+        // A full or read-only archive can still serve restores.
+        Err(error) => {
+            tracing::debug!("{error}");
+            Ok(())
+        }
+    }
+}
+
+fn holds_only_foreign_copies(destination: &dyn Destination, files: &dyn FileSystem) -> Result<bool> {
+    let mut after = None;
+    for _ in 0..MAX_SAMPLED_COPIES / SAMPLE_PAGE_SIZE {
+        let fids = destination.list(after, SAMPLE_PAGE_SIZE)?;
+        let Some(last) = fids.last() else { break };
+        after = Some(*last);
+
+        for fid in fids {
+            let Some(LivingFile { copy_state, expected }) = files.inspect(fid)? else { continue };
+            let copy = match destination.stat(fid) {
+                Ok(Some(copy)) => copy,
+                Ok(None) | Err(Error::Damaged(_)) => continue,
+                Err(error) => return Err(error),
+            };
+
+            let has_right_size = copy.attributes.size == expected.size.unwrap_or(0);
+            let belongs_to_file = match (copy_state, expected.reference, copy.version) {
+                (CopyState::None, ..) => false,
+                (_, Some(reference), Some(version)) => reference.checksum == version.checksum,
+                (CopyState::Outdated, None, _) => true,
+                _ => has_right_size,
+            };
+            if belongs_to_file {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(after.is_some())
+}

@@ -1,0 +1,198 @@
+//! The directories in the marker that hold removed and replaced copies.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use super::tree::{self, DATA, LAYOUT, PARTS, RECORD, if_exists, with_suffix};
+use super::{MARKER, Posix, inspect};
+use crate::{CopyInfo, Error, Fid, Result, Trashed};
+
+/// Part of the format: all movers must look for a FID in the same directory.
+const GROUPS: u32 = 256;
+/// Another mover deletes a file's directory when it finds it empty.
+const MAX_DIRECTORY_ATTEMPTS: usize = 10;
+
+/// Where a copy goes that is no longer current.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bin {
+    Trash,
+    /// For the copy of an earlier file with the same FID. Only an administrator deletes from here.
+    Displaced,
+}
+
+impl Posix {
+    fn group_directory(&self, bin: Bin, group: u32) -> PathBuf {
+        let name = match bin {
+            Bin::Trash => "trash",
+            Bin::Displaced => "displaced",
+        };
+        self.root.join(format!("{MARKER}/{name}/{group:02x}"))
+    }
+
+    fn file_directory(&self, bin: Bin, fid: Fid) -> PathBuf {
+        self.group_directory(bin, fid.oid % GROUPS).join(fid.file_name())
+    }
+
+    /// Moves the copy at `path` to a bin, and returns its new path. Returns `None` if there is no copy.
+    pub(super) fn move_to(&self, bin: Bin, fid: Fid, path: &Path) -> io::Result<Option<PathBuf>> {
+        let entry = self.add_entry(bin, fid, path, |from, to| fs::rename(from, to))?;
+        if entry.is_some() {
+            self.sync_parents(path)?;
+        }
+        Ok(entry)
+    }
+
+    /// Like [`Self::move_to`], for a copy that is about to be replaced. It stays at `path` until then, unless the
+    /// file system has no hard links.
+    pub(super) fn save_in(&self, bin: Bin, fid: Fid, path: &Path) -> io::Result<Option<PathBuf>> {
+        self.add_entry(bin, fid, path, link_or_rename)
+    }
+
+    fn add_entry(
+        &self,
+        bin: Bin,
+        fid: Fid,
+        path: &Path,
+        transfer: fn(&Path, &Path) -> io::Result<()>,
+    ) -> io::Result<Option<PathBuf>> {
+        let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let entry = self.file_directory(bin, fid).join(format!("{seconds}_{:016x}", tree::random()?));
+
+        for _ in 0..MAX_DIRECTORY_ATTEMPTS {
+            if if_exists(path.symlink_metadata())?.is_none() {
+                return Ok(None);
+            }
+
+            // The directory is synced first. Otherwise a power loss could leave the copy in an unreachable one.
+            let added = tree::create_parents(&self.root.join(MARKER), &entry)
+                .and_then(|()| self.sync_parents(&entry))
+                .and_then(|()| transfer(path, &entry));
+            if if_exists(added)?.is_none() {
+                continue;
+            }
+
+            for part in [RECORD, LAYOUT] {
+                if_exists(transfer(&with_suffix(path, part), &with_suffix(&entry, part)))?;
+            }
+            if_exists(self.sync_parents(&entry))?;
+            return Ok(Some(entry));
+        }
+        Err(io::Error::new(io::ErrorKind::NotFound, "the directory of the trash keeps vanishing"))
+    }
+
+    pub(super) fn visit_trashed_files(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
+        let failed = |error| Error::destination(format_args!("list the trash of {}", self.name), error);
+        for group in 0..GROUPS {
+            for name in tree::names(&self.group_directory(Bin::Trash, group)).map_err(failed)? {
+                if let Ok(fid) = name.parse() {
+                    visit(fid)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn trashed_copies(&self, fid: Fid) -> Result<Vec<Trashed>> {
+        let directory = self.file_directory(Bin::Trash, fid);
+        let mut copies = Vec::new();
+        for name in tree::names(&directory).map_err(self.failure("list the trash of", fid))? {
+            let Some(since) = time_of_entry(&name) else { continue };
+            let path = directory.join(name);
+
+            let copy = match inspect(fid, &path) {
+                // Such an entry must not stay forever, and the file's reference can still verify its data.
+                Err(Error::Damaged(_)) => without_record(fid, &path).map_err(self.failure("inspect", fid))?,
+                result => result?,
+            };
+            copies.extend(copy.map(|copy| Trashed { copy, since }));
+        }
+        Ok(copies)
+    }
+
+    pub(super) fn reinstate_entry(&self, copy: &CopyInfo) -> io::Result<()> {
+        let [path, other_format] = self.paths(copy.fid);
+        if if_exists(other_format.symlink_metadata())?.is_some() {
+            return Ok(());
+        }
+
+        // Unlike a rename, a link never replaces a copy. If it is not possible, restores go on using the trash.
+        let entry = self.path_of(copy);
+        tree::create_parents(&self.root, &path)?;
+        match fs::hard_link(&entry, &path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists || lacks_hard_links(&error) => {
+                return Ok(());
+            }
+            result => result?,
+        }
+        for part in [RECORD, LAYOUT] {
+            if_exists(fs::rename(with_suffix(&entry, part), with_suffix(&path, part)))?;
+        }
+        self.sync_parents(&path)?;
+
+        self.delete_entry(copy)
+    }
+
+    pub(super) fn delete_entry(&self, copy: &CopyInfo) -> io::Result<()> {
+        // The data goes last, because an entry is found by it.
+        let entry = self.path_of(copy);
+        for part in PARTS {
+            if_exists(fs::remove_file(with_suffix(&entry, part)))?;
+        }
+
+        // This fails while the file has other entries.
+        let _ = fs::remove_dir(self.file_directory(Bin::Trash, copy.fid));
+        Ok(())
+    }
+
+    /// Gives the copy at `source` a second name. Returns `false` if the file system has no hard links.
+    pub(super) fn link_copy(&self, source: &Path, target: &Path) -> io::Result<bool> {
+        self.shared.syncer.sync(&[File::open(source)?], &[])?;
+        tree::create_parents(&self.root, target)?;
+
+        for part in PARTS {
+            let link = with_suffix(target, part);
+            if part != DATA {
+                if_exists(fs::remove_file(&link))?;
+            }
+            match fs::hard_link(with_suffix(source, part), link) {
+                Err(error) if lacks_hard_links(&error) => return Ok(false),
+                Err(error) if part != DATA && error.kind() == io::ErrorKind::NotFound => {}
+                result => result?,
+            }
+        }
+        self.sync_parents(target)?;
+        Ok(true)
+    }
+}
+
+fn link_or_rename(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::hard_link(from, to) {
+        Err(error) if lacks_hard_links(&error) => fs::rename(from, to),
+        result => result,
+    }
+}
+
+fn lacks_hard_links(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported)
+}
+
+/// Parses `SECONDS_RANDOM`. Returns `None` for the names of an entry's other parts.
+fn time_of_entry(name: &str) -> Option<SystemTime> {
+    let (seconds, random) = name.split_once('_')?;
+    u64::from_str_radix(random, 16).ok()?;
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds.parse().ok()?))
+}
+
+fn without_record(fid: Fid, path: &Path) -> io::Result<Option<CopyInfo>> {
+    let Some(stat) = if_exists(path.symlink_metadata())? else { return Ok(None) };
+    Ok(Some(CopyInfo {
+        fid,
+        location: path.display().to_string(),
+        attributes: (&stat).into(),
+        version: None,
+        retimed: false,
+        copied_reference: None,
+    }))
+}

@@ -1,0 +1,263 @@
+//! The reference, with which a Lustre file names the version that its archive must hold.
+//!
+//! A mover can freeze at any point, and write its reference long after other movers have written theirs. References
+//! are therefore never overwritten. Each has its own extended attribute with a number, and the highest number is
+//! current. A mover reads the numbers, checks that the file has not changed, and then creates the next number. If
+//! that attribute exists, the mover starts again. So a higher number always describes a later state of the file.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::sync::Once;
+
+use rustix::fs::XattrFlags;
+use rustix::io::Errno;
+
+use crate::posix::record::{Record, RecordError};
+use crate::{Error, Fid, Result, Version};
+
+/// The start of the names of all attributes that describe a file's copies. They are not stored with a copy.
+pub const XATTR_NAMESPACE: &str = "trusted.coordinatool.";
+/// The number of the reference follows.
+const XATTR_PREFIX: &str = "trusted.coordinatool.copy.";
+/// `XATTR_LIST_MAX` of Linux.
+const MAX_LIST_BYTES: usize = 64 << 10;
+const MAX_VALUE_BYTES: usize = 1024;
+/// Each further attempt needs another mover that resumes an old request for the same file.
+const MAX_ATTEMPTS: usize = 3;
+
+/// The extended attributes of one file.
+pub trait Xattrs {
+    fn names(&self) -> io::Result<Vec<OsString>>;
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
+
+    /// Fails with `EEXIST` if the file already has the attribute.
+    fn create(&self, name: &str, value: &[u8]) -> io::Result<()>;
+
+    /// Succeeds if the file does not have the attribute.
+    fn remove(&self, name: &str) -> io::Result<()>;
+}
+
+/// The references that a file had at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct References {
+    /// In ascending order.
+    numbers: Vec<u64>,
+    current: Option<Version>,
+}
+
+/// The result of [`References::replace`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub enum Replacement {
+    Done,
+    /// Another mover has written a reference since these were read.
+    Overtaken,
+    /// The file is immutable or append-only, or the caller is not root.
+    NotPermitted,
+}
+
+impl References {
+    pub fn read(file: &(impl Xattrs + ?Sized), fid: Fid) -> Result<Self> {
+        let failed = |error| Error::lustre("read the file's reference", error);
+        let mut previous_numbers = None;
+        'list: loop {
+            let numbers = numbers_in(&file.names().map_err(failed)?);
+
+            for number in numbers.iter().rev() {
+                let Some(value) = file.get(&xattr_name(*number)).map_err(failed)? else {
+                    // Another mover has replaced this reference, so a new listing must differ.
+                    if previous_numbers.as_ref() == Some(&numbers) {
+                        return Err(failed(Errno::NODATA.into()));
+                    }
+                    previous_numbers = Some(numbers);
+                    continue 'list;
+                };
+
+                let (owner, version) = decode(&value).map_err(|_| Error::Lustre {
+                    errno: libc::EPROTO,
+                    message: format!(
+                        "{} of {fid} is damaged, or needs a newer coordinatool",
+                        xattr_name(*number)
+                    ),
+                })?;
+                // `cp -a` copies the references of another file along.
+                if owner == fid {
+                    return Ok(Self { numbers, current: Some(version) });
+                }
+            }
+            return Ok(Self { numbers, current: None });
+        }
+    }
+
+    pub fn current(&self) -> Option<Version> {
+        self.current
+    }
+
+    /// Makes `version` the current reference. The caller must have checked that the file holds this version, after
+    /// it has read `self`.
+    pub fn replace(&self, file: &(impl Xattrs + ?Sized), fid: Fid, version: Version) -> Result<Replacement> {
+        let number = self.numbers.last().map_or(1, |last| last.saturating_add(1));
+        match file.create(&xattr_name(number), encode(fid, version).as_bytes()) {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(Replacement::Overtaken),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                return Ok(Replacement::NotPermitted);
+            }
+            Err(error) => return Err(Error::lustre("store the file's reference", error)),
+        }
+
+        // The lower numbers only waste space now.
+        if let Err(error) = self.remove(file) {
+            tracing::warn!("{fid} keeps an obsolete reference: {error}");
+        }
+        Ok(Replacement::Done)
+    }
+
+    /// Like [`Self::replace`], but fails if the file would keep a reference to other content.
+    pub fn replace_or_fail(
+        &self,
+        file: &(impl Xattrs + ?Sized),
+        fid: Fid,
+        version: Version,
+    ) -> Result<Replacement> {
+        let replacement = self.replace(file, fid, version)?;
+        if replacement != Replacement::NotPermitted {
+            return Ok(replacement);
+        }
+
+        if self.current.is_some_and(|current| current.checksum != version.checksum) {
+            let message = "cannot update the file's reference; clear its flags `immutable` and `append-only` with chattr";
+            return Err(Error::Lustre { errno: libc::EPERM, message: message.to_owned() });
+        }
+
+        // A mover that does not run as root would repeat this for every file.
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!(
+                "not permitted to store a reference on {fid}; restores of such files cannot detect an outdated copy"
+            );
+        });
+        Ok(replacement)
+    }
+
+    /// Removes the references, the current one last.
+    pub fn remove(&self, file: &(impl Xattrs + ?Sized)) -> Result<()> {
+        for number in &self.numbers {
+            file.remove(&xattr_name(*number))
+                .map_err(|error| Error::lustre("remove the file's reference", error))?;
+        }
+        Ok(())
+    }
+}
+
+/// Archives a file with `store`, and makes the file refer to the result. `store` gets the current reference, and must
+/// check that the file holds the version that it returns.
+pub fn store_and_refer(
+    file: &(impl Xattrs + ?Sized),
+    fid: Fid,
+    mut store: impl FnMut(Option<Version>) -> Result<Version>,
+) -> Result<()> {
+    for _ in 0..MAX_ATTEMPTS {
+        let references = References::read(file, fid)?;
+        let version = store(references.current())?;
+        if references.replace_or_fail(file, fid, version)? != Replacement::Overtaken {
+            return Ok(());
+        }
+    }
+    Err(Error::Changed)
+}
+
+fn xattr_name(number: u64) -> String {
+    format!("{XATTR_PREFIX}{number}")
+}
+
+fn numbers_in(names: &[OsString]) -> Vec<u64> {
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name.to_str()?)).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+fn number_of(name: &str) -> Option<u64> {
+    let number = name.strip_prefix(XATTR_PREFIX)?.parse().ok()?;
+    (xattr_name(number) == name).then_some(number)
+}
+
+/// The value is the file's FID, and the checksum record of its copy.
+pub fn encode(fid: Fid, version: Version) -> String {
+    format!("{fid} {}", Record { version, identity: None })
+}
+
+pub fn decode(value: &[u8]) -> std::result::Result<(Fid, Version), RecordError> {
+    let text = String::from_utf8_lossy(value);
+    let (fid, record) = text.split_once(' ').ok_or(RecordError::Malformed)?;
+    let fid = fid.parse().map_err(|_| RecordError::Malformed)?;
+    Ok((fid, Record::parse(record.as_bytes())?.version))
+}
+
+impl Xattrs for File {
+    fn names(&self) -> io::Result<Vec<OsString>> {
+        list_with(|buffer| rustix::fs::flistxattr(self, buffer))
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        get_with(|buffer| rustix::fs::fgetxattr(self, name, buffer))
+    }
+
+    fn create(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        Ok(rustix::fs::fsetxattr(self, name, value, XattrFlags::CREATE)?)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        unless_missing(rustix::fs::fremovexattr(self, name))
+    }
+}
+
+/// For copies, which must not be opened just to inspect them. Symbolic links are not followed.
+impl Xattrs for Path {
+    fn names(&self) -> io::Result<Vec<OsString>> {
+        list_with(|buffer| rustix::fs::llistxattr(self, buffer))
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        get_with(|buffer| rustix::fs::lgetxattr(self, name, buffer))
+    }
+
+    fn create(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        Ok(rustix::fs::lsetxattr(self, name, value, XattrFlags::CREATE)?)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        unless_missing(rustix::fs::lremovexattr(self, name))
+    }
+}
+
+fn list_with(list: impl FnOnce(&mut [u8]) -> rustix::io::Result<usize>) -> io::Result<Vec<OsString>> {
+    let mut buffer = vec![0; MAX_LIST_BYTES];
+    let length = match list(&mut buffer) {
+        Err(Errno::OPNOTSUPP) => 0,
+        result => result?,
+    };
+
+    let names = buffer[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty());
+    Ok(names.map(|name| OsStr::from_bytes(name).to_owned()).collect())
+}
+
+fn get_with(get: impl FnOnce(&mut [u8]) -> rustix::io::Result<usize>) -> io::Result<Option<Vec<u8>>> {
+    let mut buffer = [0; MAX_VALUE_BYTES];
+    match get(&mut buffer) {
+        Ok(length) => Ok(Some(buffer[..length].to_vec())),
+        Err(Errno::NODATA) => Ok(None),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+fn unless_missing(result: rustix::io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(Errno::NODATA) => Ok(()),
+        result => Ok(result?),
+    }
+}

@@ -1,0 +1,183 @@
+//! Reads the first good copy of a file, and repairs the other one.
+
+use std::fs::File;
+
+use crate::error::overall_error;
+use crate::selection::{Candidate, select};
+use crate::{
+    Archive, Checksum, Control, CopyInfo, Destination, Error, Expected, Generation, Metadata, NewCopy,
+    Result, Version,
+};
+
+/// The copies of a file, in the order of the destinations.
+pub struct Located<'a> {
+    archive: &'a Archive,
+    copies: Vec<Result<CopyInfo>>,
+    candidates: Vec<Result<Candidate>>,
+}
+
+impl<'a> Located<'a> {
+    /// Fails if none of the copies can be right.
+    pub(crate) fn new(
+        archive: &'a Archive,
+        copies: Vec<Result<CopyInfo>>,
+        expected: &Expected,
+    ) -> Result<Self> {
+        let candidates = select(copies.clone(), expected);
+        if candidates.iter().all(Result::is_err) {
+            return Err(overall_error(&candidates));
+        }
+        Ok(Self { archive, copies, candidates })
+    }
+
+    /// Returns the stored layout, if there is one.
+    pub fn layout(&self) -> Result<Option<Vec<u8>>> {
+        let mut layout = None;
+        for (destination, candidate) in self.archive.destinations().iter().zip(&self.candidates) {
+            if let Ok(candidate) = candidate
+                && !matches!(layout, Some(Ok(_)))
+            {
+                layout = Some(destination.layout(&candidate.copy));
+            }
+        }
+        layout.unwrap_or(Ok(None))
+    }
+
+    /// Writes the first good copy to the empty file `target`, which the caller then syncs. After an error,
+    /// `target` can hold wrong data.
+    pub fn restore(mut self, target: &File, control: &Control) -> Result<Restored<'a>> {
+        // If either copy could be current, only reading the one without a checksum shows that they agree.
+        let undecided = self
+            .candidates
+            .iter()
+            .position(|candidate| matches!(candidate, Ok(Candidate { must_equal: Some(_), .. })));
+
+        for (index, destination) in self.archive.destinations().iter().enumerate() {
+            let Ok(candidate) = &self.candidates[index] else { continue };
+            if undecided.is_some_and(|undecided| undecided != index) {
+                continue;
+            }
+
+            match candidate.read(&**destination, Some(target), control) {
+                Ok(checksum) => {
+                    resize(target, candidate.copy.attributes.size)?;
+                    let (copy, verified) = (candidate.copy.clone(), candidate.version);
+                    return Ok(Restored { copy, verified, checksum, located: self });
+                }
+                Err(error @ (Error::Cancelled | Error::Lustre { .. })) => return Err(error),
+                Err(error) => self.candidates[index] = Err(error),
+            }
+            resize(target, 0)?;
+        }
+        Err(overall_error(&self.candidates))
+    }
+}
+
+impl Candidate {
+    /// Reads and checks the copy. It counts as damaged only after a second read, because the fault can lie on the way.
+    pub fn read(
+        &self,
+        destination: &dyn Destination,
+        target: Option<&File>,
+        control: &Control,
+    ) -> Result<Checksum> {
+        match self.read_once(destination, target, control) {
+            Err(error @ Error::Damaged(_)) => tracing::info!("{error}; reading it again"),
+            result => return result,
+        }
+
+        if let Some(target) = target {
+            resize(target, 0)?;
+        }
+        self.read_once(destination, target, control)
+    }
+
+    fn read_once(
+        &self,
+        destination: &dyn Destination,
+        target: Option<&File>,
+        control: &Control,
+    ) -> Result<Checksum> {
+        let checksum = destination.read(&self.described_copy(), target, control)?;
+        self.check(checksum)?;
+        Ok(checksum)
+    }
+}
+
+pub struct Restored<'a> {
+    /// The copy that was used.
+    pub copy: CopyInfo,
+    /// The version with which the data was compared. `None` for another tool's copy.
+    verified: Option<Version>,
+    checksum: Checksum,
+    located: Located<'a>,
+}
+
+impl Restored<'_> {
+    /// Returns the problem of the other destination's copy, if one was noticed.
+    pub fn fault(&self) -> Option<&Error> {
+        self.located.candidates.iter().find_map(|candidate| candidate.as_ref().err())
+    }
+
+    pub fn needs_repair(&self) -> bool {
+        self.fault().is_some_and(Error::is_loss)
+    }
+
+    /// Returns the reference that the file should get, if it has none or an outdated one.
+    ///
+    /// A file that only other tools have archived gets none, because their next archive would outdate it.
+    pub fn new_reference(&self, metadata: &Metadata) -> Option<Version> {
+        match (self.verified, metadata.reference) {
+            (None, None) => None,
+            (verified, reference) if verified == reference => None,
+            _ => Some(self.version(metadata)),
+        }
+    }
+
+    /// Describes the restored data.
+    fn version(&self, metadata: &Metadata) -> Version {
+        self.verified.unwrap_or_else(|| Version {
+            // Not from the clock: a delayed repair must not outrank a later archive.
+            generation: Generation::after(&self.located.copies, metadata),
+            size: self.copy.attributes.size,
+            checksum: self.checksum,
+            mtime: self.copy.attributes.mtime,
+        })
+    }
+
+    /// Replaces the other destination's missing or damaged copy with the restored data in `file`.
+    ///
+    /// Call it before completing the restore, while the file cannot change. `still_running` must fail if
+    /// Lustre has ended the request.
+    pub fn repair(
+        &self,
+        file: &File,
+        metadata: &Metadata,
+        still_running: &(dyn Fn() -> Result<()> + Sync),
+        control: &Control,
+    ) -> Result<()> {
+        let Located { archive, copies, candidates } = &self.located;
+        let Some(index) = candidates.iter().position(|copy| copy.as_ref().is_err_and(Error::is_loss)) else {
+            return Ok(());
+        };
+
+        // A bucket finds a copy by the generation of the reference. Without one, the highest generation counts.
+        let generation = match metadata.reference {
+            Some(_) => self.version(metadata).generation,
+            None => Generation::after(copies, metadata),
+        };
+        let new = NewCopy {
+            fid: self.copy.fid,
+            file,
+            metadata,
+            generation,
+            checksum: Some(self.checksum),
+            approve: &|written| if written == self.checksum { still_running() } else { Err(Error::Changed) },
+        };
+        archive.store_in(index, &new, control)
+    }
+}
+
+fn resize(file: &File, size: u64) -> Result<()> {
+    file.set_len(size).map_err(|error| Error::lustre("resize the file", error))
+}

@@ -1,0 +1,200 @@
+//! The reference on a Lustre file, and the restores that it decides.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+
+use super::*;
+use crate::reference::{self, References, Replacement, Xattrs};
+
+#[derive(Default)]
+struct Attributes(RefCell<BTreeMap<String, Vec<u8>>>);
+
+impl Xattrs for Attributes {
+    fn names(&self) -> io::Result<Vec<OsString>> {
+        Ok(self.0.borrow().keys().map(OsString::from).collect())
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.0.borrow().get(name).cloned())
+    }
+
+    fn create(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        if self.0.borrow().contains_key(name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        self.0.borrow_mut().insert(name.to_owned(), value.to_vec());
+        Ok(())
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.borrow_mut().remove(name);
+        Ok(())
+    }
+}
+
+fn version(number: u64) -> Version {
+    Version { generation: Generation(number), size: 3, checksum: Checksum(number), mtime: MTIME }
+}
+
+#[test]
+fn a_late_reference_never_becomes_current() {
+    for later_archives in 1..=11 {
+        let file = Attributes::default();
+        let read = || References::read(&file, FID).unwrap();
+        let stalled = read();
+        for number in 1..=later_archives {
+            assert_eq!(read().replace(&file, FID, version(number)), Ok(Replacement::Done));
+        }
+        assert_eq!(file.names().unwrap().len(), 1);
+
+        let _ = stalled.replace(&file, FID, version(100)).unwrap();
+        assert_eq!(read().current(), Some(version(later_archives)));
+    }
+}
+
+#[test]
+fn a_mover_learns_that_a_stalled_one_has_taken_its_number() {
+    let file = Attributes::default();
+    let [stalled, running] = [(); 2].map(|()| References::read(&file, FID).unwrap());
+    assert_eq!(stalled.replace(&file, FID, version(1)), Ok(Replacement::Done));
+    assert_eq!(running.replace(&file, FID, version(2)), Ok(Replacement::Overtaken));
+}
+
+#[test]
+fn references_of_format_1_are_read_and_those_of_other_files_ignored() {
+    let sample = include_bytes!("../../../../tests/data/formats/copy-records-1/reference");
+    let file = Attributes::default();
+    file.create("trusted.coordinatool.copy.1", sample).unwrap();
+    let other = reference::encode(Fid::new(FID.seq, 7, 0), version(1));
+    file.create("trusted.coordinatool.copy.2", other.as_bytes()).unwrap();
+
+    let current = References::read(&file, FID).unwrap().current().unwrap();
+    assert_eq!((current.size, current.checksum), (9, Checksum::of(b"123456789")));
+    assert_eq!(reference::encode(FID, current).as_bytes(), sample);
+
+    file.create("trusted.coordinatool.copy.3", b"[0x200000401:0x10002:0x0] 2 future").unwrap();
+    assert!(References::read(&file, FID).is_err());
+}
+
+#[test]
+fn only_the_referenced_bytes_are_restored() {
+    type Change = fn(&Site);
+    let cases: [(&str, Change, Option<&str>); 6] = [
+        ("moved without xattrs", |site| replace(&site.copy(0), b"two", MTIME), Some("two")),
+        ("moved without xattrs or times", |site| replace(&site.copy(0), b"two", MTIME + 9), Some("two")),
+        ("moved without xattrs, and damaged", |site| replace(&site.copy(0), b"twX", MTIME), None),
+        ("moved without times, and damaged", |site| replace(&site.copy(0), b"twX", MTIME + 9), None),
+        (
+            "restored from a backup",
+            |site| fs::rename(site.root(0).join("backup"), site.copy(0)).unwrap(),
+            None,
+        ),
+        (
+            "a later version, whose reference was lost with the MDT",
+            |site| {
+                site.store(b"new");
+                fs::remove_dir_all(site.root(0).join(MARKER).join("trash")).unwrap();
+            },
+            None,
+        ),
+    ];
+    for (name, change, want) in cases {
+        let site = Site::new(1);
+        site.store(b"one");
+        fs::hard_link(site.copy(0), site.root(0).join("backup")).unwrap();
+        let expected = site.archive_file(b"two");
+        change(&site);
+
+        match (site.restore(expected), want) {
+            (Ok(data), Some(want)) => assert_eq!(data, want.as_bytes(), "{name}"),
+            (Err(error), None) => assert!(error.is_loss(), "{name}: {error}"),
+            (result, _) => panic!("{name}: {result:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_reference_that_another_tool_has_outdated_does_not_block_its_copy() {
+    // The columns: their data, and the mtime that the file had then and has now.
+    for (data, mtime) in [("two", MTIME + 1), ("two", MTIME - 1), ("longer", MTIME)] {
+        for is_removed_late in [false, true] {
+            let site = Site::new(1);
+            let reference = site.archive_file(b"one").reference;
+            // Our copy is in the trash, where the reference would find it.
+            site.archive.remove(FID).unwrap();
+            replace(&site.copy(0), data.as_bytes(), mtime);
+            if is_removed_late {
+                site.archive.remove(FID).unwrap();
+            }
+
+            let expected = Expected { mtime: Some(mtime), reference, ..sized(data.len()) };
+            assert_eq!(site.restore(expected).unwrap(), data.as_bytes(), "{data} {mtime} {is_removed_late}");
+        }
+    }
+}
+
+#[test]
+fn without_evidence_neither_the_other_tools_copy_nor_ours_is_restored() {
+    // The file was changed within one second, or a user has set its mtime after the other tool's archive.
+    for (their_mtime, mtime) in [(MTIME, MTIME), (MTIME + 1, MTIME + 2)] {
+        for is_removed_late in [false, true] {
+            let site = Site::new(1);
+            let expected = Expected { mtime: Some(mtime), ..site.archive_file(b"one") };
+            site.archive.remove(FID).unwrap();
+            replace(&site.copy(0), b"two", their_mtime);
+            if is_removed_late {
+                site.archive.remove(FID).unwrap();
+            }
+            assert!(site.restore(expected).is_err(), "{their_mtime} {is_removed_late}");
+        }
+    }
+}
+
+#[test]
+fn a_copy_that_carries_the_reference_is_newer_than_it() {
+    let site = Site::new(1);
+    let expected = site.archive_file(b"one");
+    replace(&site.copy(0), b"two", MTIME);
+    let copy = site.roots[0].stat(FID).unwrap().unwrap();
+
+    let accepts_new_data = |copied_reference| {
+        let candidates =
+            selection::select(vec![Ok(CopyInfo { copied_reference, ..copy.clone() })], &expected);
+        candidates[0].as_ref().unwrap().check(Checksum::of(b"two")).is_ok()
+    };
+    assert!(accepts_new_data(expected.reference));
+    assert!(!accepts_new_data(Some(version(1))));
+}
+
+#[test]
+fn a_later_stamp_outdates_the_reference() {
+    let site = Site::new(1);
+    let expected = site.archive_file(b"one");
+    let Version { generation, checksum, .. } = site.store(b"two");
+    assert_eq!(
+        site.restore(Expected { stamp: Some(Stamp { generation, checksum }), ..expected }).unwrap(),
+        b"two"
+    );
+}
+
+#[test]
+fn a_restore_gives_a_reference_to_a_file_that_our_mover_has_archived() {
+    let site = Site::new(1);
+    let new_reference = |expected: Expected| {
+        let file = file_with(b"");
+        let restored =
+            site.archive.locate(FID, &expected).unwrap().restore(&file, &Control::default()).unwrap();
+        restored.new_reference(&Metadata { reference: expected.reference, ..metadata(&file) })
+    };
+
+    let reference = Some(site.store(b"one"));
+    assert_eq!(new_reference(sized(3)), reference);
+    assert_eq!(new_reference(Expected { reference, ..sized(3) }), None);
+
+    replace(&site.copy(0), b"longer", MTIME);
+    assert_eq!(new_reference(sized(6)), None);
+    let renewed = new_reference(Expected { reference, ..sized(6) }).unwrap();
+    assert_eq!(renewed.checksum, Checksum::of(b"longer"));
+}

@@ -1,0 +1,156 @@
+//! Removed and replaced copies, and rebinds.
+
+use super::*;
+
+const OTHER: Fid = Fid::new(FID.seq, 7, 0);
+
+#[test]
+fn a_late_remove_is_harmless_and_is_undone() {
+    for xattrs in [true, false] {
+        let site = Site::with(1, Format::V2, xattrs);
+        site.archive_file(b"one");
+        let expected = site.archive_file(b"two");
+        let before = site.archive.stat(FID);
+
+        assert_eq!(site.archive.remove(FID), Ok(true));
+        assert_eq!(site.restore(expected).unwrap(), b"two");
+        assert_eq!(site.archive.locate(FID, &expected).unwrap().layout(), Ok(Some(b"layout".to_vec())));
+
+        assert_eq!(site.empty_trash(), Emptied { deleted: 1, reinstated: 1 });
+        assert_eq!(site.archive.stat(FID), before);
+        assert_eq!(site.root(0).join(MARKER).join("trash/02").read_dir().unwrap().count(), 0);
+    }
+}
+
+#[test]
+fn a_copy_without_a_reference_is_found_in_the_trash_only_by_its_mtime() {
+    let site = Site::new(1);
+    replace(&site.copy(0), b"one", MTIME);
+    site.archive.remove(FID).unwrap();
+    assert_eq!(site.restore(sized(3)).unwrap(), b"one");
+
+    let changed = Expected { mtime: Some(MTIME + 1), ..sized(3) };
+    assert!(site.restore(changed).unwrap_err().is_loss());
+    site.files.put(FID, CopyState::Current, changed);
+    site.empty_trash();
+    assert_eq!(site.trash(), ["one"]);
+}
+
+#[test]
+fn a_copy_leaves_the_trash_after_the_grace_period_if_no_file_can_need_it() {
+    // The columns: the file's state or `None` if it is deleted, whether it has a request, and the result.
+    let cases = [
+        (None, false, Emptied { deleted: 1, reinstated: 0 }),
+        (Some(CopyState::None), false, Emptied { deleted: 1, reinstated: 0 }),
+        (Some(CopyState::None), true, Emptied::default()),
+        (Some(CopyState::Outdated), false, Emptied { deleted: 0, reinstated: 1 }),
+        (Some(CopyState::Current), false, Emptied { deleted: 0, reinstated: 1 }),
+    ];
+    for (state, has_request, emptied) in cases {
+        let site = Site::new(1);
+        let expected = site.archive_file(b"one");
+        site.archive.remove(FID).unwrap();
+        match state {
+            Some(state) => site.files.put(FID, state, expected),
+            None => site.files.delete(FID),
+        }
+        site.files.set_requests(if has_request { &[FID] } else { &[] });
+
+        assert_eq!(site.archive.empty_trash(0, Duration::from_secs(3600)), (Emptied::default(), Ok(())));
+        assert_eq!(site.empty_trash(), emptied, "{state:?} {has_request}");
+    }
+}
+
+#[test]
+fn the_copy_of_a_running_archive_stays_although_no_reference_names_it_yet() {
+    let site = Site::new(1);
+    site.archive_file(b"one");
+    site.files.set_requests(&[FID]);
+    let reference = Some(site.store(b"two"));
+    site.archive.remove(FID).unwrap();
+
+    site.empty_trash();
+    assert_eq!(site.restore(Expected { reference, ..sized(3) }).unwrap(), b"two");
+}
+
+#[test]
+fn another_tools_copy_is_deleted_after_ours_has_replaced_it() {
+    let site = Site::new(1);
+    replace(&site.copy(0), b"one", MTIME);
+    site.archive_file(b"two");
+    assert_eq!(site.trash(), ["one"]);
+    assert_eq!(site.empty_trash(), Emptied { deleted: 1, reinstated: 0 });
+}
+
+#[test]
+fn a_first_archive_keeps_the_copy_of_an_earlier_file_with_its_fid() {
+    let site = Site::new(1);
+    site.store(b"old");
+    let file = file_with(b"new");
+    let first = Metadata { was_archived: false, ..metadata(&file) };
+    for _ in 0..2 {
+        site.archive.store(FID, &file, &first, &|| Ok(()), &Control::default()).unwrap();
+    }
+    site.empty_trash();
+
+    let displaced = site.root(0).join(MARKER).join("displaced/02").join(FID.file_name());
+    let paths = displaced.read_dir().unwrap().map(|entry| entry.unwrap().path());
+    let copies: Vec<_> =
+        paths.filter(|path| path.extension().is_none()).map(|path| fs::read(path).unwrap()).collect();
+    assert_eq!(copies, [b"old"]);
+}
+
+/// Stores a copy for [`OTHER`], and returns its version.
+fn store_other(site: &Site, data: &[u8]) -> Version {
+    let file = file_with(data);
+    site.archive.store(OTHER, &file, &metadata(&file), &|| Ok(()), &Control::default()).unwrap()
+}
+
+#[test]
+fn a_rebind_replaces_only_a_placeholder() {
+    // The columns: the content of the new FID's copy, whether a living file has archived it, and the result.
+    let cases: [(&[u8], bool, bool); 6] = [
+        (b"", true, true),
+        (&[0; 3], true, true),
+        (&[0; 4], true, false),
+        (b"one", true, true),
+        (b"own", true, false),
+        (b"old", false, false),
+    ];
+    for (data, is_living, is_accepted) in cases {
+        let site = Site::new(1);
+        site.store(b"one");
+        let reference = Some(store_other(&site, data));
+        if is_living {
+            let size = Some(data.len() as u64).filter(|size| *size > 0);
+            site.files.put(OTHER, CopyState::Current, Expected { size, reference, ..sized(0) });
+        }
+
+        let result = site.archive.rebind(FID, OTHER, &Control::default());
+        assert_eq!(result.is_ok(), is_accepted, "{data:?} {result:?}");
+        assert_eq!(fs::read(site.roots[0].path(OTHER)).unwrap(), if is_accepted { b"one" } else { data });
+        assert_eq!(site.copy(0).exists(), !is_accepted);
+        if is_accepted {
+            let reference = site.files.inspect(OTHER).unwrap().unwrap().expected.reference;
+            assert_eq!(reference.unwrap().checksum, Checksum::of(b"one"));
+        }
+    }
+}
+
+#[test]
+fn a_rebind_compares_the_content_of_other_tools_copies() {
+    for (data, is_accepted) in [(b"one", true), (b"own", false)] {
+        let site = Site::new(1);
+        replace(&site.copy(0), b"one", MTIME);
+        replace(&site.roots[0].path(OTHER), data, MTIME);
+        assert_eq!(site.archive.rebind(FID, OTHER, &Control::default()).is_ok(), is_accepted);
+    }
+}
+
+#[test]
+fn a_living_file_keeps_the_copy_that_is_rebound_to_another() {
+    let site = Site::new(1);
+    site.archive_file(b"one");
+    site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
+    assert_eq!([site.copy(0), site.roots[0].path(OTHER)].map(|path| fs::read(path).unwrap()), [b"one"; 2]);
+}

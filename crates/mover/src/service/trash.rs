@@ -1,0 +1,55 @@
+//! Empties the trash of each destination at intervals.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_archive::{Archive, Error};
+
+use crate::worker::Shared;
+
+/// Each pass reads the whole trash, so a copy is visited about this often before it is deleted.
+const PASSES_PER_GRACE_PERIOD: u32 = 8;
+const MIN_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// Each destination gets its own thread, because any call to it can hang.
+pub fn start_threads(shared: &Arc<Shared>) -> io::Result<()> {
+    for (archive, served) in shared.archives.iter().enumerate() {
+        for index in 0..served.archive.destinations().len() {
+            let shared = Arc::clone(shared);
+            super::spawn("trash", move || {
+                empty_forever(&shared.archives[archive].archive, index, shared.trash_period);
+            })?;
+        }
+    }
+    Ok(())
+}
+
+fn empty_forever(archive: &Archive, index: usize, grace_period: Duration) {
+    let name = archive.destinations()[index].name();
+    let interval = (grace_period / PASSES_PER_GRACE_PERIOD).clamp(MIN_INTERVAL, MAX_INTERVAL);
+    loop {
+        let (emptied, result) = archive.empty_trash(index, grace_period);
+        if emptied.deleted > 0 {
+            tracing::info!("deleted {} copies from the trash of {name}", emptied.deleted);
+        }
+        if emptied.reinstated > 0 {
+            tracing::warn!(
+                "kept {} copies from the trash of {name}, because files need them",
+                emptied.reinstated
+            );
+        }
+
+        let delay = match result {
+            Ok(()) => interval,
+            // The probes report an unavailable destination.
+            Err(Error::Unavailable(_)) => MIN_INTERVAL,
+            Err(error) => {
+                tracing::warn!("cannot empty the trash of {name}: {error}");
+                interval
+            }
+        };
+        std::thread::sleep(delay);
+    }
+}
