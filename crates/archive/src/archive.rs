@@ -16,6 +16,8 @@ use crate::{
     NewCopy, Purpose, Result, Version, rebind,
 };
 
+const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(5);
+
 pub struct Archive {
     destinations: Vec<Box<dyn Destination>>,
     /// In the order of the destinations.
@@ -53,6 +55,13 @@ impl Archive {
             files,
             making_room: Mutex::default(),
         }
+    }
+
+    /// Replaces each destination, usually with a wrapper around it.
+    #[must_use]
+    pub fn map_destinations(mut self, map: impl FnMut(Box<dyn Destination>) -> Box<dyn Destination>) -> Self {
+        self.destinations = self.destinations.into_iter().map(map).collect();
+        self
     }
 
     pub fn destinations(&self) -> &[Box<dyn Destination>] {
@@ -133,7 +142,11 @@ impl Archive {
     /// Returns whether a destination may have more free space than before.
     fn make_room(&self, index: usize) -> bool {
         let Some(_turn) = self.making_room.try_lock() else {
-            drop(self.making_room.lock());
+            // The request that has the turn can be stuck in a destination that hangs.
+            while self.making_room.try_lock_for(ROOM_POLL_INTERVAL).is_none()
+                && self.destinations.iter().all(|destination| destination.probe(Adopt::Never).is_ok())
+            {
+            }
             return true;
         };
 

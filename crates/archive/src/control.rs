@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
@@ -50,14 +50,13 @@ impl Limits {
 /// The right to allocate a buffer. Dropping it returns the bytes to the budget.
 #[derive(Debug)]
 pub struct Reservation {
-    limits: Arc<Limits>,
+    owner: Control,
     bytes: usize,
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.limits.memory.lock().free_bytes += self.bytes;
-        self.limits.memory_changed.notify_all();
+        self.owner.release_memory(self.bytes);
     }
 }
 
@@ -67,6 +66,8 @@ pub struct Control {
     limits: Arc<Limits>,
     cancelled: Arc<AtomicBool>,
     transferred_bytes: Arc<AtomicU64>,
+    /// Changes only while `limits.memory` is locked.
+    reserved_bytes: Arc<AtomicUsize>,
 }
 
 impl Default for Control {
@@ -77,7 +78,12 @@ impl Default for Control {
 
 impl Control {
     pub fn new(limits: &Arc<Limits>) -> Self {
-        Self { limits: Arc::clone(limits), cancelled: Arc::default(), transferred_bytes: Arc::default() }
+        Self {
+            limits: Arc::clone(limits),
+            cancelled: Arc::default(),
+            transferred_bytes: Arc::default(),
+            reserved_bytes: Arc::default(),
+        }
     }
 
     pub fn cancel(&self) {
@@ -147,8 +153,7 @@ impl Control {
         memory.waiters.retain(|waiter| *waiter != this_thread);
         self.limits.memory_changed.notify_all();
         self.check()?;
-        memory.free_bytes -= bytes;
-        Ok(Reservation { limits: Arc::clone(&self.limits), bytes })
+        Ok(self.take_memory(&mut memory, bytes))
     }
 
     /// Reserves memory for additional parallelism. Leaves a quarter of the budget for new requests.
@@ -158,7 +163,26 @@ impl Control {
         if !memory.waiters.is_empty() || left < self.memory_bytes() / 4 {
             return None;
         }
-        memory.free_bytes = left;
-        Some(Reservation { limits: Arc::clone(&self.limits), bytes })
+        Some(self.take_memory(&mut memory, bytes))
+    }
+
+    /// Returns all reservations of this request to the budget, although their buffers still exist.
+    pub fn write_off_memory(&self) {
+        self.release_memory(usize::MAX);
+    }
+
+    fn take_memory(&self, memory: &mut Memory, bytes: usize) -> Reservation {
+        memory.free_bytes -= bytes;
+        self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Reservation { owner: self.clone(), bytes }
+    }
+
+    fn release_memory(&self, bytes: usize) {
+        let mut memory = self.limits.memory.lock();
+        // Bytes that were written off are already back in the budget.
+        let bytes = bytes.min(self.reserved_bytes.load(Ordering::Relaxed));
+        self.reserved_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        memory.free_bytes += bytes;
+        self.limits.memory_changed.notify_all();
     }
 }

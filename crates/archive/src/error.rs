@@ -6,10 +6,42 @@ use rustix::io::Errno;
 
 pub type Result<T> = std::result::Result<T, Error>;
 
+/// The errors with which a file system reports a fault of its server, its network, its disks or this host,
+/// rather than a fault of the request. A soft NFS mount reports a timeout as EIO.
+const TEMPORARY_ERRNOS: &[Errno] = &[
+    Errno::AGAIN,
+    Errno::BUSY,
+    Errno::COMM,
+    Errno::CONNABORTED,
+    Errno::CONNREFUSED,
+    Errno::CONNRESET,
+    Errno::HOSTDOWN,
+    Errno::HOSTUNREACH,
+    Errno::INTR,
+    Errno::IO,
+    Errno::MFILE,
+    Errno::NETDOWN,
+    Errno::NETRESET,
+    Errno::NETUNREACH,
+    Errno::NFILE,
+    Errno::NOBUFS,
+    Errno::NODEV,
+    Errno::NOLINK,
+    Errno::NOMEM,
+    Errno::NOTCONN,
+    Errno::NXIO,
+    Errno::REMOTEIO,
+    Errno::ROFS,
+    Errno::SHUTDOWN,
+    Errno::STALE,
+    Errno::TIMEDOUT,
+];
+
 /// Each text is a complete message with the operation, the object and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The destination is not mounted or not reachable. Its copies may be intact.
+    /// The destination is not mounted or not reachable, or has a temporary fault. Its copies may be intact, and
+    /// a later attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
     /// The destination is available and has no copy of the file's current version.
@@ -38,17 +70,12 @@ impl Error {
     pub fn destination(operation: impl fmt::Display, error: impl Into<io::Error>) -> Self {
         let error = error.into();
         let message = format!("cannot {operation}: {error}");
-        match Errno::from_io_error(&error).unwrap_or(Errno::IO) {
-            Errno::NOSPC | Errno::DQUOT => Self::Full(message),
+        match Errno::from_io_error(&error) {
+            Some(Errno::NOSPC | Errno::DQUOT) => Self::Full(message),
             // A name that vanishes during an operation does not prove that a copy is lost.
             _ if error.kind() == io::ErrorKind::NotFound => Self::Unavailable(message),
-            Errno::STALE
-            | Errno::NOTCONN
-            | Errno::TIMEDOUT
-            | Errno::HOSTDOWN
-            | Errno::SHUTDOWN
-            | Errno::ROFS => Self::Unavailable(message),
-            errno => Self::Other { errno: errno.raw_os_error(), message },
+            Some(errno) if TEMPORARY_ERRNOS.contains(&errno) => Self::Unavailable(message),
+            errno => Self::other(errno.unwrap_or(Errno::IO), message),
         }
     }
 
@@ -73,11 +100,38 @@ impl Error {
 pub(crate) fn overall_error<T>(results: &[Result<T>]) -> Error {
     let errors: Vec<&Error> = results.iter().filter_map(|result| result.as_ref().err()).collect();
     let message = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    if errors.iter().any(|error| matches!(error, Error::Unavailable(_))) {
+        return Error::Unavailable(message);
+    }
+
     match errors.iter().find(|error| !error.is_loss()) {
-        Some(Error::Unavailable(_)) => Error::Unavailable(message),
         Some(&&Error::Other { errno, .. }) => Error::Other { errno, message },
         Some(&error) => error.clone(),
         None if errors.iter().any(|error| matches!(error, Error::Damaged(_))) => Error::Damaged(message),
         None => Error::Missing(message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_of_the_server_are_temporary_and_refusals_are_not() {
+        let is_temporary =
+            |error: io::Error| matches!(Error::destination("read", error), Error::Unavailable(_));
+        for errno in [Errno::IO, Errno::STALE, Errno::TIMEDOUT, Errno::REMOTEIO, Errno::MFILE] {
+            assert!(is_temporary(errno.into()), "{errno}");
+        }
+        for error in [Errno::ACCESS.into(), Errno::NOSPC.into(), io::Error::other("not from the kernel")] {
+            assert!(!is_temporary(error));
+        }
+    }
+
+    #[test]
+    fn a_destination_that_may_come_back_outweighs_one_that_refuses() {
+        let refused = Err::<(), _>(Error::destination("read", Errno::ACCESS));
+        let down = Err(Error::destination("read", Errno::IO));
+        assert!(matches!(overall_error(&[refused, down]), Error::Unavailable(_)));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
+use std::thread::ThreadId;
 
 use coordinatool_archive::Control;
 use coordinatool_hsm_protocol::action::ActionItem;
@@ -16,7 +17,8 @@ pub enum Stop {
     Cancelled,
     /// The request goes back to the coordinator: the mover is stopping, or has lost its lease or its archive.
     Returned,
-    /// The coordinator has taken the request away. No result may reach the MDT.
+    /// The coordinator has taken the request away, or got it back while the worker was stuck. Nothing more may
+    /// reach the MDT.
     Revoked,
 }
 
@@ -33,6 +35,8 @@ pub struct Transfer {
 pub struct Attempt {
     pub item: ActionItem,
     pub control: Control,
+    /// The thread of the worker.
+    pub thread: OnceLock<ThreadId>,
     pub transfer: OnceLock<Transfer>,
     /// The progress that the MDT has, or `None` once the attempt is completing. The lock is held during a
     /// progress report, so that none can follow the completion.
@@ -45,6 +49,7 @@ impl Attempt {
         Self {
             item,
             control,
+            thread: OnceLock::new(),
             transfer: OnceLock::new(),
             reported_bytes: Mutex::new(Some(0)),
             stop: Mutex::new(None),

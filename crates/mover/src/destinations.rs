@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
 use coordinatool_archive::posix::{self, Format, Posix};
 use coordinatool_archive::{Archive, Destination};
@@ -18,6 +21,7 @@ use crate::lustre_files::LustreFiles;
 /// The protocol and liblustreapi store an archive id in an `int`.
 const MAX_ARCHIVE_ID: u32 = i32::MAX as u32;
 const MAX_CONFIG_BYTES: u64 = 1 << 20;
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default, clap::Args)]
 pub struct DestinationOptions {
@@ -162,8 +166,17 @@ impl Locations {
 
 /// Also recognizes a symbolic link to a directory, and a bind mount of it.
 pub fn is_same_location(one: &str, other: &str) -> bool {
-    let identity = |path| std::fs::metadata(path).map(|stat| (stat.dev(), stat.ino())).ok();
     Path::new(one) == Path::new(other) || identity(one).is_some_and(|one| identity(other) == Some(one))
+}
+
+/// Returns the device and inode number. Gives up on a mount that hangs, so that the mover can start without it.
+fn identity(path: &str) -> Option<(u64, u64)> {
+    let (sender, receiver) = mpsc::channel();
+    let path = path.to_owned();
+    thread::Builder::new().spawn(move || sender.send(std::fs::metadata(path))).ok()?;
+
+    let stat = receiver.recv_timeout(IDENTITY_TIMEOUT).ok()?.ok()?;
+    Some((stat.dev(), stat.ino()))
 }
 
 fn is_url(location: &str) -> bool {

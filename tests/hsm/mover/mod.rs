@@ -5,6 +5,7 @@ mod copies;
 mod identity;
 mod interruptions;
 mod maintenance;
+mod outages;
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

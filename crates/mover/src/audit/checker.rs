@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use coordinatool_archive::reference::References;
-use coordinatool_archive::{Archive, Control, Depth, Expected, Fid, Finding, Version};
+use coordinatool_archive::{Adopt, Archive, Control, Depth, Error, Expected, Fid, Finding, Version};
 use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::copy::CommonOptions;
 use coordinatool_lustre::attributes;
@@ -119,7 +119,9 @@ impl Checker {
             released,
         });
         if let Some(expected) = expected {
-            let findings = self.archive(path, file)?.verify(file.fid, expected, self.depth, &self.control);
+            let archive = self.archive(path, file)?;
+            let mut findings = archive.verify(file.fid, expected, self.depth, &self.control);
+            separate_unreadable_copies(&archive, &mut findings);
             if self.depth == Depth::Checksum
                 && let Err(error) = add_missing_reference(path, file.fid, expected, &findings)
             {
@@ -144,6 +146,17 @@ impl Checker {
         let archive = Arc::new(self.locations.open(location, &mount)?);
         archives.insert((file.device, id), Arc::clone(&archive));
         Ok(archive)
+    }
+}
+
+/// An unavailable destination stops the audit. One copy on a bad sector must not, or no audit could get past it.
+fn separate_unreadable_copies(archive: &Archive, findings: &mut [Finding]) {
+    for (index, finding) in findings.iter_mut().enumerate() {
+        if let Err(Error::Unavailable(message)) = &finding.result
+            && archive.probe_destination(index, Adopt::Never).is_ok()
+        {
+            finding.result = Err(Error::Other { errno: libc::EIO, message: message.clone() });
+        }
     }
 }
 

@@ -2,16 +2,17 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 
-use coordinatool_archive::Fid;
 use coordinatool_hsm_protocol::shim::Event;
 use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, eventfd};
 
+use crate::attempt::Attempt;
+
 #[derive(Debug)]
 pub enum Message {
-    /// The running request of this file has ended.
-    Finished(Fid, Event<'static>),
+    Finished(Arc<Attempt>, Event<'static>),
     /// A destination was probed.
     Probed,
     Signal(&'static str),

@@ -81,9 +81,11 @@ impl<'a> MainLoop<'a> {
             for message in self.mailbox.take() {
                 self.handle(now, message);
             }
+            self.return_stuck_requests(now);
             self.exchange(now);
+            self.offer.start_due_probes(now);
             while let Some(attempt) = self.requests.start_next(now) {
-                self.start_worker(attempt);
+                self.start_worker(&attempt);
             }
             if now >= next_tick || self.link.needs_report() {
                 next_tick = now + TICK;
@@ -113,9 +115,27 @@ impl<'a> MainLoop<'a> {
         self.requests.stop(Stop::Returned, |item| is_overdue || item.action == Action::Remove);
     }
 
+    /// Returns the requests that make no progress in an unavailable destination. Their threads stay behind.
+    fn return_stuck_requests(&mut self, now: Mono) {
+        let mut stuck = Vec::new();
+        for health in self.shared.archives.iter().flat_map(|served| &served.health) {
+            // While this lock is held, no thread can leave the destination and report to the MDT.
+            let health = health.lock();
+            stuck.extend(self.requests.abandon_stalled(now, &health.endangered_threads(now)));
+        }
+
+        for key in stuck {
+            tracing::warn!(
+                "returning the request {key} to the coordinator: it is stuck in an unavailable archive"
+            );
+            self.link.feed(Event::Abandoned { key });
+        }
+    }
+
     fn handle(&mut self, now: Mono, message: Message) {
         match message {
-            Message::Finished(fid, event) => {
+            Message::Finished(attempt, event) => {
+                let fid = attempt.item.fid;
                 if self.options.abort_on_error
                     && let Event::Ended(end) | Event::Withheld(end) = &event
                     && ![0, libc::ECANCELED].contains(&end.status)
@@ -123,7 +143,7 @@ impl<'a> MainLoop<'a> {
                     let error = format!("stopped after the failed request for {fid} (--abort-on-error)");
                     self.begin_shutdown(now, Err(Failure::System(error)));
                 }
-                if self.requests.finish(fid) {
+                if self.requests.finish(&attempt) {
                     self.link.feed(event);
                 }
             }
@@ -145,7 +165,7 @@ impl<'a> MainLoop<'a> {
         // Only now, so that no worker sees the new lease without the revocations that came with it.
         self.shared.lease.publish(self.link.shim.lease_until());
         if let Some(used) = self.link.shim.take_used_archives() {
-            self.offer.adopt_unused(&used);
+            self.offer.adopt_unused(now, &used);
         }
         while let Some(list) = self.link.shim.take_work(now) {
             for item in list.items {
@@ -167,18 +187,30 @@ impl<'a> MainLoop<'a> {
         }
     }
 
-    fn start_worker(&self, attempt: Arc<Attempt>) {
-        let key = attempt.item.key();
+    fn start_worker(&self, attempt: &Arc<Attempt>) {
         let shared = Arc::clone(&self.shared);
         let mailbox = Arc::clone(&self.mailbox);
-        let work = move || mailbox.post(Message::Finished(key.fid, Worker::new(&shared, &attempt).run()));
-        if let Err(error) = spawn("worker", work) {
-            tracing::error!("cannot start a thread for {key}: {error}; lower max_archive and max_restore");
-            self.mailbox.post(Message::Finished(key.fid, Event::Abandoned { key }));
+        let own_attempt = Arc::clone(attempt);
+        let work = move || {
+            let event = Worker::new(&shared, &own_attempt).run();
+            mailbox.post(Message::Finished(own_attempt, event));
+        };
+
+        match spawn("worker", work) {
+            Ok(thread) => _ = attempt.thread.set(thread),
+            Err(error) => {
+                let key = attempt.item.key();
+                tracing::error!(
+                    "cannot start a thread for {key}: {error}; lower max_archive and max_restore"
+                );
+                self.mailbox.post(Message::Finished(Arc::clone(attempt), Event::Abandoned { key }));
+            }
         }
     }
 
     fn report(&mut self, now: Mono) {
+        self.requests.sample_progress(now);
+
         let interval = Duration::from_secs(self.options.update_interval.into());
         // While an MDT hangs, reports are skipped. The coordinator's keepalives prevent timeouts.
         let _ = self.progress.try_send(self.requests.take_progress_due(now, interval));
@@ -227,7 +259,8 @@ fn forward_signal(mailbox: Arc<Mailbox>) -> io::Result<()> {
         let _context = runtime.enter();
         service::stop()?
     };
-    spawn("signals", move || mailbox.post(Message::Signal(runtime.block_on(signal))))
+    spawn("signals", move || mailbox.post(Message::Signal(runtime.block_on(signal))))?;
+    Ok(())
 }
 
 fn start_progress_thread(shared: Arc<Shared>) -> io::Result<SyncSender<Vec<Arc<Attempt>>>> {

@@ -12,10 +12,12 @@ mod trash;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use coordinatool_archive::Adopt;
 use coordinatool_hsm_protocol::shim::{Shim, ShimConfig};
+use coordinatool_lustre::mount::Mount;
 use coordinatool_mover_link::{Config, Servers};
 use coordinatool_system::file_limit::raise_file_limit;
 use coordinatool_system::logging::NOTICE;
@@ -37,12 +39,14 @@ const DEFAULT_MAX_REMOVES: u32 = 16;
 pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Path) -> Result<(), Failure> {
     let mount = crate::open_mount(mount)?;
     let servers = Servers::new(config, link::log)?;
+    if options.dry_run {
+        return check_destinations(locations, &mount);
+    }
+
+    let lease = Lease::default();
     let mut archives = Vec::new();
     for location in &locations.archives {
-        archives.push(ServedArchive::new(location.clone(), locations.open(location, &mount)?));
-    }
-    if options.dry_run {
-        return check_destinations(&archives);
+        archives.push(ServedArchive::new(location.clone(), locations.open(location, &mount)?, lease.clock));
     }
     if options.daemon && !process::is_background_process() {
         return process::start_in_background();
@@ -59,7 +63,7 @@ pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Pa
     let shared = Arc::new(Shared {
         mount,
         archives,
-        lease: Lease::default(),
+        lease,
         events: EventFifo::open(options.event_fifo.as_deref())
             .map_err(|error| format!("cannot open --event-fifo: {error}"))?,
         copies_xattrs: !options.no_xattr,
@@ -92,8 +96,9 @@ fn shim_config(config: &Config, fsname: &str, archive_ids: Vec<u32>) -> ShimConf
 }
 
 /// Implements `--dry-run`. `lhsmtool_posix` instead reports requests as done without copying, which loses data.
-fn check_destinations(archives: &[ServedArchive]) -> Result<(), Failure> {
-    for ServedArchive { archive, .. } in archives {
+fn check_destinations(locations: &Locations, mount: &Mount) -> Result<(), Failure> {
+    for location in &locations.archives {
+        let archive = locations.open(location, mount)?;
         for (index, destination) in archive.destinations().iter().enumerate() {
             archive
                 .probe_destination(index, Adopt::Never)
@@ -105,6 +110,7 @@ fn check_destinations(archives: &[ServedArchive]) -> Result<(), Failure> {
 }
 
 /// Starts a thread that is never joined, because it can hang in a file system.
-fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(body).map(drop)
+fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<ThreadId> {
+    let handle = thread::Builder::new().name(name.to_owned()).spawn(body)?;
+    Ok(handle.thread().id())
 }

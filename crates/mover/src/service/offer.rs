@@ -4,7 +4,6 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
@@ -18,15 +17,18 @@ use crate::worker::Shared;
 /// How long the first probes and adoptions may take before a destination is reported as unavailable.
 const STARTUP_PERIOD: Duration = Duration::from_secs(3);
 
-struct Watcher {
+struct ServedDestination {
+    archive_index: usize,
+    /// The position within the archive.
+    index: usize,
     /// All archive ids with a copy in this destination; empty for all ids.
     archive_ids: Vec<u32>,
-    never_used: SyncSender<()>,
 }
 
 pub struct Offer {
     shared: Arc<Shared>,
-    watchers: Vec<Watcher>,
+    mailbox: Arc<Mailbox>,
+    destinations: Vec<ServedDestination>,
     starting_until: Mono,
     /// `None` for no work, and an empty list for all ids.
     pub archive_ids: Option<Vec<u32>>,
@@ -34,41 +36,60 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// Starts the threads that watch the destinations.
+    /// Starts the threads that clean the destinations.
     pub fn start(shared: &Arc<Shared>, mailbox: &Arc<Mailbox>, now: Mono) -> io::Result<Self> {
-        let mut watchers = Vec::new();
-        for (archive, served) in shared.archives.iter().enumerate() {
-            for (destination, location) in served.location.all().enumerate() {
+        let mut destinations = Vec::new();
+        for (archive_index, served) in shared.archives.iter().enumerate() {
+            for (index, location) in served.location.all().enumerate() {
                 let is_same = |other: &str| Path::new(other) == Path::new(location);
                 let users = shared.archives.iter().filter(|other| other.location.all().any(is_same));
-                let (never_used, receiver) = sync_channel(1);
-                watchers.push(Watcher { archive_ids: ids_of(users), never_used });
+                destinations.push(ServedDestination { archive_index, index, archive_ids: ids_of(users) });
+
                 let shared = Arc::clone(shared);
-                let mailbox = Arc::clone(mailbox);
-                super::spawn("probe", move || {
-                    shared.archives[archive].watch(destination, &receiver, || mailbox.post(Message::Probed));
-                })?;
+                super::spawn("clean", move || shared.archives[archive_index].clean_forever(index))?;
             }
         }
-        let starting_until = now + STARTUP_PERIOD;
+
         Ok(Self {
             shared: Arc::clone(shared),
-            watchers,
-            starting_until,
+            mailbox: Arc::clone(mailbox),
+            destinations,
+            starting_until: now + STARTUP_PERIOD,
             archive_ids: None,
             unavailable: Vec::new(),
         })
     }
 
-    pub fn adopt_unused(&self, used: &UsedArchives) {
-        for watcher in self.watchers.iter().filter(|watcher| !used.includes_any(&watcher.archive_ids)) {
-            let _ = watcher.never_used.try_send(());
+    pub fn adopt_unused(&self, now: Mono, used: &UsedArchives) {
+        for ServedDestination { archive_index, index, archive_ids } in &self.destinations {
+            if !used.includes_any(archive_ids) {
+                self.shared.archives[*archive_index].health[*index].lock().permit_adoption(now);
+            }
+        }
+    }
+
+    pub fn start_due_probes(&self, now: Mono) {
+        for &ServedDestination { archive_index, index, .. } in &self.destinations {
+            // The lock makes the new thread wait until it is recorded as a probe.
+            let mut health = self.shared.archives[archive_index].health[index].lock();
+            let Some(adopt) = health.due_probe(now) else { continue };
+
+            let shared = Arc::clone(&self.shared);
+            let mailbox = Arc::clone(&self.mailbox);
+            let probe = move || {
+                shared.archives[archive_index].probe(index, adopt);
+                mailbox.post(Message::Probed);
+            };
+            match super::spawn("probe", probe) {
+                Ok(thread) => health.begin_probe(now, thread),
+                Err(error) => tracing::error!("cannot start a thread to probe an archive: {error}"),
+            }
         }
     }
 
     /// Applies the results of the latest probes.
     pub fn refresh(&mut self, now: Mono) {
-        let unavailable: Vec<_> = self.shared.archives.iter().flat_map(ServedArchive::unavailable).collect();
+        let unavailable: Vec<_> = self.shared.archives.iter().flat_map(ServedArchive::problems).collect();
         if !unavailable.is_empty() && now < self.starting_until {
             return;
         }

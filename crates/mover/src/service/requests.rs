@@ -1,21 +1,27 @@
 //! The requests that this mover holds. Only one request per file runs at a time: the coordinator can dispatch the
-//! next one while a stopped attempt is still in a system call.
+//! next one while a stopped attempt is still in a system call. The exception is an attempt that is stuck in an
+//! unavailable destination, because its call may never return.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use coordinatool_archive::Fid;
 use coordinatool_base::time::Mono;
-use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 
 use super::statistics::CopiedBytes;
 use crate::attempt::{Attempt, Stop};
+use crate::availability::HANG_TIMEOUT;
 
 #[derive(Debug)]
 struct Running {
     attempt: Arc<Attempt>,
     progress_reported_at: Mono,
+    transferred_bytes: u64,
+    /// When the attempt started, or `transferred_bytes` last changed.
+    advanced_at: Mono,
 }
 
 #[derive(Debug, Default)]
@@ -38,17 +44,61 @@ impl Requests {
     pub fn start_next(&mut self, now: Mono) -> Option<Arc<Attempt>> {
         let index = self.waiting.iter().position(|attempt| !self.running.contains_key(&attempt.item.fid))?;
         let attempt = Arc::new(self.waiting.remove(index)?);
-        self.running
-            .insert(attempt.item.fid, Running { attempt: Arc::clone(&attempt), progress_reported_at: now });
+        let running = Running {
+            attempt: Arc::clone(&attempt),
+            progress_reported_at: now,
+            transferred_bytes: 0,
+            advanced_at: now,
+        };
+        self.running.insert(attempt.item.fid, running);
         Some(attempt)
     }
 
     /// Returns whether the coordinator expects the result. That of a revoked attempt could be mistaken for the
     /// result of a later attempt at the same request.
-    pub fn finish(&mut self, fid: Fid) -> bool {
-        let Some(Running { attempt, .. }) = self.running.remove(&fid) else { return false };
+    pub fn finish(&mut self, attempt: &Arc<Attempt>) -> bool {
+        let fid = attempt.item.fid;
+        // An abandoned attempt may have a successor by now.
+        if !self.running.get(&fid).is_some_and(|running| Arc::ptr_eq(&running.attempt, attempt)) {
+            return false;
+        }
+
+        self.running.remove(&fid);
         self.finished_bytes.add(attempt.item.action, attempt.done_bytes());
         attempt.stop_reason() != Some(Stop::Revoked)
+    }
+
+    pub fn sample_progress(&mut self, now: Mono) {
+        for running in self.running.values_mut() {
+            let transferred_bytes = running.attempt.control.transferred_bytes();
+            if transferred_bytes != running.transferred_bytes {
+                running.transferred_bytes = transferred_bytes;
+                running.advanced_at = now;
+            }
+        }
+    }
+
+    /// Revokes and forgets the attempts on these threads that have stopped making progress. Returns the requests
+    /// that must go back to the coordinator.
+    pub fn abandon_stalled(&mut self, now: Mono, threads: &[ThreadId]) -> Vec<RequestKey> {
+        let stalled: Vec<_> = self
+            .running
+            .values()
+            .filter(|running| running.attempt.thread.get().is_some_and(|thread| threads.contains(thread)))
+            .filter(|running| now.since(running.advanced_at) >= HANG_TIMEOUT)
+            .map(|running| Arc::clone(&running.attempt))
+            .collect();
+
+        let mut to_return = Vec::new();
+        for attempt in stalled {
+            if self.finish(&attempt) {
+                to_return.push(attempt.item.key());
+            }
+            attempt.stop(Stop::Revoked);
+            // Otherwise stuck threads could hold all memory, and block the other destinations too.
+            attempt.control.write_off_memory();
+        }
+        to_return
     }
 
     pub fn stop(&self, reason: Stop, selected: impl Fn(&ActionItem) -> bool) {
@@ -59,7 +109,7 @@ impl Requests {
     /// Returns the transfers that need a progress report, and restarts their interval.
     pub fn take_progress_due(&mut self, now: Mono, interval: Duration) -> Vec<Arc<Attempt>> {
         let mut due = Vec::new();
-        for Running { attempt, progress_reported_at } in self.running.values_mut() {
+        for Running { attempt, progress_reported_at, .. } in self.running.values_mut() {
             if now.since(*progress_reported_at) >= interval && attempt.transfer.get().is_some() {
                 *progress_reported_at = now;
                 due.push(Arc::clone(attempt));
@@ -79,7 +129,7 @@ impl Requests {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_archive::Control;
+    use coordinatool_archive::{Control, Limits};
     use coordinatool_hsm_protocol::action::Action;
 
     use super::*;
@@ -95,8 +145,39 @@ mod tests {
         requests.stop(Stop::Cancelled, |_| true);
         requests.add(attempt());
         assert!(first.control.check().is_err() && requests.start_next(Mono(0)).is_none());
-        assert!(!requests.finish(fid));
-        assert_eq!(requests.start_next(Mono(0)).unwrap().stop_reason(), None);
-        assert!(requests.finish(fid) && requests.is_empty());
+        assert!(!requests.finish(&first));
+        let second = requests.start_next(Mono(0)).unwrap();
+        assert_eq!(second.stop_reason(), None);
+        assert!(requests.finish(&second) && requests.is_empty());
+    }
+
+    #[test]
+    fn a_stalled_attempt_is_abandoned_and_its_late_end_does_not_affect_its_successor() {
+        let item = ActionItem::new(Action::Restore, Fid::new(0x400, 1, 0), 7, 1);
+        let thread = std::thread::current().id();
+        let limits = Limits::new(100, None);
+        let mut requests = Requests::default();
+        requests.add(Attempt::new(item.clone(), Control::new(&limits)));
+        let first = requests.start_next(Mono(0)).unwrap();
+        first.thread.set(thread).unwrap();
+        let buffer = first.control.reserve(100).unwrap();
+
+        let advanced_at = Mono(0) + HANG_TIMEOUT;
+        first.control.advance(1).unwrap();
+        requests.sample_progress(advanced_at);
+        assert_eq!(requests.abandon_stalled(advanced_at, &[thread]), []);
+
+        let now = advanced_at + HANG_TIMEOUT;
+        assert_eq!(requests.abandon_stalled(now, &[]), []);
+        assert_eq!(requests.abandon_stalled(now, &[thread]), [item.key()]);
+        assert_eq!(first.stop_reason(), Some(Stop::Revoked));
+
+        requests.add(Attempt::new(item, Control::new(&limits)));
+        let second = requests.start_next(now).unwrap();
+        let _buffer = second.control.try_reserve(75).unwrap();
+        drop(buffer);
+        assert!(second.control.try_reserve(1).is_none(), "the memory was returned twice");
+        assert!(!requests.finish(&first));
+        assert!(requests.finish(&second));
     }
 }

@@ -4,8 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_archive::{Archive, Error};
+use coordinatool_archive::Error;
 
+use crate::availability::ServedArchive;
 use crate::worker::Shared;
 
 /// Each pass reads the whole trash, so a copy is visited about this often before it is deleted.
@@ -19,17 +20,19 @@ pub fn start_threads(shared: &Arc<Shared>) -> io::Result<()> {
         for index in 0..served.archive.destinations().len() {
             let shared = Arc::clone(shared);
             super::spawn("trash", move || {
-                empty_forever(&shared.archives[archive].archive, index, shared.trash_period);
+                empty_forever(&shared.archives[archive], index, shared.trash_period);
             })?;
         }
     }
     Ok(())
 }
 
-fn empty_forever(archive: &Archive, index: usize, grace_period: Duration) {
+fn empty_forever(served: &ServedArchive, index: usize, grace_period: Duration) {
+    let archive = &served.archive;
     let name = archive.destinations()[index].name();
     let interval = (grace_period / PASSES_PER_GRACE_PERIOD).clamp(MIN_INTERVAL, MAX_INTERVAL);
     loop {
+        served.wait_until_available(index);
         let (emptied, result) = archive.empty_trash(index, grace_period);
         if emptied.deleted > 0 {
             tracing::info!("deleted {} copies from the trash of {name}", emptied.deleted);

@@ -4,6 +4,7 @@ mod archive;
 mod failure;
 mod remove;
 mod restore;
+mod retry;
 
 use std::fs::File;
 use std::io;
@@ -18,6 +19,7 @@ use coordinatool_lustre::transfer::{self, errno_of};
 use coordinatool_mover_link::completion::{LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, status_of};
 use failure::{Circumstances, Verdict};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
+use retry::{Available, NextStep};
 
 use crate::attempt::{Attempt, Stop, Transfer};
 use crate::availability::ServedArchive;
@@ -56,13 +58,7 @@ impl<'a> Worker<'a> {
     /// Returns the event that tells the coordinator about the result.
     pub fn run(&self) -> Event<'static> {
         let ActionItem { action, fid, .. } = self.item;
-        let result = self.check_assigned().and_then(|()| match action {
-            Action::Archive => self.archive(),
-            Action::Restore => self.restore(),
-            Action::Remove => self.remove(),
-            Action::Cancel => Err(Error::Cancelled),
-        });
-        match result {
+        match self.run_with_retries() {
             Ok(Ok(())) => {
                 tracing::info!("{action} of {fid} succeeded");
                 Event::Ended(self.end(0))
@@ -75,8 +71,73 @@ impl<'a> Worker<'a> {
         }
     }
 
+    fn run_with_retries(&self) -> Result<MdtReply> {
+        let ActionItem { action, fid, .. } = *self.item;
+        let mut first_failure = None;
+        loop {
+            let error = match self.run_once() {
+                Ok(reply) => {
+                    self.archives().for_each(|served| served.delays.lock().record_success(fid));
+                    return Ok(reply);
+                }
+                Err(error) => error,
+            };
+
+            let now = self.shared.lease.clock.now().mono;
+            let failing_for = now.since(*first_failure.get_or_insert(now));
+            let available = self.available_destinations();
+            let next_step = retry::next_step(action, &error, failing_for, available);
+
+            // An unavailable destination has its own alert.
+            if next_step != NextStep::Fail
+                && available == Available::All
+                && let Some(served) = self.archives().next()
+            {
+                served.delays.lock().record_failure(now, fid, failing_for, error.to_string());
+            }
+
+            match next_step {
+                NextStep::RetryAfter(delay) => {
+                    if failing_for.is_zero() {
+                        tracing::warn!("the {action} of {fid} is delayed: {error}");
+                    }
+                    self.attempt.control.sleep(delay)?;
+                }
+                NextStep::Return => {
+                    self.attempt.stop(Stop::Returned);
+                    return Err(error);
+                }
+                NextStep::Fail => return Err(error),
+            }
+        }
+    }
+
+    fn run_once(&self) -> Result<MdtReply> {
+        self.check_assigned()?;
+        match self.item.action {
+            Action::Archive => self.archive(),
+            Action::Restore => self.restore(),
+            Action::Remove => self.remove(),
+            Action::Cancel => Err(Error::Cancelled),
+        }
+    }
+
+    fn available_destinations(&self) -> Available {
+        let availability: Vec<bool> = self.archives().flat_map(ServedArchive::availability).collect();
+        if !availability.contains(&false) {
+            Available::All
+        } else if availability.contains(&true) {
+            Available::Some
+        } else {
+            Available::None
+        }
+    }
+
     /// Reports the progress to the MDT. Another thread calls this while [`Self::run`] is copying.
     pub fn report_progress(&self) {
+        if self.is_revoked() {
+            return;
+        }
         let Some(reported_bytes) = &mut *self.attempt.reported_bytes.lock() else { return };
         let done_bytes = self.attempt.done_bytes();
         match errno_of(transfer::progress(self.mount, self.item.key(), *reported_bytes..done_bytes)) {
@@ -114,24 +175,28 @@ impl<'a> Worker<'a> {
         self.attempt.control.check()
     }
 
+    fn is_revoked(&self) -> bool {
+        self.attempt.stop_reason() == Some(Stop::Revoked)
+    }
+
     fn query_mdt(&self) -> io::Result<()> {
         transfer::progress(self.mount, self.item.key(), 0..0)
     }
 
     /// Like [`Self::check_assigned`], and also fails if the request has ended on the MDT.
     fn check_active(&self) -> Result<()> {
+        self.attempt.control.check()?;
         self.query_mdt().or_cannot("confirm the request with the MDT")?;
         self.check_assigned()
     }
 
     fn begin_transfer(&self, metadata: &Metadata, passes: usize) {
-        let size = metadata.attributes.size;
-        self.attempt.transfer.get_or_init(|| Transfer {
-            path: metadata.path.clone(),
-            size,
-            passes: passes as u64,
-        });
-        self.shared.events.request(self.attempt, Step::Start);
+        let transfer =
+            Transfer { path: metadata.path.clone(), size: metadata.attributes.size, passes: passes as u64 };
+        let is_first_try = self.attempt.transfer.set(transfer).is_ok();
+        if is_first_try {
+            self.shared.events.request(self.attempt, Step::Start);
+        }
         self.shared.events.request(self.attempt, Step::Running);
     }
 
@@ -140,13 +205,13 @@ impl<'a> Worker<'a> {
     fn prepare_success(&self) -> Result<()> {
         *self.attempt.reported_bytes.lock() = None;
         self.shared.lease.wait(SUCCESS_LEASE_WAIT_TIMEOUT);
-        if self.attempt.stop_reason() == Some(Stop::Revoked) { Err(Error::Cancelled) } else { Ok(()) }
+        if self.is_revoked() { Err(Error::Cancelled) } else { Ok(()) }
     }
 
     fn fail(&self, error: &Error) -> Event<'static> {
         let ActionItem { action, fid, .. } = *self.item;
         *self.attempt.reported_bytes.lock() = None;
-        match failure::judge(action, error, self.circumstances(error)) {
+        match failure::judge(action, error, self.circumstances()) {
             Verdict::Return => {
                 tracing::info!("returning the {action} of {fid} to the coordinator");
                 Event::Abandoned { key: self.item.key() }
@@ -169,13 +234,7 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn circumstances(&self, error: &Error) -> Circumstances {
-        if matches!(error, Error::Unavailable(_)) {
-            self.archives().for_each(ServedArchive::probe_all);
-            if !self.archives().any(ServedArchive::is_usable) {
-                self.attempt.stop(Stop::Returned);
-            }
-        }
+    fn circumstances(&self) -> Circumstances {
         let mut circumstances = Circumstances::default();
         // A request that is returned anyway must not wait for the MDT.
         if self.attempt.stop_reason() < Some(Stop::Returned) {

@@ -1,0 +1,66 @@
+//! The requests that temporary errors have delayed for long enough to raise an alert. Pure: no I/O and no clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinatool_archive::Fid;
+use coordinatool_base::time::Mono;
+
+/// Shorter delays are normal, for example while a server restarts.
+const ALERT_DELAY: Duration = Duration::from_secs(10);
+/// Bridges the time in which a request goes back to the daemon, returns, and fails for [`ALERT_DELAY`] again.
+const ALERT_LIFETIME: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+struct Failure {
+    at: Mono,
+    message: String,
+}
+
+/// Holds the latest failure of each delayed file.
+#[derive(Debug, Default)]
+pub struct Delays(BTreeMap<Fid, Failure>);
+
+impl Delays {
+    pub fn record_failure(&mut self, now: Mono, fid: Fid, failing_for: Duration, message: String) {
+        self.0.retain(|_, failure| now.since(failure.at) < ALERT_LIFETIME);
+        if failing_for >= ALERT_DELAY {
+            self.0.insert(fid, Failure { at: now, message });
+        }
+    }
+
+    pub fn record_success(&mut self, fid: Fid) {
+        self.0.remove(&fid);
+    }
+
+    /// Returns the text of the alert, if there is one.
+    pub fn alert(&self, now: Mono) -> Option<String> {
+        let mut current = self.0.iter().filter(|(_, failure)| now.since(failure.at) < ALERT_LIFETIME);
+        let (fid, Failure { message, .. }) = current.next()?;
+        let requests = match current.count() {
+            0 => format!("the request for {fid} is"),
+            others => format!("the request for {fid} and {others} more are"),
+        };
+        Some(format!("{requests} delayed by repeated errors: {message}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_error_raises_an_alert_and_it_clears_by_itself() {
+        let fid = Fid::new(0x400, 1, 0);
+        let mut delays = Delays::default();
+        delays.record_failure(Mono(0), fid, ALERT_DELAY / 2, "slow down".to_owned());
+        assert_eq!(delays.alert(Mono(0)), None);
+
+        delays.record_failure(Mono(0), fid, ALERT_DELAY, "slow down".to_owned());
+        assert!(delays.alert(Mono(0) + ALERT_DELAY * 2).is_some());
+        assert_eq!(delays.alert(Mono(0) + ALERT_LIFETIME), None);
+
+        delays.record_success(fid);
+        assert_eq!(delays.alert(Mono(0)), None);
+    }
+}

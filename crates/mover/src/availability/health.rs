@@ -1,0 +1,279 @@
+//! Decides when to probe a destination, and whether it may be called. Pure: no I/O and no clock.
+//!
+//! Only the probes decide. The duration of another call proves nothing: it may be a recall from tape.
+
+use std::time::Duration;
+
+use coordinatool_archive::Adopt;
+use coordinatool_base::time::Mono;
+
+/// A destination hangs if one call of a probe takes this long.
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(15);
+/// With [`HANG_TIMEOUT`], this must stay below the minute within which a hang raises an alert.
+const HEALTHY_PROBE_INTERVAL: Duration = Duration::from_secs(30);
+const UNAVAILABLE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL_AFTER_ERROR: Duration = Duration::from_secs(1);
+/// A call that takes this long makes a probe due, and so does each further period of this length.
+const SLOW_CALL: Duration = Duration::from_secs(3);
+/// The daemon's permission to adopt an empty destination is outdated after this time.
+const PERMISSION_LIFETIME: Duration = Duration::from_secs(2);
+
+/// Why a destination is unavailable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Problem {
+    NotProbed,
+    Hung,
+    /// Holds the error message of the probe.
+    Failed(String),
+}
+
+impl Problem {
+    pub fn message(&self, destination: &str) -> String {
+        match self {
+            Self::NotProbed => format!("the archive {destination} has not responded yet"),
+            Self::Hung => format!(
+                "the archive {destination} hangs: it has not responded for more than {} seconds; check its \
+                 server and the network",
+                HANG_TIMEOUT.as_secs()
+            ),
+            Self::Failed(message) => message.clone(),
+        }
+    }
+}
+
+/// A call or a probe that has not returned.
+#[derive(Debug, Clone, Copy)]
+struct Call<Thread> {
+    thread: Thread,
+    started_at: Mono,
+}
+
+#[derive(Debug)]
+pub struct Health<Thread> {
+    probe_result: Result<(), Problem>,
+    probed_at: Option<Mono>,
+    was_available: bool,
+    has_error_since_probe: bool,
+    adoption_permitted_at: Option<Mono>,
+    /// The oldest comes first, as in `calls`.
+    probes: Vec<Call<Thread>>,
+    calls: Vec<Call<Thread>>,
+}
+
+impl<Thread: Copy + Eq> Health<Thread> {
+    pub fn new() -> Self {
+        Self {
+            probe_result: Err(Problem::NotProbed),
+            probed_at: None,
+            was_available: false,
+            has_error_since_probe: false,
+            adoption_permitted_at: None,
+            probes: Vec::new(),
+            calls: Vec::new(),
+        }
+    }
+
+    pub fn problem(&self, now: Mono) -> Option<Problem> {
+        // A probe also calls Lustre, and that time must not count against the destination.
+        let mut overdue = self.calls.iter().take_while(|call| now.since(call.started_at) >= HANG_TIMEOUT);
+        if overdue.any(|call| self.is_probe(call.thread)) {
+            return Some(Problem::Hung);
+        }
+        self.probe_result.clone().err()
+    }
+
+    fn is_probe(&self, thread: Thread) -> bool {
+        self.probes.iter().any(|probe| probe.thread == thread)
+    }
+
+    /// Allows one attempt to adopt the destination while it is empty.
+    pub fn permit_adoption(&mut self, now: Mono) {
+        self.adoption_permitted_at = Some(now);
+    }
+
+    /// Returns the argument for a probe, if one is due.
+    pub fn due_probe(&self, now: Mono) -> Option<Adopt> {
+        // A call on a mount that was detached and replaced never returns, so only a new probe can find the new
+        // mount. Each probe that hangs costs a thread, so the intervals grow.
+        if let Some(latest) = self.probes.last() {
+            let interval = HEALTHY_PROBE_INTERVAL * self.probes.len() as u32;
+            if now.since(latest.started_at) < interval {
+                return None;
+            }
+            return Some(Adopt::IfItHoldsCopies);
+        }
+
+        // An empty destination that was available before is a mount point without its file system.
+        let is_permitted = self.adoption_permitted_at.is_some_and(|at| now.since(at) < PERMISSION_LIFETIME);
+        if is_permitted && !self.was_available {
+            return Some(Adopt::EvenIfEmpty);
+        }
+        if self.probed_at.is_some_and(|at| now.since(at) < self.probe_interval(now)) {
+            return None;
+        }
+        Some(Adopt::IfItHoldsCopies)
+    }
+
+    fn probe_interval(&self, now: Mono) -> Duration {
+        if self.probe_result.is_err() {
+            UNAVAILABLE_PROBE_INTERVAL
+        } else if self.has_error_since_probe {
+            PROBE_INTERVAL_AFTER_ERROR
+        } else if self.calls.first().is_some_and(|call| now.since(call.started_at) >= SLOW_CALL) {
+            SLOW_CALL
+        } else {
+            HEALTHY_PROBE_INTERVAL
+        }
+    }
+
+    pub fn begin_probe(&mut self, now: Mono, thread: Thread) {
+        self.probes.push(Call { thread, started_at: now });
+        self.has_error_since_probe = false;
+        self.adoption_permitted_at = None;
+    }
+
+    /// Ignores the result if a later probe has already returned.
+    pub fn end_probe(&mut self, now: Mono, thread: Thread, result: Result<(), String>) {
+        let Some(index) = self.probes.iter().position(|probe| probe.thread == thread) else { return };
+
+        // The earlier probes may never return. Their calls must not make further probes due.
+        for probe in self.probes.drain(..=index) {
+            self.calls.retain(|call| call.thread != probe.thread);
+        }
+        self.was_available |= result.is_ok();
+        self.probe_result = result.map_err(Problem::Failed);
+        self.probed_at = Some(now);
+    }
+
+    /// Refuses the call if the destination is unavailable, unless it is part of a probe.
+    pub fn begin_call(&mut self, now: Mono, thread: Thread) -> Result<(), Problem> {
+        if !self.is_probe(thread)
+            && let Some(problem) = self.problem(now)
+        {
+            return Err(problem);
+        }
+        self.calls.push(Call { thread, started_at: now });
+        Ok(())
+    }
+
+    /// Ends the innermost call of `thread`.
+    pub fn end_call(&mut self, thread: Thread) {
+        if let Some(index) = self.calls.iter().rposition(|call| call.thread == thread) {
+            self.calls.remove(index);
+        }
+    }
+
+    pub fn note_temporary_error(&mut self) {
+        self.has_error_since_probe = true;
+    }
+
+    /// Returns the threads that are inside a call although the destination is unavailable.
+    pub fn endangered_threads(&self, now: Mono) -> Vec<Thread> {
+        match self.problem(now) {
+            Some(_) => self.calls.iter().map(|call| call.thread).collect(),
+            None => Vec::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WORKER: u64 = u64::MAX;
+
+    fn at(seconds: u64) -> Mono {
+        Mono(0) + Duration::from_secs(seconds)
+    }
+
+    fn available() -> Health<u64> {
+        let mut health = Health::new();
+        run(&mut health, 0..1, Some(Ok(())));
+        health
+    }
+
+    /// Starts the probes that are due, and returns their times, which are also their thread ids. Without a
+    /// `result`, they hang.
+    fn run(
+        health: &mut Health<u64>,
+        seconds: std::ops::Range<u64>,
+        result: Option<Result<(), String>>,
+    ) -> Vec<u64> {
+        let mut started = Vec::new();
+        for second in seconds {
+            if health.due_probe(at(second)).is_none() {
+                continue;
+            }
+            health.begin_probe(at(second), second);
+            health.begin_call(at(second), second).unwrap();
+            started.push(second);
+            if let Some(result) = &result {
+                health.end_probe(at(second), second, result.clone());
+            }
+        }
+        started
+    }
+
+    #[test]
+    fn an_idle_destination_that_hangs_refuses_calls_within_a_minute() {
+        let mut health = available();
+        let probes = run(&mut health, 1..50, None);
+        assert_eq!(health.begin_call(at(50), WORKER), Err(Problem::Hung));
+        assert_eq!(health.begin_call(at(50), probes[0]), Ok(()));
+
+        health.end_probe(at(51), probes[0], Ok(()));
+        assert_eq!(health.begin_call(at(51), WORKER), Ok(()));
+    }
+
+    #[test]
+    fn a_long_call_is_endangered_only_after_the_probes_stop_returning() {
+        let mut health = available();
+        health.begin_call(at(1), WORKER).unwrap();
+        run(&mut health, 1..7200, Some(Ok(())));
+        assert!(health.endangered_threads(at(7200)).is_empty());
+
+        run(&mut health, 7200..7220, None);
+        assert!(health.endangered_threads(at(7220)).contains(&WORKER));
+        health.end_call(WORKER);
+        assert!(!health.endangered_threads(at(7220)).contains(&WORKER));
+    }
+
+    #[test]
+    fn a_replaced_mount_is_found_although_the_earlier_probes_never_return() {
+        let mut health = available();
+        let hung = run(&mut health, 1..86_400, None);
+        assert!(hung.len() < 100, "{} threads after a day", hung.len());
+
+        run(&mut health, 86_400..90_000, Some(Ok(())));
+        health.end_probe(at(90_000), hung[0], Err("a late error".to_owned()));
+        assert_eq!(health.problem(at(90_000)), None);
+    }
+
+    #[test]
+    fn a_probe_that_waits_for_lustre_is_no_hang() {
+        let mut health = available();
+        let probes = run(&mut health, 1..40, None);
+        health.end_call(probes[0]);
+        assert_eq!(health.problem(at(59)), None);
+    }
+
+    #[test]
+    fn a_temporary_error_makes_a_probe_due() {
+        let mut health = available();
+        health.note_temporary_error();
+        assert_eq!(run(&mut health, 1..10, Some(Ok(()))), [1]);
+    }
+
+    #[test]
+    fn only_a_fresh_permission_adopts_an_empty_destination_that_was_never_available() {
+        let mut health = Health::<u64>::new();
+        health.permit_adoption(at(0));
+        assert_eq!(health.due_probe(at(1)), Some(Adopt::EvenIfEmpty));
+        assert_eq!(health.due_probe(at(5)), Some(Adopt::IfItHoldsCopies));
+
+        let mut health = available();
+        run(&mut health, 1..40, Some(Err("not mounted".to_owned())));
+        health.permit_adoption(at(42));
+        assert_eq!(health.due_probe(at(42)), Some(Adopt::IfItHoldsCopies));
+    }
+}

@@ -1,0 +1,118 @@
+//! Tracks which destinations are available, adopts new ones, and deletes the leftovers of crashes.
+//!
+//! Every call to a destination can hang, and a thread cannot be taken out of such a call. Each probe therefore
+//! has its own thread, and no lock is held during a call.
+
+mod delays;
+mod health;
+mod watched;
+
+use std::sync::Arc;
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+
+use coordinatool_archive::{Adopt, Archive, Destination};
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::report::UnavailableDestination;
+use coordinatool_system::clock::Clock;
+use parking_lot::Mutex;
+
+use self::delays::Delays;
+pub use self::health::HANG_TIMEOUT;
+use self::health::Health;
+use self::watched::Watched;
+use crate::destinations::ArchiveLocation;
+
+const CLEAN_INTERVAL: Duration = Duration::from_secs(3600);
+const AVAILABILITY_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Younger leftovers may belong to a running request of another mover.
+const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(24 * 3600);
+
+pub struct ServedArchive {
+    pub location: ArchiveLocation,
+    /// Its calls to an unavailable destination fail at once.
+    pub archive: Archive,
+    /// In the order of the destinations.
+    pub health: Vec<Arc<Mutex<Health<ThreadId>>>>,
+    pub delays: Mutex<Delays>,
+    clock: Clock,
+}
+
+impl ServedArchive {
+    pub fn new(location: ArchiveLocation, archive: Archive, clock: Clock) -> Self {
+        let mut all_health = Vec::new();
+        let archive = archive.map_destinations(|inner| {
+            let health = Arc::new(Mutex::new(Health::new()));
+            all_health.push(Arc::clone(&health));
+            Box::new(Watched { inner, health, clock })
+        });
+        Self { location, archive, health: all_health, delays: Mutex::default(), clock }
+    }
+
+    fn now(&self) -> Mono {
+        self.clock.now().mono
+    }
+
+    /// Returns for each destination whether it is available.
+    pub fn availability(&self) -> impl Iterator<Item = bool> {
+        self.health.iter().map(|health| health.lock().problem(self.now()).is_none())
+    }
+
+    /// Returns whether at least one destination is available, which is enough for restores.
+    pub fn is_usable(&self) -> bool {
+        self.availability().any(|is_available| is_available)
+    }
+
+    /// Returns the problems for which the daemon raises an alert.
+    pub fn problems(&self) -> Vec<UnavailableDestination> {
+        let now = self.now();
+        let names = self.archive.destinations().iter().map(|destination| destination.name());
+        let mut problems = Vec::new();
+        for (name, health) in names.clone().zip(&self.health) {
+            if let Some(problem) = health.lock().problem(now) {
+                problems.push(UnavailableDestination {
+                    location: name.to_owned(),
+                    reason: problem.message(name),
+                });
+            }
+        }
+
+        // An unavailable destination already explains the delays.
+        if problems.is_empty()
+            && let Some(reason) = self.delays.lock().alert(now)
+        {
+            problems.push(UnavailableDestination { location: names.collect::<Vec<_>>().join(", "), reason });
+        }
+        problems
+    }
+
+    /// Runs a probe that [`Health::begin_probe`] has recorded for this thread.
+    pub fn probe(&self, index: usize, adopt: Adopt) {
+        let result = self.archive.probe_destination(index, adopt).map_err(|error| error.to_string());
+        self.health[index].lock().end_probe(self.now(), thread::current().id(), result);
+    }
+
+    pub fn wait_until_available(&self, index: usize) {
+        while self.health[index].lock().problem(self.now()).is_some() {
+            thread::sleep(AVAILABILITY_POLL_INTERVAL);
+        }
+    }
+
+    pub fn clean_forever(&self, index: usize) -> ! {
+        loop {
+            self.wait_until_available(index);
+            clean(&*self.archive.destinations()[index]);
+            thread::sleep(CLEAN_INTERVAL);
+        }
+    }
+}
+
+fn clean(destination: &dyn Destination) {
+    let name = destination.name();
+    match destination.clean(MIN_LEFTOVER_AGE) {
+        Ok(count) => tracing::info!("deleted {count} leftovers of interrupted requests in {name}"),
+        Err(error) => {
+            tracing::warn!("cannot delete the leftovers of interrupted requests in {name}: {error}")
+        }
+    }
+}

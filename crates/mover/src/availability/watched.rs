@@ -1,0 +1,114 @@
+//! A destination whose calls are tracked, and refused while it is unavailable.
+
+use std::fs::File;
+use std::sync::Arc;
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+
+use coordinatool_archive::{
+    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, NewCopy, Purpose, Result,
+    Trashed, Version,
+};
+use coordinatool_system::clock::Clock;
+use parking_lot::Mutex;
+
+use super::health::Health;
+
+pub struct Watched {
+    pub inner: Box<dyn Destination>,
+    pub health: Arc<Mutex<Health<ThreadId>>>,
+    pub clock: Clock,
+}
+
+impl Watched {
+    fn call<T>(&self, call: impl FnOnce(&dyn Destination) -> Result<T>) -> Result<T> {
+        let thread = thread::current().id();
+        let admission = self.health.lock().begin_call(self.clock.now().mono, thread);
+        admission.map_err(|problem| Error::Unavailable(problem.message(self.name())))?;
+
+        let result = call(&*self.inner);
+
+        let mut health = self.health.lock();
+        health.end_call(thread);
+        if matches!(result, Err(Error::Unavailable(_))) {
+            health.note_temporary_error();
+        }
+        result
+    }
+}
+
+// A method with a default must be forwarded too, or the destination's own version is never called.
+#[deny(clippy::missing_trait_methods)]
+impl Destination for Watched {
+    fn name(&self) -> &str {
+        self.inner.name()
+    }
+
+    fn probe(&self, adopt: Adopt) -> Result<()> {
+        self.call(|inner| inner.probe(adopt))
+    }
+
+    fn owner(&self) -> Result<Option<FileSystemId>> {
+        self.call(|inner| inner.owner())
+    }
+
+    fn set_owner(&self, owner: FileSystemId) -> Result<()> {
+        self.call(|inner| inner.set_owner(owner))
+    }
+
+    fn owner_location(&self) -> String {
+        self.inner.owner_location()
+    }
+
+    fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {
+        self.call(|inner| inner.store(new, control))
+    }
+
+    fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
+        self.call(|inner| inner.stat(fid))
+    }
+
+    fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
+        self.call(|inner| inner.find(fid, reference, purpose))
+    }
+
+    fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
+        self.call(|inner| inner.layout(copy))
+    }
+
+    fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum> {
+        self.call(|inner| inner.read(copy, target, control))
+    }
+
+    fn remove(&self, fid: Fid) -> Result<bool> {
+        self.call(|inner| inner.remove(fid))
+    }
+
+    fn list(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
+        self.call(|inner| inner.list(after, limit))
+    }
+
+    fn duplicate(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()> {
+        self.call(|inner| inner.duplicate(copy, new, control))
+    }
+
+    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
+        self.call(|inner| inner.visit_trash(visit))
+    }
+
+    fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {
+        self.call(|inner| inner.trashed(fid))
+    }
+
+    fn reinstate(&self, trashed: &Trashed) -> Result<()> {
+        self.call(|inner| inner.reinstate(trashed))
+    }
+
+    fn delete(&self, trashed: &Trashed) -> Result<()> {
+        self.call(|inner| inner.delete(trashed))
+    }
+
+    fn clean(&self, min_age: Duration) -> Result<u64> {
+        self.call(|inner| inner.clean(min_age))
+    }
+}

@@ -1,0 +1,101 @@
+//! Decides whether a failed request is tried again, and where. Pure: no I/O and no clock.
+
+use std::time::Duration;
+
+use coordinatool_archive::Error;
+use coordinatool_hsm_protocol::action::Action;
+
+const MIN_DELAY: Duration = Duration::from_millis(250);
+const MAX_DELAY: Duration = Duration::from_secs(5);
+/// After this time another mover gets a chance, because the fault may be local to this host.
+const RETRY_PERIOD: Duration = Duration::from_secs(30);
+/// Long enough for a probe to confirm that a destination is still unavailable.
+const CONFIRMATION_PERIOD: Duration = Duration::from_secs(3);
+/// A Lustre client fails calls with these errors when a server has evicted it, until it has reconnected.
+const TEMPORARY_LUSTRE_ERRNOS: [i32; 4] = [libc::EIO, libc::ESHUTDOWN, libc::ESTALE, libc::ETIMEDOUT];
+
+/// How many of a request's destinations are available.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Available {
+    All,
+    Some,
+    None,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NextStep {
+    RetryAfter(Duration),
+    /// The coordinator queues the request again, and the MDT learns nothing.
+    Return,
+    Fail,
+}
+
+/// `failing_for` is the time since the first failure of this attempt.
+pub fn next_step(action: Action, error: &Error, failing_for: Duration, available: Available) -> NextStep {
+    let is_temporary = match error {
+        Error::Unavailable(_) => true,
+        // The coordinator resubmits other requests, but a failed restore has already failed a user's read.
+        Error::Lustre { errno, .. } => action == Action::Restore && TEMPORARY_LUSTRE_ERRNOS.contains(errno),
+        _ => false,
+    };
+    if !is_temporary {
+        return NextStep::Fail;
+    }
+
+    match (action, available) {
+        // The mover has stopped requesting work for this archive, so the request does not come straight back.
+        (_, Available::None) => NextStep::Return,
+        // Only a failure makes the coordinator pause this mover's archives while its restores continue. The
+        // coordinator resubmits the request.
+        (Action::Archive, Available::Some) if failing_for >= CONFIRMATION_PERIOD => NextStep::Fail,
+        (Action::Archive, _) if failing_for >= RETRY_PERIOD => NextStep::Fail,
+        _ if failing_for >= RETRY_PERIOD => NextStep::Return,
+        // Waiting as long as the request has been failing doubles the delay each time.
+        _ => NextStep::RetryAfter(failing_for.clamp(MIN_DELAY, MAX_DELAY)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of retries of a request that always fails, and its end.
+    fn outcome(action: Action, error: &Error, available: Available) -> (usize, NextStep) {
+        let mut failing_for = Duration::ZERO;
+        let mut retries = 0;
+        loop {
+            match next_step(action, error, failing_for, available) {
+                NextStep::RetryAfter(delay) => failing_for += delay,
+                end => return (retries, end),
+            }
+            retries += 1;
+        }
+    }
+
+    #[test]
+    fn a_temporary_error_never_fails_a_restore() {
+        let unavailable = &Error::Unavailable(String::new());
+        let evicted = &Error::Lustre { errno: libc::ESHUTDOWN, message: String::new() };
+        for error in [unavailable, evicted] {
+            assert_eq!(outcome(Action::Restore, error, Available::All), (11, NextStep::Return));
+            assert_eq!(outcome(Action::Restore, error, Available::Some), (11, NextStep::Return));
+            assert_eq!(outcome(Action::Restore, error, Available::None), (0, NextStep::Return));
+        }
+    }
+
+    #[test]
+    fn an_archive_soon_makes_way_for_movers_that_have_both_destinations() {
+        let unavailable = &Error::Unavailable(String::new());
+        assert_eq!(outcome(Action::Archive, unavailable, Available::All), (11, NextStep::Fail));
+        assert_eq!(outcome(Action::Archive, unavailable, Available::Some), (5, NextStep::Fail));
+        assert_eq!(outcome(Action::Archive, unavailable, Available::None), (0, NextStep::Return));
+    }
+
+    #[test]
+    fn a_permanent_error_is_not_retried() {
+        let quota = Error::Lustre { errno: libc::EDQUOT, message: String::new() };
+        for error in [Error::Missing(String::new()), Error::Cancelled, quota] {
+            assert_eq!(outcome(Action::Restore, &error, Available::All), (0, NextStep::Fail));
+        }
+    }
+}
