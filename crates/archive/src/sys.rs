@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
+use std::path::Path;
 
-use rustix::fs::{OFlags, SeekFrom, fcntl_getfl, fcntl_setfl, fstatfs, seek};
+use rustix::fs::{NFS_SUPER_MAGIC, OFlags, SeekFrom, fcntl_getfl, fcntl_setfl, fstatfs, seek, statfs};
+use rustix::io::Errno;
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
 pub const HUGE_PAGE_BYTES: usize = 2 << 20;
@@ -14,8 +16,31 @@ const LOCAL_DISK_MAGICS: [u32; 2] = [0xef53, 0x5846_5342];
 /// `LL_SUPER_MAGIC` of lustre_user.h.
 const LUSTRE_MAGIC: u32 = 0x0bd0_0bd0;
 
-/// Returns whether direct I/O is known to be fast, and `syncfs` to be as strong as `fsync`. FUSE, for
-/// example, does not pass `syncfs` to its server.
+/// What is known about the cost and the strength of a file system's syncs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum FileSystemKind {
+    /// Direct I/O is fast, and `syncfs` is as strong as `fsync`. FUSE, for example, does not pass `syncfs` to its
+    /// server.
+    LocalDisk,
+    /// The server makes each change of a directory durable before it replies, so Linux does nothing for the `fsync`
+    /// of a directory (`nfs_fsync_dir` in fs/nfs/dir.c).
+    Nfs,
+    #[default]
+    Other,
+}
+
+impl FileSystemKind {
+    pub fn at(path: &Path) -> io::Result<Self> {
+        match statfs(path) {
+            Ok(stat) if LOCAL_DISK_MAGICS.contains(&(stat.f_type as u32)) => Ok(Self::LocalDisk),
+            Ok(stat) if stat.f_type == NFS_SUPER_MAGIC => Ok(Self::Nfs),
+            Ok(_) | Err(Errno::NOSYS) => Ok(Self::Other),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+}
+
+/// See [`FileSystemKind::LocalDisk`].
 pub fn is_on_local_disk(file: &File) -> bool {
     fstatfs(file).is_ok_and(|stat| LOCAL_DISK_MAGICS.contains(&(stat.f_type as u32)))
 }
@@ -28,7 +53,7 @@ pub fn is_on_lustre(file: &File) -> bool {
 pub fn seek_data(file: &File, offset: u64) -> rustix::io::Result<u64> {
     #[cfg(test)]
     if crate::tests::offline::hides_data_at(offset) {
-        return Err(rustix::io::Errno::NXIO);
+        return Err(Errno::NXIO);
     }
     seek(file, SeekFrom::Data(offset))
 }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{io, thread};
 
 use parking_lot::Mutex;
@@ -85,17 +85,23 @@ struct Pass {
     /// Skipped ranges count as zeros.
     checksum: Checksum,
     skipped_bytes: u64,
+    /// The last byte is not zero, so writing the data also gives a copy its full length.
+    ends_with_data: bool,
 }
 
 impl Source<'_> {
-    /// Copies a Lustre file to the empty file `target`. The caller sets its final length and syncs it.
+    /// Copies a Lustre file to the empty file `target`, which the caller then syncs.
     pub fn copy_to(
         &self,
         target: &File,
         write_error: ErrorMapper<'_>,
         control: &Control,
     ) -> Result<Checksum> {
-        Ok(self.write_to(target, Holes::Skip, write_error, control)?.checksum)
+        let pass = self.write_to(target, Holes::Skip, write_error, control)?;
+        if !pass.ends_with_data {
+            target.set_len(self.size).map_err(write_error)?;
+        }
+        Ok(pass.checksum)
     }
 
     /// Reads a copy in an archive, and writes it to the empty Lustre file `target` if there is one.
@@ -185,15 +191,24 @@ impl Source<'_> {
 
         let hasher = RangeHasher::new(self.size);
         let read_bytes = AtomicU64::new(0);
+        let ends_with_data = AtomicBool::new(false);
         let streams = (self.size / chunk_bytes).min(self.streams as u64);
         in_parallel(&chunks, streams, buffer_bytes, control, &|range, buffer| {
             control.check()?;
             let data = reader.read(&range, buffer).map_err(self.read_error)?;
             read_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+            if range.end == self.size {
+                ends_with_data.store(!data.ends_with(&[0]), Ordering::Relaxed);
+            }
             hasher.add(range.start, data);
             consume(range.start, data)
         })?;
-        Ok(Pass { checksum: hasher.finish(), skipped_bytes: self.size - read_bytes.into_inner() })
+
+        Ok(Pass {
+            checksum: hasher.finish(),
+            skipped_bytes: self.size - read_bytes.into_inner(),
+            ends_with_data: ends_with_data.into_inner(),
+        })
     }
 }
 

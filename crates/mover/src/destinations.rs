@@ -32,7 +32,7 @@ pub struct DestinationOptions {
     /// Use only this archive id (repeatable); 0 means all
     #[arg(short = 'A', long, value_name = "ID", value_parser = clap::value_parser!(u32).range(..=i64::from(MAX_ARCHIVE_ID)))]
     pub archive: Vec<u32>,
-    /// The directory layout of new copies: v1 (default) or v2
+    /// The directory layout of new copies: v1 or v2. The default is v2 for an archive that this mover found empty, and otherwise v1
     #[arg(short = 'F', long, value_name = "FORMAT")]
     pub archive_format: Option<Format>,
     /// Read `archive_path` and `archive_format` from this configuration file of lhsmtool_posix
@@ -82,9 +82,9 @@ impl DestinationOptions {
         let roots = file.path.map_or_else(|| self.hsm_root.clone(), |path| vec![path]);
         let mut posix = posix::Options::default();
         if let Some(Setting { place, value }) = &config.archive_format {
-            posix.format = value.parse().map_err(|error| format!("{place}: archive_format: {error}"))?;
+            posix.format = Some(value.parse().map_err(|error| format!("{place}: archive_format: {error}"))?);
         }
-        posix.format = file.format.or(self.archive_format).unwrap_or(posix.format);
+        posix.format = file.format.or(self.archive_format).or(posix.format);
 
         let mut ids: BTreeSet<u32> = self.archive.iter().copied().collect();
         if ids.contains(&0) {

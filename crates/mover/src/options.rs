@@ -133,7 +133,7 @@ impl Options {
             posix.chunk_bytes = bytes as usize;
         }
         posix.streams = self.streams.map_or(posix.streams, usize::from);
-        posix.format = self.archive_upgrade.unwrap_or(posix.format);
+        posix.format = self.archive_upgrade.or(posix.format);
         posix.attributes = !self.no_attr;
         posix.xattrs = !self.no_xattr;
         posix.shadow = !self.no_shadow;

@@ -335,10 +335,14 @@ impl Gate {
     }
 }
 
-/// Returns the path of a copy in the format v1 of `lhsmtool_posix`. `fid` has no brackets.
+/// Returns the path of a copy in the format that the root's marker records, or else in v1. `fid` has no brackets.
 pub fn copy_path(root: &Path, fid: &str) -> PathBuf {
     let number = |part: &str| u64::from_str_radix(&part[2..], 16).expect("invalid FID");
     let parts: Vec<u64> = fid.split(':').map(number).collect();
+    if root.join(".coordinatool/format-v2").exists() {
+        return root.join(format!("{:04x}/{fid}", (parts[0] ^ parts[1]) & 0xffff));
+    }
+
     let levels = [parts[1], parts[1] >> 16, parts[0], parts[0] >> 16, parts[0] >> 32, parts[0] >> 48];
     root.join(levels.map(|level| format!("{:04x}", level & 0xffff)).join("/")).join(fid)
 }

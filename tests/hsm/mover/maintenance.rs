@@ -47,8 +47,9 @@ fn a_rebound_and_converted_copy_is_restored() {
     let rebind = || run(&bed, &settings, &["--rebind", &fids[0], &fids[1]]);
     rebind().unwrap();
     assert!(rebind().unwrap_err().contains("has no copy"));
-    run(&bed, &settings, &["--archive-upgrade=v2"]).unwrap();
-    assert!(!copy_path(mover.archive(), &fids[1]).exists());
+    let old_path = copy_path(mover.archive(), &fids[1]);
+    run(&bed, &settings, &["--archive-upgrade=v1"]).unwrap();
+    assert!(!old_path.exists() && copy_path(mover.archive(), &fids[1]).exists());
     let (sequence, _) = fids[1].split_once(':').unwrap();
     assert_eq!(run(&bed, &settings, &["--max-sequence"]).unwrap(), format!("max_sequence: {sequence}\n"));
     mover.start_again();

@@ -13,11 +13,12 @@ use rustix::fs::{Timespec, Timestamps, XattrFlags, fsetxattr, futimens};
 
 use super::record::{self, Identity, Record};
 use super::trash::Bin;
-use super::tree::{self, DATA, LAYOUT, RECORD, if_exists, with_suffix};
+use super::tree::{self, DATA, LAYOUT, OWNER_READ, RECORD, if_exists, with_suffix};
 use super::{Posix, inspect};
 use crate::reference::XATTR_NAMESPACE;
+use crate::sys::FileSystemKind;
 use crate::transfer::lustre_read_error;
-use crate::{Adopt, Control, Destination, Error, Fid, Metadata, NewCopy, Result, Version, sys};
+use crate::{Adopt, Control, Destination, Error, Fid, Metadata, NewCopy, Result, Version};
 
 const NEW: &str = ".new";
 /// Movers without a trash stage the earlier copy, and may move it back until this name is deleted.
@@ -52,18 +53,21 @@ impl<'a> Attempt<'a> {
         let checksum = posix.source(new.file, size, &lustre_read_error).copy_to(&data, &failed, control)?;
         let version =
             Version { generation: new.generation, size, checksum, mtime: new.metadata.attributes.mtime };
-        let is_local = sys::is_on_local_disk(&data);
         attempt.finish(data, version, new.metadata).map_err(failed)?;
         (new.approve)(checksum)?;
 
-        attempt.publish(version, new.metadata, is_local).map_err(failed)?;
-        if let Some(path) = new.metadata.path.as_ref().filter(|_| posix.options.shadow) {
-            let linked = tree::link_shadow(&posix.root, path, &posix.options.format.path(fid));
+        // Read the format only once. If it changed in between, the new copy would pass for one in the other format.
+        let format = posix.format();
+        let [path, other_format] = [format, format.other()].map(|format| posix.root.join(format.path(fid)));
+        attempt.publish(&path, version, new.metadata).map_err(failed)?;
+        if posix.options.shadow
+            && let Some(lustre_path) = &new.metadata.path
+        {
+            let linked = tree::link_shadow(&posix.root, lustre_path, &format.path(fid));
             posix.warn_on_error("create the shadow link", fid, linked);
         }
-        posix.sync_parents(&posix.path(fid)).map_err(failed)?;
+        posix.sync_parents(&path).map_err(failed)?;
 
-        let [_, other_format] = posix.paths(fid);
         attempt.set_aside(&other_format, version, new.metadata, Posix::move_to).map(drop).map_err(failed)
     }
 
@@ -84,9 +88,6 @@ impl<'a> Attempt<'a> {
 
     /// Adds the record, the attributes and the layout to the data, and makes all of them durable.
     fn finish(&mut self, data: File, version: Version, metadata: &Metadata) -> io::Result<()> {
-        if data.metadata()?.len() != version.size {
-            data.set_len(version.size)?;
-        }
         let record = Record { version, identity: None }.to_string();
         let record_file = if self.posix.record_in_xattr
             && fsetxattr(&data, record::XATTR, record.as_bytes(), XattrFlags::empty()).is_ok()
@@ -106,7 +107,7 @@ impl<'a> Attempt<'a> {
                 files.push(file);
             }
         }
-        self.posix.shared.syncer.sync(&files, &[])
+        self.posix.shared.syncer.sync_files(&files)
     }
 
     /// A restore does not need these attributes, so a failure does not fail the archive.
@@ -129,31 +130,32 @@ impl<'a> Attempt<'a> {
                 last_modification: Timespec { tv_sec: attributes.mtime, tv_nsec: mtime_nanos },
             };
             report("copy the times", futimens(data, &times).map_err(io::Error::from));
-            // Without setuid and setgid: the copy belongs to root until the next call, which can fail.
-            report(
-                "copy the mode",
-                data.set_permissions(PermissionsExt::from_mode(attributes.mode & 0o1777)),
-            );
+
+            // Without setuid and setgid: the copy belongs to root until the next call, which can fail. If it does,
+            // as with root squash, the mover stays the owner and needs the owner's permission to read the copy.
+            let mode = (attributes.mode & 0o1777) | OWNER_READ;
+            report("copy the mode", data.set_permissions(PermissionsExt::from_mode(mode)));
             report("copy the owner", fchown(data, Some(attributes.uid), Some(attributes.gid)));
         }
     }
 
-    fn publish(&mut self, version: Version, metadata: &Metadata, is_local: bool) -> io::Result<()> {
+    fn publish(&mut self, path: &Path, version: Version, metadata: &Metadata) -> io::Result<()> {
         // An aborted attempt must not publish the parts that it created after the abort either.
         if if_exists(fs::metadata(self.staged(NEW, DATA)))?.is_none() {
             let message =
                 "the staged copy has vanished: another mover took over, or the archive was unmounted";
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
-        let path = self.posix.path(self.fid);
-        tree::create_parents(&self.posix.root, &path)?;
-        let is_replacement = self.set_aside(&path, version, metadata, Posix::save_in)?;
+
+        self.posix.create_parents(path)?;
+        let is_replacement = self.set_aside(path, version, metadata, Posix::save_in)?;
+        let is_local = *self.posix.shared.syncer.kind.lock() == FileSystemKind::LocalDisk;
 
         // The record follows the data. Otherwise a crash during a repair could strip the damaged copy of its
         // record, and it would pass for another tool's copy.
         for part in [LAYOUT, DATA, RECORD].into_iter().filter(|part| self.new_parts.contains(part)) {
             let staged = self.staged(NEW, part);
-            let visible = with_suffix(&path, part);
+            let visible = with_suffix(path, part);
             // Linux runs one rename between directories at a time, which is slow over a network.
             if !is_local && !is_replacement && fs::hard_link(&staged, &visible).is_ok() {
                 if_exists(fs::remove_file(staged))?;

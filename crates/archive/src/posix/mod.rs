@@ -24,6 +24,7 @@ use self::trash::Bin;
 pub use self::tree::Format;
 use self::tree::{LAYOUT, PARTS, RECORD, if_exists, with_suffix};
 use crate::reference::References;
+use crate::sys::FileSystemKind;
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS, Source};
 use crate::{
     Adopt, Attributes, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation,
@@ -37,6 +38,8 @@ pub const MARKER: &str = ".coordinatool";
 const NAME_FILE: &str = "file-system";
 /// The file in the marker that holds the id of the Lustre file system.
 const OWNER_FILE: &str = "file-system-id";
+/// An empty directory in the marker. If it exists, movers without a configured format write v2, and otherwise v1.
+const V2_FLAG: &str = "format-v2";
 /// Part of the format: all movers must stage a FID in the same directory.
 const STAGING_DIRECTORIES: u32 = 16;
 /// `XATTR_SIZE_MAX` of Linux.
@@ -45,8 +48,8 @@ const UPGRADE_BATCH_SIZE: usize = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// The format of new copies. Existing copies are found in either format.
-    pub format: Format,
+    /// The format of new copies, if not the one that the marker records. Existing copies are found in either format.
+    pub format: Option<Format>,
     /// Give copies the mode, owner and times of their files.
     pub attributes: bool,
     pub xattrs: bool,
@@ -59,7 +62,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            format: Format::default(),
+            format: None,
             attributes: true,
             xattrs: true,
             shadow: true,
@@ -84,6 +87,8 @@ pub struct Posix {
 #[derive(Debug, Default)]
 struct Shared {
     syncer: sync::Syncer,
+    /// `None` until a probe has found the marker.
+    recorded_format: Mutex<Option<Format>>,
     name_is_verified: AtomicBool,
     failures_by_operation: Mutex<HashMap<&'static str, u64>>,
 }
@@ -107,17 +112,59 @@ impl Posix {
         Self { fsname: Some(fsname.to_owned()), shared: Arc::default(), ..self }
     }
 
-    /// Returns the path of a copy in the configured format.
+    /// Returns the path of a new copy.
     pub fn path(&self, fid: Fid) -> PathBuf {
-        self.root.join(self.options.format.path(fid))
+        self.root.join(self.format().path(fid))
+    }
+
+    /// Returns the format of new copies. A probe can change it at any time.
+    fn format(&self) -> Format {
+        self.options.format.or(*self.shared.recorded_format.lock()).unwrap_or_default()
+    }
+
+    fn record_format(&self, format: Format) -> io::Result<()> {
+        let flag = self.root.join(MARKER).join(V2_FLAG);
+        match format {
+            Format::V1 => fs::remove_dir(&flag)?,
+            Format::V2 => tree::create_directory(&flag)?,
+        }
+        self.sync_parents(&flag)
+    }
+
+    /// Reads what every later call needs to know about a root with a marker.
+    fn load_properties(&self) -> io::Result<()> {
+        // `statfs` also exposes an NFS server that is down. The client can answer other calls from its cache.
+        let kind = FileSystemKind::at(&self.root)?;
+        *self.shared.syncer.kind.lock() = kind;
+
+        let is_v2 = if_exists(fs::metadata(self.root.join(MARKER).join(V2_FLAG)))?.is_some();
+        *self.shared.recorded_format.lock() = Some(if is_v2 { Format::V2 } else { Format::V1 });
+        Ok(())
+    }
+
+    fn create_marker(&self, is_empty: bool) -> io::Result<()> {
+        let marker = self.root.join(MARKER);
+        tree::create_directory(&marker)?;
+        self.sync_parents(&marker)?;
+
+        // v1 needs six new directories for each copy, and v2 at most one.
+        if is_empty && self.options.format != Some(Format::V1) {
+            self.record_format(Format::V2)?;
+        }
+        self.load_properties()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn assume_kind(&self, kind: FileSystemKind) {
+        *self.shared.syncer.kind.lock() = kind;
     }
 
     /// Makes `source`, a file on the archive's file system, the copy of `fid` through a hard link.
     pub fn import(&self, source: &Path, fid: Fid) -> Result<()> {
         let path = self.path(fid);
         let link = || {
-            self.shared.syncer.sync(&[File::open(source)?], &[])?;
-            tree::create_parents(&self.root, &path)?;
+            self.shared.syncer.sync_files(&[File::open(source)?])?;
+            self.create_parents(&path)?;
             fs::hard_link(source.canonicalize()?, &path)?;
             // The copy of a deleted file keeps its layout and checksum.
             if source.file_name().is_some_and(|name| name.to_string_lossy().parse::<Fid>().is_ok()) {
@@ -150,6 +197,10 @@ impl Posix {
                 }
             }
         }
+
+        // An archive of another tool has no marker.
+        if_exists(self.record_format(self.format()))
+            .map_err(|error| Error::destination(format_args!("record the format of {}", self.name), error))?;
         Ok(moved)
     }
 
@@ -184,9 +235,10 @@ impl Posix {
         }
     }
 
-    /// The path in the configured format comes first.
+    /// The path of a new copy comes first.
     fn paths(&self, fid: Fid) -> [PathBuf; 2] {
-        [self.path(fid), self.root.join(self.options.format.other().path(fid))]
+        let format = self.format();
+        [format, format.other()].map(|format| self.root.join(format.path(fid)))
     }
 
     fn path_of(&self, copy: &CopyInfo) -> PathBuf {
@@ -251,17 +303,20 @@ impl Posix {
         }
     }
 
-    /// Syncs up to the root, because whoever created an existing directory may not have synced it yet.
-    fn sync_parents(&self, path: &Path) -> io::Result<()> {
-        match &tree::parents(&self.root, path)[..] {
-            [parent, ancestors @ ..] => self.shared.syncer.sync(&[File::open(parent)?], ancestors),
-            [] => Ok(()),
+    fn create_parents(&self, path: &Path) -> io::Result<()> {
+        if tree::create_parents(&self.root, path)? {
+            self.shared.syncer.note_new_parents(&self.root, path);
         }
+        Ok(())
+    }
+
+    fn sync_parents(&self, path: &Path) -> io::Result<()> {
+        self.shared.syncer.sync_parents(&self.root, path)
     }
 
     /// The data moves last, so that repeating an interrupted move completes it.
     fn move_copy(&self, old: &Path, new: &Path) -> io::Result<()> {
-        tree::create_parents(&self.root, new)?;
+        self.create_parents(new)?;
         // Otherwise a power loss could leave the copy in an unreachable directory.
         self.sync_parents(new)?;
         for part in PARTS {
@@ -304,10 +359,16 @@ impl Destination for Posix {
         };
         let marker = self.root.join(MARKER);
         if if_exists(fs::metadata(&marker)).map_err(unavailable)?.is_some() {
+            // Requests call this with `Adopt::Never`, so that case must be cheap.
+            if adopt != Adopt::Never || self.shared.recorded_format.lock().is_none() {
+                self.load_properties().map_err(unavailable)?;
+            }
             return self.check_name(adopt != Adopt::Never);
         }
+
         self.root.read_dir().map_err(unavailable)?;
-        if adopt != Adopt::EvenIfEmpty && tree::list(&self.root, None, 1).map_err(unavailable)?.is_empty() {
+        let is_empty = tree::list(&self.root, None, 1).map_err(unavailable)?.is_empty();
+        if is_empty && adopt != Adopt::EvenIfEmpty {
             let cause = format!(
                 "it has neither copies nor the marker {MARKER}; mount it, or run \
                  `coordinatool-mover --adopt` with the usual options if it is a new archive"
@@ -317,7 +378,8 @@ impl Destination for Posix {
         if adopt == Adopt::Never {
             return Ok(());
         }
-        match tree::create_directory(&marker).and_then(|()| self.sync_parents(&marker)) {
+
+        match self.create_marker(is_empty) {
             Ok(()) => self.check_name(true),
             // A full or read-only archive can still serve restores.
             error @ Err(_) if self.probe(Adopt::Never).is_ok() => {
@@ -346,7 +408,7 @@ impl Destination for Posix {
             // If two movers append at once, the first line wins.
             let mut file = File::options().create(true).append(true).open(&path)?;
             file.write_all(format!("{owner}\n").as_bytes())?;
-            self.shared.syncer.sync(&[file], &[])?;
+            self.shared.syncer.sync_files(&[file])?;
             self.sync_parents(&path)
         };
         write().map_err(|error| Error::destination(format_args!("write {}", path.display()), error))
@@ -395,11 +457,12 @@ impl Destination for Posix {
             }
             _ => Error::destination(format_args!("read {location}"), error),
         };
-        let open = |flags| {
-            File::options().read(true).custom_flags(libc::O_NOFOLLOW | flags).open(self.path_of(copy))
-        };
+        let path = self.path_of(copy);
+        let open = |flags| File::options().read(true).custom_flags(libc::O_NOFOLLOW | flags).open(&path);
         // Only the owner and root may use O_NOATIME.
-        let file = open(libc::O_NOATIME).or_else(|_| open(0)).map_err(failed)?;
+        let file = tree::with_read_permission(&path, || open(libc::O_NOATIME).or_else(|_| open(0)))
+            .map_err(failed)?;
+
         let recorded = copy.version.map(|version| version.checksum);
         let checksum =
             self.source(&file, copy.attributes.size, &failed).read_copy(recorded, target, control)?;
@@ -483,14 +546,7 @@ fn inspect(fid: Fid, path: &Path) -> Result<Option<CopyInfo>> {
     if !stat.is_file() {
         return Err(Error::Damaged(format!("the copy {location} is not a regular file")));
     }
-    let mut buffer = [0; record::MAX_BYTES];
-    let bytes = match rustix::fs::lgetxattr(path, record::XATTR, &mut buffer) {
-        Ok(length) => Some(buffer[..length].to_vec()),
-        Err(Errno::NODATA | Errno::OPNOTSUPP) => {
-            read_part(path, RECORD, record::MAX_BYTES).map_err(failed)?
-        }
-        Err(errno) => return Err(failed(errno.into())),
-    };
+    let bytes = tree::with_read_permission(path, || read_record(path)).map_err(failed)?;
     let record = bytes.as_deref().map(Record::parse).transpose().map_err(|error| match error {
         RecordError::Malformed => Error::Damaged(format!("the checksum record of {location} is damaged")),
         RecordError::NewerFormat => Error::other(
@@ -510,6 +566,15 @@ fn inspect(fid: Fid, path: &Path) -> Result<Option<CopyInfo>> {
         None
     };
     Ok(Some(CopyInfo { fid, location, attributes: (&stat).into(), version, retimed, copied_reference }))
+}
+
+fn read_record(copy: &Path) -> io::Result<Option<Vec<u8>>> {
+    let mut buffer = [0; record::MAX_BYTES];
+    match rustix::fs::lgetxattr(copy, record::XATTR, &mut buffer) {
+        Ok(length) => Ok(Some(buffer[..length].to_vec())),
+        Err(Errno::NODATA | Errno::OPNOTSUPP) => read_part(copy, RECORD, record::MAX_BYTES),
+        Err(errno) => Err(errno.into()),
+    }
 }
 
 fn read_part(copy: &Path, part: &str, max_bytes: usize) -> io::Result<Option<Vec<u8>>> {

@@ -1,39 +1,100 @@
-//! Makes files and directories durable. Concurrent requests share one `syncfs`.
+//! Makes files and directories durable, with as few syncs as the file system allows.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use crate::sys;
+use super::tree;
+use crate::sys::{self, FileSystemKind};
 
 /// With fewer concurrent requests `fsync` is better, because it does not wait for other programs' data.
 const MIN_GROUP_SIZE: usize = 4;
 
+/// Syncs the files below one root.
 #[derive(Debug, Default)]
 pub struct Syncer {
+    pub kind: Mutex<FileSystemKind>,
     callers: AtomicUsize,
-    group: Group,
+    file_system_syncs: Group,
+    root_syncs: Group,
+    /// The directories in the root that existed before one of its syncs. The formats have 65,536 of them.
+    durable_top_directories: Mutex<HashSet<PathBuf>>,
 }
 
 impl Syncer {
-    /// Syncs files and directories on the file system of `files[0]`.
-    pub fn sync(&self, files: &[File], directories: &[&Path]) -> io::Result<()> {
+    pub fn sync_files(&self, files: &[File]) -> io::Result<()> {
+        self.as_caller(|shares_syncfs| match files.first() {
+            Some(file) if shares_syncfs => {
+                self.file_system_syncs.join(|| sync_file_system(file))?;
+                files.iter().try_for_each(sys::check_write_back)
+            }
+            _ => files.iter().try_for_each(fsync),
+        })
+    }
+
+    /// Makes the name `path` durable. That includes all directories up to the root, because whoever created an
+    /// existing one may not have synced it yet.
+    pub fn sync_parents(&self, root: &Path, path: &Path) -> io::Result<()> {
+        if *self.kind.lock() == FileSystemKind::Nfs {
+            return Ok(());
+        }
+
+        let parents = tree::parents(root, path);
+        self.as_caller(|shares_syncfs| match &parents[..] {
+            [] => Ok(()),
+            [parent, ..] if shares_syncfs => self.sync_all_changes(parent),
+            [root] => self.sync_root(root),
+            [below_root @ .., root] => {
+                below_root.iter().try_for_each(|directory| fsync(&File::open(directory)?))?;
+                self.sync_entry_in_root(root, below_root[below_root.len() - 1])
+            }
+        })
+    }
+
+    /// Must be called after directories were created for `path`: one that was durable may have been deleted.
+    pub fn note_new_parents(&self, root: &Path, path: &Path) {
+        if let [.., top_directory, _root] = tree::parents(root, path)[..] {
+            self.durable_top_directories.lock().remove(top_directory);
+        }
+    }
+
+    /// Tells `sync` whether it should share a `syncfs` with the other callers.
+    fn as_caller(&self, sync: impl FnOnce(bool) -> io::Result<()>) -> io::Result<()> {
         let is_busy = self.callers.fetch_add(1, Ordering::Relaxed) + 1 >= MIN_GROUP_SIZE;
-        let result = match files.first() {
-            Some(file) if is_busy && sys::is_on_local_disk(file) => self
-                .group
-                .join(|| sync_file_system(file))
-                .map_err(io::Error::from)
-                .and_then(|()| files.iter().try_for_each(sys::check_write_back)),
-            _ => files.iter().try_for_each(fsync).and_then(|()| sync_directories(directories)),
-        };
+        let is_local = *self.kind.lock() == FileSystemKind::LocalDisk;
+        let result = sync(is_busy && is_local);
         self.callers.fetch_sub(1, Ordering::Relaxed);
         result
+    }
+
+    fn sync_all_changes(&self, directory: &Path) -> io::Result<()> {
+        let directory = File::open(directory)?;
+        self.file_system_syncs.join(|| sync_file_system(&directory))?;
+        sys::check_write_back(&directory)
+    }
+
+    fn sync_entry_in_root(&self, root: &Path, top_directory: &Path) -> io::Result<()> {
+        if self.durable_top_directories.lock().contains(top_directory) {
+            return Ok(());
+        }
+
+        self.sync_root(root)?;
+        self.durable_top_directories.lock().insert(top_directory.to_owned());
+        Ok(())
+    }
+
+    fn sync_root(&self, root: &Path) -> io::Result<()> {
+        let synced = self.root_syncs.join(|| {
+            let result = File::open(root).and_then(|root| fsync(&root));
+            result.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
+        });
+        Ok(synced?)
     }
 }
 
@@ -42,10 +103,6 @@ fn sync_file_system(file: &File) -> Result<(), Errno> {
     // This reports a failed journal on old kernels. It also flushes the disk's cache after the last metadata
     // write, which `syncfs` does not on ext4 without a journal (`sync_filesystem` in fs/sync.c).
     rustix::fs::fsync(file)
-}
-
-fn sync_directories(paths: &[&Path]) -> io::Result<()> {
-    paths.iter().try_for_each(|path| fsync(&File::open(path)?))
 }
 
 fn fsync(file: &File) -> io::Result<()> {

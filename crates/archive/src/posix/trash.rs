@@ -67,7 +67,7 @@ impl Posix {
 
             // The directory is synced first. Otherwise a power loss could leave the copy in an unreachable one.
             let added = tree::create_parents(&self.root.join(MARKER), &entry)
-                .and_then(|()| self.sync_parents(&entry))
+                .and_then(|_| self.sync_parents(&entry))
                 .and_then(|()| transfer(path, &entry));
             if if_exists(added)?.is_none() {
                 continue;
@@ -119,7 +119,7 @@ impl Posix {
 
         // Unlike a rename, a link never replaces a copy. If it is not possible, restores go on using the trash.
         let entry = self.path_of(copy);
-        tree::create_parents(&self.root, &path)?;
+        self.create_parents(&path)?;
         match fs::hard_link(&entry, &path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists || lacks_hard_links(&error) => {
                 return Ok(());
@@ -148,8 +148,8 @@ impl Posix {
 
     /// Gives the copy at `source` a second name. Returns `false` if the file system has no hard links.
     pub(super) fn link_copy(&self, source: &Path, target: &Path) -> io::Result<bool> {
-        self.shared.syncer.sync(&[File::open(source)?], &[])?;
-        tree::create_parents(&self.root, target)?;
+        self.shared.syncer.sync_files(&[File::open(source)?])?;
+        self.create_parents(target)?;
 
         for part in PARTS {
             let link = with_suffix(target, part);

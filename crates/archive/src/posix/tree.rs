@@ -1,8 +1,8 @@
 //! The names of copies, and the operations on the directory tree that holds them.
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
@@ -15,6 +15,8 @@ pub const LAYOUT: &str = ".lov";
 pub const RECORD: &str = ".sum";
 /// The suffixes of a copy's files, with the data last.
 pub const PARTS: [&str; 3] = [LAYOUT, RECORD, DATA];
+pub const OWNER_READ: u32 = 0o400;
+const DIRECTORY_MODE: u32 = 0o700;
 const V1_LEVELS: usize = 6;
 
 /// The directory layouts of `ct_path_archive_v` in lustre/utils/lhsmtool_posix.c.
@@ -85,7 +87,7 @@ pub fn names(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 pub fn create_directory(path: &Path) -> io::Result<()> {
-    match DirBuilder::new().mode(0o700).create(path) {
+    match DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         result => result,
     }
@@ -96,12 +98,40 @@ pub fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
     path.ancestors().skip(1).take_while(|parent| parent.starts_with(root)).collect()
 }
 
-/// Never creates `root` itself, which is missing if the archive is not mounted.
-pub fn create_parents(root: &Path, path: &Path) -> io::Result<()> {
-    if path.parent().is_some_and(Path::is_dir) {
-        return Ok(());
+/// Returns whether a directory was missing. Never creates `root` itself, which is missing if the archive is not
+/// mounted.
+pub fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
+    let parents = parents(root, path);
+    let [parent, .., _root] = parents[..] else { return Ok(false) };
+
+    // One call is enough unless several levels are missing.
+    match DirBuilder::new().mode(DIRECTORY_MODE).create(parent) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            parents.into_iter().rev().skip(1).try_for_each(create_directory)?;
+            Ok(true)
+        }
+        Err(error) => Err(error),
     }
-    parents(root, path).into_iter().rev().skip(1).try_for_each(create_directory)
+}
+
+/// Runs `read`, and again with read permission for the owner if it was refused for lack of that.
+///
+/// On an export with root squash, the mover owns the copies and has no privileges. `lhsmtool_posix` and earlier
+/// movers give a copy the exact mode of its file, even if that forbids reading.
+pub fn with_read_permission<T>(path: &Path, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    let refusal = match read() {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => error,
+        result => return result,
+    };
+
+    let stat = path.symlink_metadata()?;
+    let readable = Permissions::from_mode(stat.mode() | OWNER_READ);
+    if !stat.is_file() || stat.mode() & OWNER_READ != 0 || fs::set_permissions(path, readable).is_err() {
+        return Err(refusal);
+    }
+    read()
 }
 
 /// Deletes the files of a staged copy, the data first.
@@ -181,5 +211,22 @@ impl Listing<'_> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_its_owner_may_not_read_is_made_readable() {
+        let copy = tempfile::NamedTempFile::new().unwrap();
+        fs::set_permissions(&copy, Permissions::from_mode(0o240)).unwrap();
+        let mode = || copy.path().metadata().unwrap().mode() & 0o7777;
+        let read_as_owner =
+            || if mode() & OWNER_READ == 0 { Err(ErrorKind::PermissionDenied.into()) } else { Ok(()) };
+
+        with_read_permission(copy.path(), read_as_owner).unwrap();
+        assert_eq!(mode(), 0o640);
     }
 }

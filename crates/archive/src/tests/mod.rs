@@ -41,7 +41,7 @@ impl Site {
         for index in 0..destinations {
             let root = directory.path().join(index.to_string());
             fs::create_dir(&root).unwrap();
-            roots.push(Posix::new(&root, Options { format, ..Options::default() }));
+            roots.push(Posix::new(&root, Options { format: Some(format), ..Options::default() }));
             roots[index].record_in_xattr = xattrs;
         }
         let files = ModelFileSystem::new(FileSystemId(1));

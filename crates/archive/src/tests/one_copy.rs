@@ -235,3 +235,38 @@ fn a_root_serves_one_file_system() {
     }
     assert!(home.stat(FID).unwrap().is_some());
 }
+
+#[test]
+fn only_a_new_archive_gets_format_v2_and_all_movers_follow_the_marker() {
+    let open = |root: &Path, format, adopt| {
+        let posix = Posix::new(root, Options { format, ..Options::default() });
+        posix.probe(adopt).unwrap();
+        posix
+    };
+    for (has_copies, configured, expected) in
+        [(false, None, Format::V2), (false, Some(Format::V1), Format::V1), (true, None, Format::V1)]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        if has_copies {
+            replace(&root.join(Format::V1.path(FID)), b"one", MTIME);
+        }
+        assert_eq!(open(root, configured, Adopt::EvenIfEmpty).path(FID), root.join(expected.path(FID)));
+        assert_eq!(open(root, None, Adopt::Never).path(FID), root.join(expected.path(FID)));
+
+        for format in [Format::V1, Format::V2] {
+            open(root, Some(format), Adopt::Never).upgrade().unwrap();
+            assert_eq!(open(root, None, Adopt::Never).path(FID), root.join(format.path(FID)));
+        }
+    }
+}
+
+#[test]
+fn the_owner_of_a_copy_may_always_read_it() {
+    let site = Site::new(1);
+    let file = file_with(b"one");
+    let mut metadata = metadata(&file);
+    metadata.attributes.mode = 0o020;
+    site.archive.store(FID, &file, &metadata, &|| Ok(()), &Control::default()).unwrap();
+    assert_eq!(site.copy(0).metadata().unwrap().mode() & 0o7777, 0o420);
+}

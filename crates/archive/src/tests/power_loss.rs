@@ -10,6 +10,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 
 use super::*;
+use crate::sys::FileSystemKind;
 
 const MISSING: &str = "missing";
 const TORN: &str = "torn";
@@ -28,6 +29,7 @@ struct Disk {
     open_files: Vec<File>,
     /// Every content that a power loss could have left in the copy so far.
     seen: BTreeSet<String>,
+    syncs: usize,
 }
 
 impl Disk {
@@ -59,6 +61,7 @@ fn content(path: &Path) -> String {
 pub fn on_fsync(file: &File) {
     DISK.with_borrow_mut(|disk| {
         let Some(disk) = disk else { return };
+        disk.syncs += 1;
         disk.seen.extend(disk.outcomes(&disk.copy));
         let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
         let inode = file.metadata().unwrap().ino();
@@ -107,5 +110,57 @@ fn every_change_is_atomic_and_durable_when_it_returns() {
         fs::write(&source, b"four").unwrap();
         assert_atomic_and_durable(&copy, || site.roots[0].import(&source, FID).unwrap());
         DISK.set(None);
+    }
+}
+
+/// Returns the number of syncs that `operation` makes.
+fn count_syncs<T>(operation: impl FnOnce() -> T) -> usize {
+    let total = || DISK.with_borrow(|disk| disk.as_ref().unwrap().syncs);
+    let before = total();
+    operation();
+    total() - before
+}
+
+/// Returns an empty archive that is treated as being on another kind of file system, and starts its model.
+fn site_on(kind: FileSystemKind, format: Format, xattrs: bool) -> Site {
+    let site = Site::with(1, format, xattrs);
+    // A missing staging directory would cause a probe, which finds the real kind.
+    fs::create_dir(site.root(0).join(MARKER).join(format!("{:x}", FID.oid % 16))).unwrap();
+    site.roots[0].assume_kind(kind);
+    DISK.set(Some(Disk { root: site.root(0).to_owned(), copy: site.copy(0), ..Disk::default() }));
+    site
+}
+
+/// Makes the test's own changes of a directory durable.
+fn settle(directory: &Path) {
+    on_fsync(&File::open(directory).unwrap());
+    DISK.with_borrow_mut(|disk| disk.as_mut().unwrap().seen.clear());
+}
+
+#[test]
+fn a_first_copy_is_durable_after_three_syncs_unless_its_directory_is_new() {
+    let site = site_on(FileSystemKind::Other, Format::V2, true);
+    let copy = site.copy(0);
+    let store = || count_syncs(|| assert_atomic_and_durable(&copy, || site.store(b"one")));
+    assert_eq!(store(), 4);
+
+    // The next file in this directory gets the same name, to keep the model simple.
+    fs::remove_file(&copy).unwrap();
+    settle(copy.parent().unwrap());
+    assert_eq!(store(), 3);
+
+    // An administrator has deleted the directory.
+    fs::remove_dir_all(copy.parent().unwrap()).unwrap();
+    settle(site.root(0));
+    assert_eq!(store(), 4);
+}
+
+#[test]
+fn a_first_copy_on_nfs_takes_at_most_three_syncs_in_either_format() {
+    for format in [Format::V1, Format::V2] {
+        for (xattrs, syncs) in [(true, 2), (false, 3)] {
+            let site = site_on(FileSystemKind::Nfs, format, xattrs);
+            assert_eq!(count_syncs(|| site.store(b"one")), syncs);
+        }
     }
 }

@@ -43,7 +43,7 @@ impl Settings {
             match key.map(|key| key.name) {
                 Some("destination") => destinations.push(Setting { place, value: value.to_owned() }),
                 Some("archive_format") => {
-                    posix.format = value.parse().map_err(|error| format!("{place}: {error}"))?;
+                    posix.format = Some(value.parse().map_err(|error| format!("{place}: {error}"))?);
                 }
                 Some(_) => {}
                 None => unknown_line = unknown_line.or(Some(place)),

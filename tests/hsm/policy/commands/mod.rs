@@ -10,7 +10,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use coordinatool_archive::posix::{Format, MARKER};
+use coordinatool_archive::posix::MARKER;
 use harness::policy::Engine;
 use harness::{Daemon, Mover, MoverSettings, Settings, Testbed, Value};
 
@@ -51,7 +51,7 @@ impl<'a> Site<'a> {
     }
 
     fn copy_path(&self, archive: u32, fid: &str) -> PathBuf {
-        self.bed.directory().join(format!("destination{archive}")).join(Format::V1.path(fid.parse().unwrap()))
+        harness::copy_path(&self.bed.directory().join(format!("destination{archive}")), fid)
     }
 
     fn write(&self, files: &[(&str, &str)]) {
