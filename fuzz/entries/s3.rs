@@ -1,12 +1,13 @@
-//! The URL of an S3 destination, credentials files, and the keys in a bucket.
+//! The URL of an S3 destination, credentials files, the keys in a bucket, and the documents of a server.
 
-use coordinatool_archive_s3::credentials;
 use coordinatool_archive_s3::keys::Key;
 use coordinatool_archive_s3::settings::Settings;
+use coordinatool_archive_s3::{credentials, xml};
 
 pub fn text(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let _ = Settings::parse(&text, "fs", &|_| None);
+    let _ = (xml::element(data, "ETag"), xml::version_ids(data, "a"));
     if let Ok(keys) = credentials::parse_file(&text, "default") {
         assert!(
             keys.key_id.bytes().all(|byte| byte.is_ascii_graphic()),

@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
+use harness::s3::S3Server;
 use harness::{Daemon, MoverSettings, Settings, Signal, TEST_VARIABLE, Testbed, send};
 use rustix::process::{Pid, kill_process, kill_process_group};
 use serde_json::Value;
@@ -255,4 +256,21 @@ fn a_file_that_replaces_the_scratch_file_is_not_touched() {
     fs::rename(directory.join("precious"), &scratch_file).unwrap();
     Report::of(child).assert_code(1).assert_line("failed", "round trip", "another file has replaced");
     assert_eq!(fs::read(scratch_file).unwrap(), b"data");
+}
+
+#[test]
+fn each_s3_destination_is_tested_with_a_damaged_upload() {
+    let bed = Testbed::start("doctor-s3");
+    let Some(server) = S3Server::start(bed.directory()) else { return };
+    let settings = Settings::new()
+        .line(format!("destination 1 {}", server.url("good")))
+        .line(format!("destination 1 {}", server.url("").replace("s3://archive", "s3://typo")))
+        .line(format!("destination 2 {}.missing", server.url("no-key")));
+    let _daemon = Daemon::start(&bed, &settings);
+
+    doctor(&bed, &["--probe-timeout", "60s"])
+        .assert_line("ok", "S3 destinations", "s3://archive/good: the server rejects a damaged upload")
+        .assert_line("failed", "S3 destinations", "the bucket does not exist")
+        .assert_line("not checked", "S3 destinations", "cannot read the S3 credentials");
+    assert_eq!(server.keys(""), [""; 0]);
 }

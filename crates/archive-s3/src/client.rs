@@ -4,17 +4,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinatool_archive::{Control, Error, Result};
+use futures_util::TryStreamExt;
+use hyper::Method;
 use object_store::aws::AwsCredentialProvider;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
-use object_store::{Attributes as Headers, GetOptions, ObjectStore, ObjectStoreExt};
+use object_store::{Attributes as Headers, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
-use crate::failure::{Attempt, if_found};
-use crate::keys::{self, Key};
+use crate::evidence::{Digester, Digests, Receipt};
+use crate::failure::{Attempt, Failure, if_found};
+use crate::request::{S3Request, receipt_of};
 use crate::session::Session;
-use crate::settings::Settings;
-use crate::{credentials, transport};
+use crate::settings::{OldVersions, Settings};
+use crate::versions::{self, Versions};
+use crate::{credentials, keys, tls};
 
 /// The first retry is immediate, because its usual cause is an idle connection that the server has closed.
 const SECOND_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -32,6 +36,18 @@ pub enum Retry<'a> {
     Briefly,
     /// For the configured timeout after the first failure, unless the request is cancelled.
     Transfer(&'a Control),
+}
+
+/// The growing delays between the attempts of a request.
+#[derive(Default)]
+pub struct BackOff(Duration);
+
+impl BackOff {
+    pub fn next_delay(&mut self) -> Duration {
+        let with_jitter = self.0 * (50 + keys::random() % 50) / 100;
+        self.0 = (self.0 * 2).clamp(SECOND_RETRY_DELAY, MAX_RETRY_DELAY);
+        with_jitter
+    }
 }
 
 pub struct Listed {
@@ -56,7 +72,7 @@ pub struct Client {
 
 impl Client {
     pub fn new(settings: Settings) -> std::result::Result<Self, String> {
-        let tls = transport::tls_config(settings.ca.as_deref())?;
+        let tls = tls::client_config(settings.ca.as_deref())?;
         let credentials = credentials::provider(&settings, &tls)?;
         Ok(Self { settings, tls, credentials, idle_sessions: Mutex::default() })
     }
@@ -73,25 +89,34 @@ impl Client {
             Retry::Briefly => (None, Some(Instant::now() + BRIEF_RETRY_TIME)),
             Retry::Transfer(control) => (Some(control), None),
         };
-        let mut delay = Duration::ZERO;
+        let mut back_off = BackOff::default();
         loop {
-            let failure = match self.with_session(|session| session.run(control, work(session))) {
+            let failure = match self.attempt(control, &mut work) {
                 Ok(value) => return Ok(value),
                 Err(failure) => failure,
             };
             let operation = format!("{verb} {}", self.settings.location(key));
             let now = Instant::now();
-            if !failure.is_transient() || now + delay > *deadline.get_or_insert(now + self.settings.timeout) {
+            let deadline = *deadline.get_or_insert(now + self.settings.timeout);
+            let delay = back_off.next_delay();
+            if !failure.is_transient() || now + delay > deadline {
                 return Err(failure.into_error(&operation));
             }
             tracing::debug!("cannot {operation}: {failure}; retrying");
-            let with_jitter = delay * (50 + keys::random() % 50) / 100;
             match control {
-                Some(control) => control.sleep(with_jitter)?,
-                None => std::thread::sleep(with_jitter),
+                Some(control) => control.sleep(delay)?,
+                None => std::thread::sleep(delay),
             }
-            delay = (delay * 2).clamp(SECOND_RETRY_DELAY, MAX_RETRY_DELAY);
         }
+    }
+
+    /// Runs `work` once.
+    pub fn attempt<T>(
+        &self,
+        control: Option<&Control>,
+        work: impl AsyncFnOnce(&Session) -> Attempt<T>,
+    ) -> Attempt<T> {
+        self.with_session(|session| session.run(control, work(session)))
     }
 
     fn with_session<T>(&self, work: impl FnOnce(&Session) -> Attempt<T>) -> Attempt<T> {
@@ -109,24 +134,6 @@ impl Client {
         }
         session.close();
         result
-    }
-
-    /// Makes a copy visible through `work`. If only the response was lost, the object is not written again.
-    pub fn publish(
-        &self,
-        key: Key,
-        control: &Control,
-        work: impl AsyncFn(&Session) -> Attempt<()>,
-    ) -> Result<()> {
-        let key = key.to_string();
-        let mut is_retry = false;
-        self.call(Retry::Transfer(control), "write", &key, async |session| {
-            if is_retry && if_found(session.store.head(&self.settings.path(&key)).await)?.is_some() {
-                return Ok(());
-            }
-            is_retry = true;
-            work(session).await
-        })
     }
 
     /// Lists the objects that start with `start` and sort after `after`. Pages are requested as needed.
@@ -174,8 +181,7 @@ impl Client {
     /// Returns an object without its content.
     pub fn head(&self, key: &str) -> Result<Object> {
         self.call(Retry::Briefly, "look up", key, async |session| {
-            let options = GetOptions { head: true, ..Default::default() };
-            let found = session.store.get_opts(&self.settings.path(key), options).await?;
+            let found = session.head(&self.settings.path(key)).await?;
             Ok(Object { size: found.meta.size, headers: found.attributes, content: None })
         })
     }
@@ -199,8 +205,7 @@ impl Client {
     /// Like [`Self::head`], for an object that may not exist.
     pub fn head_if_found(&self, key: &str) -> Result<Option<Object>> {
         self.call(Retry::Briefly, "look up", key, async |session| {
-            let options = object_store::GetOptions { head: true, ..Default::default() };
-            let found = if_found(session.store.get_opts(&self.settings.path(key), options).await)?;
+            let found = if_found(session.head(&self.settings.path(key)).await)?;
             Ok(found.map(|found| Object { size: found.meta.size, headers: found.attributes, content: None }))
         })
     }
@@ -210,13 +215,55 @@ impl Client {
     }
 
     pub fn put(&self, retry: Retry<'_>, key: &str, content: &[u8]) -> Result<()> {
+        self.put_object(retry, key, &content.to_vec().into(), &Headers::new())
+    }
+
+    /// Writes an object with one request. Succeeds only on evidence that the server holds these bytes.
+    ///
+    /// A retry always sends the data again, because a server can keep the start of a broken upload. A failure
+    /// deletes nothing, because another mover may have written the same key since.
+    pub fn put_object(
+        &self,
+        retry: Retry<'_>,
+        key: &str,
+        data: &PutPayload,
+        headers: &Headers,
+    ) -> Result<()> {
+        let digests = Digests::of(data);
+        let request = S3Request::to_object(&self.settings, Method::PUT, key, "")
+            .creating(headers)
+            .with_data(data.content_length() as u64, &digests);
+
         self.call(retry, "write", key, async |session| {
-            session.store.put(&self.settings.path(key), content.to_vec().into()).await?;
-            Ok(())
+            let receipt = receipt_of(&request.send(session, data.clone()).await?)?;
+            if receipt.confirms(&Receipt::expected_for(&digests))
+                || self.read_back(session, key).await? == digests
+            {
+                return Ok(());
+            }
+            Err(Failure::transport("the server has stored other bytes than the mover sent"))
         })
     }
 
+    async fn read_back(&self, session: &Session, key: &str) -> Attempt<Digests> {
+        let mut body = session.store.get(&self.settings.path(key)).await?.into_stream();
+        let mut digester = Digester::new();
+        while let Some(chunk) = body.try_next().await? {
+            digester.add(&chunk);
+        }
+        Ok(digester.finish())
+    }
+
     pub fn delete(&self, key: &str) -> Result<()> {
+        if self.settings.old_versions == OldVersions::Delete {
+            match versions::delete_all(self, key)? {
+                Versions::Deleted => return Ok(()),
+                Versions::Protected(error) => {
+                    tracing::warn!("{error}; hiding the object, which frees no space")
+                }
+            }
+        }
+
         self.call(Retry::Briefly, "delete", key, async |session| {
             if_found(session.store.delete(&self.settings.path(key)).await).map(drop)
         })

@@ -51,7 +51,7 @@ pub(crate) fn provider(
         }
         Source::InstanceMetadata(url) => {
             // object_store creates its provider for instance metadata only for a store without credentials.
-            let builder = store_builder(settings, Transport::without_reuse(url, tls));
+            let builder = store_builder(settings, Transport::to_instance_metadata(url, tls));
             let store = builder.with_metadata_endpoint(url).build().map_err(|error| error.to_string())?;
             Ok(Arc::clone(store.credentials()))
         }

@@ -4,6 +4,21 @@ use coordinatool_archive::Error;
 use coordinatool_base::text::one_line;
 use hyper::StatusCode;
 
+use crate::xml;
+
+/// The error codes of temporary conditions that servers send with a status below 500.
+const TRANSIENT_CODES: [&str; 9] = [
+    "ConditionalRequestConflict",
+    "IncompleteBody",
+    "InternalError",
+    "KMS.ThrottlingException",
+    "OperationAborted",
+    "RequestLimitExceeded",
+    "RequestTimeout",
+    "ServiceUnavailable",
+    "SlowDown",
+];
+
 /// The result of one attempt.
 pub type Attempt<T> = Result<T, Failure>;
 
@@ -35,23 +50,47 @@ impl Failure {
     }
 
     pub fn response(status: StatusCode, body: &[u8]) -> Self {
-        let element = |name| one_line(&xml_element(body, name).unwrap_or_default());
+        let element = |name| one_line(&xml::element(body, name).unwrap_or_default());
         Self::Response { status, code: element("Code"), message: element("Message") }
     }
 
-    /// Returns whether the object or upload does not exist, as opposed to the bucket.
-    pub fn is_not_found(&self) -> bool {
-        matches!(self, Self::Response { status: StatusCode::NOT_FOUND, code, .. } if code != "NoSuchBucket")
+    /// Describes a response that has the status 200, but not the expected document.
+    pub fn unexpected_document(body: &[u8]) -> Self {
+        if xml::element(body, "Code").is_some() {
+            return Self::response(StatusCode::OK, body);
+        }
+        Self::transport("the response is not the expected S3 document; check the endpoint")
     }
 
+    /// Returns whether S3 reports that the object or upload does not exist. The status 404 alone can also come
+    /// from a gateway that has lost its server, or from the instance metadata service.
+    pub fn is_not_found(&self) -> bool {
+        matches!(self.code(), "NoSuchKey" | "NoSuchUpload" | "NoSuchVersion")
+    }
+
+    /// Returns whether the server has rejected data that was damaged on the way.
+    pub fn is_digest_mismatch(&self) -> bool {
+        matches!(self.code(), "BadDigest" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch")
+    }
+
+    /// Returns whether the same request can succeed a moment later.
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Transport(_) => true,
             Self::Response { status, code, .. } => {
-                matches!(status.as_u16(), 408 | 429 | 500 | 502..=504)
-                    || matches!(&**code, "RequestTimeout" | "IncompleteBody" | "XAmzContentSHA256Mismatch")
+                // 501 is "Not Implemented", and 507 is "Insufficient Storage".
+                matches!(status.as_u16(), 408 | 429 | 499 | 500 | 502..=506 | 508..=599)
+                    || TRANSIENT_CODES.contains(&code.as_str())
+                    || self.is_digest_mismatch()
             }
             Self::Local(_) => false,
+        }
+    }
+
+    fn code(&self) -> &str {
+        match self {
+            Self::Response { code, .. } => code,
+            _ => "",
         }
     }
 
@@ -67,7 +106,7 @@ impl Failure {
         match (status, code) {
             (_, "InvalidAccessKeyId") => Error::Unavailable(explain("the access key id is wrong")),
             (_, "SignatureDoesNotMatch") => Error::Unavailable(explain("the secret access key is wrong")),
-            (_, "ExpiredToken" | "InvalidToken") => {
+            (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") => {
                 Error::Unavailable(explain("the session token is wrong or has expired"))
             }
             (_, "RequestTimeTooSkewed") => {
@@ -84,6 +123,10 @@ impl Failure {
             _ if status == 507 || code.ends_with("QuotaExceeded") => {
                 Error::Full(explain("the bucket is full"))
             }
+            // An object or an upload that vanishes during an operation does not prove that a copy is lost.
+            _ if self.is_not_found() || code == "InvalidPart" => Error::Unavailable(plain),
+            (407, _) => Error::Unavailable(explain("the proxy demands a password")),
+            (401 | 403 | 404, "") => Error::Unavailable(explain("the response is not from an S3 server")),
             (401 | 403, _) => Error::Other {
                 errno: libc::EACCES,
                 message: explain("access is denied; check the credentials and the bucket policy"),
@@ -101,12 +144,45 @@ pub fn if_found<T>(result: Result<T, impl Into<Failure>>) -> Attempt<Option<T>> 
     }
 }
 
-/// Returns the text of a child of the document's root.
-pub fn xml_element(body: &[u8], name: &str) -> Option<String> {
-    /// The parser recurses into nested elements. S3's documents of this kind have about ten.
-    const MAX_TAGS: usize = 100;
-    let text = std::str::from_utf8(body).ok().filter(|text| text.matches('<').count() <= MAX_TAGS)?;
-    let document = roxmltree::Document::parse(text.trim_start()).ok()?;
-    let element = document.root_element().children().find(|node| node.tag_name().name() == name)?;
-    element.text().map(str::to_owned)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn response(status: u16, code: &str) -> Failure {
+        let body = format!("<Error><Code>{code}</Code></Error>");
+        Failure::response(StatusCode::from_u16(status).unwrap(), body.as_bytes())
+    }
+
+    #[test]
+    fn temporary_failures_make_the_destination_unavailable() {
+        for (status, code) in [
+            (503, "SlowDown"),
+            (429, ""),
+            (500, "InternalError"),
+            (200, "InternalError"),
+            (509, ""),
+            (524, ""),
+            (400, "BadDigest"),
+            (400, "KMS.ThrottlingException"),
+            (409, "OperationAborted"),
+            (404, "NoSuchUpload"),
+            (404, ""),
+            (403, ""),
+        ] {
+            let error = response(status, code).into_error("read");
+            assert!(matches!(error, Error::Unavailable(_)), "{error:?}");
+        }
+
+        for (status, code) in [(403, "AccessDenied"), (501, "NotImplemented"), (400, "InvalidArgument")] {
+            let error = response(status, code).into_error("read");
+            assert!(matches!(error, Error::Other { .. }), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn only_s3_can_report_a_missing_object() {
+        assert!(response(404, "NoSuchKey").is_not_found());
+        assert!(!response(404, "NoSuchBucket").is_not_found());
+        assert!(!Failure::response(StatusCode::NOT_FOUND, b"<html>no such route</html>").is_not_found());
+    }
 }

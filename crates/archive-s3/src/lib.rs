@@ -2,26 +2,33 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | operations | `destination`, `upload`, `multipart`, `download`, `parts`, `trash` |
-//! | formats | [`settings`], [`credentials`], [`keys`], `metadata`, `failure` |
-//! | requests | `client` (retries), `session` (timeouts), `transport` (connections) |
+//! | operations | `destination`, `upload`, `multipart`, `download`, `parts`, `trash`, `versions`, `bucket_test` |
+//! | formats | [`settings`], [`credentials`], [`keys`], `metadata`, `evidence`, `failure`, [`xml`] |
+//! | requests | `client` (retries), `request` (signatures), `session` (timeouts), `transport` (connections), `tls` |
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+mod bucket_test;
 mod client;
 pub mod credentials;
 mod destination;
 mod download;
+mod evidence;
 mod failure;
 pub mod keys;
 mod metadata;
 mod multipart;
 mod parts;
+mod request;
 mod session;
 pub mod settings;
+mod tls;
 mod transport;
 mod trash;
 mod upload;
+mod versions;
+pub mod xml;
 
+pub use bucket_test::{BucketTest, DamagedUpload};
 pub use destination::S3;

@@ -7,59 +7,88 @@ use std::convert::Infallible;
 use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
 
-use coordinatool_archive::{Control, Result};
+use coordinatool_archive::{Checksum, Control, Error, Result};
 use coordinatool_http_client::address::segment;
 use http_body_util::StreamBody;
-use hyper::Request;
+use hyper::Method;
 use hyper::body::{Bytes, Frame};
 use object_store::Attributes as Headers;
-use object_store::aws::AwsAuthorizer;
-use object_store::client::{HttpRequest, HttpRequestBody};
-use object_store::multipart::{MultipartStore, PartId};
+use object_store::multipart::MultipartStore;
 use parking_lot::Mutex;
 
-use crate::client::{Client, Retry};
-use crate::failure::{Attempt, Failure, if_found, xml_element};
+use crate::client::{BackOff, Client, Retry};
+use crate::download::Download;
+use crate::evidence::{Digests, Receipt};
+use crate::failure::{Failure, if_found};
 use crate::keys::{Key, UPLOADS};
-use crate::session::Session;
+use crate::request::{S3Request, receipt_of};
+use crate::xml;
 
 /// The record of an active upload is written again at this interval, so that it does not appear abandoned.
 const RECORD_INTERVAL: Duration = Duration::from_secs(600);
+/// A server may need this many times the `timeout` to assemble the parts, and the time to copy them.
+const COMPLETION_TIMEOUTS: u32 = 20;
+const COMPLETION_BYTES_PER_SECOND: u64 = 100 << 20;
 
-/// Dropping an upload that was not completed aborts it.
+/// The object that an upload must result in.
+pub struct Intended {
+    pub length: u64,
+    pub checksum: Checksum,
+    /// The receipt that proves the content, if there is one.
+    pub receipt: Option<Receipt>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Open,
+    /// The completion was requested, and the server may still be working on it.
+    Completing,
+    Completed,
+}
+
+/// Dropping an open upload aborts it.
 pub struct Upload<'a> {
     client: &'a Client,
     control: &'a Control,
     key: Key,
     id: String,
     recorded_at: Mutex<Option<Instant>>,
-    completed: bool,
+    state: State,
 }
 
 impl<'a> Upload<'a> {
     pub fn begin(client: &'a Client, key: Key, headers: &Headers, control: &'a Control) -> Result<Self> {
         let name = key.to_string();
+        let mut request =
+            S3Request::to_object(&client.settings, Method::POST, &name, "?uploads=").creating(headers);
+        if client.settings.needs_sha256_receipts() {
+            request = request.header("x-amz-checksum-algorithm", "SHA256");
+        }
+
         let id = client.call(Retry::Transfer(control), "start uploading", &name, async |session| {
-            Ok(session
-                .store
-                .create_multipart_opts(&client.settings.path(&name), headers.clone().into())
-                .await?)
+            let document = request.fetch(session, Bytes::new()).await?;
+            xml::element(&document, "UploadId").ok_or_else(|| Failure::unexpected_document(&document))
         })?;
-        Ok(Self { client, control, key, id, recorded_at: Mutex::default(), completed: false })
+        Ok(Self { client, control, key, id, recorded_at: Mutex::default(), state: State::Open })
     }
 
-    /// Streams a part, which object_store would hold in memory. Each attempt calls `chunks` for the data. The
-    /// server rejects data that does not match `sha256`.
+    /// Streams a part. Each attempt calls `chunks` for the data.
     pub fn send_part<C: Iterator<Item = Result<Bytes>>>(
         &self,
         index: usize,
         length: u64,
-        sha256: &[u8],
+        digests: &Digests,
         chunks: impl Fn() -> C,
-    ) -> Result<PartId> {
-        self.add_part(index, length, &[], Some(sha256), async |session, request| {
+    ) -> Result<Receipt> {
+        self.renew_record()?;
+        let request = self.part_request(index).with_data(length, digests);
+        let name = self.key.to_string();
+
+        self.client.call(Retry::Transfer(self.control), "upload a part of", &name, async |session| {
             let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
             let body = StreamBody::new(futures_util::stream::poll_fn(move |task| receiver.poll_recv(task)));
+            let request = request.sign(session).await?.map(|_| body);
+
             let mut chunks = chunks();
             let feed = async move {
                 while let Some(chunk) = session.blocking(|| chunks.next()) {
@@ -70,48 +99,32 @@ impl<'a> Upload<'a> {
                 }
                 Ok(())
             };
-            let ((), response) = tokio::try_join!(feed, session.transport.send(request.map(|_| body)))?;
-            Ok(response.headers().get("etag").and_then(|value| value.to_str().ok()).map(str::to_owned))
+            let ((), response) = tokio::try_join!(feed, session.transport.send(request))?;
+            receipt_of(&response)
         })
     }
 
     /// Copies a range of another object within the server.
-    pub fn copy_part(&self, index: usize, source: Key, range: Range<u64>) -> Result<PartId> {
-        let headers = [
-            ("x-amz-copy-source", self.client.settings.encoded_path(&source.to_string())),
-            ("x-amz-copy-source-range", format!("bytes={}-{}", range.start, range.end - 1)),
-        ];
-        self.add_part(index, 0, &headers, None, async |session, request| {
-            let body = session.transport.send(request).await?.into_body();
-            Ok(xml_element(&body.bytes().await.map_err(Failure::transport)?, "ETag"))
-        })
-    }
-
-    /// `send` sends the signed request and returns the part's ETag.
-    fn add_part(
-        &self,
-        index: usize,
-        length: u64,
-        headers: &[(&str, String)],
-        sha256: Option<&[u8]>,
-        send: impl AsyncFn(&Session, HttpRequest) -> Attempt<Option<String>>,
-    ) -> Result<PartId> {
+    pub fn copy_part(&self, index: usize, source: Key, range: Range<u64>) -> Result<Receipt> {
         self.renew_record()?;
         let settings = &self.client.settings;
-        let name = self.key.to_string();
-        let query = format!("partNumber={}&uploadId={}", index + 1, segment(&self.id));
-        let url = format!("{}/{}?{query}", settings.endpoint, settings.encoded_path(&name));
-        self.client.call(Retry::Transfer(self.control), "upload a part of", &name, async |session| {
-            let mut request = Request::put(&url).header("content-length", length);
-            for (name, value) in headers {
-                request = request.header(*name, value);
-            }
-            let mut request = request.body(HttpRequestBody::empty()).map_err(Failure::transport)?;
-            let keys = session.store.credentials().get_credential().await?;
-            AwsAuthorizer::new(&keys, "s3", &settings.region).try_authorize(&mut request, sha256)?;
-            let etag = send(session, request).await?;
-            Ok(PartId { content_id: etag.ok_or_else(|| Failure::transport("the response has no ETag"))? })
-        })
+        let source = format!("{}/{}", settings.bucket, settings.encoded_key(&source.to_string()));
+        let request = self
+            .part_request(index)
+            .header("x-amz-copy-source", source)
+            .header("x-amz-copy-source-range", format!("bytes={}-{}", range.start, range.end - 1));
+
+        self.client.call(
+            Retry::Transfer(self.control),
+            "copy a part to",
+            &self.key.to_string(),
+            async |session| request.fetch_receipt(session, Bytes::new()).await,
+        )
+    }
+
+    fn part_request(&self, index: usize) -> S3Request<'a> {
+        let query = format!("?partNumber={}&uploadId={}", index + 1, segment(&self.id));
+        S3Request::to_object(&self.client.settings, Method::PUT, &self.key.to_string(), &query)
     }
 
     fn renew_record(&self) -> Result<()> {
@@ -124,23 +137,102 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    pub fn complete(mut self, parts: &[PartId]) -> Result<()> {
-        let path = self.client.settings.path(&self.key.to_string());
-        self.client.publish(self.key, self.control, async |session| {
-            session.store.complete_multipart(&path, &self.id, parts.to_vec()).await?;
-            Ok(())
+    /// Makes the object visible. Succeeds only on evidence that it is the intended one.
+    ///
+    /// A server can be silent for minutes while it assembles the parts, and reject a second request meanwhile.
+    /// So the mover waits for the object as long as the server responds to lookups.
+    pub fn complete(mut self, parts: &[Receipt], intended: &Intended) -> Result<()> {
+        let (client, control) = (self.client, self.control);
+        let name = self.key.to_string();
+        let operation = format!("complete the upload of {}", client.settings.location(&name));
+
+        let body = self.completion_document(parts);
+        let query = format!("?uploadId={}", segment(&self.id));
+        let request = S3Request::to_object(&client.settings, Method::POST, &name, &query)
+            .with_body(body.len() as u64, &Digests::of([&body]));
+
+        let copy_time = Duration::from_secs(intended.length / COMPLETION_BYTES_PER_SECOND);
+        let deadline = Instant::now() + client.settings.timeout * COMPLETION_TIMEOUTS + copy_time;
+        let mut back_off = BackOff::default();
+        loop {
+            let send = async |session: &_| request.fetch_receipt(session, body.clone()).await;
+            let failure = match client.attempt(Some(control), send) {
+                Ok(receipt) => {
+                    self.state = State::Completed;
+                    if self.is_stored(intended, Some(&receipt))? {
+                        return Ok(());
+                    }
+                    let cause = "the server has stored other bytes than the mover sent";
+                    return Err(Failure::transport(cause).into_error(&operation));
+                }
+                Err(failure) => failure,
+            };
+
+            // An earlier request makes the upload's id unknown, on some servers before the object appears.
+            let may_be_completing = self.state == State::Completing && failure.is_not_found();
+            if !failure.is_transient() && !may_be_completing {
+                return Err(failure.into_error(&operation));
+            }
+            self.state = State::Completing;
+
+            if self.is_stored(intended, None)? {
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                return Err(failure.into_error(&operation));
+            }
+            tracing::debug!("cannot {operation}: {failure}; waiting for the object");
+            control.sleep(back_off.next_delay())?;
+            self.renew_record()?;
+        }
+    }
+
+    fn completion_document(&self, parts: &[Receipt]) -> Bytes {
+        let mut document = "<CompleteMultipartUpload>".to_owned();
+        for (number, part) in (1..).zip(parts) {
+            document +=
+                &format!("<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag>", xml::escape(&part.etag));
+            if let Some(sha256) = &part.sha256
+                && self.client.settings.needs_sha256_receipts()
+            {
+                document += &format!("<ChecksumSHA256>{}</ChecksumSHA256>", xml::escape(sha256));
+            }
+            document += "</Part>";
+        }
+        (document + "</CompleteMultipartUpload>").into()
+    }
+
+    /// Returns whether the key holds the intended object. Reads the object unless `receipt` proves its content.
+    /// The ETag of a lookup cannot do that: it may belong to a damaged object that this upload is to replace.
+    fn is_stored(&self, intended: &Intended, receipt: Option<&Receipt>) -> Result<bool> {
+        let name = self.key.to_string();
+        let found = self.client.call(Retry::Transfer(self.control), "look up", &name, async |session| {
+            if_found(session.head(&self.client.settings.path(&name)).await)
         })?;
-        self.completed = true;
-        Ok(())
+        if found.is_none_or(|object| object.meta.size != intended.length) {
+            return Ok(false);
+        }
+
+        if let (Some(receipt), Some(expected)) = (receipt, &intended.receipt)
+            && receipt.confirms(expected)
+        {
+            return Ok(true);
+        }
+        match Download::new(intended.length, None, self.control).read_object(self.client, &name) {
+            Ok(checksum) => Ok(checksum == intended.checksum),
+            Err(Error::Damaged(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 }
 
 impl Drop for Upload<'_> {
     fn drop(&mut self) {
-        let result = if self.completed {
-            self.client.delete(&record(self.key))
-        } else {
-            abort(self.client, self.key, &self.id)
+        let result = match self.state {
+            State::Open => abort(self.client, self.key, &self.id),
+            // An abort could delete parts that the server is assembling. The record stays for a later cleanup.
+            State::Completing => Ok(()),
+            State::Completed => self.client.delete(&record(self.key)),
         };
         if let Err(error) = result {
             tracing::warn!("{error}; a later cleanup will try again");

@@ -17,7 +17,7 @@ pub const CHUNK_BYTES: usize = 512 << 10;
 /// One chunk being read, one queued, and up to two in the connection's buffers.
 const STREAM_MEMORY_BYTES: usize = 4 * CHUNK_BYTES;
 /// A part's digests and ETag, and its entry in the request that completes the upload.
-const PART_MEMORY_BYTES: usize = 400;
+const PART_MEMORY_BYTES: usize = 500;
 
 pub fn split(range: Range<u64>, bytes: u64) -> impl Iterator<Item = Range<u64>> {
     let Range { start, end } = range;

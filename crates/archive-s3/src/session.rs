@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use coordinatool_archive::Control;
 use coordinatool_base::duration::span;
-use object_store::RetryConfig;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredentialProvider};
+use object_store::path::Path;
+use object_store::{GetOptions, GetResult, ObjectStore, ObjectStoreExt, RetryConfig};
 use rustls::ClientConfig;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::failure::{Attempt, Failure};
-use crate::settings::Settings;
+use crate::settings::{Addressing, Settings};
 use crate::transport::Transport;
 
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,6 +24,7 @@ pub fn store_builder(settings: &Settings, transport: Transport) -> AmazonS3Build
     AmazonS3Builder::new()
         .with_bucket_name(&settings.bucket)
         .with_endpoint(&settings.endpoint)
+        .with_virtual_hosted_style_request(settings.addressing == Addressing::VirtualHost)
         .with_region(&settings.region)
         .with_http_connector(transport)
         .with_disable_bulk_delete(true)
@@ -39,7 +41,7 @@ pub struct Session {
 
 impl Session {
     pub fn new(settings: &Settings, tls: &Arc<ClientConfig>, keys: &AwsCredentialProvider) -> Attempt<Self> {
-        let transport = Transport::new(&settings.endpoint, tls);
+        let transport = Transport::to_s3(settings, tls);
         let store = store_builder(settings, transport.clone()).with_credentials(Arc::clone(keys)).build()?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::transport)?;
         Ok(Self { store, transport, runtime, timeout: settings.timeout })
@@ -63,6 +65,17 @@ impl Session {
                 result = work => result,
             }
         })
+    }
+
+    /// Returns the properties of an object.
+    pub async fn head(&self, path: &Path) -> Attempt<GetResult> {
+        let options = GetOptions { head: true, ..Default::default() };
+        match self.store.get_opts(path, options).await.map_err(Failure::from) {
+            // The response to HEAD has no error document. Only that of a GET tells a missing object from a
+            // missing bucket or a gateway's error, and an expired token from denied access.
+            Err(failure) if !failure.is_transient() => Ok(self.store.get(path).await?),
+            result => result,
+        }
     }
 
     /// Runs blocking work, whose duration does not count against the server's timeout.

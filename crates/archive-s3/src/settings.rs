@@ -11,13 +11,18 @@ use url::Url;
 
 use crate::credentials::{self, Source};
 
-const OPTIONS: [&str; 9] = [
+const OPTIONS: [&str; 14] = [
+    "addressing",
     "ca",
     "credentials",
+    "encryption",
     "endpoint",
     "fsname",
     "instance_metadata",
+    "kms_key",
+    "old_versions",
     "profile",
+    "proxy",
     "region",
     "storage_class",
     "timeout",
@@ -33,18 +38,52 @@ const COLD_STORAGE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 type Options<'a> = BTreeMap<&'a str, String>;
 
+/// Where the name of the bucket is in a URL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Addressing {
+    /// `https://HOST/BUCKET/KEY`
+    Path,
+    /// `https://BUCKET.HOST/KEY`
+    VirtualHost,
+}
+
+/// The server-side encryption of new objects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Encryption {
+    BucketDefault,
+    /// SSE-S3
+    ServerKey,
+    /// SSE-KMS
+    Kms {
+        key: Option<String>,
+    },
+}
+
+/// What a delete does in a versioned bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OldVersions {
+    /// The default, because a site may rely on the versions to undo a delete.
+    Keep,
+    Delete,
+}
+
 #[derive(Debug)]
 pub struct Settings {
     pub(crate) bucket: String,
     /// `PREFIX/FSNAME/`. Different file systems use the same FIDs, so they must never share keys.
     pub(crate) prefix: String,
-    /// Scheme, host and port.
+    /// Scheme, host and port. With [`Addressing::VirtualHost`], the host starts with the bucket.
     pub(crate) endpoint: String,
+    pub(crate) addressing: Addressing,
+    /// Scheme, host and port of an HTTP proxy.
+    pub(crate) proxy: Option<String>,
     pub(crate) region: String,
     pub(crate) credentials: Source,
     /// Replaces the system's certificate authorities.
     pub(crate) ca: Option<PathBuf>,
     pub(crate) storage_class: Option<String>,
+    pub(crate) encryption: Encryption,
+    pub(crate) old_versions: OldVersions,
     pub(crate) timeout: Duration,
 }
 
@@ -65,14 +104,26 @@ impl Settings {
         let endpoint = get("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
             .or_else(|| Some(format!("https://s3.{}.amazonaws.com", region.as_ref()?)))
             .ok_or("the server is unknown: add ?endpoint=https://HOST, or ?region=REGION for AWS")?;
+
+        let bucket = parse_name("the bucket", bucket)?;
+        let addressing = parse_addressing(&options)?;
+        let mut endpoint = parse_origin("endpoint", &endpoint)?;
+        if addressing == Addressing::VirtualHost {
+            endpoint = virtual_host(&endpoint, &bucket)?;
+        }
+
         Ok(Self {
-            bucket: parse_name("the bucket", bucket)?,
+            bucket,
             prefix: format!("{}{fsname}/", parse_prefix(prefix)?),
-            endpoint: parse_origin("endpoint", &endpoint)?,
+            endpoint,
+            addressing,
+            proxy: options.get("proxy").map(|text| parse_proxy(text)).transpose()?,
             region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
             credentials: credential_source(&options, &variable)?,
             ca: get("ca", &["AWS_CA_BUNDLE"]).map(PathBuf::from),
             storage_class: options.get("storage_class").map(|text| parse_storage_class(text)).transpose()?,
+            encryption: parse_encryption(&options)?,
+            old_versions: parse_old_versions(&options)?,
             timeout: options.get("timeout").map_or(Ok(DEFAULT_TIMEOUT), |text| parse_timeout(text))?,
         })
     }
@@ -87,9 +138,23 @@ impl Settings {
         format!("{}{key}", self.prefix).into()
     }
 
-    /// Returns `BUCKET/PREFIX/KEY` for a URL. The colon is the only character of our keys that needs encoding.
-    pub(crate) fn encoded_path(&self, key: &str) -> String {
-        format!("{}/{}{}", self.bucket, self.prefix, key.replace(':', "%3A"))
+    /// Returns `PREFIX/KEY` for a URL. The colon is the only character of our keys that needs encoding.
+    pub(crate) fn encoded_key(&self, key: &str) -> String {
+        format!("{}{}", self.prefix, key.replace(':', "%3A"))
+    }
+
+    /// Returns the HTTP URL of the bucket, without a final slash.
+    pub(crate) fn bucket_url(&self) -> String {
+        match self.addressing {
+            Addressing::Path => format!("{}/{}", self.endpoint, self.bucket),
+            Addressing::VirtualHost => self.endpoint.clone(),
+        }
+    }
+
+    /// With a KMS key, the ETag is not the MD5 of the data. Other uploads do not ask for the SHA-256, because
+    /// older servers reject that header.
+    pub(crate) fn needs_sha256_receipts(&self) -> bool {
+        matches!(self.encryption, Encryption::Kms { .. })
     }
 }
 
@@ -131,6 +196,53 @@ fn parse_origin(option: &str, text: &str) -> Result<String, String> {
             (url.as_str() == format!("{origin}/") && origin.parse::<hyper::Uri>().is_ok()).then_some(origin)
         });
     origin.ok_or_else(|| format!("{option} must be https://HOST[:PORT] or http://HOST[:PORT]"))
+}
+
+fn parse_addressing(options: &Options<'_>) -> Result<Addressing, String> {
+    match options.get("addressing").map(String::as_str) {
+        None | Some("path") => Ok(Addressing::Path),
+        Some("virtual") => Ok(Addressing::VirtualHost),
+        Some(_) => Err("addressing must be path or virtual".to_owned()),
+    }
+}
+
+fn virtual_host(endpoint: &str, bucket: &str) -> Result<String, String> {
+    // Parsing changes upper case to lower case, which would select another bucket.
+    let origin = endpoint.replacen("://", &format!("://{bucket}."), 1);
+    if parse_origin("endpoint", &origin).is_ok_and(|parsed| parsed == origin) {
+        return Ok(origin);
+    }
+    Err("addressing=virtual needs a host name as the endpoint, and a bucket name in lower case".to_owned())
+}
+
+fn parse_proxy(text: &str) -> Result<String, String> {
+    match parse_origin("proxy", text) {
+        Ok(origin) if origin.starts_with("http://") => Ok(origin),
+        _ => Err("proxy must be http://HOST[:PORT]".to_owned()),
+    }
+}
+
+fn parse_encryption(options: &Options<'_>) -> Result<Encryption, String> {
+    let key = options.get("kms_key").cloned();
+    if key.as_ref().is_some_and(|key| !key.bytes().all(|byte| byte.is_ascii_graphic())) {
+        return Err("kms_key contains a space or an invalid character".to_owned());
+    }
+
+    match (options.get("encryption").map(String::as_str), key) {
+        (Some("aws:kms"), key) => Ok(Encryption::Kms { key }),
+        (_, Some(_)) => Err("kms_key needs encryption=aws:kms".to_owned()),
+        (Some("AES256"), None) => Ok(Encryption::ServerKey),
+        (Some(_), None) => Err("encryption must be AES256 or aws:kms".to_owned()),
+        (None, None) => Ok(Encryption::BucketDefault),
+    }
+}
+
+fn parse_old_versions(options: &Options<'_>) -> Result<OldVersions, String> {
+    match options.get("old_versions").map(String::as_str) {
+        None | Some("keep") => Ok(OldVersions::Keep),
+        Some("delete") => Ok(OldVersions::Delete),
+        Some(_) => Err("old_versions must be keep or delete".to_owned()),
+    }
 }
 
 fn parse_storage_class(text: &str) -> Result<String, String> {
@@ -217,6 +329,12 @@ mod tests {
             ("s3://b?region=r&instance_metadata=off", "instance_metadata must"),
             ("s3://b?region=r&timeout=0s", "timeout must"),
             ("s3://b?region=r&storage_class=GLACIER", "cannot restore"),
+            ("s3://b?region=r&proxy=http://id:hunter2@localhost", "proxy must"),
+            ("s3://b?region=r&encryption=on", "encryption must"),
+            ("s3://b?region=r&kms_key=hunter2", "needs encryption=aws:kms"),
+            ("s3://b?region=r&encryption=aws:kms&kms_key=a%0Ab", "invalid character"),
+            ("s3://b?endpoint=http://127.0.0.1&addressing=virtual", "needs a host name"),
+            ("s3://B?region=r&addressing=virtual", "lower case"),
         ] {
             let error = parse(url, &[("HOME", "/h")]).unwrap_err();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{url}: {error}");

@@ -1,7 +1,6 @@
 //! Sends object_store's requests with the project's HTTP client, to a single server. Follows no redirects.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,20 +8,24 @@ use coordinatool_http_client::{Connection, address, connect_tcp, connect_tls, re
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Bytes};
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
-use hyper::{Request, Uri};
+use hyper::{HeaderMap, Request, Uri};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
     HttpService,
 };
 use parking_lot::Mutex;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
+use crate::evidence::Receipt;
 use crate::failure::{Attempt, Failure};
+use crate::settings::Settings;
 
 const MAX_ERROR_BYTES: usize = 64 << 10;
+const MAX_PROXY_RESPONSE_BYTES: usize = 16 << 10;
 /// A page has up to 1000 keys of up to 1024 bytes.
 const MAX_LISTING_BYTES: usize = 8 << 20;
 /// Firewalls drop idle connections silently, and a request on such a connection would wait for its timeout.
@@ -30,29 +33,15 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(15);
 const AGENT: HeaderValue =
     HeaderValue::from_static(concat!("coordinatool-mover/", env!("CARGO_PKG_VERSION")));
 
-/// Trusts the authorities in the file `ca`, or else those of the system.
-pub fn tls_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match ca {
-        Some(path) => CertificateDer::pem_file_iter(path)
-            .and_then(Iterator::collect)
-            .map_err(|error| format!("cannot read the certificates in {}: {error}", path.display()))?,
-        None => rustls_native_certs::load_native_certs().certs,
-    });
-    if let Some(path) = ca.filter(|_| roots.is_empty()) {
-        return Err(format!("{} contains no certificate in PEM format", path.display()));
-    }
-    let builder = ClientConfig::builder_with_provider(coordinatool_tls::mover::provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
-}
-
 /// The time at which data was last sent or received.
 #[derive(Debug, Clone)]
 pub struct Activity(Arc<Mutex<Instant>>);
 
 impl Activity {
+    fn new() -> Self {
+        Self(Arc::new(Mutex::new(Instant::now())))
+    }
+
     pub fn record(&self) {
         *self.0.lock() = Instant::now();
     }
@@ -71,9 +60,17 @@ impl Activity {
 
 type IdleConnection = Mutex<Option<(Connection, Instant)>>;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Service {
+    S3,
+    InstanceMetadata,
+}
+
 #[derive(Debug, Clone)]
 pub struct Transport {
+    service: Service,
     origin: String,
+    proxy: Option<String>,
     tls: Arc<ClientConfig>,
     idle: Option<Arc<IdleConnection>>,
     pub activity: Activity,
@@ -81,14 +78,28 @@ pub struct Transport {
 
 impl Transport {
     /// For consecutive requests on one runtime, which share a connection.
-    pub fn new(origin: &str, tls: &Arc<ClientConfig>) -> Self {
-        Self { idle: Some(Arc::default()), ..Self::without_reuse(origin, tls) }
+    pub fn to_s3(settings: &Settings, tls: &Arc<ClientConfig>) -> Self {
+        Self {
+            service: Service::S3,
+            origin: settings.endpoint.clone(),
+            proxy: settings.proxy.clone(),
+            tls: Arc::clone(tls),
+            idle: Some(Arc::default()),
+            activity: Activity::new(),
+        }
     }
 
-    /// For use on several runtimes. A connection works only while the runtime that opened it is running.
-    pub fn without_reuse(origin: &str, tls: &Arc<ClientConfig>) -> Self {
-        let activity = Activity(Arc::new(Mutex::new(Instant::now())));
-        Self { origin: origin.to_owned(), tls: Arc::clone(tls), idle: None, activity }
+    /// Keeps no connection, because it is used on several runtimes. A connection works only while the runtime
+    /// that opened it is running.
+    pub fn to_instance_metadata(origin: &str, tls: &Arc<ClientConfig>) -> Self {
+        Self {
+            service: Service::InstanceMetadata,
+            origin: origin.to_owned(),
+            proxy: None,
+            tls: Arc::clone(tls),
+            idle: None,
+            activity: Activity::new(),
+        }
     }
 
     /// Fails unless the response has a status of 2xx.
@@ -96,8 +107,8 @@ impl Transport {
     where
         B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
     {
-        *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
-        let host = HeaderValue::from_str(self.authority()).map_err(Failure::transport)?;
+        *request.uri_mut() = self.request_target(request.uri())?;
+        let host = HeaderValue::from_str(authority(&self.origin)).map_err(Failure::transport)?;
         request.headers_mut().extend([(HOST, host), (USER_AGENT, AGENT)]);
         let request = request.map(|body| self.activity.clone().observe(body));
 
@@ -121,21 +132,72 @@ impl Transport {
             .map(|body| HttpResponseBody::new(self.activity.clone().observe(body).map_err(interrupted))))
     }
 
-    fn authority(&self) -> &str {
-        self.origin.rsplit('/').next().unwrap_or_default()
+    /// Returns the URL for the first line of a request. Only a proxy that reads the request needs the host there.
+    fn request_target(&self, url: &Uri) -> Attempt<Uri> {
+        let origin = if self.proxy.is_some() && !uses_tls(&self.origin) { &self.origin } else { "" };
+        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        format!("{origin}{}{query}", url.path()).parse().map_err(Failure::transport)
     }
 
     async fn open(&self) -> io::Result<Connection> {
-        let uses_tls = !self.origin.starts_with("http://");
-        let (name, port) = address::split(self.authority(), if uses_tls { 443 } else { 80 })
-            .ok_or_else(|| io::Error::other("invalid host name"))?;
-        let stream = connect_tcp((&*name.to_str(), port)).await?;
-        if uses_tls {
+        let (name, port) = host_and_port(&self.origin)?;
+        let stream = match &self.proxy {
+            Some(proxy) => self
+                .connect_through(proxy)
+                .await
+                .map_err(|error| io::Error::other(format!("the proxy {proxy}: {error}")))?,
+            None => connect_tcp((&*name.to_str(), port)).await?,
+        };
+
+        if uses_tls(&self.origin) {
             Ok(Connection::start(connect_tls(stream, name, (*self.tls).clone()).await?).await?)
         } else {
             Ok(Connection::start(stream).await?)
         }
     }
+
+    /// Connects to a proxy. For HTTPS, the proxy then opens a tunnel to the server.
+    async fn connect_through(&self, proxy: &str) -> io::Result<TcpStream> {
+        let (name, port) = host_and_port(proxy)?;
+        let mut stream = connect_tcp((&*name.to_str(), port)).await?;
+        if !uses_tls(&self.origin) {
+            return Ok(stream);
+        }
+
+        let (name, port) = host_and_port(&self.origin)?;
+        let host = name.to_str();
+        let server = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        stream.write_all(format!("CONNECT {server} HTTP/1.1\r\nHost: {server}\r\n\r\n").as_bytes()).await?;
+
+        // Read single bytes, because everything after the empty line belongs to the tunnel.
+        let mut response = Vec::new();
+        while !response.ends_with(b"\r\n\r\n") {
+            if response.len() == MAX_PROXY_RESPONSE_BYTES {
+                return Err(io::Error::other("the response to CONNECT is too long"));
+            }
+            response.push(stream.read_u8().await?);
+        }
+
+        let response = String::from_utf8_lossy(&response);
+        let status_line = response.lines().next().unwrap_or_default();
+        match status_line.split(' ').nth(1) {
+            Some(status) if status.starts_with('2') => Ok(stream),
+            _ => Err(io::Error::other(format!("CONNECT was refused: {status_line}"))),
+        }
+    }
+}
+
+fn uses_tls(origin: &str) -> bool {
+    !origin.starts_with("http://")
+}
+
+fn authority(origin: &str) -> &str {
+    origin.rsplit('/').next().unwrap_or_default()
+}
+
+fn host_and_port(origin: &str) -> io::Result<(ServerName<'static>, u16)> {
+    let default_port = if uses_tls(origin) { 443 } else { 80 };
+    address::split(authority(origin), default_port).ok_or_else(|| io::Error::other("invalid host name"))
 }
 
 #[async_trait::async_trait]
@@ -147,12 +209,22 @@ impl HttpService for Transport {
             request.headers_mut().insert("content-length", length.into());
         }
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
+        let reads_object = self.service == Service::S3 && request.method().is_safe();
         let response = match self.send(request).await {
             Ok(response) if is_listing => check_listing(response).await,
+            Ok(response) if reads_object && !describes_object(response.headers()) => {
+                Err(Failure::transport("the response is not an S3 object; check the endpoint"))
+            }
             response => response,
         };
         response.map_err(|failure| HttpError::new(HttpErrorKind::Unknown, failure))
     }
+}
+
+/// Tells an object from a gateway's maintenance page, which would look like a damaged copy.
+fn describes_object(headers: &HeaderMap) -> bool {
+    headers.keys().any(|name| name.as_str().starts_with("x-amz-"))
+        || Receipt::from_headers(headers).is_some_and(|receipt| receipt.md5().is_some())
 }
 
 /// object_store reads any XML document as an empty listing, so a gateway's error page would look like lost data.

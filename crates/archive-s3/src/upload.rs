@@ -7,13 +7,14 @@ use std::os::unix::fs::FileExt;
 
 use coordinatool_archive::{Checksum, Control, Error, NewCopy, RangeHasher, Result};
 use hyper::body::Bytes;
-use object_store::{Attribute, ObjectStore, PutPayload};
-use ring::digest::{Context, Digest, SHA256};
+use object_store::{Attribute, ObjectStoreExt, PutPayload};
 
 use crate::client::{Client, Retry};
+use crate::download::Download;
+use crate::evidence::{Digester, Digests, Receipt};
 use crate::keys::Key;
 use crate::metadata::{self, Encoded};
-use crate::multipart::Upload;
+use crate::multipart::{Intended, Upload};
 use crate::parts::{self, CHUNK_BYTES};
 
 /// Files up to this size are read once, into memory, and need a single request.
@@ -40,7 +41,7 @@ fn store_buffered(client: &Client, new: &NewCopy<'_>, control: &Control) -> Resu
     let (key, encoded) = describe(client, new, hasher.finish());
     (new.approve)(key.checksum)?;
     put_side_objects(client, key, &encoded, control)?;
-    put(client, key, &payload, &encoded, control)?;
+    client.put_object(Retry::Transfer(control), &key.to_string(), &payload, &encoded.headers)?;
     Ok(key)
 }
 
@@ -49,66 +50,86 @@ fn store_in_parts(client: &Client, new: &NewCopy<'_>, control: &Control) -> Resu
     let size = new.metadata.attributes.size;
     let ranges = parts::of_file(size)?;
     let hasher = RangeHasher::new(size);
-    let digests = parts::in_parallel(&ranges, control, |_, part| digest(new.file, part, &hasher, control))?;
+    let hashed = parts::in_parallel(&ranges, control, |_, part| digest(new.file, part, &hasher, control))?;
+    let (digests, checksums): (Vec<_>, Vec<_>) = hashed.into_iter().unzip();
+
     let (key, encoded) = describe(client, new, hasher.finish());
     let upload = Upload::begin(client, key, &encoded.headers, control)?;
     let parts = parts::in_parallel(&ranges, control, |index, part| {
-        let (sha256, checksum) = &digests[index];
-        let chunks = || reread(new.file, part.clone(), *checksum, control);
-        upload.send_part(index, part.end - part.start, sha256.as_ref(), chunks)
+        let chunks = || reread(new.file, part.clone(), checksums[index], control);
+        upload.send_part(index, part.end - part.start, &digests[index], chunks)
     })?;
+
     (new.approve)(key.checksum)?;
     put_side_objects(client, key, &encoded, control)?;
-    upload.complete(&parts)?;
+    let receipt = Some(Receipt::expected_for_parts(&digests));
+    upload.complete(&parts, &Intended { length: size, checksum: key.checksum, receipt })?;
     Ok(key)
 }
 
 /// Copies an object with its metadata. The data of a large one stays within the server.
 pub fn duplicate(client: &Client, source: Key, key: Key, control: &Control) -> Result<()> {
-    let object = client.head(&source.to_string())?;
-    let mut encoded = Encoded { headers: object.headers.clone(), side_objects: Vec::new() };
+    let name = source.to_string();
+    let object = client.call(Retry::Transfer(control), "look up", &name, async |session| {
+        session.head(&client.settings.path(&name)).await
+    })?;
+    let length = object.meta.size;
+
+    let mut encoded = Encoded { headers: object.attributes, side_objects: Vec::new() };
     if let Some(class) = &client.settings.storage_class {
         encoded.headers.insert(Attribute::StorageClass, class.clone().into());
     }
-    for field in metadata::side_fields(&object.headers) {
+    for field in metadata::side_fields(&encoded.headers) {
         encoded.side_objects.extend(client.content(&source.side_object(field))?.map(|value| (field, value)));
     }
     put_side_objects(client, key, &encoded, control)?;
+
     // S3 copies ranges only from objects of more than 5 MB.
-    if object.size <= MAX_BUFFERED_BYTES as u64 {
-        let _memory = control.reserve(object.size as usize)?;
-        let name = source.to_string();
-        let content = client.call(Retry::Transfer(control), "read", &name, async |session| {
-            Ok(session
-                .store
-                .get_opts(&client.settings.path(&name), Default::default())
-                .await?
-                .bytes()
-                .await?)
-        })?;
-        if Checksum::of(&content) != source.checksum {
-            let location = client.settings.location(&name);
-            return Err(Error::Damaged(format!("the copy {location} is damaged: its checksum is wrong")));
-        }
-        return put(client, key, &content.into(), &encoded, control);
+    if length <= MAX_BUFFERED_BYTES as u64 {
+        let _memory = control.reserve(length as usize)?;
+        let content = read_verified(client, source, control)?.into();
+        return client.put_object(Retry::Transfer(control), &key.to_string(), &content, &encoded.headers);
     }
-    let ranges = parts::of_file(object.size)?;
+
+    let ranges = parts::of_file(length)?;
     let upload = Upload::begin(client, key, &encoded.headers, control)?;
     let parts = parts::in_parallel(&ranges, control, |index, part| upload.copy_part(index, source, part))?;
-    upload.complete(&parts)
+
+    // If the parts are not known to be right, the source may be damaged, and then no retry can succeed.
+    let receipt = Receipt::expected_for_copy(&object.meta.e_tag.unwrap_or_default(), &parts);
+    if receipt.is_none() {
+        verify_source(client, source, || Download::new(length, None, control).read_object(client, &name))?;
+    }
+    upload.complete(&parts, &Intended { length, checksum: source.checksum, receipt })
+}
+
+fn read_verified(client: &Client, source: Key, control: &Control) -> Result<Bytes> {
+    let name = source.to_string();
+    let mut content = Bytes::new();
+    verify_source(client, source, || {
+        content.clear();
+        content = client.call(Retry::Transfer(control), "read", &name, async |session| {
+            Ok(session.store.get(&client.settings.path(&name)).await?.bytes().await?)
+        })?;
+        Ok(Checksum::of(&content))
+    })?;
+    Ok(content)
+}
+
+/// Calls `read` a second time if its checksum is wrong, because only the download may have been damaged.
+fn verify_source(client: &Client, source: Key, mut read: impl FnMut() -> Result<Checksum>) -> Result<()> {
+    for _ in 0..2 {
+        if read()? == source.checksum {
+            return Ok(());
+        }
+    }
+    let location = client.settings.location(&source.to_string());
+    Err(Error::Damaged(format!("the copy {location} is damaged: its checksum is wrong")))
 }
 
 fn describe(client: &Client, new: &NewCopy<'_>, checksum: Checksum) -> (Key, Encoded) {
     let encoded = metadata::encode(new.metadata, checksum, client.settings.storage_class.as_deref());
     (Key::new(new.fid, new.generation, checksum), encoded)
-}
-
-fn put(client: &Client, key: Key, payload: &PutPayload, encoded: &Encoded, control: &Control) -> Result<()> {
-    let path = client.settings.path(&key.to_string());
-    client.publish(key, control, async |session| {
-        session.store.put_opts(&path, payload.clone(), encoded.headers.clone().into()).await?;
-        Ok(())
-    })
 }
 
 fn put_side_objects(client: &Client, key: Key, encoded: &Encoded, control: &Control) -> Result<()> {
@@ -118,23 +139,23 @@ fn put_side_objects(client: &Client, key: Key, encoded: &Encoded, control: &Cont
     Ok(())
 }
 
-/// Adds a part to `whole`, and returns the digest for the server and the checksum for [`reread`].
+/// Adds a part to `whole`, and returns the digests for the server and the checksum for [`reread`].
 fn digest(
     file: &File,
     part: Range<u64>,
     whole: &RangeHasher,
     control: &Control,
-) -> Result<(Digest, Checksum)> {
-    let mut sha256 = Context::new(&SHA256);
+) -> Result<(Digests, Checksum)> {
+    let mut digester = Digester::new();
     let hasher = RangeHasher::new(part.end);
     for range in chunks(part) {
         control.check()?;
         let chunk = read(file, &range)?;
-        sha256.update(&chunk);
+        digester.add(&chunk);
         hasher.add(range.start, &chunk);
         whole.add(range.start, &chunk);
     }
-    Ok((sha256.finish(), hasher.finish()))
+    Ok((digester.finish(), hasher.finish()))
 }
 
 /// Yields the chunks of a part, but an error instead of the last one if the part has changed since [`digest`].

@@ -4,6 +4,7 @@
 //! stable names.
 
 pub mod api;
+pub mod bucket_test;
 pub mod console;
 pub mod copy;
 pub mod daemons;

@@ -171,13 +171,20 @@ pub(crate) fn file_path(
 
 /// Returns the value of one of the daemon's keys, if the configuration file is readable and sets it.
 pub(crate) fn daemon_value(options: &Options, surroundings: &dyn Surroundings, name: &str) -> Option<String> {
-    let content = surroundings.file(&file_path(options, surroundings).ok()?.0).ok()?;
-    let mut found = None;
+    values(options, surroundings, name).pop()
+}
+
+/// Returns the values of all lines with the key `name`, or none if the configuration file is not readable.
+pub(crate) fn values(options: &Options, surroundings: &dyn Surroundings, name: &str) -> Vec<String> {
+    let Ok((path, _)) = file_path(options, surroundings) else { return Vec::new() };
+    let content = surroundings.file(&path).unwrap_or_default();
+
+    let mut found = Vec::new();
     for line in lines(&decode(&content)) {
         if let LineKind::Pair { key, value } = line.kind
             && keys::find(key).is_some_and(|key| key.name == name)
         {
-            found = Some(value.to_owned());
+            found.push(value.to_owned());
         }
     }
     found

@@ -42,10 +42,10 @@ pub enum Command {
 
     /// Check the site's setup and suggest fixes
     ///
-    /// The command checks Lustre's HSM settings, the daemon, its store and its movers, the HA manager, its agents
-    /// and their fence devices, and the certificates. Each check is reported as ok, warning, failed or not checked.
-    /// A check that cannot be made from this host names the host and the command for it. Without --round-trip,
-    /// nothing is changed.
+    /// The command checks Lustre's HSM settings, the daemon, its store and its movers, the S3 destinations, the HA
+    /// manager, its agents and their fence devices, and the certificates. Each check is reported as ok, warning, failed
+    /// or not checked. A check that cannot be made from this host names the host and the command for it. Without
+    /// --round-trip, no setting and no file is changed.
     Doctor(doctor::Options),
 
     /// Archive, restore, release and explain files

@@ -10,6 +10,7 @@
 mod attempt;
 mod audit;
 mod availability;
+mod bucket_test;
 pub mod destinations;
 mod event_fifo;
 mod file_properties;
@@ -34,7 +35,7 @@ use options::{Mode, Options};
 const PROGRAM: &str = "coordinatool-mover";
 
 pub fn main() -> ExitCode {
-    if let Some(code) = audit::run_if_requested() {
+    if let Some(code) = audit::run_if_requested().or_else(bucket_test::run_if_requested) {
         return code;
     }
     let options = match Options::try_parse() {

@@ -94,7 +94,7 @@ fn install_and_build(programs: &[String]) -> Result<Vec<Test>> {
     debian::check_installable(REQUIREMENTS)?;
 
     std::thread::scope(|scope| {
-        let installation = scope.spawn(|| debian::install(REQUIREMENTS).and_then(|()| s3_server::install()));
+        let installation = scope.spawn(|| debian::install(REQUIREMENTS).map(|()| s3_server::install()));
         let tests = catalog::build(programs);
         installation.join().map_err(|_| "the installation panicked")??;
         tests

@@ -3,7 +3,7 @@
 use std::fs;
 
 use coordinatool_archive::Error;
-use harness::s3::{ACCESS_KEY, Fault, SECRET_KEY};
+use harness::s3::{ACCESS_KEY, DOMAIN, Fault, SECRET_KEY};
 use harness::{poll, wait_limit};
 
 use super::*;
@@ -65,16 +65,27 @@ fn instance_metadata_comes_from_the_configured_address() {
 }
 
 #[test]
-fn https_requires_a_trusted_certificate() {
+fn https_requires_a_trusted_certificate_and_works_through_a_proxy() {
     let Some(mut site) = Site::start() else { return };
-    let issued = rcgen::generate_simple_self_signed([site.server.address().ip().to_string()]).unwrap();
+    // Like `openssl req -x509`.
+    let names = [site.server.address().ip().to_string(), DOMAIN.to_owned()];
+    let mut parameters = rcgen::CertificateParams::new(names).unwrap();
+    parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate = parameters.self_signed(&key).unwrap().pem();
+
     let ca = site.directory.join("ca.pem");
-    fs::write(&ca, issued.cert.pem()).unwrap();
-    site.server.restart_with_tls(&issued.cert.pem(), &issued.signing_key.serialize_pem());
+    fs::write(&ca, &certificate).unwrap();
+    site.server.restart_with_tls(&certificate, &key.serialize_pem());
     let url = site.server.url("").replace("http:", "https:");
     site.archive = open(&format!("{url}&ca={}", ca.display()));
     poll(wait_limit(), || site.archive.probe(Adopt::Never).ok());
     site.store(FID, &content(TWO_PARTS)).unwrap();
     assert!(site.restore(FID).unwrap() == content(TWO_PARTS));
     assert_error(open(&url).probe(Adopt::Never), "invalid peer certificate");
+
+    let url = url.replace(&site.server.address().to_string(), DOMAIN);
+    let tunneled = open(&format!("{url}&ca={}&proxy=http://{}", ca.display(), site.proxy.address()));
+    tunneled.probe(Adopt::Never).unwrap();
+    assert!(site.count_requests(&format!("CONNECT {DOMAIN}:443 ")) > 0);
 }

@@ -15,16 +15,13 @@ fn wait_for_faults(site: &Site) {
 }
 
 #[test]
-fn transient_faults_are_retried_and_no_copy_is_written_twice() {
+fn transient_faults_are_retried() {
     let Some(site) = Site::start() else { return };
     site.proxy.inject("list-type", 2, Fault::error(503, "SlowDown"));
     site.proxy.inject("PUT", 1, Fault::FlipRequest);
     site.proxy.inject("PUT", 1, Fault::LoseResponse);
     site.store(FID, b"small").unwrap();
-    assert_eq!(
-        site.proxy.take_requests().iter().filter(|line| line.starts_with("PUT /archive/fs/0x")).count(),
-        2
-    );
+    assert_eq!(site.copies().len(), 1);
     assert_eq!(site.restore(FID).unwrap(), b"small");
 
     for fault in [Fault::FlipRequest, Fault::LoseResponse, Fault::error(500, "InternalError")] {

@@ -2,8 +2,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod access;
+mod buckets;
+mod evidence;
 mod faults;
 mod objects;
+mod servers;
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -13,7 +16,7 @@ use coordinatool_archive::{
     Adopt, Archive, Control, Destination, Expected, Fid, FileSystemId, Limits, Metadata, Result, Version,
 };
 use coordinatool_archive_s3::S3;
-use harness::s3::{Proxy, S3Server};
+use harness::s3::{Product, Proxy, S3Server};
 use harness::{Random, TestDirectory};
 
 const FID: Fid = Fid { seq: 0x2_0000_0401, oid: 1, ver: 0 };
@@ -28,12 +31,37 @@ struct Site {
 
 impl Site {
     fn start() -> Option<Self> {
+        Self::start_product(Product::Minio)
+    }
+
+    fn start_product(product: Product) -> Option<Self> {
         let directory = TestDirectory::new("s3");
-        let server = S3Server::start(directory.path())?;
+        Some(Self::new(S3Server::start_product(product, directory.path())?, directory))
+    }
+
+    fn new(server: S3Server, directory: TestDirectory) -> Self {
         let proxy = Proxy::start(server.address());
         let archive = open(&server.url_through(proxy.address(), ""));
         archive.probe(Adopt::EvenIfEmpty).unwrap();
-        Some(Self { archive, proxy, server, directory })
+        Self { archive, proxy, server, directory }
+    }
+
+    /// Returns a new archive on the same server.
+    fn emptied(self) -> Self {
+        for key in self.server.keys("") {
+            self.server.delete(&key);
+        }
+        Self::new(self.server, self.directory)
+    }
+
+    /// Returns the destination behind the proxy. Each of the `options` starts with `&`.
+    fn url(&self, options: &str) -> String {
+        self.server.url_through(self.proxy.address(), "") + options
+    }
+
+    /// Counts the requests with this start since the proxy's requests were last taken.
+    fn count_requests(&self, start: &str) -> usize {
+        self.proxy.take_requests().iter().filter(|line| line.starts_with(start)).count()
     }
 
     fn destination(&self) -> &dyn Destination {

@@ -1,4 +1,6 @@
 //! The objects that each operation leaves in the bucket.
+//!
+//! `servers` runs these tests.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -8,9 +10,7 @@ use coordinatool_archive::{Attributes, CopyState, Emptied, Error};
 
 use super::*;
 
-#[test]
-fn an_object_holds_the_unchanged_bytes_and_survives_a_rebind() {
-    let Some(site) = Site::start() else { return };
+pub fn an_object_holds_the_unchanged_bytes_and_survives_a_rebind(site: &Site) {
     let new = Fid { oid: 0x10, ..FID };
     for size in [0, 1, 100_000, 3 << 20, TWO_PARTS] {
         let data = content(size);
@@ -31,9 +31,7 @@ fn an_object_holds_the_unchanged_bytes_and_survives_a_rebind() {
     }
 }
 
-#[test]
-fn replaced_and_removed_copies_stay_until_no_file_needs_them() {
-    let Some(site) = Site::start() else { return };
+pub fn replaced_and_removed_copies_stay_until_no_file_needs_them(site: &Site) {
     let files = ModelFileSystem::new(FileSystemId(1));
     let destination = S3::open(&site.server.url_through(site.proxy.address(), ""), "fs").unwrap();
     let archive = Archive::new(Box::new(destination), None, files.clone());
@@ -63,9 +61,7 @@ fn replaced_and_removed_copies_stay_until_no_file_needs_them() {
     assert!(matches!(foreign.remove(FID), Err(Error::Unavailable(_))));
 }
 
-#[test]
-fn a_listing_names_each_file_once_and_omits_the_trash() {
-    let Some(site) = Site::start() else { return };
+pub fn a_listing_names_each_file_once_and_omits_the_trash(site: &Site) {
     let fids = [1, 2, 3, 4].map(|oid| Fid { oid, ..FID });
     for fid in [FID].into_iter().chain(fids) {
         site.store(fid, b"").unwrap();
@@ -77,9 +73,7 @@ fn a_listing_names_each_file_once_and_omits_the_trash() {
     assert_eq!(site.destination().list(Some(fids[3]), 9).unwrap(), []);
 }
 
-#[test]
-fn format_1_is_read_and_written() {
-    let Some(site) = Site::start() else { return };
+pub fn format_1_is_read_and_written(site: &Site) {
     let sample = include_str!("../../../../tests/data/formats/s3-objects-1.txt");
     for object in sample.split("\n\n") {
         let lines: Vec<String> = object.lines().map(str::to_owned).collect();
@@ -102,9 +96,7 @@ fn format_1_is_read_and_written() {
     assert!(site.archive.probe(Adopt::EvenIfEmpty).unwrap_err().to_string().contains("unknown format"));
 }
 
-#[test]
-fn long_paths_wide_layouts_and_holes_are_kept() {
-    let Some(site) = Site::start() else { return };
+pub fn long_paths_wide_layouts_and_holes_are_kept(site: &Site) {
     let (file, mut metadata) = source(&[vec![0; 1 << 20], vec![1]].concat());
     metadata.path = Some("\u{e4}/".repeat(1300).into());
     metadata.layout = Some(content(48_032));
@@ -124,9 +116,7 @@ fn long_paths_wide_layouts_and_holes_are_kept() {
     site.assert_empty();
 }
 
-#[test]
-fn damage_is_detected_even_without_metadata() {
-    let Some(site) = Site::start() else { return };
+pub fn damage_is_detected_even_without_metadata(site: &Site) {
     site.store(FID, b"older").unwrap();
     site.store(FID, b"right").unwrap();
     let key = &site.copies()[1];
@@ -140,9 +130,7 @@ fn damage_is_detected_even_without_metadata() {
     }
 }
 
-#[test]
-fn a_small_file_needs_one_request_in_each_direction() {
-    let Some(site) = Site::start() else { return };
+pub fn a_small_file_needs_one_request_in_each_direction(site: &Site) {
     let requests = || site.proxy.take_requests().len();
     requests();
 

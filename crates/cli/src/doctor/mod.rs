@@ -1,6 +1,6 @@
 //! `ctool doctor`: checks a site and prints one line per check, with the fix for each failure.
 //!
-//! `facts` queries Lustre, the daemon and the HA manager, and changes nothing. `checks` has the pure functions that turn
+//! `facts` queries Lustre, the daemon, S3 servers and the HA manager. `checks` has the pure functions that turn
 //! these facts into findings, and `report` prints the findings. System calls on a Lustre mount can block indefinitely, so
 //! they all run in a child process (`worker`), and so does the optional `round_trip` of a scratch file.
 

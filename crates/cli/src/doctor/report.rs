@@ -51,6 +51,7 @@ pub(super) enum Check {
     Store,
     Movers,
     HsmAlerts,
+    S3Destinations,
     PolicyEngine,
     PolicyAlerts,
     /// Stands for all HA checks on a host that shows no sign of HA.
@@ -80,6 +81,7 @@ impl Check {
             Self::Store => "store",
             Self::Movers => "movers",
             Self::HsmAlerts => "HSM alerts",
+            Self::S3Destinations => "S3 destinations",
             Self::PolicyEngine => "policy engine",
             Self::PolicyAlerts => "policy alerts",
             Self::Ha => "HA",

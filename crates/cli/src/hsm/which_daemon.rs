@@ -15,7 +15,7 @@ use super::options::Place;
 use crate::System;
 use crate::args::Options as ClientOptions;
 use crate::local::includes_this_host;
-use crate::settings::{Settings, Surroundings, daemon_value, file_path, hosts};
+use crate::settings::{Settings, Surroundings, daemon_value, file_path, hosts, values};
 
 /// Returns a client for the local daemon that [`socket`] selects, and for the daemons that the configuration lists.
 pub(crate) fn api(place: &Place, certificate: Option<&Path>, files: &[String]) -> Result<Api, Stop> {
@@ -106,6 +106,11 @@ pub fn settings(place: &Place, surroundings: &dyn Surroundings) -> Result<Settin
     // Ignore warnings: the callers need only a single key.
     Settings::resolve(&options, surroundings, &mut Vec::new())
         .map_err(|problem| Stop::Failed(problem.to_string()))
+}
+
+/// Returns the values of the `destination` lines in the configuration file.
+pub(crate) fn destinations(place: &Place) -> Vec<String> {
+    client_options(place).map(|options| values(&options, &System, "destination")).unwrap_or_default()
 }
 
 /// Returns the API socket that the environment or the configuration file sets.

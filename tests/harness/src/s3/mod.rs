@@ -1,7 +1,9 @@
 //! A real S3 server on loopback, and a proxy that injects faults.
 
+mod product;
 mod proxy;
 mod server;
 
+pub use product::Product;
 pub use proxy::{Fault, Proxy};
-pub use server::{ACCESS_KEY, BUCKET, S3Server, SECRET_KEY};
+pub use server::{ACCESS_KEY, BUCKET, DOMAIN, KMS_KEY, S3Server, SECRET_KEY};

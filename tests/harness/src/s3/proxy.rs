@@ -1,7 +1,7 @@
 //! An HTTP proxy in front of the S3 server. It records requests, and applies faults to selected ones.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -10,6 +10,8 @@ use std::thread;
 pub enum Fault {
     /// Responds with this status and body, without contacting the server.
     Respond(u16, String),
+    /// Responds with the status 200 and this ETag, without contacting the server.
+    Acknowledge(String),
     /// Sends no response until the client closes the connection.
     Hang,
     /// Changes a bit of the request body.
@@ -92,6 +94,11 @@ impl Proxy {
         self.state.lock().unwrap().rules.clear();
     }
 
+    /// Removes the faults that were injected for `usize::MAX` requests.
+    pub fn end_lasting_faults(&self) {
+        self.state.lock().unwrap().rules.retain(|rule| rule.remaining < usize::MAX / 2);
+    }
+
     /// Returns the first line of each request since the previous call.
     pub fn take_requests(&self) -> Vec<String> {
         std::mem::take(&mut self.state.lock().unwrap().requests)
@@ -105,7 +112,7 @@ impl Drop for Proxy {
     }
 }
 
-/// Serves one request. Both connections are closed after it, so that the response needs no parsing.
+/// Serves one request. Both connections are closed after it.
 fn serve(mut client: &TcpStream, server: SocketAddr, state: &Mutex<State>) -> io::Result<()> {
     let (head, mut body) = read_request(client)?;
     let fault = state.lock().unwrap().fault_for(head.lines().next().unwrap_or_default());
@@ -115,16 +122,22 @@ fn serve(mut client: &TcpStream, server: SocketAddr, state: &Mutex<State>) -> io
             return client
                 .write_all(format!("HTTP/1.1 {status} Injected\r\n{headers}\r\n\r\n{text}").as_bytes());
         }
+        Some(Fault::Acknowledge(etag)) => {
+            let headers = format!("Connection: close\r\nContent-Length: 0\r\nETag: \"{etag}\"");
+            return client.write_all(format!("HTTP/1.1 200 Injected\r\n{headers}\r\n\r\n").as_bytes());
+        }
         Some(Fault::Hang) => return client.read(&mut [0]).map(drop),
         Some(Fault::FlipRequest) => flip_last_bit(&mut body),
         _ => {}
     }
     let mut server = TcpStream::connect(server)?;
     server.set_nodelay(true)?;
+    if head.starts_with("CONNECT ") {
+        return tunnel(client, &server);
+    }
     server.write_all(format!("{head}Connection: close\r\n\r\n").as_bytes())?;
     server.write_all(&body)?;
-    let mut response = Vec::new();
-    server.read_to_end(&mut response)?;
+    let mut response = read_response(&server, head.starts_with("HEAD "))?;
     match fault {
         Some(Fault::LoseResponse) => response.clear(),
         Some(Fault::CutResponse) => response.truncate(response.len() / 2),
@@ -132,6 +145,19 @@ fn serve(mut client: &TcpStream, server: SocketAddr, state: &Mutex<State>) -> io
         _ => {}
     }
     client.write_all(&response)
+}
+
+/// Connects the client with the server, whichever host it has asked for.
+fn tunnel(mut client: &TcpStream, server: &TcpStream) -> io::Result<()> {
+    let forward = |mut from: &TcpStream, mut to: &TcpStream| {
+        let _ = io::copy(&mut from, &mut to);
+        to.shutdown(Shutdown::Write)
+    };
+    client.write_all(b"HTTP/1.1 200 Connected\r\n\r\n")?;
+    thread::scope(|scope| {
+        scope.spawn(|| forward(client, server));
+        forward(server, client)
+    })
 }
 
 /// Returns the request's header lines without the final empty one, and its body.
@@ -153,6 +179,29 @@ fn read_request(client: &TcpStream) -> io::Result<(String, Vec<u8>)> {
         }
         head += &line;
     }
+}
+
+/// Relies on the length if there is one, because SeaweedFS does not always close the connection when asked to.
+fn read_response(server: &TcpStream, is_head: bool) -> io::Result<Vec<u8>> {
+    let mut reader = BufReader::new(server);
+    let mut response = Vec::new();
+    let mut length = u64::MAX;
+    loop {
+        let mut line = String::new();
+        reader.read_line(&mut line)?;
+        response.extend(line.bytes());
+        if line.trim().is_empty() {
+            break;
+        }
+        if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
+            length = value.trim().parse().map_err(io::Error::other)?;
+        }
+    }
+
+    if !is_head && !response.starts_with(b"HTTP/1.1 204") {
+        reader.take(length).read_to_end(&mut response)?;
+    }
+    Ok(response)
 }
 
 fn flip_last_bit(bytes: &mut [u8]) {

@@ -1,4 +1,5 @@
-//! MinIO with one bucket. Tests inspect and damage its objects with curl, which shares no code with the mover.
+//! An S3 server with one bucket. Tests inspect and damage its objects with curl, which shares no code with the
+//! mover.
 
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
@@ -6,18 +7,23 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::process::{Process, TEST_VARIABLE};
-use crate::programs::Programs;
-use crate::testbed::reserve_address;
+use super::product::Product;
+use crate::process::Process;
 use crate::wait::{poll, wait_limit};
 
 pub const BUCKET: &str = "archive";
 pub const ACCESS_KEY: &str = "test-access-key";
 pub const SECRET_KEY: &str = "test-secret-key";
+/// The server also accepts the host name `BUCKET.DOMAIN`. It never resolves, so requests need a proxy.
+pub const DOMAIN: &str = "s3.invalid";
+/// The name of MinIO's key for SSE-KMS.
+pub const KMS_KEY: &str = "test-key";
 
 /// A running server, killed on drop.
 #[derive(Debug)]
 pub struct S3Server {
+    product: Product,
+    bucket: &'static str,
     program: PathBuf,
     directory: PathBuf,
     address: SocketAddr,
@@ -26,17 +32,31 @@ pub struct S3Server {
 }
 
 impl S3Server {
-    /// Starts a server with the empty bucket [`BUCKET`], and with its files in the test's `directory`. If MinIO
-    /// is not installed, records the test as skipped and returns `None`.
+    /// Starts MinIO. See [`Self::start_product`].
     pub fn start(directory: &Path) -> Option<Self> {
-        let Some(program) = find_minio() else {
-            crate::skip("minio is not installed");
+        Self::start_product(Product::Minio, directory)
+    }
+
+    /// Starts a server with the empty bucket [`BUCKET`], and with its files in the test's `directory`. If it is
+    /// not installed, records the test as skipped and returns `None`.
+    pub fn start_product(product: Product, directory: &Path) -> Option<Self> {
+        let Some(program) = product.find_program() else {
+            crate::skip(&format!("{} is not installed", product.program_name()));
             return None;
         };
-        let (address, reservation) = reserve_address();
-        let process = spawn(&program, directory, address);
-        let server =
-            Self { program, directory: directory.to_owned(), address, process, _reservation: reservation };
+        let bucket = BUCKET;
+        let (address, _reservation) = product.reserve_address();
+        let process = product.spawn(&program, directory, address);
+        let server = Self {
+            product,
+            bucket,
+            program,
+            directory: directory.to_owned(),
+            address,
+            process,
+            _reservation,
+        };
+
         let keys =
             format!("[default]\naws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET_KEY}\n");
         fs::write(server.credentials(), keys).expect("cannot write the credentials");
@@ -62,7 +82,8 @@ impl S3Server {
     /// Like [`Self::url`], with the address of a proxy.
     pub fn url_through(&self, address: SocketAddr, prefix: &str) -> String {
         format!(
-            "s3://{BUCKET}/{prefix}?endpoint=http://{address}&credentials={}",
+            "s3://{}/{prefix}?endpoint=http://{address}&credentials={}",
+            self.bucket,
             self.credentials().display()
         )
     }
@@ -74,18 +95,18 @@ impl S3Server {
 
     /// Starts the server again with its stored objects.
     pub fn start_again(&mut self) {
-        self.process = spawn(&self.program, &self.directory, self.address);
+        self.process = self.product.spawn(&self.program, &self.directory, self.address);
         self.wait_for_success(&["--head"]);
     }
 
-    /// Restarts the server with HTTPS only, and does not wait for it. The arguments are in PEM format.
+    /// Restarts MinIO with HTTPS only, and does not wait for it. The arguments are in PEM format.
     pub fn restart_with_tls(&mut self, certificate: &str, key: &str) {
         self.kill();
         for (name, text) in [("public.crt", certificate), ("private.key", key)] {
             fs::write(self.directory.join(".minio/certs").join(name), text)
                 .expect("cannot write a certificate");
         }
-        self.process = spawn(&self.program, &self.directory, self.address);
+        self.process = self.product.spawn(&self.program, &self.directory, self.address);
     }
 
     /// Returns the first 1000 keys that start with `prefix`, sorted.
@@ -103,15 +124,63 @@ impl S3Server {
         self.curl(&format!("/{}", encode(key)), &[])
     }
 
+    /// Returns the key of each version and delete marker that starts with `prefix`.
+    pub fn versions(&self, prefix: &str) -> Vec<String> {
+        self.listing(&format!("?prefix={}&versions=", encode(prefix).replace('/', "%2F")))
+    }
+
     /// Returns an object's metadata as header lines, such as `x-amz-meta-uid: 0`.
     pub fn metadata(&self, key: &str) -> Vec<String> {
+        self.headers(key).into_iter().filter(|line| line.starts_with("x-amz-meta-")).collect()
+    }
+
+    /// Returns a header of an object. `name` is in lower case.
+    pub fn header(&self, key: &str, name: &str) -> Option<String> {
+        self.headers(key)
+            .iter()
+            .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
+    }
+
+    fn headers(&self, key: &str) -> Vec<String> {
         let head = self.curl(&format!("/{}", encode(key)), &["--head"]).unwrap_or_default();
         String::from_utf8_lossy(&head)
             .lines()
             .filter_map(|line| line.split_once(": "))
             .map(|(name, value)| format!("{}: {value}", name.to_lowercase()))
-            .filter(|line| line.starts_with("x-amz-meta-"))
             .collect()
+    }
+
+    pub fn enable_versions(&self) {
+        self.configure(
+            "versioning",
+            "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+        );
+    }
+
+    /// Creates a bucket with Object Lock and a default retention. All further calls use that bucket.
+    pub fn switch_to_locked_bucket(&mut self) {
+        self.bucket = "locked";
+        self.wait_for_success(&["--request", "PUT", "--header", "x-amz-bucket-object-lock-enabled: true"]);
+        self.configure(
+            "object-lock",
+            "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+             <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
+        );
+    }
+
+    /// Makes SSE-KMS the default of MinIO's bucket.
+    pub fn encrypt_new_objects(&self) {
+        let document = format!(
+            "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
+             <SSEAlgorithm>aws:kms</SSEAlgorithm><KMSMasterKeyID>{KMS_KEY}</KMSMasterKeyID>\
+             </ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>"
+        );
+        self.configure("encryption", &document);
+    }
+
+    fn configure(&self, name: &str, document: &str) {
+        let arguments = ["--request", "PUT", "--header", "content-type: text/xml", "--data-binary", document];
+        self.curl(&format!("?{name}="), &arguments).expect("cannot configure the bucket");
     }
 
     /// Creates or replaces an object. `metadata` has the format of [`Self::metadata`].
@@ -136,7 +205,7 @@ impl S3Server {
 
     fn wait_for_success(&self, arguments: &[&str]) {
         let response = poll(wait_limit(), || self.curl("", arguments));
-        assert!(response.is_some(), "MinIO did not start: {}", self.process.log());
+        assert!(response.is_some(), "the S3 server did not start: {}", self.process.log());
     }
 
     /// Sends a request to the bucket. curl 7 signs `target` as it is, so it must be in canonical form.
@@ -146,7 +215,7 @@ impl S3Server {
             .args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &format!("{ACCESS_KEY}:{SECRET_KEY}")])
             .args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
             .args(arguments)
-            .arg(format!("http://{}/{BUCKET}{target}", self.address))
+            .arg(format!("http://{}/{}{target}", self.address, self.bucket))
             .output()
             .expect("cannot run curl");
         output.status.success().then_some(output.stdout)
@@ -157,24 +226,8 @@ fn encode(key: &str) -> String {
     key.replace(':', "%3A")
 }
 
-/// Searches `PATH`, and then the directory into which the test runner installs MinIO.
-fn find_minio() -> Option<PathBuf> {
-    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
-        .chain([Programs::with(&[]).path("../tools/bin")])
-        .map(|directory| directory.join("minio"))
-        .find(|path| path.is_file())
-}
-
-fn spawn(program: &Path, directory: &Path, address: SocketAddr) -> Process {
-    let mut command = Command::new(program);
-    command
-        .args(["server", "--quiet", "--address", &address.to_string()])
-        .arg(directory.join("s3-data"))
-        .env_clear()
-        .env("HOME", directory)
-        .envs([("MINIO_ROOT_USER", ACCESS_KEY), ("MINIO_ROOT_PASSWORD", SECRET_KEY)])
-        // The server must contact no other host, and listen on no other address.
-        .envs([("MINIO_UPDATE", "off"), ("MINIO_CALLHOME_ENABLE", "off"), ("MINIO_BROWSER", "off")])
-        .env(TEST_VARIABLE, directory);
-    Process::spawn("minio", command, &directory.join("minio.log"))
+impl Drop for S3Server {
+    fn drop(&mut self) {
+        self.product.clean_up(self.address);
+    }
 }

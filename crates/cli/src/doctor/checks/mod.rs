@@ -1,5 +1,6 @@
 //! Pure functions that turn facts into findings.
 
+mod buckets;
 mod certificates;
 mod daemon;
 mod failover;
@@ -22,6 +23,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
     if let Some(hsm) = &facts.hsm {
         findings.extend(hsm_findings(hsm, &facts.version));
     }
+    findings.extend(facts.buckets.iter().flat_map(buckets::findings));
     findings.extend(facts.policy_engines.iter().flat_map(policy::findings));
     if let Some(manager) = &facts.manager {
         findings.extend(ha::findings(manager, &facts.certificates, facts.now));

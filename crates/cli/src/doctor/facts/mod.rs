@@ -1,5 +1,6 @@
-//! Gathers the facts about a site. All queries are read-only and have a timeout.
+//! Gathers the facts about a site. All queries have a timeout, and only the test of `buckets` writes anything.
 
+pub(super) mod buckets;
 pub(super) mod lustre;
 mod services;
 
@@ -20,6 +21,7 @@ pub(super) use self::services::Service;
 use super::worker::{Job, ProbeResult, Worker};
 use super::{Options, Part};
 use crate::hsm::failover::StandbyStatus;
+use crate::hsm::which_daemon;
 use crate::settings::Settings;
 
 const DEFAULT_TLS_DIRECTORY: &str = "/etc/coordinatool/tls";
@@ -41,6 +43,7 @@ pub(super) struct Facts {
     pub mount: Option<MountFacts>,
     /// `None` with `--only ha`.
     pub hsm: Option<HsmFacts>,
+    pub buckets: Vec<buckets::Bucket>,
     pub policy_engines: Vec<Service<PolicyStatus>>,
     /// `None` with `--only hsm`.
     pub manager: Option<Service<ManagerStatus>>,
@@ -127,6 +130,7 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
     }
 
     let mut hsm = None;
+    let mut buckets = Vec::new();
     let mut policy_engines = Vec::new();
     if options.includes(Part::Hsm) {
         let (daemon, standby) = services::daemon(options, &settings, fsname.as_deref()).await?;
@@ -146,6 +150,8 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
             (None, Ok(_)) => both_fail("this host has several file systems, and none was chosen with --fs"),
             (_, Err(reason)) => both_fail(&reason),
         };
+        let destinations = which_daemon::destinations(&options.daemon.place);
+        buckets = buckets::test_all(&destinations, fsname.as_deref(), options.probe_timeout).await;
         policy_engines = services::policy_engines(options, fsname.as_deref()).await;
         let is_requested = options.only.is_some() || options.round_trip.is_some();
         hsm = Some(HsmFacts {
@@ -180,6 +186,7 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
         version: lctl.version().await,
         mount,
         hsm,
+        buckets,
         policy_engines,
         manager,
         certificates: read_certificates(options, &settings),

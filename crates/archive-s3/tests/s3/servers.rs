@@ -1,0 +1,41 @@
+//! Runs the tests whose result depends on the server against two implementations of S3.
+#![allow(clippy::unnecessary_mut_passed, reason = "some of the tests change the site")]
+
+use super::*;
+
+macro_rules! on_each_server {
+    ($($module:ident::$test:ident,)*) => {
+        $(
+            #[test]
+            fn $test() {
+                let Some(mut site) = Site::start() else { return };
+                $module::$test(&mut site);
+            }
+        )*
+
+        /// The tests share one server, because it delays uploads for the first 15 seconds after its start.
+        #[test]
+        fn all_tests_also_pass_with_seaweedfs() {
+            let Some(mut site) = Site::start_product(Product::SeaweedFs) else { return };
+            $(
+                println!("{}", stringify!($test));
+                site = site.emptied();
+                $module::$test(&mut site);
+            )*
+        }
+    };
+}
+
+// The last test changes the bucket's configuration.
+on_each_server! {
+    objects::an_object_holds_the_unchanged_bytes_and_survives_a_rebind,
+    objects::replaced_and_removed_copies_stay_until_no_file_needs_them,
+    objects::a_listing_names_each_file_once_and_omits_the_trash,
+    objects::format_1_is_read_and_written,
+    objects::long_paths_wide_layouts_and_holes_are_kept,
+    objects::damage_is_detected_even_without_metadata,
+    objects::a_small_file_needs_one_request_in_each_direction,
+    buckets::a_damaged_upload_is_rejected_and_repeated,
+    buckets::an_encrypted_bucket_is_reached_by_its_host_name_through_a_proxy,
+    buckets::versions_are_deleted_only_on_request_and_unless_they_are_locked,
+}
