@@ -12,7 +12,7 @@ use coordinatool_archive::{
 use parking_lot::Mutex;
 
 use crate::client::{Client, Listed, Object, Retry};
-use crate::download::Download;
+use crate::download::{self, Download};
 use crate::keys::{self, COPIES, Key, MARKER, OWNER};
 use crate::metadata::{self, LAYOUT};
 use crate::settings::Settings;
@@ -109,7 +109,12 @@ impl S3 {
         };
         let Some(object) = object else { return Ok(None) };
 
-        let copy = self.describe(key, &object);
+        let mut copy = self.describe(key, &object);
+        if let Some(size) = download::packed_file_size(&self.client, key, object.size, &object.headers)? {
+            copy.attributes.size = size;
+            copy.version = copy.version.map(|version| Version { size, ..version });
+        }
+
         if purpose == Purpose::Read {
             let mut prefetched = self.prefetched.lock();
             prefetched.push_front((key, object));

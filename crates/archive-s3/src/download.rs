@@ -6,42 +6,87 @@ use std::ops::Range;
 use coordinatool_archive::transfer::write_sparse;
 use coordinatool_archive::{Checksum, Control, Error, RangeHasher, Result};
 use futures_util::TryStreamExt;
-use object_store::{GetOptions, ObjectStore};
+use hyper::body::Bytes;
+use object_store::{Attributes as Headers, GetOptions, GetResult, ObjectStore};
 
 use crate::client::{Client, Retry};
-use crate::failure::Failure;
+use crate::failure::{Attempt, Failure};
+use crate::keys::Key;
+use crate::metadata::{self, Form};
 use crate::parts::{self, CHUNK_BYTES};
+use crate::session::Session;
+use crate::sparse::{Packing, SUMMARY_BYTES, Summary};
 
-/// Hashes the bytes of an object, and writes them to the target if there is one.
+/// Hashes the file that an object holds, and writes it to the target if there is one.
 pub struct Download<'a> {
-    size: u64,
+    packing: Packing,
     target: Option<&'a File>,
     control: &'a Control,
     hasher: RangeHasher,
 }
 
 impl<'a> Download<'a> {
+    /// `size` is that of the file. An object of another length is packed or damaged.
     pub fn new(size: u64, target: Option<&'a File>, control: &'a Control) -> Self {
-        Self { size, target, control, hasher: RangeHasher::new(size) }
+        Self::with_packing(Packing::plain(size), target, control)
     }
 
-    pub fn read_memory(self, content: &[u8]) -> Result<Checksum> {
+    fn with_packing(packing: Packing, target: Option<&'a File>, control: &'a Control) -> Self {
+        Self { hasher: RangeHasher::new(packing.file_size()), packing, target, control }
+    }
+
+    pub fn read_memory(mut self, content: &[u8]) -> Result<Checksum> {
+        let (length, size) = (content.len() as u64, self.packing.file_size());
+        if length != size {
+            self.packing = Packing::parse(content)
+                .filter(|packing| packing.file_size() == size && packing.object_length() == length)
+                .ok_or_else(|| {
+                    Error::Damaged("the object of a sparse file has a damaged header".to_owned())
+                })?;
+        }
+
         self.write(0, content)?;
         Ok(self.hasher.finish())
     }
 
     pub fn read_object(self, client: &Client, key: &str) -> Result<Checksum> {
-        let ranges = parts::of_file(self.size)?;
+        // Most objects are plain, and need no request for a header.
+        let error = match self.read_parts(client, key) {
+            Err(error @ (Error::Damaged(_) | Error::Other { errno: libc::EFBIG, .. })) => error,
+            result => return result,
+        };
+        let packing = read_packing(client, key, Retry::Transfer(self.control))?;
+        let Some(packing) = packing.filter(|packing| packing.file_size() == self.packing.file_size()) else {
+            return Err(error);
+        };
+
+        // If the object was replaced meanwhile, the target has data of the former one where holes belong.
+        if let Some(target) = self.target {
+            target.set_len(0).map_err(|error| Error::lustre("resize the file", error))?;
+        }
+        Self::with_packing(packing, self.target, self.control).read_parts(client, key)
+    }
+
+    fn read_parts(&self, client: &Client, key: &str) -> Result<Checksum> {
+        let ranges = parts::of_file(self.packing.object_length())?;
         parts::in_parallel(&ranges, self.control, |_, range| self.read_range(client, key, range))?;
         Ok(self.hasher.finish())
     }
 
     /// A retry continues after the last complete chunk.
     fn read_range(&self, client: &Client, key: &str, mut remaining: Range<u64>) -> Result<()> {
+        let expected_length = self.packing.object_length();
         client.call(Retry::Transfer(self.control), "read", key, async |session| {
-            let options = GetOptions { range: Some(remaining.clone().into()), ..Default::default() };
-            let mut body = session.store.get_opts(&client.settings.path(key), options).await?.into_stream();
-            let mut received = hyper::body::Bytes::new();
+            let response = get_range(client, session, key, remaining.clone()).await?;
+            let Some(response) = response.filter(|response| response.meta.size == expected_length) else {
+                let location = client.settings.location(key);
+                let message =
+                    format!("the copy {location} is damaged: its length is not {expected_length} bytes");
+                return Err(Error::Damaged(message).into());
+            };
+
+            let mut body = response.into_stream();
+            let mut received = Bytes::new();
             let mut chunk = Vec::new();
             for range in parts::split(remaining.clone(), CHUNK_BYTES as u64) {
                 let length = (range.end - range.start) as usize;
@@ -54,6 +99,7 @@ impl<'a> Download<'a> {
                     }
                     chunk.extend_from_slice(&received.split_to(received.len().min(length - chunk.len())));
                 }
+
                 session.blocking(|| self.write(range.start, &chunk))?;
                 remaining.start = range.end;
             }
@@ -61,11 +107,60 @@ impl<'a> Download<'a> {
         })
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<()> {
-        self.hasher.add(offset, data);
-        if let Some(target) = self.target {
-            write_sparse(target, offset, data).map_err(|error| Error::lustre("write the file", error))?;
+    /// `offset` is that of the chunk in the object.
+    fn write(&self, offset: u64, chunk: &[u8]) -> Result<()> {
+        for (file_offset, piece) in self.packing.pieces(offset..offset + chunk.len() as u64) {
+            let data = &chunk[piece];
+            self.hasher.add(file_offset, data);
+            if let Some(target) = self.target {
+                write_sparse(target, file_offset, data)
+                    .map_err(|error| Error::lustre("write the file", error))?;
+            }
         }
-        self.control.advance(data.len() as u64)
+        self.control.advance(chunk.len() as u64)
+    }
+}
+
+/// Returns the size of the file if the object of `length` bytes is packed.
+pub fn packed_file_size(client: &Client, key: Key, length: u64, headers: &Headers) -> Result<Option<u64>> {
+    match metadata::form(length, headers) {
+        Form::Packed { file_size } => Ok(Some(file_size)),
+        Form::Unknown if length >= SUMMARY_BYTES => {
+            let start = read_start(client, &key.to_string(), SUMMARY_BYTES, Retry::Briefly)?;
+            let summary = Summary::parse(&start).filter(|summary| summary.generation == key.generation);
+            Ok(summary.map(|summary| summary.file_size))
+        }
+        Form::Plain | Form::Unknown => Ok(None),
+    }
+}
+
+fn read_packing(client: &Client, key: &str, retry: Retry<'_>) -> Result<Option<Packing>> {
+    let Some(summary) = Summary::parse(&read_start(client, key, SUMMARY_BYTES, retry)?) else {
+        return Ok(None);
+    };
+    Ok(Packing::parse(&read_start(client, key, summary.header_length, retry)?))
+}
+
+/// Returns the first `length` bytes of an object, or all of a shorter one.
+fn read_start(client: &Client, key: &str, length: u64, retry: Retry<'_>) -> Result<Bytes> {
+    client.call(retry, "read", key, async |session| {
+        match get_range(client, session, key, 0..length).await? {
+            Some(response) => Ok(response.bytes().await?),
+            None => Ok(Bytes::new()),
+        }
+    })
+}
+
+/// Returns `None` if the object ends before the range.
+async fn get_range(
+    client: &Client,
+    session: &Session,
+    key: &str,
+    range: Range<u64>,
+) -> Attempt<Option<GetResult>> {
+    let options = GetOptions { range: Some(range.into()), ..Default::default() };
+    match session.store.get_opts(&client.settings.path(key), options).await.map_err(Failure::from) {
+        Err(failure) if failure.is_beyond_the_end() => Ok(None),
+        result => result.map(Some),
     }
 }

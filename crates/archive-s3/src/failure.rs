@@ -68,6 +68,11 @@ impl Failure {
         matches!(self.code(), "NoSuchKey" | "NoSuchUpload" | "NoSuchVersion")
     }
 
+    /// Returns whether the object ends before the requested range.
+    pub fn is_beyond_the_end(&self) -> bool {
+        matches!(self, Self::Response { status: StatusCode::RANGE_NOT_SATISFIABLE, .. })
+    }
+
     /// Returns whether the server has rejected data that was damaged on the way.
     pub fn is_digest_mismatch(&self) -> bool {
         matches!(self.code(), "BadDigest" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch")

@@ -3,7 +3,7 @@
 //! | layer | modules |
 //! |---|---|
 //! | operations | `destination`, `upload`, `multipart`, `download`, `parts`, `trash`, `versions`, `bucket_test` |
-//! | formats | [`settings`], [`credentials`], [`keys`], `metadata`, `evidence`, `failure`, [`xml`] |
+//! | formats | [`settings`], [`credentials`], [`keys`], `metadata`, [`sparse`], `evidence`, `failure`, [`xml`] |
 //! | requests | `client` (retries), `request` (signatures), `session` (timeouts), `transport` (connections), `tls` |
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
@@ -23,6 +23,7 @@ mod parts;
 mod request;
 mod session;
 pub mod settings;
+pub mod sparse;
 mod tls;
 mod transport;
 mod trash;

@@ -9,9 +9,12 @@ use object_store::{Attribute, Attributes as Headers};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use crate::keys::Key;
+use crate::sparse::Packing;
 
 pub const LAYOUT: &str = "layout";
 const PATH: &str = "path";
+/// The size of the file, if its object is packed.
+const SPARSE_SIZE: &str = "sparse-size";
 /// S3 allows 2 KB of metadata. Two fields of this length leave 400 bytes for the others.
 const MAX_FIELD_BYTES: usize = 800;
 /// The value of a field that is stored in a side object. Neither encoding produces it.
@@ -24,17 +27,28 @@ pub struct Encoded {
     pub side_objects: Vec<(&'static str, Vec<u8>)>,
 }
 
-pub fn encode(metadata: &Metadata, checksum: Checksum, storage_class: Option<&str>) -> Encoded {
+pub fn encode(
+    metadata: &Metadata,
+    packing: &Packing,
+    checksum: Checksum,
+    storage_class: Option<&str>,
+) -> Encoded {
     let Attributes { size, mode, uid, gid, atime, mtime } = metadata.attributes;
     let mut fields = vec![
         ("checksum", checksum.to_string()),
-        ("size", size.to_string()),
+        // With the file's size here, a mover that cannot unpack the object could take it for the rewritten copy
+        // of another tool, and skip the checksum.
+        ("size", packing.object_length().to_string()),
         ("mode", format!("{mode:o}")),
         ("uid", uid.to_string()),
         ("gid", gid.to_string()),
         ("atime", atime.to_string()),
         ("mtime", mtime.to_string()),
     ];
+    if packing.is_packed() {
+        fields.push((SPARSE_SIZE, size.to_string()));
+    }
+
     let path = metadata.path.as_ref().map(|path| path.as_os_str().as_bytes());
     let path = path.map(|bytes| (PATH, bytes, percent_encode(bytes, PATH_ESCAPES).to_string()));
     let layout = metadata.layout.as_deref().map(|bytes| (LAYOUT, bytes, BASE64_STANDARD.encode(bytes)));
@@ -80,6 +94,25 @@ pub fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyI
         version: Some(version),
         retimed: false,
         copied_reference: None,
+    }
+}
+
+/// How an object holds its file.
+pub enum Form {
+    Plain,
+    Packed {
+        file_size: u64,
+    },
+    /// The object has lost its metadata.
+    Unknown,
+}
+
+/// An object of the wrong `length` counts as plain, so that [`decode`] shows the damage.
+pub fn form(length: u64, headers: &Headers) -> Form {
+    match (number::<u64>(headers, "size"), number(headers, SPARSE_SIZE)) {
+        (None, _) => Form::Unknown,
+        (Some(recorded), Some(file_size)) if recorded == length => Form::Packed { file_size },
+        (Some(_), _) => Form::Plain,
     }
 }
 

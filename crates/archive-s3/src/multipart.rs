@@ -33,6 +33,9 @@ const COMPLETION_BYTES_PER_SECOND: u64 = 100 << 20;
 /// The object that an upload must result in.
 pub struct Intended {
     pub length: u64,
+    /// Differs from `length` if the object is packed.
+    pub file_size: u64,
+    /// Of the file.
     pub checksum: Checksum,
     /// The receipt that proves the content, if there is one.
     pub receipt: Option<Receipt>,
@@ -218,7 +221,7 @@ impl<'a> Upload<'a> {
         {
             return Ok(true);
         }
-        match Download::new(intended.length, None, self.control).read_object(self.client, &name) {
+        match Download::new(intended.file_size, None, self.control).read_object(self.client, &name) {
             Ok(checksum) => Ok(checksum == intended.checksum),
             Err(Error::Damaged(_)) => Ok(false),
             Err(error) => Err(error),

@@ -5,40 +5,42 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use coordinatool_archive::{Checksum, Control, Error, NewCopy, RangeHasher, Result};
+use coordinatool_archive::{Checksum, Control, Error, NewCopy, RangeHasher, Result, transfer};
 use hyper::body::Bytes;
 use object_store::{Attribute, ObjectStoreExt, PutPayload};
 
 use crate::client::{Client, Retry};
-use crate::download::Download;
+use crate::download::{self, Download};
 use crate::evidence::{Digester, Digests, Receipt};
 use crate::keys::Key;
 use crate::metadata::{self, Encoded};
 use crate::multipart::{Intended, Upload};
 use crate::parts::{self, CHUNK_BYTES};
+use crate::sparse::{MIN_SAVED_BYTES, Packing};
 
-/// Files up to this size are read once, into memory, and need a single request.
+/// Objects up to this length are read once, into memory, and need a single request.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
 
 pub fn store(client: &Client, new: &NewCopy<'_>, control: &Control) -> Result<Key> {
-    if new.metadata.attributes.size <= MAX_BUFFERED_BYTES.min(control.memory_bytes() / 4) as u64 {
-        store_buffered(client, new, control)
+    let source = Source::new(new)?;
+    if source.packing.object_length() <= MAX_BUFFERED_BYTES.min(control.memory_bytes() / 4) as u64 {
+        store_buffered(client, new, &source, control)
     } else {
-        store_in_parts(client, new, control)
+        store_in_parts(client, new, &source, control)
     }
 }
 
-fn store_buffered(client: &Client, new: &NewCopy<'_>, control: &Control) -> Result<Key> {
-    let size = new.metadata.attributes.size;
-    let _memory = control.reserve(size as usize)?;
-    let hasher = RangeHasher::new(size);
-    let chunks = chunks(0..size).map(|range| {
-        let chunk = read(new.file, &range)?;
-        hasher.add(range.start, &chunk);
+fn store_buffered(client: &Client, new: &NewCopy<'_>, source: &Source<'_>, control: &Control) -> Result<Key> {
+    let length = source.packing.object_length();
+    let _memory = control.reserve(length as usize)?;
+    let hasher = RangeHasher::new(source.packing.file_size());
+    let chunks = chunks(0..length).map(|range| {
+        let chunk = source.read_and_hash(range, &hasher)?;
         control.advance(chunk.len() as u64).map(|()| chunk)
     });
     let payload = chunks.collect::<Result<PutPayload>>()?;
-    let (key, encoded) = describe(client, new, hasher.finish());
+
+    let (key, encoded) = describe(client, new, source, hasher.finish());
     (new.approve)(key.checksum)?;
     put_side_objects(client, key, &encoded, control)?;
     client.put_object(Retry::Transfer(control), &key.to_string(), &payload, &encoded.headers)?;
@@ -46,24 +48,24 @@ fn store_buffered(client: &Client, new: &NewCopy<'_>, control: &Control) -> Resu
 }
 
 /// Reads the file twice, because S3 requires the metadata and each part's digest before the data.
-fn store_in_parts(client: &Client, new: &NewCopy<'_>, control: &Control) -> Result<Key> {
-    let size = new.metadata.attributes.size;
-    let ranges = parts::of_file(size)?;
-    let hasher = RangeHasher::new(size);
-    let hashed = parts::in_parallel(&ranges, control, |_, part| digest(new.file, part, &hasher, control))?;
+fn store_in_parts(client: &Client, new: &NewCopy<'_>, source: &Source<'_>, control: &Control) -> Result<Key> {
+    let (length, file_size) = (source.packing.object_length(), source.packing.file_size());
+    let ranges = parts::of_file(length)?;
+    let hasher = RangeHasher::new(file_size);
+    let hashed = parts::in_parallel(&ranges, control, |_, part| digest(source, part, &hasher, control))?;
     let (digests, checksums): (Vec<_>, Vec<_>) = hashed.into_iter().unzip();
 
-    let (key, encoded) = describe(client, new, hasher.finish());
+    let (key, encoded) = describe(client, new, source, hasher.finish());
     let upload = Upload::begin(client, key, &encoded.headers, control)?;
     let parts = parts::in_parallel(&ranges, control, |index, part| {
-        let chunks = || reread(new.file, part.clone(), checksums[index], control);
+        let chunks = || reread(source, part.clone(), checksums[index], control);
         upload.send_part(index, part.end - part.start, &digests[index], chunks)
     })?;
 
     (new.approve)(key.checksum)?;
     put_side_objects(client, key, &encoded, control)?;
     let receipt = Some(Receipt::expected_for_parts(&digests));
-    upload.complete(&parts, &Intended { length: size, checksum: key.checksum, receipt })?;
+    upload.complete(&parts, &Intended { length, file_size, checksum: key.checksum, receipt })?;
     Ok(key)
 }
 
@@ -74,6 +76,7 @@ pub fn duplicate(client: &Client, source: Key, key: Key, control: &Control) -> R
         session.head(&client.settings.path(&name)).await
     })?;
     let length = object.meta.size;
+    let file_size = download::packed_file_size(client, source, length, &object.attributes)?.unwrap_or(length);
 
     let mut encoded = Encoded { headers: object.attributes, side_objects: Vec::new() };
     if let Some(class) = &client.settings.storage_class {
@@ -87,7 +90,7 @@ pub fn duplicate(client: &Client, source: Key, key: Key, control: &Control) -> R
     // S3 copies ranges only from objects of more than 5 MB.
     if length <= MAX_BUFFERED_BYTES as u64 {
         let _memory = control.reserve(length as usize)?;
-        let content = read_verified(client, source, control)?.into();
+        let content = read_verified(client, source, file_size, control)?.into();
         return client.put_object(Retry::Transfer(control), &key.to_string(), &content, &encoded.headers);
     }
 
@@ -98,12 +101,12 @@ pub fn duplicate(client: &Client, source: Key, key: Key, control: &Control) -> R
     // If the parts are not known to be right, the source may be damaged, and then no retry can succeed.
     let receipt = Receipt::expected_for_copy(&object.meta.e_tag.unwrap_or_default(), &parts);
     if receipt.is_none() {
-        verify_source(client, source, || Download::new(length, None, control).read_object(client, &name))?;
+        verify_source(client, source, || Download::new(file_size, None, control).read_object(client, &name))?;
     }
-    upload.complete(&parts, &Intended { length, checksum: source.checksum, receipt })
+    upload.complete(&parts, &Intended { length, file_size, checksum: source.checksum, receipt })
 }
 
-fn read_verified(client: &Client, source: Key, control: &Control) -> Result<Bytes> {
+fn read_verified(client: &Client, source: Key, file_size: u64, control: &Control) -> Result<Bytes> {
     let name = source.to_string();
     let mut content = Bytes::new();
     verify_source(client, source, || {
@@ -111,7 +114,7 @@ fn read_verified(client: &Client, source: Key, control: &Control) -> Result<Byte
         content = client.call(Retry::Transfer(control), "read", &name, async |session| {
             Ok(session.store.get(&client.settings.path(&name)).await?.bytes().await?)
         })?;
-        Ok(Checksum::of(&content))
+        Download::new(file_size, None, control).read_memory(&content)
     })?;
     Ok(content)
 }
@@ -119,16 +122,19 @@ fn read_verified(client: &Client, source: Key, control: &Control) -> Result<Byte
 /// Calls `read` a second time if its checksum is wrong, because only the download may have been damaged.
 fn verify_source(client: &Client, source: Key, mut read: impl FnMut() -> Result<Checksum>) -> Result<()> {
     for _ in 0..2 {
-        if read()? == source.checksum {
-            return Ok(());
+        match read() {
+            Ok(checksum) if checksum == source.checksum => return Ok(()),
+            Ok(_) | Err(Error::Damaged(_)) => {}
+            Err(error) => return Err(error),
         }
     }
     let location = client.settings.location(&source.to_string());
     Err(Error::Damaged(format!("the copy {location} is damaged: its checksum is wrong")))
 }
 
-fn describe(client: &Client, new: &NewCopy<'_>, checksum: Checksum) -> (Key, Encoded) {
-    let encoded = metadata::encode(new.metadata, checksum, client.settings.storage_class.as_deref());
+fn describe(client: &Client, new: &NewCopy<'_>, source: &Source<'_>, checksum: Checksum) -> (Key, Encoded) {
+    let encoded =
+        metadata::encode(new.metadata, &source.packing, checksum, client.settings.storage_class.as_deref());
     (Key::new(new.fid, new.generation, checksum), encoded)
 }
 
@@ -141,7 +147,7 @@ fn put_side_objects(client: &Client, key: Key, encoded: &Encoded, control: &Cont
 
 /// Adds a part to `whole`, and returns the digests for the server and the checksum for [`reread`].
 fn digest(
-    file: &File,
+    source: &Source<'_>,
     part: Range<u64>,
     whole: &RangeHasher,
     control: &Control,
@@ -150,24 +156,23 @@ fn digest(
     let hasher = RangeHasher::new(part.end);
     for range in chunks(part) {
         control.check()?;
-        let chunk = read(file, &range)?;
+        let chunk = source.read_and_hash(range.clone(), whole)?;
         digester.add(&chunk);
         hasher.add(range.start, &chunk);
-        whole.add(range.start, &chunk);
     }
     Ok((digester.finish(), hasher.finish()))
 }
 
 /// Yields the chunks of a part, but an error instead of the last one if the part has changed since [`digest`].
 fn reread(
-    file: &File,
+    source: &Source<'_>,
     part: Range<u64>,
     expected: Checksum,
     control: &Control,
 ) -> impl Iterator<Item = Result<Bytes>> {
     let hasher = RangeHasher::new(part.end);
     chunks(part.clone()).map(move |range| {
-        let chunk = read(file, &range)?;
+        let chunk = source.read(range.clone())?;
         hasher.add(range.start, &chunk);
         if range.end == part.end && hasher.finish() != expected {
             return Err(Error::Changed);
@@ -180,11 +185,44 @@ fn chunks(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     parts::split(range, CHUNK_BYTES as u64)
 }
 
-fn read(file: &File, range: &Range<u64>) -> Result<Bytes> {
-    let mut buffer = vec![0; (range.end - range.start) as usize];
-    match file.read_exact_at(&mut buffer, range.start) {
-        Ok(()) => Ok(buffer.into()),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(Error::Changed),
-        Err(error) => Err(Error::lustre("read the file", error)),
+/// A Lustre file, seen as the bytes of its object.
+struct Source<'a> {
+    file: &'a File,
+    packing: Packing,
+}
+
+impl<'a> Source<'a> {
+    fn new(new: &NewCopy<'a>) -> Result<Self> {
+        let size = new.metadata.attributes.size;
+        let packing = if size > MIN_SAVED_BYTES {
+            Packing::choose(size, new.generation, transfer::data_ranges(new.file, size)?)
+        } else {
+            Packing::plain(size)
+        };
+        Ok(Self { file: new.file, packing })
+    }
+
+    /// Returns a range of the object.
+    fn read(&self, range: Range<u64>) -> Result<Bytes> {
+        let mut chunk = vec![0; (range.end - range.start) as usize];
+        let header = self.packing.header_in(&range);
+        chunk[..header.len()].copy_from_slice(header);
+
+        for (offset, piece) in self.packing.pieces(range) {
+            self.file.read_exact_at(&mut chunk[piece], offset).map_err(|error| match error.kind() {
+                io::ErrorKind::UnexpectedEof => Error::Changed,
+                _ => Error::lustre("read the file", error),
+            })?;
+        }
+        Ok(chunk.into())
+    }
+
+    /// Like [`Self::read`], and adds the data to the checksum of the file.
+    fn read_and_hash(&self, range: Range<u64>, hasher: &RangeHasher) -> Result<Bytes> {
+        let chunk = self.read(range.clone())?;
+        for (offset, piece) in self.packing.pieces(range) {
+            hasher.add(offset, &chunk[piece]);
+        }
+        Ok(chunk)
     }
 }

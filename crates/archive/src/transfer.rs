@@ -35,6 +35,11 @@ pub fn checksum(file: &File, size: u64, control: &Control) -> Result<Checksum> {
     Ok(source.for_each_chunk(Holes::Skip, control, &|_, _| Ok(()))?.checksum)
 }
 
+/// Returns the ranges of a Lustre file that are not holes, in ascending order.
+pub fn data_ranges(file: &File, size: u64) -> Result<impl Iterator<Item = Range<u64>>> {
+    Chunks::new(file, size, size.max(1), Holes::Skip).map_err(lustre_read_error)
+}
+
 pub(crate) fn lustre_read_error(error: io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => Error::Changed,

@@ -7,6 +7,7 @@ mod evidence;
 mod faults;
 mod objects;
 mod servers;
+mod sparse;
 
 use std::fs::File;
 use std::io::{Read, Write};
