@@ -4,9 +4,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod files;
+mod library;
 #[allow(dead_code)]
 #[path = "../common/machine.rs"]
 mod machine;
+mod slow_fs;
 #[path = "../common/statistics.rs"]
 mod statistics;
 mod tools;
@@ -62,6 +64,8 @@ enum Workload {
     Large,
     Latency,
     Small,
+    /// Small files with 1 ms of latency on every call to the archive. Needs root and libfuse3-dev
+    SmallLatency,
     Sparse,
     /// Enough large files at once to exhaust the memory budget
     Memory,
@@ -76,7 +80,7 @@ impl Workload {
         let dense = |count, size| Files { count, size, stride: MIB };
         match self {
             Self::Large | Self::Latency | Self::S3Large => dense(1, options.large_mib.div_ceil(scale) * MIB),
-            Self::Small | Self::S3Small => {
+            Self::Small | Self::SmallLatency | Self::S3Small => {
                 dense(options.small_files.div_ceil((scale * scale) as usize), 16 << 10)
             }
             Self::Sparse => Files { count: 1, size: (100 << 30) / scale, stride: 100 * MIB },
@@ -90,6 +94,9 @@ impl Workload {
 
     fn tools(self, options: &Options) -> Vec<Tool> {
         let mut tools = vec![Tool::Mover];
+        if matches!(self, Self::Small | Self::SmallLatency | Self::S3Small) {
+            tools.push(Tool::Library);
+        }
         match self {
             // `lhsmtool_posix` would write 100 GiB for the sparse file.
             Self::Sparse | Self::Memory | Self::S3Memory => {}
@@ -146,6 +153,14 @@ fn summary(runs: &[Phase], files: Files) -> String {
             ", CPU {:.2} s, peak memory {:.0} MiB",
             statistics::median(&cpu),
             statistics::range(&memory).1
+        );
+    }
+    if let Some(counts) = first.counts {
+        let per_file = |count: u64| count as f64 / files.count as f64;
+        text += &format!(
+            ", {:.1} calls and {:.2} syncs per file",
+            per_file(counts.calls),
+            per_file(counts.syncs)
         );
     }
     text + &format!(", space {} MiB", first.allocated_mib)

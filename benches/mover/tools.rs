@@ -12,7 +12,8 @@ use harness::{
 
 use crate::files::{self, MIB};
 use crate::machine::ProcessStats;
-use crate::{Options, Workload};
+use crate::slow_fs::{Counts, SlowFileSystem};
+use crate::{Options, Workload, library};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -20,16 +21,21 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub enum Tool {
     Mover,
+    /// The mover's code for a destination, without the daemon and the embedded Lustre.
+    Library,
     LhsmtoolPosix(PathBuf),
     Rclone(PathBuf),
     Cp,
-    Dd { direct: bool },
+    Dd {
+        direct: bool,
+    },
 }
 
 impl Tool {
     pub fn name(&self) -> &str {
         match self {
             Self::Mover => "mover",
+            Self::Library => "mover, no HSM",
             Self::LhsmtoolPosix(_) => "lhsmtool_posix",
             Self::Rclone(_) => "rclone",
             Self::Cp => "cp, sync",
@@ -46,14 +52,19 @@ pub struct Phase {
     pub cpu_seconds: Option<f64>,
     pub peak_mib: Option<f64>,
     pub allocated_mib: u64,
+    /// The calls to the archive, if they were counted.
+    pub counts: Option<Counts>,
 }
 
-/// Returns the archive and the restore phase, or `None` if the S3 server is needed and not installed.
+/// Returns the archive and the restore phase, or `None` if the workload needs a server that is not available.
 pub fn round_trip(tool: &Tool, workload: Workload, options: &Options) -> Option<[Phase; 2]> {
     let files = workload.files(options);
     let directory = tempfile::tempdir_in(&options.archives).expect("cannot create the archive");
-    let archive = &directory.path().canonicalize().unwrap();
-    let s3 = if workload.uses_s3() { Some(S3Server::start(archive)?) } else { None };
+    let storage = &directory.path().canonicalize().unwrap();
+    let s3 = if workload.uses_s3() { Some(S3Server::start(storage)?) } else { None };
+    let slow = if workload == Workload::SmallLatency { Some(SlowFileSystem::mount(storage)?) } else { None };
+    let archive = slow.as_ref().map_or(storage.as_path(), SlowFileSystem::mount_point);
+
     let bed =
         &TestbedSettings::new("bench").mounts(1).parameter(&format!("max_requests={}", files.count)).start();
     let limit = options.concurrency;
@@ -64,8 +75,9 @@ pub fn round_trip(tool: &Tool, workload: Workload, options: &Options) -> Option<
     files.create(data);
     files::sync(data);
     files::evict(data);
-    let phases = [(Ask::Archive, archive), (Ask::Restore, data)].map(|(action, target)| {
-        let phase = site.run(tool, action);
+    let phases = [(Ask::Archive, storage), (Ask::Restore, data)].map(|(action, target)| {
+        let mut phase = site.run(tool, action);
+        phase.counts = slow.as_ref().map(SlowFileSystem::take_counts);
         files::sync(target);
         Phase { allocated_mib: files::evict(target) / MIB, ..phase }
     });
@@ -102,6 +114,7 @@ impl Site<'_> {
                 succeed(command().arg("--adopt"));
                 self.time_requests(command(), action)
             }
+            Tool::Library => self.time_library(is_restore),
             Tool::LhsmtoolPosix(program) => self
                 .time_requests(self.copytool(program, &programs.path("libcoordinatool_client.so")), action),
             Tool::Rclone(program) => self
@@ -159,6 +172,24 @@ impl Site<'_> {
         Phase { seconds, cpu_seconds, peak_mib, ..Phase::default() }
     }
 
+    fn time_library(&self, is_restore: bool) -> Phase {
+        let destination = library::open(&self.root(), self.s3.is_some());
+        let paths = self.workload.files(self.options).paths(self.data);
+        if is_restore {
+            paths.iter().try_for_each(fs::remove_file).unwrap();
+        }
+        files::sync(self.data);
+
+        let start = Instant::now();
+        let copy = if is_restore { library::restore } else { library::archive };
+        library::for_each_file(&*destination, &paths, self.options.concurrency, copy);
+        Phase { seconds: start.elapsed().as_secs_f64(), ..Phase::default() }
+    }
+
+    fn root(&self) -> String {
+        self.s3.as_ref().map_or(self.archive.display().to_string(), |server| server.url("bench"))
+    }
+
     fn time_copy(&self, command: &mut Command, is_restore: bool) -> Phase {
         if is_restore {
             fs::remove_dir_all(self.data).and_then(|()| fs::create_dir(self.data)).unwrap();
@@ -183,10 +214,9 @@ impl Site<'_> {
             succeed(Command::new("cc").args(["-O2", "-shared", "-fPIC", "-o"]).args([&object, &source]));
             preload = format!("{preload}:{}", object.display());
         }
-        let root = self.s3.as_ref().map_or(self.archive.display().to_string(), |server| server.url("bench"));
         let mut command = Command::new(program);
         command
-            .args(["--quiet", "--hsm-root", &root])
+            .args(["--quiet", "--hsm-root", &self.root()])
             .arg(self.bed.mount(0))
             .env_clear()
             .env("LD_LIBRARY_PATH", self.bed.liblustreapi().parent().unwrap())
