@@ -35,7 +35,7 @@ fn store_buffered(client: &Client, new: &NewCopy<'_>, source: &Source<'_>, contr
     let _memory = control.reserve(length as usize)?;
     let hasher = RangeHasher::new(source.packing.file_size());
     let chunks = chunks(0..length).map(|range| {
-        let chunk = source.read_and_hash(range, &hasher)?;
+        let chunk = source.read_and_hash(source.file, range, &hasher)?;
         control.advance(chunk.len() as u64).map(|()| chunk)
     });
     let payload = chunks.collect::<Result<PutPayload>>()?;
@@ -154,9 +154,11 @@ fn digest(
 ) -> Result<(Digests, Checksum)> {
     let mut digester = Digester::new();
     let hasher = RangeHasher::new(part.end);
+    let own_file = transfer::reopen(source.file);
+    let file = own_file.as_ref().unwrap_or(source.file);
     for range in chunks(part) {
         control.check()?;
-        let chunk = source.read_and_hash(range.clone(), whole)?;
+        let chunk = source.read_and_hash(file, range.clone(), whole)?;
         digester.add(&chunk);
         hasher.add(range.start, &chunk);
     }
@@ -171,8 +173,9 @@ fn reread(
     control: &Control,
 ) -> impl Iterator<Item = Result<Bytes>> {
     let hasher = RangeHasher::new(part.end);
+    let own_file = transfer::reopen(source.file);
     chunks(part.clone()).map(move |range| {
-        let chunk = source.read(range.clone())?;
+        let chunk = source.read(own_file.as_ref().unwrap_or(source.file), range.clone())?;
         hasher.add(range.start, &chunk);
         if range.end == part.end && hasher.finish() != expected {
             return Err(Error::Changed);
@@ -202,14 +205,14 @@ impl<'a> Source<'a> {
         Ok(Self { file: new.file, packing })
     }
 
-    /// Returns a range of the object.
-    fn read(&self, range: Range<u64>) -> Result<Bytes> {
+    /// Returns a range of the object. `file` is any descriptor of the Lustre file.
+    fn read(&self, file: &File, range: Range<u64>) -> Result<Bytes> {
         let mut chunk = vec![0; (range.end - range.start) as usize];
         let header = self.packing.header_in(&range);
         chunk[..header.len()].copy_from_slice(header);
 
         for (offset, piece) in self.packing.pieces(range) {
-            self.file.read_exact_at(&mut chunk[piece], offset).map_err(|error| match error.kind() {
+            file.read_exact_at(&mut chunk[piece], offset).map_err(|error| match error.kind() {
                 io::ErrorKind::UnexpectedEof => Error::Changed,
                 _ => Error::lustre("read the file", error),
             })?;
@@ -218,8 +221,8 @@ impl<'a> Source<'a> {
     }
 
     /// Like [`Self::read`], and adds the data to the checksum of the file.
-    fn read_and_hash(&self, range: Range<u64>, hasher: &RangeHasher) -> Result<Bytes> {
-        let chunk = self.read(range.clone())?;
+    fn read_and_hash(&self, file: &File, range: Range<u64>, hasher: &RangeHasher) -> Result<Bytes> {
+        let chunk = self.read(file, range.clone())?;
         for (offset, piece) in self.packing.pieces(range) {
             hasher.add(offset, &chunk[piece]);
         }

@@ -2,7 +2,8 @@
 
 use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{io, thread};
@@ -38,6 +39,14 @@ pub fn checksum(file: &File, size: u64, control: &Control) -> Result<Checksum> {
 /// Returns the ranges of a Lustre file that are not holes, in ascending order.
 pub fn data_ranges(file: &File, size: u64) -> Result<impl Iterator<Item = Range<u64>>> {
     Chunks::new(file, size, size.max(1), Holes::Skip).map_err(lustre_read_error)
+}
+
+/// Opens a Lustre file again, for a thread that reads one range from start to end while others read other ranges.
+/// The new descriptor has its own read-ahead window, which the other threads cannot move.
+pub fn reopen(file: &File) -> Option<File> {
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    // Only the owner and root may use O_NOATIME. Others must go on with the shared descriptor.
+    File::options().read(true).custom_flags(libc::O_NOATIME | libc::O_NONBLOCK).open(path).ok()
 }
 
 pub(crate) fn lustre_read_error(error: io::Error) -> Error {
@@ -361,6 +370,14 @@ mod tests {
     use rustix::fs::{OFlags, fcntl_getfl};
 
     use super::*;
+
+    #[test]
+    fn a_reopened_file_shares_only_its_content() {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(b"one", 0).unwrap();
+        assert_eq!(io::read_to_string(reopen(&file).unwrap()).unwrap(), "one");
+        assert_eq!(seek(&file, SeekFrom::Current(0)), Ok(0));
+    }
 
     #[test]
     fn direct_reads_return_unaligned_ranges_and_leave_the_descriptor_unchanged() {
