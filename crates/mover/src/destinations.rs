@@ -173,7 +173,7 @@ pub fn is_same_location(one: &str, other: &str) -> bool {
 fn identity(path: &str) -> Option<(u64, u64)> {
     let (sender, receiver) = mpsc::channel();
     let path = path.to_owned();
-    thread::Builder::new().spawn(move || sender.send(std::fs::metadata(path))).ok()?;
+    thread::Builder::new().spawn(move || drop(sender.send(std::fs::metadata(path)))).ok()?;
 
     let stat = receiver.recv_timeout(IDENTITY_TIMEOUT).ok()?.ok()?;
     Some((stat.dev(), stat.ino()))
