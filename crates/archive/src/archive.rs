@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 
@@ -10,7 +10,7 @@ use crate::error::overall_error;
 use crate::owner::{Claim, Ownership};
 use crate::restore::Located;
 use crate::selection::{self, select};
-use crate::trash::{Emptied, Trash};
+use crate::trash::{self, Emptied, InTrash, Trash};
 use crate::{
     Adopt, Control, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, Generation, Metadata,
     NewCopy, Purpose, Result, Version, rebind,
@@ -25,6 +25,7 @@ pub struct Archive {
     files: Arc<dyn FileSystem>,
     /// When a destination is full, all running requests notice it. One of them empties the trash.
     making_room: Mutex<()>,
+    clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
 }
 
 /// How thoroughly [`Archive::verify`] checks a copy.
@@ -54,6 +55,7 @@ impl Archive {
             ownership: Default::default(),
             files,
             making_room: Mutex::default(),
+            clock: Box::new(SystemTime::now),
         }
     }
 
@@ -62,6 +64,16 @@ impl Archive {
     pub fn map_destinations(mut self, map: impl FnMut(Box<dyn Destination>) -> Box<dyn Destination>) -> Self {
         self.destinations = self.destinations.into_iter().map(map).collect();
         self
+    }
+
+    /// Replaces the system's clock, for a simulation.
+    #[must_use]
+    pub fn with_clock(self, clock: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
+        Self { clock: Box::new(clock), ..self }
+    }
+
+    pub(crate) fn now(&self) -> SystemTime {
+        (self.clock)()
     }
 
     pub fn destinations(&self) -> &[Box<dyn Destination>] {
@@ -111,7 +123,7 @@ impl Archive {
         let has_unknown_copies = metadata.was_archived && metadata.reference.is_none();
         let previous = if has_unknown_copies { self.stat_all(fid) } else { Vec::new() };
         check_reachable(&previous)?;
-        let generation = Generation::after(&previous, metadata).max(Generation::now());
+        let generation = Generation::of_archive(Generation::newest(&previous, metadata), self.now());
 
         let checksum = OnceLock::new();
         let approve = |written| {
@@ -209,12 +221,12 @@ impl Archive {
             return Ok(());
         }
 
+        // The reference comes first. No request is running, so nothing else protects the new copies in the trash.
+        let reference = rebind::new_reference(&copies, self.files.inspect(new)?.as_ref());
+        self.files.set_reference(new, reference)?;
         for (index, copy) in &copies {
             self.destinations[*index].duplicate(copy, new, control)?;
         }
-        // If one copy has no record, it is unknown whether the other one's record is current.
-        let versions: Option<Vec<Version>> = copies.iter().map(|(_, copy)| copy.version).collect();
-        self.files.set_reference(new, versions.and_then(|versions| versions.first().copied()))?;
 
         let is_still_needed = self.files.inspect(old)?.is_some_and(|file| {
             let is_own_copy = |copy: &CopyInfo| {
@@ -289,7 +301,13 @@ impl Archive {
 
     fn trash(&self, index: usize, grace_period: Duration) -> Trash<'_> {
         let destination = &*self.destinations[index];
-        Trash { destination, files: &*self.files, grace_period, emptied: Emptied::default() }
+        Trash {
+            destination,
+            files: &*self.files,
+            grace_period,
+            clock: &*self.clock,
+            emptied: Emptied::default(),
+        }
     }
 
     /// A change must reach all destinations, so do not start one that cannot finish.
@@ -317,28 +335,54 @@ impl Archive {
     fn find_all(&self, fid: Fid, expected: &Expected, purpose: Purpose) -> Vec<Result<CopyInfo>> {
         // A restore reads the second copy only if the first one is bad.
         let purposes = [purpose, Purpose::Inspect];
-        self.indexes().map(|index| self.find(index, fid, expected, purposes[index])).collect()
+        let mut copies = Vec::new();
+        for index in self.indexes() {
+            match self.find(index, fid, expected, purposes[index]).transpose() {
+                Some(copy) => copies.push(copy),
+                None => {
+                    return vec![Err(undecided(fid, &*self.destinations[index])); self.destinations.len()];
+                }
+            }
+        }
+        copies
     }
 
-    /// Returns the best copy that a destination has, which can be in its trash.
-    fn find(&self, index: usize, fid: Fid, expected: &Expected, purpose: Purpose) -> Result<CopyInfo> {
+    /// Returns the best copy that a destination has, which can be in its trash. `None` is [`InTrash::Undecided`].
+    fn find(
+        &self,
+        index: usize,
+        fid: Fid,
+        expected: &Expected,
+        purpose: Purpose,
+    ) -> Result<Option<CopyInfo>> {
         self.require_owner(index, Claim::Never)?;
         let destination = &self.destinations[index];
         let current = destination.find(fid, expected.standing_reference(), purpose)?;
 
-        if selection::may_be_in_trash(current.as_ref(), expected)
-            && let Some(copy) =
-                selection::better_in_trash(current.as_ref(), &destination.trashed(fid)?, expected)
-        {
-            return Ok(copy.clone());
+        if selection::may_be_in_trash(current.as_ref(), expected) {
+            match trash::search(&**destination, &destination.trashed(fid)?, expected)? {
+                InTrash::Copy(copy) => return Ok(Some(copy.clone())),
+                InTrash::Undecided => return Ok(None),
+                InTrash::NothingBetter => {}
+            }
         }
-        current.ok_or_else(|| Error::Missing(format!("{} has no copy of {fid}", destination.name())))
+        current
+            .map(Some)
+            .ok_or_else(|| Error::Missing(format!("{} has no copy of {fid}", destination.name())))
     }
 
     fn findings(&self, results: impl IntoIterator<Item = Result<CopyInfo>>) -> Vec<Finding> {
         let names = self.destinations.iter().map(|destination| destination.name().to_owned());
         names.zip(results).map(|(destination, result)| Finding { destination, result }).collect()
     }
+}
+
+fn undecided(fid: Fid, destination: &dyn Destination) -> Error {
+    Error::Missing(format!(
+        "the trash of {} holds another tool's copy of {fid}, and nothing shows which version is current; move the \
+         right copy back to its place",
+        destination.name()
+    ))
 }
 
 /// Fails unless each destination has a copy, or is known to have no usable one.

@@ -16,16 +16,46 @@ use crate::{Checksum, Fid};
 pub struct Generation(pub u64);
 
 impl Generation {
+    /// The last four digits of each generation that a mover with references chooses.
+    const SUFFIX: u64 = 0xc001;
+    const STEP: u64 = 1 << 16;
+    /// About one second.
+    const MAX_EXTRA_STEPS: u64 = 1 << 14;
+
     pub(crate) fn now() -> Self {
-        Self(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64)
+        Self::at(SystemTime::now())
     }
 
-    /// Returns the lowest generation above those of a file's copies, stamp and reference.
-    pub(crate) fn after(copies: &[crate::Result<CopyInfo>], metadata: &Metadata) -> Self {
+    pub(crate) fn at(time: SystemTime) -> Self {
+        Self(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos() as u64).advance(0)
+    }
+
+    /// Returns the generation of an archive that starts at `time`.
+    ///
+    /// It differs from that of an earlier, failed archive even if `newest` is in the future. A bucket would otherwise
+    /// give both copies one key, and the delayed deletion of the first would destroy the second.
+    pub(crate) fn of_archive(newest: Option<Self>, time: SystemTime) -> Self {
+        let now = Self::at(time);
+        match newest {
+            Some(newest) if newest >= now => newest.advance(1 + now.0 / Self::STEP % Self::MAX_EXTRA_STEPS),
+            _ => now,
+        }
+    }
+
+    /// Returns the highest generation of a file's copies, stamp and reference.
+    pub(crate) fn newest(copies: &[crate::Result<CopyInfo>], metadata: &Metadata) -> Option<Self> {
         let versions = copies.iter().flatten().filter_map(|copy| copy.version).chain(metadata.reference);
         let stamped = metadata.stamp.map(|stamp| stamp.generation);
-        let newest = versions.map(|version| version.generation).chain(stamped).max();
-        newest.map_or_else(Self::now, |newest| Self(newest.0.saturating_add(1)))
+        versions.map(|version| version.generation).chain(stamped).max()
+    }
+
+    pub(crate) fn advance(self, steps: u64) -> Self {
+        Self(self.0.saturating_add(steps * Self::STEP) / Self::STEP * Self::STEP + Self::SUFFIX)
+    }
+
+    /// Returns whether the mover that chose this generation stores a reference before it reports a success.
+    pub(crate) fn is_from_mover_with_references(self) -> bool {
+        self.0 % Self::STEP == Self::SUFFIX
     }
 }
 

@@ -38,6 +38,17 @@ pub fn check_target(copy: &CopyInfo, target: Option<&LivingFile>, replaced: &[Co
     Ok(())
 }
 
+/// Returns the reference for the file that gets `copies`.
+pub fn new_reference(copies: &[(usize, CopyInfo)], target: Option<&LivingFile>) -> Option<Version> {
+    // If one copy has no record, it is unknown whether the other one's record is current.
+    let versions: Vec<Version> = copies.iter().map(|(_, copy)| copy.version).collect::<Option<_>>()?;
+    let version = *versions.first()?;
+
+    // With any other mtime, the placeholder's copy would look like a later archive by another tool.
+    let mtime = target.and_then(|file| file.expected.mtime).unwrap_or(version.mtime);
+    Some(Version { mtime, ..version })
+}
+
 /// Returns whether a file held only zeros, as after `touch` or `truncate`.
 fn is_placeholder(version: Version) -> bool {
     version.checksum == RangeHasher::new(version.size).finish()

@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use crate::error::overall_error;
-use crate::selection::{Candidate, select};
+use crate::selection::{self, Candidate, select};
 use crate::{
     Archive, Checksum, Control, CopyInfo, Destination, Error, Expected, Generation, Metadata, NewCopy,
     Result, Version,
@@ -12,6 +12,7 @@ use crate::{
 /// The copies of a file, in the order of the destinations.
 pub struct Located<'a> {
     archive: &'a Archive,
+    expected: Expected,
     copies: Vec<Result<CopyInfo>>,
     candidates: Vec<Result<Candidate>>,
 }
@@ -27,7 +28,7 @@ impl<'a> Located<'a> {
         if candidates.iter().all(Result::is_err) {
             return Err(overall_error(&candidates));
         }
-        Ok(Self { archive, copies, candidates })
+        Ok(Self { archive, expected: *expected, copies, candidates })
     }
 
     /// Returns the stored layout, if there is one.
@@ -69,7 +70,36 @@ impl<'a> Located<'a> {
             }
             resize(target, 0)?;
         }
-        Err(overall_error(&self.candidates))
+        self.restore_spare(target, control)
+    }
+
+    /// Tries the other copies with the referenced content, which a repeated archive or a repair has left in the trash.
+    fn restore_spare(self, target: &File, control: &Control) -> Result<Restored<'a>> {
+        // A destination that has not answered may hold another tool's later version.
+        let failure = overall_error(&self.candidates);
+        if !failure.is_loss() {
+            return Err(failure);
+        }
+
+        for (destination, chosen) in self.archive.destinations().iter().zip(&self.copies) {
+            let Ok(chosen) = chosen else { continue };
+            for spare in selection::spares(&self.copies, &destination.trashed(chosen.fid)?, &self.expected) {
+                match spare.read(&**destination, Some(target), control) {
+                    Ok(checksum) => {
+                        resize(target, spare.copy.attributes.size)?;
+                        return Ok(Restored {
+                            copy: spare.copy,
+                            verified: spare.version,
+                            checksum,
+                            located: self,
+                        });
+                    }
+                    Err(error) if error.is_loss() => resize(target, 0)?,
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Err(failure)
     }
 }
 
@@ -137,12 +167,19 @@ impl Restored<'_> {
     /// Describes the restored data.
     fn version(&self, metadata: &Metadata) -> Version {
         self.verified.unwrap_or_else(|| Version {
-            // Not from the clock: a delayed repair must not outrank a later archive.
-            generation: Generation::after(&self.located.copies, metadata),
+            generation: self.next_generation(metadata),
             size: self.copy.attributes.size,
             checksum: self.checksum,
             mtime: self.copy.attributes.mtime,
         })
+    }
+
+    /// Avoids the clock if it can, because a delayed repair must not outrank a later archive.
+    fn next_generation(&self, metadata: &Metadata) -> Generation {
+        match Generation::newest(&self.located.copies, metadata) {
+            Some(newest) => newest.advance(1),
+            None => Generation::at(self.located.archive.now()),
+        }
     }
 
     /// Replaces the other destination's missing or damaged copy with the restored data in `file`.
@@ -156,20 +193,26 @@ impl Restored<'_> {
         still_running: &(dyn Fn() -> Result<()> + Sync),
         control: &Control,
     ) -> Result<()> {
-        let Located { archive, copies, candidates } = &self.located;
+        let Located { archive, candidates, .. } = &self.located;
         let Some(index) = candidates.iter().position(|copy| copy.as_ref().is_err_and(Error::is_loss)) else {
             return Ok(());
         };
 
         // A bucket finds a copy by the generation of the reference. Without one, the highest generation counts.
+        let version = self.version(metadata);
         let generation = match metadata.reference {
-            Some(_) => self.version(metadata).generation,
-            None => Generation::after(copies, metadata),
+            Some(_) => version.generation,
+            None => self.next_generation(metadata),
         };
+
+        // With a later mtime of the file, a copy that loses its record would pass for another tool's, unchecked.
+        let mut metadata = metadata.clone();
+        metadata.attributes.mtime = version.mtime;
+
         let new = NewCopy {
             fid: self.copy.fid,
             file,
-            metadata,
+            metadata: &metadata,
             generation,
             checksum: Some(self.checksum),
             approve: &|written| if written == self.checksum { still_running() } else { Err(Error::Changed) },

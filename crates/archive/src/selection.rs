@@ -3,6 +3,8 @@
 //! A file's reference names that version, unless there is evidence that another tool has archived the file since.
 //! Without a reference, the copies' own records, the stamp and the mtimes decide.
 
+use std::cmp::Reverse;
+
 use rustix::io::Errno;
 
 use crate::{Attributes, Checksum, CopyInfo, Error, Expected, Result, Trashed, Version};
@@ -57,49 +59,90 @@ pub fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -> bool 
     }
     let Some(current) = current else { return true };
 
-    match &select(vec![Ok(current.clone())], expected)[..] {
-        // A copy that only the reference can verify may be an older one.
-        [Ok(candidate)] => candidate.copy.version.is_none() && candidate.version.is_some(),
-        _ => !is_newer_than_reference(current, expected),
-    }
+    // Another tool's current copy is later than all in the trash, even if nothing shows that it is the file's.
+    let may_be_later = expected
+        .reference
+        .is_some_and(|reference| is_rival(current, reference) || is_newer_than_reference(current, expected));
+    !may_be_later && select(vec![Ok(current.clone())], expected).iter().all(Result::is_err)
 }
 
-/// Returns the copy in the trash that a restore must use in place of the current one.
-pub fn better_in_trash<'a>(
-    current: Option<&CopyInfo>,
-    trashed: &'a [Trashed],
-    expected: &Expected,
-) -> Option<&'a CopyInfo> {
-    if !may_be_in_trash(current, expected) {
-        return None;
-    }
-    let mut copies: Vec<&Trashed> = trashed.iter().collect();
-    copies.sort_by_key(|one| (one.since, one.copy.version.map(|version| version.generation)));
-    let newest_first = copies.into_iter().rev().map(|one| &one.copy);
+/// The copies in the trash that may hold a file's version.
+#[derive(Debug)]
+pub struct Possible<'a> {
+    /// The one to restore comes first. It is right only if all have the same content.
+    pub copies: Vec<&'a CopyInfo>,
+    /// Whether anything shows that one of them is the file's version.
+    pub is_identified: bool,
+}
 
+/// Applies if [`may_be_in_trash`].
+///
+/// The times of the entries decide nothing. They come from different clocks, and a late request keeps an early time.
+pub fn possible_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> Possible<'a> {
     // The same evidence that outdates the reference in a current copy does so in the trash.
-    let is_outdated = newest_first.clone().any(|copy| is_newer_than_reference(copy, expected));
+    let copies = trashed.iter().map(|one| &one.copy);
+    let is_outdated = copies.clone().any(|copy| is_newer_than_reference(copy, expected));
     let reference = if is_outdated { None } else { expected.standing_reference() };
     let rules = Rules { expected, reference };
+    let mut possible: Vec<&CopyInfo> = copies
+        .filter(|copy| rules.check_alone(copy).is_ok() || reference.is_some_and(|own| is_rival(copy, own)))
+        .collect();
 
-    let suitable = newest_first.filter(|copy| {
-        // Nothing but the mtime tells the file's version from one that was removed long ago.
-        let is_identified = if is_outdated {
-            is_newer_than_reference(copy, expected)
-        } else {
-            reference.is_some() || expected.mtime == Some(mtime(copy))
-        };
-        let outranks_current = current.is_none_or(|current| rules.outranks(copy, current));
-        is_identified && outranks_current && rules.check_alone(copy).is_ok()
-    });
+    // Without a reference, nothing but the mtime tells the file's version from one that was removed long ago.
+    let with_mtime: Vec<&CopyInfo> =
+        possible.iter().copied().filter(|copy| rules.has_mtime_of_file(copy)).collect();
+    let is_identified = reference.is_some() || is_outdated || !with_mtime.is_empty();
+    if !with_mtime.is_empty() {
+        // Users can set the mtime back, so it does not rule out a copy whose record shows that it is later.
+        let latest = with_mtime.iter().filter_map(|copy| copy.version).max_by_key(|own| own.generation);
+        possible.retain(|copy| {
+            let is_later = copy.version.is_some() && latest.is_some_and(|latest| is_rival(copy, latest));
+            is_later || rules.has_mtime_of_file(copy)
+        });
+    }
 
-    // A record shows the content without a read.
-    let best = suitable.min_by_key(|copy| copy.version.is_none())?;
-    // Another tool's copy can be newer without showing it. Only reading it decides that.
-    let rival = trashed.iter().find(|other| {
-        best.version.is_some() && other.copy.version.is_none() && !rules.outranks(best, &other.copy)
+    // The restore sees only one copy, so that one must carry the evidence, or else a record.
+    possible.sort_by_key(|copy| {
+        Reverse((is_newer_than_reference(copy, expected), copy.version.map(|own| own.generation)))
     });
-    Some(rival.map_or(best, |rival| &rival.copy))
+    Possible { copies: possible, is_identified }
+}
+
+/// Returns the copies in the trash that a restore may use after the `chosen` ones have turned out to be damaged.
+pub fn spares(chosen: &[Result<CopyInfo>], trashed: &[Trashed], expected: &Expected) -> Vec<Candidate> {
+    let Some(reference) = expected.standing_reference() else { return Vec::new() };
+    let in_trash = trashed.iter().map(|one| &one.copy);
+
+    // What seems to be damage can be another tool's later version.
+    let mut all_copies = chosen.iter().flatten().chain(in_trash.clone());
+    if all_copies.any(|copy| copy.retimed || is_rival(copy, reference)) {
+        return Vec::new();
+    }
+
+    let is_chosen = |copy: &CopyInfo| chosen.iter().flatten().any(|other| other.location == copy.location);
+    in_trash
+        .filter(|copy| may_hold(copy, reference) && !is_chosen(copy))
+        .map(|copy| Candidate { copy: copy.clone(), version: Some(reference), must_equal: None })
+        .collect()
+}
+
+/// Returns whether only a read can show that `copy` does not have the content of `version`.
+pub fn may_hold(copy: &CopyInfo, version: Version) -> bool {
+    copy.attributes.size == version.size && copy.version.is_none_or(|own| own.checksum == version.checksum)
+}
+
+/// Returns whether `copy` may hold a later version than `reference`, with or without evidence for that.
+fn is_rival(copy: &CopyInfo, reference: Version) -> bool {
+    let may_differ = copy.version.is_none_or(|own| own.checksum != reference.checksum);
+    may_differ && copy.attributes.size == reference.size && may_be_from_later_tool(copy, reference)
+}
+
+/// Returns whether a tool that stores no references can have written `copy` after `reference`. Our own copies are
+/// never evidence against a reference: a later one has failed, or was lost with the MDT.
+fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
+    copy.version.is_none_or(|own| {
+        own.generation > reference.generation && !own.generation.is_from_mover_with_references()
+    })
 }
 
 /// Damage never gives a copy the new mtime or size of the Lustre file. A rewrite in place does.
@@ -121,7 +164,7 @@ fn is_newer_than_reference(copy: &CopyInfo, expected: &Expected) -> bool {
     }
 
     let has_later_mtime = expected.mtime == Some(mtime(copy)) && mtime(copy) != reference.mtime;
-    has_later_mtime && copy.version.is_none_or(|version| version.generation > reference.generation)
+    has_later_mtime && may_be_from_later_tool(copy, reference)
 }
 
 struct Rules<'a> {
@@ -180,10 +223,11 @@ impl Rules<'_> {
         }
     }
 
-    /// Returns whether `copy` can be restored without reading `other`.
-    fn outranks(&self, copy: &CopyInfo, other: &CopyInfo) -> bool {
-        let is_ruled_out = self.check_alone(other).is_err() || self.compare(other, copy).is_err();
-        is_ruled_out && self.compare(copy, other) == Ok(None)
+    /// The reference has its own mtime, which differs from the copy's after a rebind.
+    fn has_mtime_of_file(&self, copy: &CopyInfo) -> bool {
+        let reference = self.reference.filter(|own| copy.version.is_some() && may_hold(copy, *own));
+        self.expected.mtime == Some(mtime(copy))
+            || reference.is_some_and(|own| self.expected.mtime == Some(own.mtime))
     }
 
     /// Fails if `other` shows that `copy` is outdated. Returns the value of [`Candidate::must_equal`].
@@ -211,6 +255,8 @@ impl Rules<'_> {
                 Ok(other.version.map(|version| version.checksum))
             }
             _ if mtime(copy) == mtime(other) || (!other_is_usable && mtime(copy) > mtime(other)) => Ok(None),
+            // Both have lost their records. The first one is right if it has the referenced content.
+            _ if other_is_usable && self.reference.is_some() => Ok(self.reference.map(|own| own.checksum)),
             _ => Err(conflict(copy)),
         }
     }

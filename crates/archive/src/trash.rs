@@ -5,9 +5,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::selection::{self, select};
+use crate::selection::{self, Possible, select};
 use crate::{
-    CopyInfo, CopyState, Destination, Error, Fid, FileSystem, LivingFile, Purpose, Result, Trashed, Version,
+    Control, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, LivingFile, Purpose, Result,
+    Trashed, Version,
 };
 
 /// What happened to the copies whose grace period has ended.
@@ -18,10 +19,54 @@ pub struct Emptied {
     pub reinstated: u64,
 }
 
+/// What the trash of one destination means for a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum InTrash<'a> {
+    NothingBetter,
+    Copy(&'a CopyInfo),
+    /// Another tool's copy may be the right one. No copy may be restored, in any destination.
+    Undecided,
+}
+
+/// Looks for the copy that a restore must use, because the current one is missing or wrong.
+pub fn search<'a>(
+    destination: &dyn Destination,
+    trashed: &'a [Trashed],
+    expected: &Expected,
+) -> Result<InTrash<'a>> {
+    let Possible { copies, is_identified } = selection::possible_in_trash(trashed, expected);
+    if let Some(best) = copies.first()
+        && is_identified
+        && (copies.len() == 1 || have_same_content(destination, &copies)?)
+    {
+        return Ok(InTrash::Copy(best));
+    }
+
+    // Only a tool without records can have written a version that the other destination knows nothing about.
+    let has_unrecorded = copies.iter().any(|copy| copy.version.is_none());
+    Ok(if has_unrecorded { InTrash::Undecided } else { InTrash::NothingBetter })
+}
+
+/// Reads the copies that have no record.
+fn have_same_content(destination: &dyn Destination, copies: &[&CopyInfo]) -> Result<bool> {
+    let mut first_checksum = None;
+    for copy in copies {
+        let checksum = match copy.version {
+            Some(version) => version.checksum,
+            None => destination.read(copy, None, &Control::default())?,
+        };
+        if *first_checksum.get_or_insert(checksum) != checksum {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 pub struct Trash<'a> {
     pub destination: &'a dyn Destination,
     pub files: &'a dyn FileSystem,
     pub grace_period: Duration,
+    pub clock: &'a dyn Fn() -> SystemTime,
     pub emptied: Emptied,
 }
 
@@ -82,31 +127,59 @@ impl Trash<'_> {
     ) -> Result<()> {
         let expected = &file.expected;
         let current = self.destination.find(fid, expected.standing_reference(), Purpose::Inspect)?;
-        let needed = selection::better_in_trash(current.as_ref(), trashed, expected).or(current.as_ref());
-        let Some(needed) = needed else { return Ok(()) };
+        let listed_again;
+        let in_trash = if selection::may_be_in_trash(current.as_ref(), expected) {
+            // The current copy can have reached the trash after the first listing.
+            listed_again = self.destination.trashed(fid)?;
+            search(self.destination, &listed_again, expected)?
+        } else {
+            InTrash::NothingBetter
+        };
+        let needed = match (in_trash, &current) {
+            (InTrash::Copy(needed), _) | (InTrash::NothingBetter, Some(needed)) => needed,
+            (InTrash::Undecided, _) | (InTrash::NothingBetter, None) => return Ok(()),
+        };
 
         // Without a good copy, an administrator may want the others.
-        if select(vec![Ok(needed.clone())], expected).iter().all(Result::is_err) {
+        let Some(Ok(needed)) = select(vec![Ok(needed.clone())], expected).pop() else { return Ok(()) };
+        let is_in_trash = matches!(in_trash, InTrash::Copy(_));
+        let entry = trashed.iter().find(|one| one.copy.location == needed.copy.location);
+        let is_in_place = !is_in_trash && entry.is_none();
+        expired.retain(|one| one.copy.location != needed.copy.location);
+
+        // Two movers must not each delete the duplicate that the other one keeps. A duplicate therefore gives way only
+        // to a copy that is outside the trash and not older.
+        let is_duplicate = |one: &Trashed| match needed.version {
+            Some(version) => selection::may_hold(&one.copy, version),
+            None => one.copy.attributes.size == needed.copy.attributes.size,
+        };
+        let has_duplicates = expired.iter().any(|one| is_duplicate(one));
+        expired.retain(|one| !is_duplicate(one) || (is_in_place && !is_later(&one.copy, &needed.copy)));
+
+        // Outside the trash of a bucket, the needed copy would be hidden by a damaged one that the reference names.
+        let has_free_place = current.is_none_or(|current| current.location == needed.copy.location);
+        let returning = if has_free_place { entry } else { None };
+        if expired.is_empty() && returning.is_none() {
             return Ok(());
         }
 
-        // A copy without a record may turn out to be damaged or outdated when it is read.
-        if needed.version.is_none()
-            && let Some(reference) = expected.standing_reference()
-        {
-            expired.retain(|one| one.copy.version.is_some_and(|own| own.checksum != reference.checksum));
+        // Only a read shows that the needed copy is as good as its duplicates, or that one without a record is right.
+        if needed.version.is_some() && (has_duplicates || needed.copy.version.is_none()) {
+            match needed.read(self.destination, None, &Control::default()) {
+                Err(error) if error.is_loss() => return Ok(()),
+                result => result?,
+            };
         }
 
-        if let Some(needed) = trashed.iter().find(|one| one.copy.location == needed.location) {
-            self.destination.reinstate(needed)?;
+        if let Some(entry) = returning {
+            self.destination.reinstate(entry)?;
             self.emptied.reinstated += 1;
         }
-        expired.retain(|one| one.copy.location != needed.location);
         self.delete_all(&expired)
     }
 
     fn is_expired(&self, trashed: &Trashed) -> bool {
-        SystemTime::now().duration_since(trashed.since).unwrap_or_default() >= self.grace_period
+        (self.clock)().duration_since(trashed.since).unwrap_or_default() >= self.grace_period
     }
 
     fn delete_all(&mut self, copies: &[&Trashed]) -> Result<()> {
@@ -118,9 +191,16 @@ impl Trash<'_> {
     }
 }
 
+fn is_later(copy: &CopyInfo, other: &CopyInfo) -> bool {
+    copy.version.zip(other.version).is_some_and(|(own, theirs)| own.generation > theirs.generation)
+}
+
 /// Returns whether no later reference can name `copy`. An archive that starts after `reference` was written gets a
 /// higher generation, and one that started earlier can no longer write the current reference.
 fn is_superseded(copy: &CopyInfo, reference: Version) -> bool {
-    copy.version
-        .is_some_and(|own| own.generation < reference.generation && own.checksum != reference.checksum)
+    let Some(own) = copy.version else { return false };
+
+    // Earlier versions of the mover do not read the reference, so their later copies can have a lower generation.
+    let is_older = own.generation.is_from_mover_with_references() && own.generation < reference.generation;
+    is_older && own.checksum != reference.checksum
 }

@@ -198,3 +198,21 @@ fn a_restore_gives_a_reference_to_a_file_that_our_mover_has_archived() {
     let renewed = new_reference(Expected { reference, ..sized(6) }).unwrap();
     assert_eq!(renewed.checksum, Checksum::of(b"longer"));
 }
+
+#[test]
+fn our_own_later_copy_never_outdates_the_reference() {
+    // The MDT returns from a backup, in which the file already had the mtime of its next version.
+    let site = Site::new(1);
+    let expected = site.archive_file(b"one");
+    site.store(b"two");
+    let reference = expected.reference.map(|reference| Version { mtime: MTIME - 1, ..reference });
+    assert_eq!(site.restore(Expected { reference, ..expected }).unwrap(), b"one");
+}
+
+#[test]
+fn two_archives_after_a_generation_from_the_future_get_different_ones() {
+    let future = Some(Generation(u64::MAX / 2));
+    let [first, second] = [1, 2]
+        .map(|seconds| Generation::of_archive(future, SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)));
+    assert!(first != second && Some(first.min(second)) > future);
+}

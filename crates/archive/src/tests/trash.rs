@@ -154,3 +154,98 @@ fn a_living_file_keeps_the_copy_that_is_rebound_to_another() {
     site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
     assert_eq!([site.copy(0), site.roots[0].path(OTHER)].map(|path| fs::read(path).unwrap()), [b"one"; 2]);
 }
+
+#[test]
+fn a_duplicate_stays_until_the_current_copy_has_been_read_and_replaces_a_damaged_one() {
+    let site = Site::new(1);
+    site.archive_file(b"one");
+    let expected = site.archive_file(b"one");
+    File::options().write(true).open(site.copy(0)).unwrap().write_all_at(b"bad", 0).unwrap();
+
+    assert_eq!(site.empty_trash(), Emptied::default());
+    assert_eq!(site.restore(expected).unwrap(), b"one");
+    assert_eq!(site.empty_trash(), Emptied { deleted: 2, reinstated: 0 });
+    assert_eq!(fs::read(site.copy(0)).unwrap(), b"one");
+}
+
+#[test]
+fn a_duplicate_never_gives_way_to_a_copy_in_the_trash() {
+    let site = Site::new(1);
+    site.archive_file(b"one");
+    site.archive_file(b"one");
+    site.archive.remove(FID).unwrap();
+
+    assert_eq!(site.empty_trash(), Emptied { deleted: 0, reinstated: 1 });
+    assert_eq!(site.empty_trash(), Emptied { deleted: 1, reinstated: 0 });
+}
+
+#[test]
+fn other_tools_copies_with_the_same_mtime_are_restored_from_the_trash_only_if_they_are_equal() {
+    for (later, want) in [("one", Some("one")), ("two", None)] {
+        let site = Site::new(2);
+        site.store(b"one");
+        for data in ["one", later] {
+            replace(&site.copy(0), data.as_bytes(), MTIME);
+            site.roots[0].remove(FID).unwrap();
+        }
+        site.files.put(FID, CopyState::Current, sized(3));
+        site.empty_trash();
+
+        assert_eq!(site.restore(sized(3)).ok().as_deref(), want.map(str::as_bytes));
+    }
+}
+
+/// Stores a copy as a mover without references does.
+fn store_without_reference(site: &Site, data: &[u8], generation: Generation) {
+    let file = file_with(data);
+    let metadata = metadata(&file);
+    let new = NewCopy {
+        fid: FID,
+        file: &file,
+        metadata: &metadata,
+        generation,
+        checksum: None,
+        approve: &|_| Ok(()),
+    };
+    site.roots[0].store(&new, &Control::default()).unwrap();
+}
+
+#[test]
+fn the_trash_does_not_undo_an_archive_by_a_mover_without_references() {
+    let site = Site::new(1);
+    let expected = site.archive_file(b"one");
+    store_without_reference(&site, b"two", Generation(expected.reference.unwrap().generation.0 + 1));
+    assert!(site.restore(expected).is_err());
+
+    site.archive.remove(FID).unwrap();
+    site.empty_trash();
+    assert!(site.restore(expected).is_err());
+    assert_eq!(site.trash(), ["one", "two"]);
+}
+
+#[test]
+fn the_generation_of_a_mover_without_references_is_no_reason_to_delete_its_copy() {
+    let site = Site::new(1);
+    site.archive_file(b"one");
+    site.files.set_requests(&[FID]);
+    store_without_reference(&site, b"two", Generation(1));
+    site.archive.remove(FID).unwrap();
+    assert_eq!(site.empty_trash(), Emptied::default());
+}
+
+#[test]
+fn a_placeholder_is_not_restored_after_a_rebind() {
+    let site = Site::new(1);
+    site.store(b"one");
+    replace(&site.roots[0].path(OTHER), &[0; 3], MTIME + 5);
+    site.files.put(OTHER, CopyState::Current, Expected { mtime: Some(MTIME + 5), ..sized(3) });
+    site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
+    site.archive.remove(OTHER).unwrap();
+
+    let expected = site.files.inspect(OTHER).unwrap().unwrap().expected;
+    let restored = site
+        .archive
+        .locate(OTHER, &expected)
+        .and_then(|located| located.restore(&file_with(b""), &Control::default()));
+    assert!(restored.is_err_and(|error| error.is_loss()));
+}

@@ -110,3 +110,21 @@ fn without_the_first_destination_the_second_copy_needs_the_files_mtime() {
         Err(Error::Unavailable(_))
     ));
 }
+
+#[test]
+fn the_reference_decides_if_both_copies_have_lost_their_records_and_times() {
+    let site = Site::new(2);
+    let expected = site.archive_file(b"one");
+    replace(&site.copy(0), b"one", MTIME + 1);
+    replace(&site.copy(1), b"one", MTIME + 2);
+    assert_eq!(site.restore(expected).unwrap(), b"one");
+}
+
+#[test]
+fn a_repaired_copy_has_the_mtime_of_its_version() {
+    let site = Site::new(2);
+    let reference = Some(Version { mtime: MTIME - 1, ..site.store(b"one") });
+    fs::remove_file(site.copy(1)).unwrap();
+    site.restore(Expected { reference, ..sized(3) }).unwrap();
+    assert_eq!(site.roots[1].stat(FID).unwrap().unwrap().attributes.mtime, MTIME - 1);
+}
