@@ -41,7 +41,7 @@ Usage: cargo xtask COMMAND
       --no-run               Only build
       --list                 Print the selected tests
 
-  sim [--full] [hsm|failover|ha|jobs|policy...]
+  sim [--full] [hsm|failover|ha|jobs|policy|archive...]
                              Run the simulators and compare their fingerprints
 
   mutate [OPTIONS] [NAME...] Check that the simulators detect the bugs in tests/mutations; NAME may end in *

@@ -24,7 +24,7 @@ struct FullRun {
     new_seeds: u64,
 }
 
-const FULL_RUNS: [FullRun; 5] = [
+const FULL_RUNS: [FullRun; 6] = [
     FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0xe76ded0218723b5e", new_seeds: 10_000 },
     FullRun {
         simulator: "failover",
@@ -40,13 +40,21 @@ const FULL_RUNS: [FullRun; 5] = [
         fingerprint: "0xb3533da56498b50e",
         new_seeds: 20_000,
     },
+    FullRun {
+        simulator: "archive",
+        fixed_seeds: 20_000,
+        fingerprint: "0xc8b95d3a701792d5",
+        new_seeds: 80_000,
+    },
 ];
 
 pub fn run(mut args: Args) -> Result {
     let full = args.flag("--full");
     let names = args.positional()?;
     if let Some(name) = names.iter().find(|name| !FULL_RUNS.iter().any(|run| run.simulator == *name)) {
-        return Err(format!("unknown simulator `{name}`; choose hsm, failover, ha, jobs or policy").into());
+        return Err(
+            format!("unknown simulator `{name}`; choose hsm, failover, ha, jobs, policy or archive").into()
+        );
     }
 
     if full { run_full(&names) } else { run_tests(&names) }

@@ -10,7 +10,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::seeds::Seeds;
-use super::simulator::{Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator, Summary};
+use super::simulator::{ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator, Summary};
 use super::{failover, ha, hsm, policy};
 
 /// Simulate whole systems on virtual time and check their invariants
@@ -80,6 +80,8 @@ enum Command {
     Jobs(SeedArgs),
     /// Simulate the policy engine: changelogs, scans, rules and undelete
     Policy(SeedArgs),
+    /// Simulate the mover's archive: references, restores, the trash and rebinds
+    Archive(SeedArgs),
 }
 
 fn default_jobs() -> u64 {
@@ -105,6 +107,7 @@ pub fn main() -> ExitCode {
         Command::Ha(args) => run(&HA, &args),
         Command::Jobs(args) => run(&JOBS, &args),
         Command::Policy(args) => run(&POLICY, &args),
+        Command::Archive(args) => run(&ARCHIVE, &args),
     }
 }
 

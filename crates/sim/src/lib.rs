@@ -9,6 +9,7 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+pub mod archive;
 pub mod cli;
 pub mod coverage;
 pub mod failover;

@@ -1,11 +1,11 @@
-//! Runs any of the five simulators over a range of seeds, and adds up the results.
+//! Runs any of the six simulators over a range of seeds, and adds up the results.
 
 use std::fmt;
 
 use crate::coverage::Coverage;
 use crate::failure::Failure;
 use crate::seeds::Seeds;
-use crate::{failover, ha, hsm, policy};
+use crate::{archive, failover, ha, hsm, policy};
 
 /// The operations that the `Report` types of all simulators have in common.
 pub trait Counters: Default + fmt::Display + Send {
@@ -66,6 +66,13 @@ pub const POLICY: Simulator<policy::Report> = Simulator {
     long_run_seeds: 2000,
     run: |seed, trace| Ok(policy::run(seed, trace)?),
     take_coverage: policy::Check::take_coverage,
+};
+
+pub const ARCHIVE: Simulator<archive::Report> = Simulator {
+    name: "archive",
+    long_run_seeds: 2000,
+    run: |seed, trace| Ok(archive::run(seed, trace)?),
+    take_coverage: archive::Check::take_coverage,
 };
 
 /// Selects the seeds that run twice, to check that the simulator is deterministic.

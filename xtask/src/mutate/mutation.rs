@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! One line that describes the bug.
-//! sim hsm        the simulator that must detect it: ha (default), hsm, failover, jobs or policy
+//! sim hsm        the simulator that must detect it: ha (default), hsm, failover, jobs, policy or archive
 //! seeds 1000     how many seeds that may take
 //! try 17         a seed that is known to detect it (default: 1)
 //! file PATH      the file that the following edits change

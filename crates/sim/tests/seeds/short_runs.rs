@@ -4,7 +4,7 @@
 //! change of behavior, copy the new fingerprint from the failure message. Update `xtask/src/sim.rs` too.
 
 use coordinatool_sim::seeds::Seeds;
-use coordinatool_sim::simulator::{Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator};
+use coordinatool_sim::simulator::{ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator};
 
 const HSM_FINGERPRINT: u64 = 0xbf91963c22c8160e;
 
@@ -15,6 +15,8 @@ const HA_FINGERPRINT: u64 = 0xf51b16ed60451db7;
 const JOBS_FINGERPRINT: u64 = 0xfce889ffae5c6341;
 
 const POLICY_FINGERPRINT: u64 = 0xb24e9b46c5037e54;
+
+const ARCHIVE_FINGERPRINT: u64 = 0x34bd79e771403e36;
 
 /// Runs seeds 1 to `count`, which must all pass and together reach each common check. Returns their report.
 fn short_run<R: Counters>(simulator: &Simulator<R>, count: u64, fingerprint: u64) -> R {
@@ -68,5 +70,12 @@ fn jobs_format_each_device_once_and_a_client_could_mount_in_the_end() {
 fn policy_rules_endanger_no_data_and_the_index_converges() {
     let total = short_run(&POLICY, 100, POLICY_FINGERPRINT);
     let counts = [total.releases, total.removes, total.undeletes, total.crashes, total.superseded];
+    assert!(!counts.contains(&0), "the faults had no effect");
+}
+
+#[test]
+fn archive_restores_only_the_right_bytes_and_keeps_each_needed_copy() {
+    let total = short_run(&ARCHIVE, 300, ARCHIVE_FINGERPRINT);
+    let counts = [total.restores_from_trash, total.repairs, total.rebinds, total.deleted, total.late_calls];
     assert!(!counts.contains(&0), "the faults had no effect");
 }

@@ -1,0 +1,189 @@
+//! Compares the true bytes of files and copies. It reads no record, reference or checksum.
+
+use std::collections::BTreeSet;
+
+use coordinatool_archive::{Error, Fid};
+
+use super::Check;
+use super::calls::Condition;
+use super::lustre::{LustreFile, Tool};
+use super::storage::{Contents, Kind};
+use super::world::World;
+
+/// What the simulator itself has done to the copies.
+#[derive(Debug, Default)]
+pub struct Checker {
+    pub violation: Option<String>,
+    /// The index of a destination, and the file and the bytes that it no longer has to hold.
+    destroyed: BTreeSet<(usize, Fid, Vec<u8>)>,
+    /// The files for which a fault may have removed all that identifies another tool's copy.
+    pub tampered: BTreeSet<Fid>,
+    pub without_records: BTreeSet<Fid>,
+    pub archived_by_other_tools: BTreeSet<Fid>,
+    /// Between a reformat and the adoption: the contents of each destination that must stay unchanged.
+    pub foreign_contents: Option<Vec<(usize, Contents)>>,
+}
+
+impl World {
+    fn fail(&mut self, violation: String) {
+        self.log("VIOLATION:", format_args!("{violation}"));
+        self.checker.violation.get_or_insert(violation);
+    }
+
+    pub fn check_restored_bytes(&mut self, fid: Fid, bytes: Vec<u8>) {
+        self.add_to_fingerprint(&bytes);
+        let file = &self.lustre.files[&fid];
+        if self.must_be_restorable(fid, file) {
+            Check::RestoreSucceeds.reached();
+        }
+
+        // Another tool stores no reference, so nothing may be left that identifies its copy.
+        if file.archiver != Tool::Mover && self.checker.tampered.contains(&fid) {
+            if bytes != file.bytes {
+                self.report.unchecked_restores += 1;
+                self.lustre.files.remove(&fid);
+            }
+            return;
+        }
+
+        match file.archiver {
+            Tool::Mover => Check::RestoredBytesAreRight.reached(),
+            Tool::PreviousMover | Tool::LhsmtoolPosix => Check::OtherToolsBytesAreRight.reached(),
+        }
+        if bytes != file.bytes {
+            let (restored, right) = (bytes.escape_ascii(), file.bytes.escape_ascii());
+            self.fail(format!("file {} was restored as {restored}, but it held {right}", fid.oid));
+        }
+    }
+
+    pub fn check_failed_restore(&mut self, fid: Fid, error: &Error) {
+        if self.condition() != Condition::Undisturbed {
+            return;
+        }
+
+        self.report.refused_restores += 1;
+        if self.must_be_restorable(fid, &self.lustre.files[&fid]) {
+            self.fail(format!("file {} has a good copy, but its restore failed: {error}", fid.oid));
+        }
+    }
+
+    fn must_be_restorable(&self, fid: Fid, file: &LustreFile) -> bool {
+        let Checker { tampered, without_records, archived_by_other_tools, .. } = &self.checker;
+        if !archived_by_other_tools.contains(&fid) && !without_records.contains(&fid) {
+            return self.responsible_destinations(fid, file).next().is_some();
+        }
+
+        // Only the mtime, or a copy that is in its place, tells the versions of such a file apart.
+        let mut copies = self.storages.iter().map(|storage| storage.newest_visible_copy(fid));
+        let is_in_place = copies.all(|copy| copy.is_some_and(|copy| copy.bytes == file.bytes));
+        let is_intact = self.responsible_destinations(fid, file).count() == self.storages.len();
+        let has_evidence = file.has_telling_mtime && !tampered.contains(&fid);
+        has_evidence || (file.archiver == Tool::Mover && is_in_place && is_intact)
+    }
+
+    /// Returns the destinations that must have an intact copy of a file.
+    fn responsible_destinations(&self, fid: Fid, file: &LustreFile) -> impl Iterator<Item = usize> {
+        let written = if file.archiver == Tool::LhsmtoolPosix { 1 } else { self.storages.len() };
+        (0..written).filter(move |index| !self.checker.destroyed.contains(&(*index, fid, file.bytes.clone())))
+    }
+
+    /// Runs after every event.
+    pub fn check_copies(&mut self) {
+        if let Some(violation) = self.find_missing_copy().or_else(|| self.find_changed_foreign_archive()) {
+            self.fail(violation);
+        }
+    }
+
+    fn find_missing_copy(&self) -> Option<String> {
+        for (fid, file) in &self.lustre.files {
+            let is_identifiable = file.archiver == Tool::Mover || !self.checker.tampered.contains(fid);
+            let is_placeholder = self.rebinding.contains(fid) && file.bytes.iter().all(|byte| *byte == 0);
+            if !file.is_or_can_be_released() || !is_identifiable || is_placeholder {
+                continue;
+            }
+
+            for index in self.responsible_destinations(*fid, file) {
+                Check::NeededCopyExists.reached();
+                if self.intact_copies(index, *fid, &file.bytes).next().is_none() {
+                    return Some(format!("destination {index} has lost the last copy of file {}", fid.oid));
+                }
+            }
+        }
+        None
+    }
+
+    fn find_changed_foreign_archive(&self) -> Option<String> {
+        for (index, contents) in self.checker.foreign_contents.iter().flatten() {
+            Check::ForeignArchiveIsUnchanged.reached();
+            if self.storages[*index].contents != *contents {
+                return Some(format!("a new file system has changed destination {index} of the old one"));
+            }
+        }
+        None
+    }
+
+    pub fn check_trash_is_emptied(&mut self) {
+        Check::TrashIsEmptied.reached();
+        let leftover = self.storages.iter().find_map(|storage| {
+            let mut trashed = storage.contents.copies.iter().filter(|(name, _)| storage.is_in_trash(name));
+            trashed.find(|(_, copy)| !self.lustre.files.contains_key(&copy.fid)).map(|(name, _)| name.clone())
+        });
+        if let Some(name) = leftover {
+            self.fail(format!("the copy {name} of a deleted file stays in the trash"));
+        }
+    }
+
+    /// Excuses the loss of these bytes, unless the destination has another copy of them that the product must use.
+    pub fn note_destroyed_copy(&mut self, index: usize, fid: Fid, bytes: Vec<u8>) {
+        self.checker.tampered.insert(fid);
+
+        // A mover that is working may already have decided to delete the other copy.
+        let file = self.lustre.files.get(&fid);
+        let is_needed = file.is_some_and(|file| file.is_or_can_be_released() && file.bytes == bytes);
+        if !(is_needed && self.is_idle() && self.has_spare_copy(index, fid, &bytes)) {
+            self.checker.destroyed.insert((index, fid, bytes));
+        }
+    }
+
+    fn has_spare_copy(&self, index: usize, fid: Fid, bytes: &[u8]) -> bool {
+        // A restore reads only one of the objects that are outside the trash of a bucket.
+        let storage = &self.storages[index];
+        self.intact_copies(index, fid, bytes)
+            .any(|name| storage.kind == Kind::Directory || storage.is_in_trash(name))
+    }
+
+    /// The copies of the versions in the backup may have left the trash since then.
+    pub fn note_restored_mdt(&mut self) {
+        // Another tool's later copy looks the same whether or not the MDT has lost that archive.
+        for (fid, file) in &mut self.lustre.files {
+            if self.checker.archived_by_other_tools.contains(fid) && file.archiver == Tool::Mover {
+                file.archiver = Tool::PreviousMover;
+            }
+        }
+
+        for (fid, file) in &self.lustre.files {
+            self.checker.tampered.insert(*fid);
+            for index in 0..self.storages.len() {
+                if file.is_released && !self.has_spare_copy(index, *fid, &file.bytes) {
+                    self.checker.destroyed.insert((index, *fid, file.bytes.clone()));
+                }
+            }
+        }
+    }
+
+    pub fn note_reformat(&mut self) {
+        let mut foreign = Vec::new();
+        for (index, storage) in self.storages.iter().enumerate() {
+            // Without an owner, only the copies outside the trash show that a destination is in use.
+            let is_in_use = storage.contents.copies.keys().any(|name| !storage.is_in_trash(name));
+            if storage.owner.is_some() || is_in_use {
+                foreign.push((index, storage.contents.clone()));
+            }
+        }
+        self.checker.foreign_contents = Some(foreign);
+    }
+
+    fn intact_copies(&self, index: usize, fid: Fid, bytes: &[u8]) -> impl Iterator<Item = &String> {
+        self.storages[index].copies_of(fid).filter(move |(_, copy)| copy.bytes == bytes).map(|(name, _)| name)
+    }
+}

@@ -1,0 +1,16 @@
+//! The list of the checks of the archive simulator.
+
+crate::coverage::checks! {
+    /// A restore of a file that our mover has archived returns the file's bytes, whatever has happened.
+    RestoredBytesAreRight: Common,
+    /// The same holds for another tool's file, unless the simulator has tampered with its copies.
+    OtherToolsBytesAreRight: Common,
+    /// A restore without faults succeeds, unless the simulator has destroyed all copies or removed the evidence.
+    RestoreSucceeds: Common,
+    /// Each destination has an intact copy of a file that is released or can be, unless the simulator has destroyed it.
+    NeededCopyExists: Common,
+    /// The movers of a new file system do not change the copies of the old one.
+    ForeignArchiveIsUnchanged: Common,
+    /// After the faults have stopped, no copy of a deleted file stays in the trash.
+    TrashIsEmptied: Common,
+}

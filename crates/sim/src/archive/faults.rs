@@ -1,0 +1,166 @@
+//! The faults of the destinations and of Lustre that happen between calls.
+
+use super::lustre::Lustre;
+use super::mover::MAX_CLOCK_LEAD;
+use super::storage::{Contents, Kind};
+use super::world::{NANOS_PER_SECOND, World};
+
+impl World {
+    pub fn inject_fault(&mut self) {
+        // The checker expects that nothing changes these copies.
+        if self.checker.foreign_contents.is_some() || !self.rebinding.is_empty() {
+            return;
+        }
+
+        let index = self.rng.below(self.storages.len() as u64) as usize;
+        match self.rng.below(16) {
+            0..4 if self.scenario.damages_copies => self.damage_copy(index),
+            4..7 if self.scenario.restores_destinations => self.back_up_or_restore_destination(index),
+            7..10 if self.scenario.restores_mdt => self.back_up_or_restore_mdt(),
+            10 if self.scenario.loses_xattrs => self.lose_xattrs(index),
+            11 if self.scenario.reformats => self.reformat(),
+            12 => self.storages[index].is_full ^= true,
+            13 => self.lose_power(index),
+            14 => self.restart_mdt(),
+            _ => self.storages[index].is_full = false,
+        }
+    }
+
+    /// Ends all faults, and waits until the grace period has passed on every clock.
+    pub fn calm_down(&mut self) {
+        self.log("the faults stop", format_args!(""));
+        self.complete_late_calls();
+        self.check_copies();
+        self.restart_mdt();
+        self.storages.iter_mut().for_each(|storage| storage.is_full = false);
+        self.nanos += (MAX_CLOCK_LEAD.as_secs() + self.scenario.grace_seconds + 1) * NANOS_PER_SECOND;
+        self.is_calm = true;
+    }
+
+    fn damage_copy(&mut self, index: usize) {
+        let copies = &mut self.storages[index].contents.copies;
+        let names: Vec<&String> = copies.keys().collect();
+        let Some(name) = self.rng.pick(&names).map(|name| (*name).clone()) else { return };
+        let Some(original) = copies.remove(&name) else { return };
+
+        let mut damaged = original.clone();
+        match self.rng.below(4) {
+            0 => damaged.bytes.clear(),
+            1 => damaged.bytes.truncate(2),
+            _ => damaged.bytes.fill(b'!'),
+        }
+        if !damaged.bytes.is_empty() {
+            copies.insert(name, damaged);
+        }
+
+        self.report.damaged_copies += 1;
+        self.log("damage a copy", format_args!(""));
+        self.log_storage(index);
+        self.note_destroyed_copy(index, original.fid, original.bytes);
+    }
+
+    fn back_up_or_restore_destination(&mut self, index: usize) {
+        let storage = &mut self.storages[index];
+        let Some(backup) = storage.backup.take() else {
+            storage.backup = Some(storage.contents.clone());
+            return;
+        };
+
+        let replaced = std::mem::replace(&mut storage.contents, backup);
+        storage.staged.clear();
+        storage.last_deleted = Contents::default();
+        self.report.destination_backups += 1;
+        self.log("restore a destination from its backup", format_args!(""));
+        self.log_storage(index);
+
+        self.checker.tampered.extend(self.storages[index].contents.copies.values().map(|copy| copy.fid));
+        for copy in replaced.copies.into_values() {
+            self.note_destroyed_copy(index, copy.fid, copy.bytes);
+        }
+    }
+
+    /// The keys of a bucket hold the records, so only a directory can lose them.
+    fn lose_xattrs(&mut self, index: usize) {
+        if self.storages[index].kind == Kind::Bucket {
+            return;
+        }
+
+        for copy in self.storages[index].contents.copies.values_mut() {
+            copy.record = None;
+            copy.copied_reference = None;
+            self.checker.tampered.insert(copy.fid);
+            self.checker.without_records.insert(copy.fid);
+        }
+        self.report.lost_xattrs += 1;
+        self.log("lose the xattrs", format_args!(""));
+        self.log_storage(index);
+    }
+
+    /// All other changes are synced before their calls return, and `calls.rs` interrupts the calls themselves.
+    fn lose_power(&mut self, index: usize) {
+        let storage = &mut self.storages[index];
+        storage.staged.clear();
+        if storage.kind == Kind::Bucket {
+            return;
+        }
+
+        let Contents { copies, trash } = std::mem::take(&mut storage.last_deleted);
+        self.report.power_losses += copies.len() as u64;
+        storage.contents.copies.extend(copies);
+        storage.contents.trash.extend(trash);
+        self.log("lose power", format_args!(""));
+        self.log_storage(index);
+    }
+
+    fn restart_mdt(&mut self) {
+        self.log("restart the MDT", format_args!(""));
+        for file in self.lustre.files.values_mut() {
+            self.report.forgotten_requests += u64::from(file.request.take().is_some());
+        }
+    }
+
+    fn back_up_or_restore_mdt(&mut self) {
+        if self.mdt_backup.is_none() {
+            self.mdt_backup = Some(self.lustre.clone());
+            self.log("back up the MDT", format_args!(""));
+            return;
+        }
+        // All clients must mount the file system again.
+        if !self.callers.is_empty() {
+            return;
+        }
+        let Some(mut backup) = self.mdt_backup.take() else { return };
+
+        // The OSTs have moved on, so only the files that were released still match their copies.
+        for file in backup.files.values_mut().filter(|file| !file.is_released) {
+            file.data_version += 1;
+        }
+        self.report.mdt_backups += 1;
+        self.log("restore the MDT from its backup", format_args!(""));
+        self.replace_file_system(backup);
+        self.note_restored_mdt();
+    }
+
+    fn reformat(&mut self) {
+        if !self.callers.is_empty() {
+            return;
+        }
+
+        self.report.reformats += 1;
+        self.log("reformat", format_args!(""));
+        let id = self.unique_number();
+        self.mdt_backup = None;
+        self.replace_file_system(Lustre::format(id));
+        self.note_reformat();
+    }
+
+    fn replace_file_system(&mut self, mut new: Lustre) {
+        self.complete_late_calls();
+        self.movers.clear();
+
+        let released = self.lustre.files.iter().filter(|(_, file)| file.is_released);
+        new.lost_files.extend(released.map(|(fid, file)| (*fid, file.bytes.clone())));
+        self.lustre = new;
+        self.restart_mdt();
+    }
+}

@@ -1,0 +1,201 @@
+//! A model of Lustre's files, and the ports to it. It follows `crates/mover/src/lustre_files.rs`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+
+use coordinatool_archive::reference::{References, Replacement, Xattrs};
+use coordinatool_archive::{
+    CopyState, Error, Expected, Fid, FileSystem, FileSystemId, LivingFile, Result, Stamp, Version,
+};
+
+use super::calls::Task;
+use super::world::Site;
+
+const SEQUENCE: u64 = 0x2_0000_0401;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Tool {
+    #[default]
+    Mover,
+    /// A version of the mover that stores stamps instead of references.
+    PreviousMover,
+    LhsmtoolPosix,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Request {
+    pub cookie: u64,
+    pub task: Task,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct LustreFile {
+    /// For a released file, the bytes that a restore must return.
+    pub bytes: Vec<u8>,
+    pub mtime: i64,
+    pub data_version: u64,
+    /// Present if the file has the flag `archived`.
+    pub archived_version: Option<u64>,
+    /// Lustre sets this flag only when the writer closes the file.
+    pub is_dirty: bool,
+    pub is_released: bool,
+    pub is_lost: bool,
+    pub xattrs: BTreeMap<String, Vec<u8>>,
+    pub stamp: Option<Stamp>,
+    pub request: Option<Request>,
+
+    /// The tool whose archive Lustre has accepted last. Lustre does not know this and the following fields.
+    pub archiver: Tool,
+    /// The last write has set the mtime, so no copy of other content has it.
+    pub has_telling_mtime: bool,
+    /// The bytes and mtimes that the file has had.
+    pub history: Vec<(Vec<u8>, i64)>,
+}
+
+impl LustreFile {
+    /// Follows `mdt_hsm_release`.
+    pub fn is_or_can_be_released(&self) -> bool {
+        self.is_released
+            || (self.archived_version == Some(self.data_version) && !self.is_dirty && !self.is_lost)
+    }
+
+    /// Follows `hsm_cdt_request_completed`.
+    pub fn accept_archive(&mut self, data_version: u64, archiver: Tool) {
+        self.archived_version = Some(data_version);
+        self.is_dirty = false;
+        self.is_lost = false;
+        self.archiver = archiver;
+    }
+
+    pub fn size(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    fn copy_state(&self) -> CopyState {
+        match self.archived_version {
+            _ if self.is_released => CopyState::Current,
+            Some(_) if self.is_dirty => CopyState::Outdated,
+            Some(_) => CopyState::Current,
+            None => CopyState::None,
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Lustre {
+    pub id: FileSystemId,
+    pub files: BTreeMap<Fid, LustreFile>,
+    /// The files that were released when they were deleted or lost. An administrator may want them back.
+    pub lost_files: Vec<(Fid, Vec<u8>)>,
+    last_object_id: u32,
+}
+
+impl Lustre {
+    pub fn format(id: u64) -> Self {
+        let id = FileSystemId(id.into());
+        Self { id, files: BTreeMap::new(), lost_files: Vec::new(), last_object_id: 0 }
+    }
+
+    pub fn create(&mut self, file: LustreFile) -> Fid {
+        self.last_object_id += 1;
+        let fid = Fid::new(SEQUENCE, self.last_object_id, 0);
+        self.files.insert(fid, file);
+        fid
+    }
+
+    pub fn delete(&mut self, fid: Fid) {
+        if let Some(file) = self.files.remove(&fid)
+            && file.is_released
+        {
+            self.lost_files.push((fid, file.bytes));
+        }
+    }
+}
+
+/// A mover's descriptor of a file.
+pub struct OpenFile<'a> {
+    pub site: &'a Site,
+    pub fid: Fid,
+}
+
+impl OpenFile<'_> {
+    pub fn call<T>(&self, name: &'static str, effect: impl FnOnce(&mut LustreFile) -> T) -> Result<T> {
+        let result = self.site.call(name, |world| world.lustre.files.get_mut(&self.fid).map(effect));
+        result.ok().flatten().ok_or_else(|| Error::lustre(name, io::Error::from_raw_os_error(libc::EIO)))
+    }
+
+    fn change<T>(
+        &self,
+        name: &'static str,
+        effect: impl FnOnce(&mut LustreFile) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let fid = self.fid;
+        let result = self.site.change(name, move |world| world.lustre.files.get_mut(&fid).map(effect));
+        result.ok().flatten().ok_or_else(|| io::Error::from_raw_os_error(libc::EIO))
+    }
+}
+
+impl Xattrs for OpenFile<'_> {
+    fn names(&self) -> io::Result<Vec<OsString>> {
+        self.call("list the xattrs", |file| file.xattrs.keys().map(OsString::from).collect())
+            .map_err(io::Error::other)
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        self.call("read an xattr", |file| file.xattrs.get(name).cloned()).map_err(io::Error::other)
+    }
+
+    fn create(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        let (name, value) = (name.to_owned(), value.to_vec());
+        self.change("create an xattr", move |file| {
+            if file.xattrs.contains_key(&name) {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
+            file.xattrs.insert(name, value);
+            Ok(())
+        })?
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        let name = name.to_owned();
+        self.change("remove an xattr", move |file| drop(file.xattrs.remove(&name)))
+    }
+}
+
+impl FileSystem for Site {
+    fn ensure_id(&self) -> Result<Option<FileSystemId>> {
+        Ok(Some(self.world().lustre.id))
+    }
+
+    fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>> {
+        let state =
+            self.call("read the flags", |world| world.lustre.files.get(&fid).map(LustreFile::copy_state))?;
+        let Some(copy_state) = state else { return Ok(None) };
+
+        let file = OpenFile { site: self, fid };
+        let (size, mtime, stamp) =
+            file.call("read the attributes", |file| (file.size(), file.mtime, file.stamp))?;
+        let size = if copy_state == CopyState::Current { Some(size) } else { None };
+        let reference = References::read(&file, fid)?.current();
+        Ok(Some(LivingFile { copy_state, expected: Expected { size, mtime: Some(mtime), stamp, reference } }))
+    }
+
+    fn has_request(&self, fid: Fid) -> Result<bool> {
+        self.call("look for a request", |world| {
+            world.lustre.files.get(&fid).is_some_and(|file| file.request.is_some())
+        })
+    }
+
+    fn set_reference(&self, fid: Fid, version: Option<Version>) -> Result<()> {
+        let file = OpenFile { site: self, fid };
+        file.call("remove the stamp", |file| file.stamp = None)?;
+
+        let references = References::read(&file, fid)?;
+        let Some(version) = version else { return references.remove(&file) };
+        match references.replace_or_fail(&file, fid, version)? {
+            Replacement::Done | Replacement::NotPermitted => Ok(()),
+            Replacement::Overtaken => Err(Error::Changed),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Archives by `lhsmtool_posix` and by the mover of 6455f6e7. Each is one step, without faults.
+
+use coordinatool_archive::reference;
+use coordinatool_archive::{Checksum, Fid, Generation, Stamp, Version};
+
+use super::calls::Task;
+use super::lustre::{LustreFile, Tool};
+use super::storage::{Kind, StoredCopy};
+use super::world::World;
+use super::{bucket, directory};
+
+impl World {
+    /// Returns `false` if it is our mover's turn.
+    pub fn archive_with_other_tool(&mut self, fid: Fid) -> bool {
+        // The manual requires that one kind of copytool has stopped before another one starts.
+        // Only its removes may still be on their way.
+        let is_writing = self.callers.iter().any(|caller| caller.task != Task::Remove);
+        let is_full = self.storages.iter().any(|storage| storage.is_full);
+        if is_writing || is_full || !self.late_calls.is_empty() || self.checker.foreign_contents.is_some() {
+            return false;
+        }
+
+        let mut file = self.lustre.files[&fid].clone();
+        let tool = if self.scenario.has_lhsmtool_posix && self.rng.one_in(2) {
+            self.archive_with_lhsmtool_posix(fid, &file);
+            Tool::LhsmtoolPosix
+        } else if self.scenario.has_previous_mover && self.rng.one_in(2) {
+            self.archive_with_previous_mover(fid, &mut file);
+            Tool::PreviousMover
+        } else {
+            return false;
+        };
+
+        self.log("archive", format_args!("{} with {tool:?}", fid.oid));
+        (0..self.storages.len()).for_each(|index| self.log_storage(index));
+        file.accept_archive(file.data_version, tool);
+        self.lustre.files.insert(fid, file);
+        self.checker.archived_by_other_tools.insert(fid);
+        true
+    }
+
+    /// Follows `ct_archive`, which renames a new file over the copy.
+    fn archive_with_lhsmtool_posix(&mut self, fid: Fid, file: &LustreFile) {
+        let mut copy = StoredCopy {
+            fid,
+            bytes: file.bytes.clone(),
+            mtime: file.mtime,
+            record: None,
+            copied_reference: None,
+        };
+        if self.scenario.has_trusted_xattrs {
+            let mut xattrs: Vec<_> = file.xattrs.iter().collect();
+            xattrs.sort_by_key(|(name, _)| (name.len(), *name));
+            let mut references = xattrs.iter().filter_map(|(_, value)| reference::decode(value).ok());
+            copy.copied_reference = references.rfind(|(owner, _)| *owner == fid).map(|(_, version)| version);
+        }
+
+        self.storages[0].contents.copies.insert(directory::path(fid), copy);
+        self.report.posix_archives += 1;
+
+        // While the first destination is unavailable, only the mtime shows that the second one is outdated.
+        if self.storages.len() > 1 && !file.has_telling_mtime {
+            self.checker.tampered.insert(fid);
+        }
+    }
+
+    /// This mover knows no trash. It takes the marked objects of a bucket for ordinary ones.
+    fn archive_with_previous_mover(&mut self, fid: Fid, file: &mut LustreFile) {
+        let mut earlier = Vec::new();
+        for storage in &self.storages {
+            let is_seen = |name: &str| storage.kind == Kind::Bucket || !storage.is_in_trash(name);
+            earlier.extend(
+                storage.copies_of(fid).filter(|(name, _)| is_seen(name)).map(|(_, copy)| copy.record),
+            );
+        }
+
+        let clock = self.nanos + self.clock_lead().as_nanos() as u64;
+        let known = earlier.iter().flatten().map(|record| record.generation);
+        let known = known.chain(file.stamp.map(|stamp| stamp.generation));
+        let generation = Generation(known.map(|known| known.0 + 1).fold(clock, u64::max));
+        let checksum = Checksum::of(&file.bytes);
+        let record = Version { generation, size: file.size(), checksum, mtime: file.mtime };
+
+        for storage in &mut self.storages {
+            let name = match storage.kind {
+                Kind::Directory => directory::path(fid),
+                Kind::Bucket => {
+                    storage.contents.copies.retain(|_, copy| copy.fid != fid);
+                    bucket::key(fid, record)
+                }
+            };
+            storage.contents.copies.insert(name, StoredCopy::new(fid, file.bytes.clone(), record));
+        }
+        if !earlier.is_empty() || file.stamp.is_some() {
+            file.stamp = Some(Stamp { generation, checksum });
+        }
+        self.report.previous_archives += 1;
+
+        // This mover does not read the reference, so only the clocks put its generation above that one.
+        if self.scenario.has_wrong_clocks {
+            self.checker.tampered.insert(fid);
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The choices that hold for a whole seed. Most seeds have only some kinds of faults, so that their effects add up.
+
+use super::storage::Kind;
+use crate::rng::Rng;
+
+/// The calls around which the product has to be most careful. A seed makes one of them freeze often.
+const SLOW_CALLS: [&str; 6] = [
+    "look for a request",
+    "read the flags",
+    "create an xattr",
+    "publish the copy",
+    "put an object",
+    "delete a copy",
+];
+/// Likewise for calls that take effect late.
+const LATE_CALLS: [&str; 4] =
+    ["delete a copy", "delete a copy", "create an xattr", "put a copy into the trash"];
+
+/// What users do to mtimes.
+///
+/// The mtime is the only evidence for a copy without a record, so the last two would deceive a restore in a seed
+/// with such copies. See "Limits" in `docs/hsm/archive-format.md`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mtimes {
+    /// A write sets a new mtime or keeps the old one. A released file can get a new one.
+    OfReleasedFiles,
+    /// Any file can get a new mtime.
+    OfAllFiles,
+    /// Any file can also get the mtime of one of its earlier versions.
+    Reused,
+}
+
+#[derive(Debug, Clone)]
+pub struct Scenario {
+    pub destinations: Vec<Kind>,
+    pub max_files: usize,
+    pub steps: u64,
+    pub grace_seconds: u64,
+    pub mtimes: Mtimes,
+    /// One call in this many freezes.
+    pub freeze_interval: u64,
+    /// One call in this many fails.
+    pub error_interval: u64,
+    pub slow_call: &'static str,
+    pub late_call: &'static str,
+
+    pub has_wrong_clocks: bool,
+    pub has_lhsmtool_posix: bool,
+    pub has_previous_mover: bool,
+    /// The first destination stores `trusted` xattrs, so `lhsmtool_posix` copies the reference.
+    pub has_trusted_xattrs: bool,
+    pub damages_copies: bool,
+    pub loses_xattrs: bool,
+    pub restores_destinations: bool,
+    pub restores_mdt: bool,
+    pub reformats: bool,
+}
+
+impl Scenario {
+    pub fn new(seed: u64) -> Self {
+        let mut rng = Rng::stream(seed, "scenario");
+        let mut destinations = Vec::new();
+        for _ in 0..rng.between(1, 2) {
+            destinations.push(if rng.one_in(2) { Kind::Directory } else { Kind::Bucket });
+        }
+
+        let has_lhsmtool_posix = destinations[0] == Kind::Directory && rng.one_in(4);
+        let loses_xattrs = destinations.contains(&Kind::Directory) && rng.one_in(5);
+        let mtimes = match (loses_xattrs, has_lhsmtool_posix) {
+            (true, _) => Mtimes::OfReleasedFiles,
+            (false, true) => Mtimes::OfAllFiles,
+            (false, false) => Mtimes::Reused,
+        };
+
+        Self {
+            destinations,
+            max_files: rng.between(1, 2) as usize,
+            steps: rng.between(30, 120),
+            grace_seconds: if rng.one_in(3) { 20 } else { 0 },
+            mtimes,
+            freeze_interval: rng.between(8, 60),
+            error_interval: rng.between(15, 150),
+            slow_call: rng.pick(&SLOW_CALLS).copied().unwrap_or_default(),
+            late_call: rng.pick(&LATE_CALLS).copied().unwrap_or_default(),
+            has_wrong_clocks: rng.one_in(3),
+            has_lhsmtool_posix,
+            has_previous_mover: rng.one_in(5),
+            has_trusted_xattrs: rng.one_in(2),
+            damages_copies: rng.one_in(2),
+            loses_xattrs,
+            restores_destinations: rng.one_in(4),
+            restores_mdt: rng.one_in(4),
+            reformats: rng.one_in(8),
+        }
+    }
+
+    /// Returns whether two versions of a file can have the same mtime.
+    pub fn writes_keep_mtimes(&self) -> bool {
+        // An MDT from a backup would give the earlier version the mtime of the later one's copy.
+        self.mtimes == Mtimes::Reused || !self.restores_mdt
+    }
+}

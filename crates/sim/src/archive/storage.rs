@@ -1,0 +1,123 @@
+//! The true content of a destination.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use coordinatool_archive::{Attributes, CopyInfo, Fid, FileSystemId, Version};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Directory,
+    Bucket,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredCopy {
+    pub fid: Fid,
+    pub bytes: Vec<u8>,
+    pub mtime: i64,
+    pub record: Option<Version>,
+    pub copied_reference: Option<Version>,
+}
+
+impl StoredCopy {
+    pub fn new(fid: Fid, bytes: Vec<u8>, record: Version) -> Self {
+        Self { fid, bytes, mtime: record.mtime, record: Some(record), copied_reference: None }
+    }
+}
+
+/// The part of a destination that a backup covers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Contents {
+    /// By path or key, including the copies in the trash.
+    pub copies: BTreeMap<String, StoredCopy>,
+    /// The names that are in the trash. In a bucket, such an entry can outlive its copy.
+    pub trash: BTreeMap<String, (Fid, SystemTime)>,
+}
+
+#[derive(Debug)]
+pub struct Storage {
+    pub kind: Kind,
+    pub contents: Contents,
+    pub owner: Option<FileSystemId>,
+    pub backup: Option<Contents>,
+    /// Lasts until a copy is deleted.
+    pub is_full: bool,
+    /// The staged copies of a directory, each with the number of its attempt.
+    pub staged: Vec<(Fid, u64)>,
+    /// A directory does not sync deletions, so a power loss can undo the last one.
+    pub last_deleted: Contents,
+}
+
+impl Storage {
+    pub fn new(kind: Kind) -> Self {
+        Self {
+            kind,
+            contents: Contents::default(),
+            owner: None,
+            backup: None,
+            is_full: false,
+            staged: Vec::new(),
+            last_deleted: Contents::default(),
+        }
+    }
+
+    pub fn copies_of(&self, fid: Fid) -> impl Iterator<Item = (&String, &StoredCopy)> {
+        self.contents.copies.iter().filter(move |(_, copy)| copy.fid == fid)
+    }
+
+    /// Returns the copies of a file that are outside the trash, the oldest first.
+    pub fn visible_copies(&self, fid: Fid) -> impl Iterator<Item = (&String, &StoredCopy)> {
+        self.copies_of(fid).filter(|(name, _)| !self.is_in_trash(name))
+    }
+
+    pub fn newest_visible_copy(&self, fid: Fid) -> Option<&StoredCopy> {
+        self.visible_copies(fid).last().map(|(_, copy)| copy)
+    }
+
+    pub fn is_in_trash(&self, name: &str) -> bool {
+        self.contents.trash.contains_key(name)
+    }
+
+    pub fn add_to_trash(&mut self, name: String, fid: Fid, time: SystemTime) {
+        // Both kinds of destination record whole seconds.
+        let seconds = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+        self.contents.trash.insert(name, (fid, SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)));
+    }
+
+    pub fn describe(&self, name: &str) -> Option<CopyInfo> {
+        let copy = self.contents.copies.get(name)?;
+        Some(CopyInfo {
+            fid: copy.fid,
+            location: name.to_owned(),
+            attributes: Attributes {
+                size: copy.bytes.len() as u64,
+                mtime: copy.mtime,
+                ..Attributes::default()
+            },
+            version: copy.record,
+            retimed: false,
+            copied_reference: copy.copied_reference,
+        })
+    }
+
+    pub fn delete(&mut self, name: &str) {
+        let copy = self.contents.copies.remove_entry(name);
+        let entry = self.contents.trash.remove_entry(name);
+        self.is_full &= copy.is_none();
+        self.last_deleted =
+            Contents { copies: copy.into_iter().collect(), trash: entry.into_iter().collect() };
+    }
+}
+
+impl fmt::Display for Contents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (name, copy) in &self.copies {
+            let place = if self.trash.contains_key(name) { ", in the trash" } else { "" };
+            let record = if copy.record.is_some() { "" } else { ", no record" };
+            write!(f, " {name} ({}, mtime {}{record}{place})", copy.bytes.escape_ascii(), copy.mtime)?;
+        }
+        Ok(())
+    }
+}
