@@ -13,7 +13,7 @@ use crate::client::{Client, Retry};
 use crate::failure::{Attempt, Failure};
 use crate::keys::Key;
 use crate::metadata::{self, Form};
-use crate::parts::{self, CHUNK_BYTES};
+use crate::parts::{self, CHUNK_BYTES, MIN_PART_BYTES};
 use crate::session::Session;
 use crate::sparse::{Packing, SUMMARY_BYTES, Summary};
 
@@ -51,8 +51,8 @@ impl<'a> Download<'a> {
 
     pub fn read_object(self, client: &Client, key: &str) -> Result<Checksum> {
         // Most objects are plain, and need no request for a header.
-        let error = match self.read_parts(client, key) {
-            Err(error @ (Error::Damaged(_) | Error::Other { errno: libc::EFBIG, .. })) => error,
+        let error = match self.read_plain(client, key) {
+            Err(error @ Error::Damaged(_)) => error,
             result => return result,
         };
         let packing = read_packing(client, key, Retry::Transfer(self.control))?;
@@ -67,6 +67,20 @@ impl<'a> Download<'a> {
         Self::with_packing(packing, self.target, self.control).read_parts(client, key)
     }
 
+    fn read_plain(&self, client: &Client, key: &str) -> Result<Checksum> {
+        // The response for the first range has the length. The other ranges may be beyond the object's end.
+        let size = self.packing.file_size();
+        if size > MIN_PART_BYTES {
+            let object = client.call(Retry::Transfer(self.control), "look up", key, async |session| {
+                session.head(&client.settings.path(key)).await
+            })?;
+            if object.meta.size != size {
+                return Err(wrong_length(client, key, size));
+            }
+        }
+        self.read_parts(client, key)
+    }
+
     fn read_parts(&self, client: &Client, key: &str) -> Result<Checksum> {
         let ranges = parts::of_file(self.packing.object_length())?;
         parts::in_parallel(&ranges, self.control, |_, range| self.read_range(client, key, range))?;
@@ -79,10 +93,7 @@ impl<'a> Download<'a> {
         client.call(Retry::Transfer(self.control), "read", key, async |session| {
             let response = get_range(client, session, key, remaining.clone()).await?;
             let Some(response) = response.filter(|response| response.meta.size == expected_length) else {
-                let location = client.settings.location(key);
-                let message =
-                    format!("the copy {location} is damaged: its length is not {expected_length} bytes");
-                return Err(Error::Damaged(message).into());
+                return Err(wrong_length(client, key, expected_length).into());
             };
 
             let mut body = response.into_stream();
@@ -119,6 +130,11 @@ impl<'a> Download<'a> {
         }
         self.control.advance(chunk.len() as u64)
     }
+}
+
+fn wrong_length(client: &Client, key: &str, expected: u64) -> Error {
+    let location = client.settings.location(key);
+    Error::Damaged(format!("the copy {location} is damaged: its length is not {expected} bytes"))
 }
 
 /// Returns the size of the file if the object of `length` bytes is packed.

@@ -10,7 +10,7 @@ use coordinatool_archive::{Control, Error, Result};
 /// Limits of S3: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>.
 const MAX_PARTS: u64 = 10_000;
 const MAX_PART_BYTES: u64 = 5 << 30;
-const MIN_PART_BYTES: u64 = 16 << 20;
+pub const MIN_PART_BYTES: u64 = 16 << 20;
 const MAX_STREAMS: usize = 8;
 /// Parts are streamed in chunks of this size, so memory does not depend on the size of a part.
 pub const CHUNK_BYTES: usize = 512 << 10;

@@ -46,7 +46,11 @@ pub fn holes_take_no_space_and_survive_a_rebind(site: &Site) {
         assert!(site.server.get(&site.copies()[0]).unwrap().len() < data_bytes + (8 << 20));
 
         site.archive.rebind(FID, new, &control()).unwrap();
+        site.proxy.take_requests();
         restore_sparse(site, new, SIZE, &pieces).unwrap();
+        // One for a small object, two for the header, and one for the data.
+        assert!(site.count_requests("GET /archive/fs/0x") <= 4);
+
         site.archive.remove(new).unwrap();
         site.empty_trash();
         site.assert_empty();
