@@ -41,6 +41,13 @@ pub struct Intended {
     pub receipt: Option<Receipt>,
 }
 
+/// Where the data of an upload comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Parts {
+    Sent,
+    CopiedInServer,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Open,
@@ -55,16 +62,27 @@ pub struct Upload<'a> {
     control: &'a Control,
     key: Key,
     id: String,
+    /// Whether each part has a SHA-256, which the completion must repeat.
+    uses_sha256: bool,
     recorded_at: Mutex<Option<Instant>>,
     state: State,
 }
 
 impl<'a> Upload<'a> {
-    pub fn begin(client: &'a Client, key: Key, headers: &Headers, control: &'a Control) -> Result<Self> {
+    pub fn begin(
+        client: &'a Client,
+        key: Key,
+        headers: &Headers,
+        parts: Parts,
+        control: &'a Control,
+    ) -> Result<Self> {
         let name = key.to_string();
         let mut request =
             S3Request::to_object(&client.settings, Method::POST, &name, "?uploads=").creating(headers);
-        if client.settings.needs_sha256_receipts() {
+
+        // MinIO rejects a copied part in an upload with checksums.
+        let uses_sha256 = parts == Parts::Sent && client.settings.needs_sha256_receipts();
+        if uses_sha256 {
             request = request.header("x-amz-checksum-algorithm", "SHA256");
         }
 
@@ -72,7 +90,7 @@ impl<'a> Upload<'a> {
             let document = request.fetch(session, Bytes::new()).await?;
             xml::element(&document, "UploadId").ok_or_else(|| Failure::unexpected_document(&document))
         })?;
-        Ok(Self { client, control, key, id, recorded_at: Mutex::default(), state: State::Open })
+        Ok(Self { client, control, key, id, uses_sha256, recorded_at: Mutex::default(), state: State::Open })
     }
 
     /// Streams a part. Each attempt calls `chunks` for the data.
@@ -196,7 +214,7 @@ impl<'a> Upload<'a> {
             document +=
                 &format!("<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag>", xml::escape(&part.etag));
             if let Some(sha256) = &part.sha256
-                && self.client.settings.needs_sha256_receipts()
+                && self.uses_sha256
             {
                 document += &format!("<ChecksumSHA256>{}</ChecksumSHA256>", xml::escape(sha256));
             }

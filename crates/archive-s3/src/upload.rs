@@ -14,7 +14,7 @@ use crate::download::{self, Download};
 use crate::evidence::{Digester, Digests, Receipt};
 use crate::keys::Key;
 use crate::metadata::{self, Encoded};
-use crate::multipart::{Intended, Upload};
+use crate::multipart::{Intended, Parts, Upload};
 use crate::parts::{self, CHUNK_BYTES};
 use crate::sparse::{MIN_SAVED_BYTES, Packing};
 
@@ -56,7 +56,7 @@ fn store_in_parts(client: &Client, new: &NewCopy<'_>, source: &Source<'_>, contr
     let (digests, checksums): (Vec<_>, Vec<_>) = hashed.into_iter().unzip();
 
     let (key, encoded) = describe(client, new, source, hasher.finish());
-    let upload = Upload::begin(client, key, &encoded.headers, control)?;
+    let upload = Upload::begin(client, key, &encoded.headers, Parts::Sent, control)?;
     let parts = parts::in_parallel(&ranges, control, |index, part| {
         let chunks = || reread(source, part.clone(), checksums[index], control);
         upload.send_part(index, part.end - part.start, &digests[index], chunks)
@@ -95,7 +95,7 @@ pub fn duplicate(client: &Client, source: Key, key: Key, control: &Control) -> R
     }
 
     let ranges = parts::of_file(length)?;
-    let upload = Upload::begin(client, key, &encoded.headers, control)?;
+    let upload = Upload::begin(client, key, &encoded.headers, Parts::CopiedInServer, control)?;
     let parts = parts::in_parallel(&ranges, control, |index, part| upload.copy_part(index, source, part))?;
 
     // If the parts are not known to be right, the source may be damaged, and then no retry can succeed.
