@@ -43,7 +43,7 @@ const FULL_RUNS: [FullRun; 6] = [
     FullRun {
         simulator: "archive",
         fixed_seeds: 20_000,
-        fingerprint: "0xc8b95d3a701792d5",
+        fingerprint: "0x2a2f507954e77e82",
         new_seeds: 80_000,
     },
 ];

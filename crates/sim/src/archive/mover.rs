@@ -158,7 +158,7 @@ impl World {
     }
 
     /// Chooses how far the clock of a host is ahead.
-    pub fn clock_lead(&mut self) -> Duration {
+    fn clock_lead(&mut self) -> Duration {
         if self.scenario.has_wrong_clocks && self.rng.one_in(3) {
             Duration::from_secs(self.rng.below(MAX_CLOCK_LEAD.as_secs()))
         } else {

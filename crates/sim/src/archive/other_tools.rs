@@ -74,10 +74,9 @@ impl World {
             );
         }
 
-        let clock = self.nanos + self.clock_lead().as_nanos() as u64;
         let known = earlier.iter().flatten().map(|record| record.generation);
         let known = known.chain(file.stamp.map(|stamp| stamp.generation));
-        let generation = Generation(known.map(|known| known.0 + 1).fold(clock, u64::max));
+        let generation = Generation(known.map(|known| known.0 + 1).fold(self.nanos, u64::max));
         let checksum = Checksum::of(&file.bytes);
         let record = Version { generation, size: file.size(), checksum, mtime: file.mtime };
 
@@ -95,10 +94,5 @@ impl World {
             file.stamp = Some(Stamp { generation, checksum });
         }
         self.report.previous_archives += 1;
-
-        // This mover does not read the reference, so only the clocks put its generation above that one.
-        if self.scenario.has_wrong_clocks {
-            self.checker.tampered.insert(fid);
-        }
     }
 }

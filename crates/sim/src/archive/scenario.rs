@@ -72,7 +72,7 @@ impl Scenario {
             (false, false) => Mtimes::Reused,
         };
 
-        Self {
+        let scenario = Self {
             destinations,
             max_files: rng.between(1, 2) as usize,
             steps: rng.between(30, 120),
@@ -91,7 +91,10 @@ impl Scenario {
             restores_destinations: rng.one_in(4),
             restores_mdt: rng.one_in(4),
             reformats: rng.one_in(8),
-        }
+        };
+
+        // Only the clocks order the previous mover's copies against a reference. The manual requires that they agree.
+        Self { has_wrong_clocks: scenario.has_wrong_clocks && !scenario.has_previous_mover, ..scenario }
     }
 
     /// Returns whether two versions of a file can have the same mtime.

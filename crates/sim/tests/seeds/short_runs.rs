@@ -16,7 +16,7 @@ const JOBS_FINGERPRINT: u64 = 0xfce889ffae5c6341;
 
 const POLICY_FINGERPRINT: u64 = 0xb24e9b46c5037e54;
 
-const ARCHIVE_FINGERPRINT: u64 = 0x34bd79e771403e36;
+const ARCHIVE_FINGERPRINT: u64 = 0xd9006df20412289b;
 
 /// Runs seeds 1 to `count`, which must all pass and together reach each common check. Returns their report.
 fn short_run<R: Counters>(simulator: &Simulator<R>, count: u64, fingerprint: u64) -> R {
