@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, Details, Entry, FileType, Hsm};
 use coordinatool_policy_core::layout::{Layout, Mirror, Ost, OstIndex};
-use coordinatool_policy_core::ports::{FileSystem, Lookup, Result};
+use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
 use coordinatool_policy_core::time::Timestamp;
 use harness::Random;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
@@ -147,6 +147,10 @@ impl FileSystem for Synthetic {
 
     fn inspect(&self, _: &[Fid], _: &[String]) -> Vec<Result<Lookup<Details>>> {
         unreachable!("no rule acts")
+    }
+
+    fn locate(&self, _: &[Fid]) -> Vec<Result<Directory>> {
+        unreachable!("no file is deleted")
     }
 
     fn entry_at(&self, _: &[u8]) -> Result<Option<Entry>> {

@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, FileType};
 use coordinatool_policy_core::layout::Ost;
-use coordinatool_policy_core::ports::{FileSystem, Lookup, Result};
+use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
 use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_lustre::walk;
 use rustix::fs::{AtFlags, statat};
@@ -104,6 +104,10 @@ impl FileSystem for PosixTree {
 
     fn inspect(&self, _: &[Fid], _: &[String]) -> Vec<Result<Lookup<Details>>> {
         unreachable!("no rule acts")
+    }
+
+    fn locate(&self, _: &[Fid]) -> Vec<Result<Directory>> {
+        unreachable!("no file is deleted")
     }
 
     fn entry_at(&self, _: &[u8]) -> Result<Option<Entry>> {

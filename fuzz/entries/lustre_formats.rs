@@ -1,5 +1,6 @@
 //! The binary structures that the policy engine reads from Lustre. The examples are captures from Lustre 2.17.57.
 
+use coordinatool_policy_lustre::formats::acl::Acl;
 use coordinatool_policy_lustre::formats::changelog::split_record;
 use coordinatool_policy_lustre::formats::file_info::FileInfo;
 use coordinatool_policy_lustre::formats::{layout, statfs, xattrs};
@@ -8,9 +9,10 @@ use coordinatool_policy_lustre::formats::{layout, statfs, xattrs};
 pub fn changelog(mut data: &[u8]) {
     while let Some((record, rest)) = split_record(data) {
         let length = data.len() - rest.len();
-        assert_eq!(split_record(&data[..length]), Some((record, &[][..])));
+        assert_eq!(split_record(&data[..length]), Some((record.clone(), &[][..])));
         assert_eq!(split_record(&data[..length - 1]), None);
         assert!(record.changes.iter().flatten().all(|change| !change.fid().is_zero()));
+        assert!(record.lost_names.iter().all(|lost| !lost.fid.is_zero() && !lost.link.name.is_empty()));
         data = rest;
     }
 }
@@ -24,7 +26,10 @@ pub fn layout(data: &[u8]) {
 
 pub fn xattrs(data: &[u8]) {
     xattrs::hsm(data);
-    xattrs::mode_limit(data);
+    if let Some(acl) = Acl::parse(data) {
+        acl.mode_limit();
+        assert_eq!(Acl::parse(&acl.closed()).unwrap().mode(), acl.mode() & 0o700);
+    }
     xattrs::project(data);
     assert!(xattrs::links(data).iter().flatten().all(|link| !link.name.is_empty()));
 }

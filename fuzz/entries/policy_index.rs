@@ -3,8 +3,9 @@
 use std::fmt::Debug;
 
 use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::Row;
-use coordinatool_policy_index::encoding::{Stored, decode_changes, encode_changes};
+use coordinatool_policy_index::encoding::{Stored, decode_changes, decode_former_name, encode_changes};
 use coordinatool_policy_index::journal::format::{Reader, decode_record};
 use coordinatool_policy_index::postgresql::Url;
 
@@ -14,6 +15,8 @@ pub fn values(data: &[u8]) {
     if let Ok(changes) = decode_changes(data) {
         assert_eq!(encode_changes(&changes), data);
     }
+    round_trip::<Deleted>(data);
+    let _ = decode_former_name([&Fid::default().encode(), &[0; 16], data]);
     // Within a journal, the checksums would reject almost every mutated record.
     let _ = decode_record(data);
 }

@@ -30,8 +30,12 @@ pub fn condition(data: &[u8]) {
 /// A rejected file has an error, and every message is printable and refers to a line of the file.
 pub fn file(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
+    let settings = config::parse_without_rules(&text);
     let problems = match config::parse(&text, &NoAccounts) {
-        Ok(parsed) => parsed.warnings,
+        Ok(parsed) => {
+            assert_eq!(settings.unwrap().mount, parsed.config.mount);
+            parsed.warnings
+        }
         Err(errors) => {
             assert!(!errors.is_empty());
             errors

@@ -37,7 +37,7 @@ const FULL_RUNS: [FullRun; 6] = [
     FullRun {
         simulator: "policy",
         fixed_seeds: 10_000,
-        fingerprint: "0xb3533da56498b50e",
+        fingerprint: "0x2dc58adb1dcca71c",
         new_seeds: 20_000,
     },
     FullRun {

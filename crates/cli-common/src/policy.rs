@@ -63,7 +63,8 @@ pub enum PolicyCommand {
 
     /// Check a policy file, and report each problem with its line
     ///
-    /// The command needs neither Lustre nor the engine. The exit code is 64 if the file is invalid.
+    /// The command also checks the mount, the paths and pools that the policy protects, and on an MDS the parameters
+    /// of its MDTs. With FILE, it works without Lustre. The exit code is 64 if it finds an error.
     Check(PolicyFileOptions),
 
     /// Show the files and bytes that each rule would take

@@ -222,8 +222,29 @@ pub unsafe extern "C" fn lgetxattr(
             fetch_xattr(&root, protocol::OP_GET_XATTR, &body, directory.as_raw_fd(), value, size)
         };
     }
+    let call = if is_directory_by_fid(file) { libc::SYS_getxattr } else { libc::SYS_lgetxattr };
     // SAFETY: the caller's arguments are forwarded unchanged.
-    unsafe { libc::syscall(libc::SYS_lgetxattr, path, name, value, size) as isize }
+    unsafe { libc::syscall(call, path, name, value, size) as isize }
+}
+
+/// Replaces libc's `llistxattr`, so that it also works for a directory in `.lustre/fid`.
+///
+/// # Safety
+/// The requirements of llistxattr(2) apply.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn llistxattr(path: *const c_char, list: *mut c_char, size: usize) -> isize {
+    // SAFETY: the caller guarantees that `path` is a valid C string.
+    let file = unsafe { CStr::from_ptr(path) }.to_bytes();
+    let call = if is_directory_by_fid(file) { libc::SYS_listxattr } else { libc::SYS_llistxattr };
+    // SAFETY: the caller's arguments are forwarded unchanged.
+    unsafe { libc::syscall(call, path, list, size) as isize }
+}
+
+/// In the backing directory, the entry of a directory in `.lustre/fid` is a symbolic link.
+fn is_directory_by_fid(path: &[u8]) -> bool {
+    let path = std::path::Path::new(OsStr::from_bytes(path));
+    let parent = path.parent().and_then(|parent| parent.canonicalize().ok());
+    parent.is_some_and(|parent| parent.ends_with(".lustre/fid")) && path.is_dir()
 }
 
 /// Returns the directory of a path, and the path's last component.

@@ -16,8 +16,17 @@ pub fn info<T>(directory: BorrowedFd<'_>, name: &CStr, parse: impl FnOnce(&[u8])
 
 /// Returns an extended attribute, or `None` if the entry does not have it. The value can come from the client's cache.
 pub fn xattr(directory: BorrowedFd<'_>, name: &CStr, attribute: &CStr) -> io::Result<Option<Vec<u8>>> {
-    // Linux has `getxattrat` only since 6.13.
+    sys::get_attribute_by_path(&path(directory, name)?, attribute)
+}
+
+/// Returns the names of the entry's extended attributes, each with a final NUL.
+pub fn xattr_names(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<Vec<u8>> {
+    sys::list_attributes_by_path(&path(directory, name)?)
+}
+
+/// Linux has `getxattrat` and `listxattrat` only since 6.13.
+fn path(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<CString> {
     let mut path = format!("/proc/self/fd/{}/", directory.as_raw_fd()).into_bytes();
     path.extend_from_slice(name.to_bytes());
-    sys::get_attribute_by_path(&CString::new(path)?, attribute)
+    Ok(CString::new(path)?)
 }

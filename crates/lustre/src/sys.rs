@@ -124,11 +124,23 @@ pub(super) fn get_attribute(file: BorrowedFd<'_>, name: &CStr) -> io::Result<Opt
 
 /// Like [`get_attribute`], without opening the file or following a symbolic link.
 pub(super) fn get_attribute_by_path(path: &CStr, name: &CStr) -> io::Result<Option<Vec<u8>>> {
-    const USUAL_BYTES: usize = 512;
     // SAFETY: both strings are NUL-terminated, and the pointer and length are those of `value`.
-    let read = |value: &mut [u8]| unsafe {
+    read_growing(|value| unsafe {
         libc::lgetxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), value.len())
-    };
+    })
+}
+
+/// Returns the names of the attributes, each with a final NUL. Does not follow a symbolic link.
+pub(super) fn list_attributes_by_path(path: &CStr) -> io::Result<Vec<u8>> {
+    // SAFETY: `path` is NUL-terminated, and the pointer and length are those of `names`.
+    let names = read_growing(|names| unsafe {
+        libc::llistxattr(path.as_ptr(), names.as_mut_ptr().cast(), names.len())
+    })?;
+    Ok(names.unwrap_or_default())
+}
+
+fn read_growing(read: impl Fn(&mut [u8]) -> isize + Copy) -> io::Result<Option<Vec<u8>>> {
+    const USUAL_BYTES: usize = 512;
     // The kernel allocates and clears a buffer of the same size for each call.
     match read_attribute(&mut [0; USUAL_BYTES], read) {
         Err(error) if error.raw_os_error() == Some(libc::ERANGE) => {

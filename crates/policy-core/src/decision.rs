@@ -5,7 +5,7 @@ use std::time::Duration;
 use lustreapi_sys::abi::{HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED};
 
 use crate::condition::{FileView, Truth};
-use crate::deleted::{CopyState, Deleted};
+use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use crate::file::{Attributes, Details, Entry, FileType, HsmState};
 use crate::paths::{self, Paths};
 use crate::policy::{Action, Policy, Rule};
@@ -54,6 +54,8 @@ pub enum Reason {
     Deleted,
     #[error("the file has moved to another MDT, and still needs its copy")]
     Migrated,
+    #[error("no changelog record shows that the file was deleted, and it may have moved to another MDT")]
+    PossiblyMigrated,
     #[error("the file is being undeleted")]
     Undeleting,
     #[error("the file matches `exclude`")]
@@ -108,15 +110,22 @@ impl Decider<'_> {
     pub fn deleted(&self, file: &Deleted, settled: Uptime) -> Verdict {
         let Action::Remove { grace } = self.rule.action else { return Verdict::No(Reason::Deleted) };
         match file.copy {
-            CopyState::Absent => return Verdict::No(Reason::LacksCopy),
+            CopyState::Absent | CopyState::Undeleted(_) | CopyState::OtherName(_) => {
+                return Verdict::No(Reason::LacksCopy);
+            }
             CopyState::Migrated(_) => return Verdict::No(Reason::Migrated),
             CopyState::Undeleting(_) => return Verdict::No(Reason::Undeleting),
             CopyState::Kept | CopyState::Removing => {}
         }
-        let path = file.path.as_deref().filter(|_| !file.attributes.has_several_names());
+
+        let verdict = match file.evidence {
+            Evidence::Pending => Verdict::Unknown,
+            Evidence::Missing if self.policy.migrate_hsm_allowed => Verdict::No(Reason::PossiblyMigrated),
+            _ => self.selects(&FileView::proven(file)),
+        };
         // The extra second makes up for the rounding of both uptimes.
         let remaining = file.uptime.plus(grace).plus(Duration::from_secs(1)).since(settled);
-        self.delayed(self.selects(&FileView::at(path, &file.attributes, None)), self.now.plus(remaining))
+        self.delayed(verdict, self.now.plus(remaining))
     }
 
     /// Applies only the conditions of the policy, and ignores the file's HSM state and the waiting times.
@@ -198,7 +207,7 @@ impl<'a> FileView<'a> {
     /// The index stores one name per file, so the name of a file with hard links counts as unknown.
     pub fn indexed(entry: &'a Entry) -> Self {
         let name = (!entry.attributes.has_several_names()).then_some(entry.name.as_slice());
-        Self { attributes: &entry.attributes, name, path: None, xattrs: None }
+        Self { attributes: &entry.attributes, accuracy: Accuracy::Current, name, path: None, xattrs: None }
     }
 
     pub fn at(
@@ -206,7 +215,23 @@ impl<'a> FileView<'a> {
         attributes: &'a Attributes,
         xattrs: Option<&'a [crate::file::Xattr]>,
     ) -> Self {
-        Self { attributes, name: path.map(|path| paths::split(path).1), path, xattrs }
+        let name = path.map(|path| paths::split(path).1);
+        Self { attributes, accuracy: Accuracy::Current, name, path, xattrs }
+    }
+
+    /// Shows a deleted file under its recorded path, even if that is not proven.
+    pub fn deleted(file: &'a Deleted) -> Self {
+        Self { accuracy: file.accuracy, ..Self::at(file.path.as_deref(), &file.attributes, None) }
+    }
+
+    /// Shows a deleted file as the rules see it. Its path counts only if it is proven, and was the only one.
+    pub fn proven(file: &'a Deleted) -> Self {
+        let recorded = Self::deleted(file);
+        if file.evidence == Evidence::Complete && !file.attributes.has_several_names() {
+            recorded
+        } else {
+            Self { name: None, path: None, ..recorded }
+        }
     }
 }
 

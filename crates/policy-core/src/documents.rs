@@ -10,7 +10,7 @@ use crate::file::{Amount, ScanNumber};
 use crate::layout::OstIndex;
 use crate::policy::{Policy, Rule};
 use crate::ports::{Error, Index, Position, Result, Transaction};
-use crate::time::{Timestamp, Uptime};
+use crate::time::{RecordTime, Timestamp, Uptime};
 
 /// Returns the default for a document that has never been stored.
 pub fn load<T: DeserializeOwned + Default>(index: &dyn Index, key: &str) -> Result<T> {
@@ -40,6 +40,12 @@ pub struct Cursor {
     pub position: Option<Position>,
     /// All records from before this time have been read.
     pub drained: Uptime,
+    /// A value of `drained` after which the reader found the log intact. A purge can look like the end of the log.
+    pub confirmed: Uptime,
+    /// A time just after the latest record that has been read.
+    pub read_until: RecordTime,
+    /// No record from this time up to `position` is missing. `None` if no record has followed the last gap.
+    pub complete_since: Option<RecordTime>,
     /// Counts the events after which records may be missing. The first record is one, because the user may have
     /// been registered only just before it.
     pub gaps: u64,
@@ -47,6 +53,8 @@ pub struct Cursor {
     pub last_gap: Option<Gap>,
     /// The MDT does not accept the user, or has recorded nothing since its log was purged.
     pub user_lost: bool,
+    /// The times of fresh records are more than five minutes behind the engine's clock.
+    pub is_engine_clock_ahead: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +68,10 @@ pub struct Gap {
 impl Cursor {
     pub fn key(mdt: MdtIndex) -> String {
         format!("changelog/{}", mdt.0)
+    }
+
+    pub fn is_complete_since(&self, time: RecordTime) -> bool {
+        self.complete_since.is_some_and(|since| since <= time)
     }
 }
 
@@ -88,6 +100,14 @@ pub struct IndexerState {
     pub updated: Timestamp,
     /// All changelog records from before this time have been applied to the index.
     pub settled: Uptime,
+    /// All files that were deleted before this time have their final paths.
+    pub located: Uptime,
+    /// The former names that were lost before this time have been deleted from the index.
+    pub names_kept_since: RecordTime,
+    /// The next value of `names_kept_since`, and the uptime at which a reader had reached that time.
+    pub next_names_cutoff: Option<(RecordTime, Uptime)>,
+    /// When a deleted file last had to wait because a directory above it was unreadable.
+    pub last_unreadable_directory: Option<Uptime>,
     pub running_scan: Option<Scan>,
     pub completed_scan: Option<Scan>,
     /// The number of files that were read again because they had changed.
@@ -203,6 +223,8 @@ pub enum Blocked {
     IndexIncomplete,
     #[error("the system clock has jumped; check it, then run the rule or wait for an hour")]
     ClockJump,
+    #[error("the clock of this host is more than five minutes ahead of that of an MDS; synchronize them")]
+    ClockAhead,
     #[error("the archive is paused or unavailable")]
     ArchivePaused,
     #[error("the HSM daemon is locked or has no mover")]

@@ -132,7 +132,21 @@ pub struct Attributes {
     pub layout: Option<Layout>,
     /// The target of a symbolic link. Empty for other types.
     pub link_target: Vec<u8>,
+    pub saved_xattrs: SavedXattrs,
 }
+
+/// The ACLs and the other extended attributes that undelete restores.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SavedXattrs {
+    pub values: Vec<Xattr>,
+    /// The file has further attributes, which are too large for the index. ACLs are never left out.
+    pub is_incomplete: bool,
+}
+
+/// The xattr that holds the ACL of a file or directory.
+pub const ACCESS_ACL: &str = "system.posix_acl_access";
+/// The xattr that holds the ACL that a directory passes on to new entries.
+pub const DEFAULT_ACL: &str = "system.posix_acl_default";
 
 impl Attributes {
     /// A restore counts as an access. Otherwise files that were restored for a job would be released again
@@ -146,9 +160,22 @@ impl Attributes {
         self.file_type == FileType::File && self.size > 0 && !self.hsm.has_current_copy()
     }
 
+    /// Removes all access of users other than the owner.
+    pub fn make_private(&mut self) {
+        self.permissions &= 0o700;
+        self.saved_xattrs.values.retain(|(name, _)| name != ACCESS_ACL && name != DEFAULT_ACL);
+    }
+
     pub fn has_several_names(&self) -> bool {
         self.file_type != FileType::Directory && self.links > 1
     }
+}
+
+/// One name of a file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Link {
+    pub parent: Fid,
+    pub name: Vec<u8>,
 }
 
 /// A file or directory with one of its names.

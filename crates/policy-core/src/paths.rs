@@ -7,7 +7,7 @@ use crate::file::Entry;
 use crate::ports::{Index, Result};
 
 /// Twice the depth that fits in `PATH_MAX`. Rows that were read at different times can form a cycle.
-const MAX_DEPTH: usize = 4096;
+pub(crate) const MAX_DEPTH: usize = 4096;
 const MAX_CACHE_BYTES: usize = 16 << 20;
 /// The approximate size of a cache entry without its path.
 const CACHE_ENTRY_BYTES: usize = 96;

@@ -11,6 +11,8 @@ pub struct Policy {
     /// No rule acts on these files or on their copies.
     pub exclude: Condition,
     pub rules: Vec<Rule>,
+    /// The MDTs let archived files move between them. A FID can then vanish although its file still needs the copy.
+    pub migrate_hsm_allowed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -11,11 +11,12 @@ use coordinatool_base::time::Mono;
 
 use crate::Step;
 use crate::documents::{self, Cursor, Gap, IndexerState, MdtIndex};
-use crate::ports::{Changelog, Clearing, Clock, Index, Queue, Record, Result, Transaction};
+use crate::mdt_clock::MdtClock;
+use crate::ports::{Changelog, Clearing, Clock, FormerName, Index, Queue, Record, Result, Transaction};
 use crate::time::{Timestamp, Uptime};
 
 /// Clearing also resets the idle time after which an MDT deregisters a user (`mdd_changelog_clear_cb`).
-const CLEAR_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const CLEAR_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub struct Reader {
@@ -27,12 +28,21 @@ pub struct Reader {
     /// The index of the last record when this reader first reached the end of the log.
     first_end: Option<u64>,
     next_clear: Mono,
+    mdt_clock: MdtClock,
 }
 
 impl Reader {
     pub fn new(mdt: MdtIndex, user: String, index: &dyn Index) -> Result<Self> {
         let cursor = documents::load(index, &Cursor::key(mdt))?;
-        Ok(Self { mdt, user, cursor, opened_at: None, first_end: None, next_clear: Mono::default() })
+        Ok(Self {
+            mdt,
+            user,
+            cursor,
+            opened_at: None,
+            first_end: None,
+            next_clear: Mono::default(),
+            mdt_clock: MdtClock::default(),
+        })
     }
 
     pub fn step(
@@ -44,7 +54,11 @@ impl Reader {
         let now = clock.now();
         let stored = self.cursor.clone();
         let mut transaction = Transaction::default();
+        if self.opened_at.is_none() {
+            self.mdt_clock.start_pass(now.mono);
+        }
         let step = self.read(changelog, index, now.into(), &mut transaction)?;
+        self.cursor.is_engine_clock_ahead = self.mdt_clock.is_engine_ahead(now);
         if self.cursor != stored {
             self.commit(index, transaction)?;
         }
@@ -79,7 +93,8 @@ impl Reader {
         let records = changelog.read()?;
         match (expected_first, records.as_slice()) {
             (Some(expected), [first, rest @ ..]) if first.position == expected => {
-                self.accept(rest, now, transaction)
+                self.cursor.confirmed = self.cursor.drained;
+                self.accept(rest, now, transaction);
             }
             (Some(expected), _) => {
                 self.record_gap(
@@ -95,6 +110,10 @@ impl Reader {
             }
             (None, []) => {
                 self.cursor.drained = self.opened_at.take().unwrap_or_default();
+                if self.cursor.position.is_none() {
+                    self.cursor.confirmed = self.cursor.drained;
+                }
+                self.mdt_clock.reach_end();
                 self.first_end.get_or_insert(self.last_index());
                 return Ok(Step::Idle);
             }
@@ -118,7 +137,21 @@ impl Reader {
                     );
                 }
             }
+
+            // After a gap, the log can repeat older records. The missing ones are later than those already read.
+            self.cursor.complete_since.get_or_insert(record.position.time.max(self.cursor.read_until));
+            self.cursor.read_until = self.cursor.read_until.max(record.position.time.next());
+
+            for lost in &record.lost_names {
+                let former = FormerName { lost: lost.clone(), mdt: self.mdt, until: record.position };
+                transaction.add_former_names.push(former);
+            }
         }
+
+        if let Some(last) = records.last() {
+            self.mdt_clock.note_record(last.position.time.into());
+        }
+
         let mut changes: Vec<_> = records.iter().flat_map(|record| record.changes).flatten().collect();
         changes.sort_unstable_by_key(|change| (change.fid(), *change));
         changes.dedup();
@@ -148,6 +181,8 @@ impl Reader {
     fn record_gap(&mut self, time: Timestamp, cause: String) {
         tracing::warn!(mdt = self.mdt.0, "changelog records may be missing: {cause}");
         self.cursor.gaps += 1;
+        self.cursor.complete_since = None;
+        self.mdt_clock.forget_position();
         self.cursor.last_gap = Some(Gap { time, number: self.cursor.gaps, cause });
     }
 

@@ -1,9 +1,12 @@
-//! The two kinds of time that the index stores.
+//! The kinds of time that the index stores.
 
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
 use serde::{Deserialize, Serialize};
+
+/// A larger difference between two clocks is a fault of one of them.
+pub(crate) const MAX_CLOCK_STEP: Duration = Duration::from_secs(300);
 
 /// Seconds since the Unix epoch. Lustre keeps file times in whole seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,6 +27,32 @@ impl Timestamp {
 impl From<Now> for Timestamp {
     fn from(now: Now) -> Self {
         Self(now.wall.seconds())
+    }
+}
+
+/// The time of a changelog record by the clock of its MDT: the seconds shifted left by 30 bits, plus the nanoseconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RecordTime(pub u64);
+
+impl RecordTime {
+    const FRACTION_BITS: u32 = 30;
+
+    /// Returns the earliest time that is later than this one.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+}
+
+impl From<RecordTime> for Timestamp {
+    fn from(time: RecordTime) -> Self {
+        Self((time.0 >> RecordTime::FRACTION_BITS).cast_signed())
+    }
+}
+
+impl From<Timestamp> for RecordTime {
+    fn from(time: Timestamp) -> Self {
+        Self(time.0.max(0).cast_unsigned().saturating_mul(1 << Self::FRACTION_BITS))
     }
 }
 

@@ -3,12 +3,17 @@
 //! A file with data is built under a hidden name, and gets its real name only when its copy is bound to it.
 //! Repeating an interrupted undelete completes it.
 
-use crate::deleted::{CopyState, Deleted};
-use crate::file::{Attributes, FileType, Hsm, HsmState};
+use lustreapi_sys::abi::HS_DIRTY;
+
+use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
+use crate::file::{Attributes, Entry, FileType, Hsm, Row};
 use crate::ports::{Archives, Creation, FileSystem, Index, Lookup, Rebuilder, Result, StoredCopy};
 use crate::{Fid, paths};
 
 const HIDDEN_PREFIX: &str = ".coordinatool-undelete.";
+/// How often the file of a hard link may have got a new FID, by an undelete or a move to another MDT.
+const MAX_SUCCESSORS: usize = 64;
+const ROOT_UID: u32 = 0;
 
 pub fn is_hidden_name(name: &[u8]) -> bool {
     name.starts_with(HIDDEN_PREFIX.as_bytes())
@@ -19,15 +24,74 @@ pub enum Undeleted {
     Current,
     /// The file had changed since it was archived.
     OlderVersion,
+    /// The file comes back empty, as it was last read. It may have received data after that.
+    Empty,
     Refused(Refusal),
 }
 
 impl Undeleted {
     /// Returns the result of recreating a file from a copy of this size.
-    pub fn from_copy(file: &Attributes, copy_size: u64) -> Self {
-        let is_older = file.hsm.state() == HsmState::Dirty || copy_size != file.size;
-        if is_older { Self::OlderVersion } else { Self::Current }
+    pub fn from_copy(file: &Deleted, copy_size: u64) -> Self {
+        // A copy that Lustre did not know of may be left over from any earlier version. A file that was never read
+        // may have been dirty.
+        let is_doubtful = file.copy == CopyState::Absent || file.accuracy == Accuracy::NeverRead;
+        let has_changed = file.attributes.hsm.has(HS_DIRTY) || copy_size != file.attributes.size;
+        if is_doubtful || has_changed { Self::OlderVersion } else { Self::Current }
     }
+
+    /// Returns the result for a file that has no copy.
+    pub fn without_copy(file: &Deleted) -> Self {
+        let attributes = &file.attributes;
+        if attributes.file_type != FileType::File {
+            Self::Current
+        } else if attributes.size > 0 || file.accuracy == Accuracy::NeverRead {
+            Self::Refused(Refusal::NoCopy)
+        } else if attributes.hsm.has(HS_DIRTY)
+            || matches!(file.evidence, Evidence::Pending | Evidence::Missing)
+        {
+            Self::Empty
+        } else {
+            Self::Current
+        }
+    }
+}
+
+/// Returns the attributes for the new file. Where the last ones are unknown, it gets less access rather than more.
+pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
+    let mut attributes = file.attributes.clone();
+    match file.accuracy {
+        Accuracy::Current => {}
+        Accuracy::AccessChanged => attributes.make_private(),
+        Accuracy::OwnerChanged | Accuracy::NeverRead => {
+            attributes.make_private();
+            attributes.uid = ROOT_UID;
+        }
+    }
+    if file.accuracy == Accuracy::NeverRead {
+        attributes.permissions = if attributes.file_type == FileType::Directory { 0o700 } else { 0o600 };
+        attributes.atime = file.time;
+        attributes.mtime = file.time;
+    }
+
+    if let Some(copy) = copy {
+        attributes.size = copy.size;
+        attributes.mtime = copy.mtime;
+        attributes.hsm = Hsm { archive: copy.archive, ..attributes.hsm };
+        if file.accuracy == Accuracy::NeverRead {
+            attributes.uid = copy.uid;
+            attributes.gid = copy.gid;
+        }
+    }
+    attributes
+}
+
+/// The file that a deleted hard link belongs to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LinkedFile {
+    Living(Fid),
+    Deleted(Box<Deleted>),
+    /// The file is deleted and has no record, for example because its copy has been removed.
+    Lost,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +106,13 @@ pub enum Refusal {
     Removing,
     #[error("the file was not deleted, but moved to another MDT")]
     Migrated,
+    #[error(
+        "no changelog record shows that the file was deleted, and `migrate_hsm_allowed` is set; it may have moved \
+         to another MDT and still need its copy"
+    )]
+    PossiblyMigrated,
+    #[error("the file has already been undeleted")]
+    AlreadyUndeleted,
     #[error("the file still exists, or a process has it open")]
     StillExists,
     #[error("devices, FIFOs and sockets are not recreated")]
@@ -56,6 +127,8 @@ pub struct Undeleter<'a> {
     pub file_system: &'a dyn FileSystem,
     pub rebuilder: &'a dyn Rebuilder,
     pub archives: &'a dyn Archives,
+    /// See [`crate::policy::Policy::migrate_hsm_allowed`].
+    pub migrate_hsm_allowed: bool,
 }
 
 impl Undeleter<'_> {
@@ -66,9 +139,54 @@ impl Undeleter<'_> {
             _ if is_hidden_name(paths::split(path).1) => Ok(Undeleted::Refused(Refusal::ReservedName)),
             CopyState::Removing => Ok(Undeleted::Refused(Refusal::Removing)),
             CopyState::Migrated(_) => Ok(Undeleted::Refused(Refusal::Migrated)),
+            CopyState::Undeleted(_) => Ok(Undeleted::Refused(Refusal::AlreadyUndeleted)),
+            CopyState::OtherName(fid) => self.restore_link(file, fid, path),
             CopyState::Undeleting(new) => self.resume(file, new, path),
             CopyState::Absent | CopyState::Kept => self.start(file, path),
         }
+    }
+
+    /// Follows a file through its undeletes and its moves to other MDTs.
+    pub fn linked_file(&self, mut fid: Fid) -> Result<LinkedFile> {
+        for _ in 0..MAX_SUCCESSORS {
+            if let Some(Lookup::Found(_)) = self.file_system.look_up(&[fid]).pop().transpose()? {
+                return Ok(LinkedFile::Living(fid));
+            }
+            let Some(record) = self.index.deleted_file(fid)? else { break };
+            match record.copy {
+                CopyState::Undeleted(next) | CopyState::OtherName(next) | CopyState::Migrated(next) => {
+                    fid = next
+                }
+                _ => return Ok(LinkedFile::Deleted(Box::new(record))),
+            }
+        }
+        Ok(LinkedFile::Lost)
+    }
+
+    fn restore_link(&self, name: &Deleted, fid: Fid, path: &[u8]) -> Result<Undeleted> {
+        let (holder, result) = match self.linked_file(fid)? {
+            LinkedFile::Lost => return Ok(Undeleted::Refused(Refusal::NoCopy)),
+            LinkedFile::Living(holder) => match self.rebuilder.link(holder, path)? {
+                Creation::NameInUse => return Ok(Undeleted::Refused(Refusal::NameInUse)),
+                Creation::Created => (holder, Undeleted::Current),
+            },
+            // The file comes back under this name. Its own record then stands only for the name that it had last.
+            LinkedFile::Deleted(file) => {
+                let result = self.undelete(&file, path)?;
+                if matches!(result, Undeleted::Refused(_)) {
+                    return Ok(result);
+                }
+                let Some(state @ CopyState::Undeleted(new)) =
+                    self.index.deleted_file(file.fid)?.map(|file| file.copy)
+                else {
+                    return Ok(result);
+                };
+                self.index.swap_copy_state(file.fid, state, Some(CopyState::OtherName(new)))?;
+                (new, result)
+            }
+        };
+        self.index.swap_copy_state(name.fid, name.copy, Some(CopyState::Undeleted(holder)))?;
+        Ok(result)
     }
 
     fn start(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
@@ -86,9 +204,12 @@ impl Undeleter<'_> {
         // The index may have missed the file's last archive, so the archives are searched in any case.
         let copy = match self.archives.find(file.fid, file.attributes.hsm.archive)? {
             Some(copy) => copy,
-            None if file.attributes.size == 0 => return self.create(file, path),
-            None => return Ok(Undeleted::Refused(Refusal::NoCopy)),
+            None => return self.create(file, path),
         };
+        if self.migrate_hsm_allowed && matches!(file.evidence, Evidence::Pending | Evidence::Missing) {
+            return Ok(Undeleted::Refused(Refusal::PossiblyMigrated));
+        }
+
         let mut hidden = paths::split(path).0.to_vec();
         paths::push(&mut hidden, format!("{HIDDEN_PREFIX}{}", file.fid.file_name()).as_bytes());
         let new = self.rebuilder.create_placeholder(&hidden)?;
@@ -146,11 +267,25 @@ impl Undeleter<'_> {
     }
 
     fn create(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
-        if self.rebuilder.create(path, &file.attributes)? == Creation::NameInUse {
+        let result = Undeleted::without_copy(file);
+        if matches!(result, Undeleted::Refused(_)) {
+            return Ok(result);
+        }
+        if self.rebuilder.create(path, &safe_attributes(file, None))? == Creation::NameInUse {
             return Ok(Undeleted::Refused(Refusal::NameInUse));
         }
-        self.index.swap_copy_state(file.fid, file.copy, None)?;
-        Ok(Undeleted::Current)
+        self.finish_creation(file, path)
+    }
+
+    /// Records that a file without a copy has been created at `path`.
+    pub fn finish_creation(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
+        let Some(entry) = self.file_system.entry_at(path)? else {
+            return Ok(Undeleted::Refused(Refusal::Changed));
+        };
+        let new = entry.fid;
+        add_to_index(entry, self.index)?;
+        self.index.swap_copy_state(file.fid, file.copy, Some(CopyState::Undeleted(new)))?;
+        Ok(Undeleted::without_copy(file))
     }
 
     fn publish(
@@ -169,13 +304,22 @@ impl Undeleter<'_> {
     }
 
     fn import(&self, file: &Deleted, copy: StoredCopy, new: Fid) -> Result<()> {
-        let hsm = Hsm { archive: copy.archive, ..file.attributes.hsm };
-        let attributes = Attributes { size: copy.size, mtime: copy.mtime, hsm, ..file.attributes.clone() };
-        self.rebuilder.import(new, &attributes)
+        self.rebuilder.import(new, &safe_attributes(file, Some(copy)))
     }
 
     fn finish(&self, file: &Deleted, copy: StoredCopy, new: Fid) -> Result<Undeleted> {
-        self.index.swap_copy_state(file.fid, CopyState::Undeleting(new), None)?;
-        Ok(Undeleted::from_copy(&file.attributes, copy.size))
+        // If the new file is already deleted, the record stays, and the next undelete takes the copy back.
+        let Some(Lookup::Found(entry)) = self.file_system.look_up(&[new]).pop().transpose()? else {
+            return Ok(Undeleted::Refused(Refusal::Changed));
+        };
+        add_to_index(entry, self.index)?;
+        self.index.swap_copy_state(file.fid, CopyState::Undeleting(new), Some(CopyState::Undeleted(new)))?;
+        Ok(Undeleted::from_copy(file, copy.size))
     }
+}
+
+/// Gives a recreated file its row at once. It can then be undeleted again, even if it is deleted before the indexer
+/// has read it.
+pub fn add_to_index(entry: Entry, index: &dyn Index) -> Result<()> {
+    index.add_undeleted(&Row { entry, ..Row::default() })
 }

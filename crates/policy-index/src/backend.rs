@@ -16,6 +16,8 @@ pub enum Error {
     Foreign,
     #[error("its format version {0} is not supported; upgrade coordinatool-policy")]
     Version(i64),
+    #[error("it has an older format; restart coordinatool-policy to upgrade it")]
+    NotUpgraded,
     #[error("only the active engine may do that")]
     NotActive,
     #[error("another connection holds the engine's lock")]

@@ -6,7 +6,9 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::config::IndexLocation;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::Row;
-use coordinatool_policy_core::ports::{self, Batch, Deferral, Index, Queue, QueueSize, Transaction};
+use coordinatool_policy_core::ports::{
+    self, Batch, Deferral, FormerName, Index, Queue, QueueSize, Transaction,
+};
 use parking_lot::FairMutex;
 
 use crate::backend::{Backend, Connection, Error, Result};
@@ -38,7 +40,7 @@ impl Database {
         let backend = backend_at(location)?;
         let activation = backend.connect_as_engine().and_then(|mut writer| {
             writer.begin()?;
-            schema::create_if_missing(&mut *writer)?;
+            schema::create_or_upgrade(&mut *writer)?;
             let epoch = Epoch::start(&mut *writer)?;
             writer.script("COMMIT")?;
             Ok((writer, epoch))
@@ -82,8 +84,9 @@ impl Shared {
         let mut slot = self.writer.lock();
         let mut writer = slot.take().map_or_else(|| self.connect_writer(), Ok)?;
         let result = writer.begin().and_then(|()| {
-            if let Some(epoch) = self.epoch {
-                epoch.check(&mut *writer)?;
+            match self.epoch {
+                Some(epoch) => epoch.check(&mut *writer)?,
+                None => schema::check_upgraded(&mut *writer)?,
             }
             let value = write(&mut *writer)?;
             writer.script("COMMIT")?;
@@ -167,6 +170,14 @@ impl Index for Database {
 
     fn swap_copy_state(&self, fid: Fid, expected: CopyState, new: Option<CopyState>) -> ports::Result<bool> {
         self.write(|connection| write::swap_copy_state(connection, fid, expected, new))
+    }
+
+    fn add_undeleted(&self, row: &Row) -> ports::Result<()> {
+        self.write(|connection| write::add_undeleted(connection, row))
+    }
+
+    fn former_names(&self, fids: &[Fid]) -> ports::Result<Vec<FormerName>> {
+        self.read(|connection| read::former_names(connection, fids))
     }
 
     fn peek(&self, queue: Queue, min_changes: usize) -> ports::Result<Vec<Batch>> {

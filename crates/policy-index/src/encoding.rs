@@ -2,13 +2,16 @@
 //!
 //! Numbers are LEB128, and signed ones are zigzag-encoded first. Lists and strings start with their length, and
 //! optional values with 0 or 1. The fields of a structure follow each other without padding.
+//!
+//! Version 2 appends fields to rows and to the records of deleted files. A value that ends before them is of version 1.
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Row};
+use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
+use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Link, Row, SavedXattrs, Xattr};
 use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
-use coordinatool_policy_core::ports::{Change, Deferral};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_core::ports::{Change, Deferral, FormerName, LostName, NameLoss, Position};
+use coordinatool_policy_core::time::{RecordTime, Timestamp};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a stored value is damaged")]
@@ -115,22 +118,28 @@ stored_as_number!(usize, |length| length as u64, |number| number.try_into().ok()
 stored_as_number!(i64, |signed| ((signed << 1) ^ (signed >> 63)) as u64, |number| {
     Some((number >> 1) as i64 ^ -((number & 1) as i64))
 });
-stored_as_number!(
-    FileType,
-    |file_type| match file_type {
-        FileType::File => 0,
-        FileType::Directory => 1,
-        FileType::Symlink => 2,
-        FileType::Special => 3,
-    },
-    |number| match number {
-        0 => Some(FileType::File),
-        1 => Some(FileType::Directory),
-        2 => Some(FileType::Symlink),
-        3 => Some(FileType::Special),
-        _ => None,
-    }
-);
+
+/// Stores an enum as the number of its variant.
+macro_rules! stored_as_variant {
+    ($type:ident: $($number:literal => $variant:ident),+) => {
+        stored_as_number!(
+            $type,
+            |value| match value {
+                $($type::$variant => $number,)+
+            },
+            |number| match number {
+                $($number => Some($type::$variant),)+
+                _ => None,
+            }
+        );
+    };
+}
+
+stored_as_variant!(FileType: 0 => File, 1 => Directory, 2 => Symlink, 3 => Special);
+stored_as_variant!(Evidence: 0 => Pending, 1 => Missing, 2 => Deletion, 3 => Complete);
+stored_as_variant!(Accuracy: 0 => Current, 1 => AccessChanged, 2 => OwnerChanged, 3 => NeverRead);
+stored_as_variant!(NameLoss: 0 => Renamed, 1 => Unlinked, 2 => LastLinkRemoved, 3 => DirectoryRemoved, 4 => Migrated,
+    5 => Predecessor);
 
 /// Stores the listed fields of a structure, in this order.
 macro_rules! stored_fields {
@@ -158,10 +167,74 @@ stored_fields!(Mirror: id, stale, nosync, pools, osts);
 stored_fields!(Layout: mirrors);
 stored_fields!(Attributes: file_type, permissions, uid, gid, project, links, size, atime, mtime, ctime, restored,
     hsm.flags, hsm.archive, layout, link_target);
-// The other fields of these three have columns of their own.
-stored_fields!(Row: entry.name, entry.attributes, scan.0, lacks_copy_since);
-stored_fields!(Deleted: parent, attributes, time, uptime.0);
+stored_fields!(Xattr: 0, 1);
+stored_fields!(SavedXattrs: values, is_incomplete);
+stored_fields!(Position: index, time.0);
+// The other fields of the following types have columns of their own.
 stored_fields!(Deferral: until, attempts, reason);
+stored_fields!(FormerName: lost.link.parent, lost.link.name, lost.cause, mdt.0);
+
+impl Stored for Row {
+    #[inline]
+    fn write(&self, output: &mut Vec<u8>) {
+        self.entry.name.write(output);
+        self.entry.attributes.write(output);
+        self.scan.0.write(output);
+        self.lacks_copy_since.write(output);
+
+        // Most files have no xattrs, and their rows end here.
+        let xattrs = &self.entry.attributes.saved_xattrs;
+        if *xattrs != SavedXattrs::default() {
+            xattrs.write(output);
+        }
+    }
+
+    #[inline]
+    fn read(&mut self, input: &mut &[u8]) -> Result {
+        self.entry.name.read(input)?;
+        self.entry.attributes.read(input)?;
+        self.scan.0.read(input)?;
+        self.lacks_copy_since.read(input)?;
+
+        let xattrs = &mut self.entry.attributes.saved_xattrs;
+        if input.is_empty() {
+            *xattrs = SavedXattrs::default();
+            return Ok(());
+        }
+        xattrs.read(input)?;
+        if *xattrs == SavedXattrs::default() { Err(Damaged) } else { Ok(()) }
+    }
+}
+
+impl Stored for Deleted {
+    fn write(&self, output: &mut Vec<u8>) {
+        self.parent.write(output);
+        self.attributes.write(output);
+        self.time.write(output);
+        self.uptime.0.write(output);
+
+        self.attributes.saved_xattrs.write(output);
+        self.logged.write(output);
+        self.evidence.write(output);
+        self.accuracy.write(output);
+    }
+
+    fn read(&mut self, input: &mut &[u8]) -> Result {
+        *self = Self { fid: self.fid, path: self.path.take(), copy: self.copy, ..Self::default() };
+        self.parent.read(input)?;
+        self.attributes.read(input)?;
+        self.time.read(input)?;
+        self.uptime.0.read(input)?;
+        if input.is_empty() {
+            return Ok(());
+        }
+
+        self.attributes.saved_xattrs.read(input)?;
+        self.logged.read(input)?;
+        self.evidence.read(input)?;
+        self.accuracy.read(input)
+    }
+}
 
 impl Stored for Vec<u8> {
     #[inline]
@@ -267,6 +340,8 @@ impl Stored for CopyState {
             Self::Removing => write_variant(2, &[], output),
             Self::Undeleting(new) => write_variant(3, &[new], output),
             Self::Migrated(new) => write_variant(4, &[new], output),
+            Self::Undeleted(new) => write_variant(5, &[new], output),
+            Self::OtherName(file) => write_variant(6, &[file], output),
         }
     }
 
@@ -277,6 +352,8 @@ impl Stored for CopyState {
             2 => Self::Removing,
             3 => Self::Undeleting(next(input)?),
             4 => Self::Migrated(next(input)?),
+            5 => Self::Undeleted(next(input)?),
+            6 => Self::OtherName(next(input)?),
             _ => return Err(Damaged),
         };
         Ok(())
@@ -293,6 +370,10 @@ pub fn encode_changes(changes: &[Change]) -> Vec<u8> {
             Change::LastLinkRemoved { fid, had_copy: true } => write_variant(3, &[fid], &mut output),
             Change::Migrated { old, new } => write_variant(4, &[old, new], &mut output),
             Change::Dirtied(fid) => write_variant(5, &[fid], &mut output),
+            Change::Written(fid) => write_variant(6, &[fid], &mut output),
+            Change::AccessChanged(fid) => write_variant(7, &[fid], &mut output),
+            Change::OwnerChanged(fid) => write_variant(8, &[fid], &mut output),
+            Change::Unlinked(fid) => write_variant(9, &[fid], &mut output),
         }
     }
     output
@@ -309,6 +390,10 @@ pub fn decode_changes(mut input: &[u8]) -> Result<Vec<Change>> {
             3 => Change::LastLinkRemoved { fid, had_copy: true },
             4 => Change::Migrated { old: fid, new: next(&mut input)? },
             5 => Change::Dirtied(fid),
+            6 => Change::Written(fid),
+            7 => Change::AccessChanged(fid),
+            8 => Change::OwnerChanged(fid),
+            9 => Change::Unlinked(fid),
             _ => return Err(Damaged),
         });
     }
@@ -327,17 +412,32 @@ pub(crate) fn encode_deleted(file: &Deleted) -> [Vec<u8>; 4] {
 
 pub(crate) fn decode_deleted(columns: &[impl AsRef<[u8]>]) -> Result<Deleted> {
     let [fid, path, state, data] = columns else { return Err(Damaged) };
-    let mut file = Deleted {
-        fid: Fid::default(),
-        parent: Fid::default(),
-        path: path.as_ref().strip_prefix(b"/").map(<[u8]>::to_vec),
-        attributes: Attributes::default(),
-        time: Timestamp::default(),
-        uptime: Default::default(),
-        copy: CopyState::Absent,
-    };
+    let path = path.as_ref().strip_prefix(b"/").map(<[u8]>::to_vec);
+    let mut file = Deleted { path, ..Deleted::default() };
     file.fid.decode(fid.as_ref())?;
     file.copy.decode(state.as_ref())?;
     file.decode(data.as_ref())?;
     Ok(file)
+}
+
+/// Returns the column `until` of a former name. It sorts by time.
+pub(crate) fn position_column(position: Position) -> Vec<u8> {
+    [position.time.0.to_be_bytes(), position.index.to_be_bytes()].concat()
+}
+
+/// Returns the columns `fid`, `until` and `data`.
+pub fn encode_former_name(name: &FormerName) -> [Vec<u8>; 3] {
+    [name.lost.fid.encode(), position_column(name.until), name.encode()]
+}
+
+pub fn decode_former_name([fid, until, data]: [&[u8]; 3]) -> Result<FormerName> {
+    let (&[time, index], []) = until.as_chunks() else { return Err(Damaged) };
+    let mut name = FormerName {
+        lost: LostName { fid: Fid::default(), link: Link::default(), cause: NameLoss::Renamed },
+        mdt: MdtIndex(0),
+        until: Position { index: u64::from_be_bytes(index), time: RecordTime(u64::from_be_bytes(time)) },
+    };
+    name.lost.fid.decode(fid)?;
+    name.decode(data)?;
+    Ok(name)
 }

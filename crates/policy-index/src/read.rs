@@ -6,7 +6,7 @@
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::Row;
-use coordinatool_policy_core::ports::{Batch, BatchId, Deferral, QueueSize};
+use coordinatool_policy_core::ports::{Batch, BatchId, Deferral, FormerName, QueueSize};
 use coordinatool_policy_core::time::Timestamp;
 
 use crate::backend::Value::{self, Bytes, Integer, Text};
@@ -82,6 +82,21 @@ pub fn deleted_below(
         }
     }
     Ok(Vec::new())
+}
+
+pub fn former_names(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<FormerName>> {
+    let sql = Dialects {
+        sqlite: "SELECT fid, until, data FROM former_names WHERE fid = $1",
+        postgresql: "SELECT fid, until, data FROM former_names WHERE fid = ANY($1)",
+    };
+    let keys: Vec<_> = fids.iter().map(Stored::encode).collect();
+
+    let mut names = Vec::new();
+    connection.bulk(sql, &keys, &mut |columns| {
+        names.push(encoding::decode_former_name([columns.bytes(0)?, columns.bytes(1)?, columns.bytes(2)?])?);
+        Ok(())
+    })?;
+    Ok(names)
 }
 
 pub fn peek(connection: &mut dyn Connection, queue: QueueNumber, min_changes: usize) -> Result<Vec<Batch>> {

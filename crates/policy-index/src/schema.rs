@@ -4,8 +4,9 @@ use coordinatool_policy_core::ports::Queue;
 
 use crate::backend::{Connection, Dialects, Error, Result, Value};
 
-const VERSION: i64 = 1;
+const VERSION: i64 = 2;
 
+/// The tables of version 1.
 const CREATE: Dialects = Dialects {
     sqlite: "
         CREATE TABLE policy_index (version INTEGER NOT NULL, epoch INTEGER NOT NULL);
@@ -36,6 +37,15 @@ const CREATE: Dialects = Dialects {
         CREATE TABLE documents (name text PRIMARY KEY, body text NOT NULL);",
 };
 
+const UPGRADE_TO_2: Dialects = Dialects {
+    sqlite: "
+        CREATE TABLE former_names (fid BLOB, until BLOB, data BLOB NOT NULL, PRIMARY KEY (fid, until)) WITHOUT ROWID;
+        UPDATE policy_index SET version = 2;",
+    postgresql: "
+        CREATE TABLE former_names (fid bytea, until bytea, data bytea NOT NULL, PRIMARY KEY (fid, until));
+        UPDATE policy_index SET version = 2;",
+};
+
 const LIST_TABLES: Dialects = Dialects {
     sqlite: "SELECT name FROM sqlite_schema WHERE type = 'table'",
     postgresql: "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema()",
@@ -57,10 +67,12 @@ impl From<Queue> for QueueNumber {
             Queue::Directories => 2,
             Queue::FailedChanges => 3,
             Queue::FailedDirectories => 4,
+            Queue::Unlinked => 5,
         })
     }
 }
 
+/// Fails unless this program can read the index.
 pub fn check(connection: &mut dyn Connection) -> Result {
     let mut tables = Vec::new();
     connection.query(connection.choose(LIST_TABLES), &[], &mut |columns| {
@@ -70,22 +82,35 @@ pub fn check(connection: &mut dyn Connection) -> Result {
     if !tables.iter().any(|table| table == "policy_index") {
         return Err(if tables.is_empty() { Error::Missing } else { Error::Foreign });
     }
-    match connection.integer("SELECT version FROM policy_index", &[])? {
-        VERSION => Ok(()),
+    match version(connection)? {
+        1..=VERSION => Ok(()),
         other => Err(Error::Version(other)),
     }
 }
 
+/// Fails while an older engine uses the index, because it could not read what a command writes.
+pub fn check_upgraded(connection: &mut dyn Connection) -> Result {
+    if version(connection)? < VERSION { Err(Error::NotUpgraded) } else { Ok(()) }
+}
+
+fn version(connection: &mut dyn Connection) -> Result<i64> {
+    connection.integer("SELECT version FROM policy_index", &[])
+}
+
 /// Must run in a transaction.
-pub fn create_if_missing(connection: &mut dyn Connection) -> Result {
+pub fn create_or_upgrade(connection: &mut dyn Connection) -> Result {
     match check(connection) {
         Err(Error::Missing) => {
             connection.script(connection.choose(CREATE))?;
-            connection.execute("INSERT INTO policy_index VALUES ($1, 0)", &[Value::Integer(VERSION)])?;
-            Ok(())
+            connection.execute("INSERT INTO policy_index VALUES (1, 0)", &[])?;
         }
-        result => result,
+        result => result?,
     }
+
+    if version(connection)? == 1 {
+        connection.script(connection.choose(UPGRADE_TO_2))?;
+    }
+    Ok(())
 }
 
 /// Identifies one activation of an engine. It is random, because a counter would repeat after a failover to a

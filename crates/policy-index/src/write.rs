@@ -2,7 +2,8 @@
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::ports::{Change, Queue, Transaction};
+use coordinatool_policy_core::file::Row;
+use coordinatool_policy_core::ports::{Change, Position, Queue, Transaction};
 
 use crate::backend::Value::{Bytes, Integer, Text};
 use crate::backend::{Connection, Dialects, Result};
@@ -12,6 +13,7 @@ use crate::schema::QueueNumber;
 pub fn apply(connection: &mut dyn Connection, transaction: &Transaction) -> Result {
     change_rows(connection, transaction)?;
     change_deleted(connection, transaction)?;
+    change_former_names(connection, transaction)?;
     for batch in &transaction.pop {
         connection.execute("DELETE FROM batches WHERE id = $1", &[Integer(batch.0)])?;
     }
@@ -49,6 +51,11 @@ pub fn swap_copy_state(
     Ok(changed > 0)
 }
 
+pub fn add_undeleted(connection: &mut dyn Connection, row: &Row) -> Result {
+    connection.put_rows(&[[row.entry.fid.encode(), row.entry.parent.encode(), row.encode()]])?;
+    push(connection, Queue::Changes.into(), &[Change::Touched(row.entry.fid)])
+}
+
 /// Replaces or deletes records with those from the journal, without queueing them for the journal again.
 pub fn recover_deleted(connection: &mut dyn Connection, records: &[(Fid, Option<Deleted>)]) -> Result {
     let sql = Dialects {
@@ -74,14 +81,26 @@ fn change_rows(connection: &mut dyn Connection, transaction: &Transaction) -> Re
 
 fn change_deleted(connection: &mut dyn Connection, transaction: &Transaction) -> Result {
     add_deleted(connection, transaction.add_deleted.iter())?;
+
+    let sql = Dialects {
+        sqlite: "UPDATE deleted SET path = $1, data = $2 WHERE fid = $3",
+        postgresql: "UPDATE deleted SET path = changed.path, data = changed.data
+            FROM unnest($1::bytea[], $2::bytea[], $3::bytea[]) AS changed (path, data, fid)
+            WHERE deleted.fid = changed.fid",
+    };
+    let updated = last_per_key(&transaction.update_deleted, |file| file.fid).into_iter();
+    let columns = updated.map(encoding::encode_deleted).map(|[fid, path, _state, data]| [path, data, fid]);
+    execute_all(connection, sql, columns)?;
+
     let sql = Dialects {
         sqlite: "DELETE FROM deleted WHERE fid = $1 AND state = $2",
         postgresql: "DELETE FROM deleted WHERE fid = ANY($1) AND state = ANY($2)",
     };
     let expired = transaction.expire_deleted.iter().copied();
     execute_all(connection, sql, expired.clone().map(|fid| [fid.encode(), CopyState::Absent.encode()]))?;
-    let added = transaction.add_deleted.iter().map(|file| file.fid);
-    let changes: Vec<_> = added.chain(expired).map(Change::Touched).collect();
+
+    let written = transaction.add_deleted.iter().chain(&transaction.update_deleted).map(|file| file.fid);
+    let changes: Vec<_> = written.chain(expired).map(Change::Touched).collect();
     changes
         .chunks(Queue::Changes.batch_len())
         .try_for_each(|batch| push(connection, QueueNumber::JOURNAL, batch))
@@ -95,6 +114,21 @@ fn add_deleted<'a>(connection: &mut dyn Connection, files: impl Iterator<Item = 
             ON CONFLICT DO NOTHING",
     };
     execute_all(connection, sql, files.map(encoding::encode_deleted))
+}
+
+fn change_former_names(connection: &mut dyn Connection, transaction: &Transaction) -> Result {
+    let sql = Dialects {
+        sqlite: "INSERT OR IGNORE INTO former_names VALUES ($1, $2, $3)",
+        postgresql: "INSERT INTO former_names SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bytea[])
+            ON CONFLICT DO NOTHING",
+    };
+    execute_all(connection, sql, transaction.add_former_names.iter().map(encoding::encode_former_name))?;
+
+    if let Some(time) = transaction.forget_names_before {
+        let first_kept = encoding::position_column(Position { index: 0, time });
+        connection.execute("DELETE FROM former_names WHERE until < $1", &[Bytes(&first_kept)])?;
+    }
+    Ok(())
 }
 
 fn change_deferrals(connection: &mut dyn Connection, transaction: &Transaction) -> Result {

@@ -13,8 +13,8 @@ use crate::client::{Lustre, Place};
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::file_info::FileInfo;
 use crate::formats::xattrs;
+use crate::saved_xattrs;
 
-const ACL_XATTR: &CStr = c"system.posix_acl_access";
 pub(crate) const PROJECT_XATTR: &CStr = c"trusted.projid";
 
 impl Lustre {
@@ -28,10 +28,11 @@ impl Lustre {
         }
         if info.attributes.file_type == FileType::Symlink {
             info.attributes.link_target = place.link_target()?;
-        } else if let Some(acl) = place.xattr(ACL_XATTR).none_on(Errno::OPNOTSUPP)?.flatten() {
-            // Undelete restores the mode, but not the ACL. The lookup has fetched the ACL, so this costs no request.
-            info.attributes.permissions &=
-                xattrs::mode_limit(&acl).ok_or_else(|| unknown_format("the ACL"))?;
+        } else {
+            info.attributes.saved_xattrs = saved_xattrs::read(place)?;
+        }
+        if let Some(acl) = saved_xattrs::access_acl(&info.attributes)? {
+            info.attributes.permissions &= acl.mode_limit();
         }
         if self.has_project_xattr {
             info.attributes.project = place.xattr(PROJECT_XATTR)?.as_deref().and_then(xattrs::project);

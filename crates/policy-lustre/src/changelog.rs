@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::num::NonZeroU64;
+use std::time::{Duration, Instant};
 
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Changelog, Clearing, Error, Record, Result};
@@ -22,11 +23,25 @@ pub struct ChangelogDevice {
     path: String,
     /// Present from `open` until the end of the log.
     reader: Option<File>,
+    /// Present from `open` until the first read.
+    opened: Option<Instant>,
+    search_time: Duration,
+}
+
+impl ChangelogDevice {
+    fn new(path: String) -> Self {
+        Self { path, reader: None, opened: None, search_time: Duration::ZERO }
+    }
+
+    /// Returns how long the first records took to arrive after the last `open`.
+    pub fn search_time(&self) -> Duration {
+        self.search_time
+    }
 }
 
 impl Lustre {
     pub fn changelog(&self, mdt: MdtIndex) -> ChangelogDevice {
-        ChangelogDevice { path: format!("/dev/changelog-{}-MDT{:04x}", self.fsname(), mdt.0), reader: None }
+        ChangelogDevice::new(format!("/dev/changelog-{}-MDT{:04x}", self.fsname(), mdt.0))
     }
 }
 
@@ -35,12 +50,16 @@ impl Changelog for ChangelogDevice {
         let mut reader = File::open(&self.path).or_cannot(|| format!("open {}", self.path))?;
         reader.seek(SeekFrom::Start(from)).or_cannot(|| format!("seek to record {from} of {}", self.path))?;
         self.reader = Some(reader);
+        self.opened = Some(Instant::now());
         Ok(())
     }
 
     fn read(&mut self) -> Result<Vec<Record>> {
         let Some(reader) = &mut self.reader else { return Ok(Vec::new()) };
         let records = read_batch(reader).or_cannot(|| format!("read {}", self.path))?;
+        if let Some(opened) = self.opened.take() {
+            self.search_time = opened.elapsed();
+        }
         if records.len() < BATCH_RECORDS {
             self.reader = None;
         }
@@ -115,7 +134,7 @@ mod tests {
     fn a_missing_device_is_not_a_rejected_user() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("device");
-        let mut device = ChangelogDevice { path: path.display().to_string(), reader: None };
+        let mut device = ChangelogDevice::new(path.display().to_string());
         assert!(device.clear("cl3", NonZeroU64::MIN).is_err());
         File::create(&path).unwrap();
         assert!(device.clear("cl3:0", NonZeroU64::MIN).is_err());

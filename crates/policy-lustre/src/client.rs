@@ -44,8 +44,12 @@ impl Lustre {
     }
 
     fn probe(mount: Mount, threads: usize) -> io::Result<Self> {
-        let not_the_root =
-            || io::Error::other("this must be the mount point of the whole file system, not a subdirectory");
+        let not_the_root = || {
+            io::Error::other(
+                "this must be the mount point of the whole file system, not a subdirectory; to keep the rules within \
+             a subdirectory, add `not path under \"SUBDIRECTORY\"` to `exclude`",
+            )
+        };
         let explain = |error: io::Error| match Errno::from_io_error(&error) {
             Some(Errno::NOENT | Errno::NOTDIR) => not_the_root(),
             Some(Errno::ACCESS | Errno::PERM) => io::Error::other(
@@ -155,6 +159,11 @@ impl<'a> Place<'a> {
 
     pub fn xattr(&self, attribute: &CStr) -> io::Result<Option<Vec<u8>>> {
         entry::xattr(self.directory, &self.name, attribute)
+    }
+
+    /// Returns the names of the extended attributes, each with a final NUL.
+    pub fn xattr_names(&self) -> io::Result<Vec<u8>> {
+        entry::xattr_names(self.directory, &self.name)
     }
 
     pub fn link_target(&self) -> io::Result<Vec<u8>> {

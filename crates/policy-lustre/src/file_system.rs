@@ -6,9 +6,9 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 
 use coordinatool_lustre::{attributes, targets};
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{Details, Entry, FileType};
+use coordinatool_policy_core::file::{Details, Entry, FileType, Link};
 use coordinatool_policy_core::layout::{Ost, OstIndex};
-use coordinatool_policy_core::ports::{FileSystem, Lookup, Result};
+use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
 use coordinatool_system::parallel;
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
@@ -17,7 +17,6 @@ use crate::client::{DIRECTORY_FLAGS, Lustre, Place};
 use crate::errors::{IoResultExt, quoted};
 use crate::formats::file_info::FileInfo;
 use crate::formats::statfs;
-use crate::formats::xattrs::Link;
 use crate::names::{Names, is_internal};
 use crate::walk::{self, Tree};
 
@@ -50,6 +49,17 @@ impl FileSystem for Lustre {
 
     fn inspect(&self, fids: &[Fid], xattrs: &[String]) -> Vec<Result<Lookup<Details>>> {
         self.read_each(fids, |info| self.details(info, xattrs))
+    }
+
+    fn locate(&self, directories: &[Fid]) -> Vec<Result<Directory>> {
+        let names = Names::new(self);
+        // The first attempt fails if the directory is deleted or moved between two calls.
+        parallel::map(self.threads, directories, |&fid| {
+            names
+                .locate(fid)
+                .or_else(|_| names.locate(fid))
+                .or_cannot(|| format!("locate the directory {fid}"))
+        })
     }
 
     fn entry_at(&self, path: &[u8]) -> Result<Option<Entry>> {

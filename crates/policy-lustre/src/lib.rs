@@ -18,6 +18,7 @@ pub mod formats;
 mod names;
 mod rebuild;
 mod relocate;
+mod saved_xattrs;
 pub mod walk;
 
 pub use self::changelog::ChangelogDevice;

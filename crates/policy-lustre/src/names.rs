@@ -7,7 +7,9 @@ use std::os::unix::ffi::OsStrExt;
 
 use coordinatool_lustre::{GUARD_DIRECTORY, attributes};
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::FileType;
+use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_core::file::{FileType, Link};
+use coordinatool_policy_core::ports::{Directory, Location};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
@@ -15,7 +17,7 @@ use crate::claim::STATE_DIRECTORY;
 use crate::client::{Lustre, Place};
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::file_info::FileInfo;
-use crate::formats::xattrs::{self, Link};
+use crate::formats::xattrs;
 use crate::walk::Tree;
 
 /// The sequence of `.lustre`, `.lustre/fid` and `.lustre/lost+found`.
@@ -67,6 +69,28 @@ impl<'a> Names<'a> {
         Err(io::Error::other(
             "trusted.link has none of the file's names; if this persists, run `lctl lfsck_start -A -t namespace` on the MDS",
         ))
+    }
+
+    /// `fid` is a parent from a changelog record, and can be that of a stripe.
+    pub fn locate(&self, fid: Fid) -> io::Result<Directory> {
+        let mdt = MdtIndex(self.lustre.mount.mdt_of(fid)?);
+        if fid == self.lustre.root {
+            return Ok(Directory { mdt, location: Location::Root });
+        }
+
+        // Recent clients return EPERM for a stripe.
+        let info = match self.lustre.info(fid).none_on(Errno::PERM)? {
+            Some(Some(info)) if info.attributes.links > 0 => Some(info),
+            Some(_) => return Ok(Directory { mdt, location: Location::Deleted }),
+            None => None,
+        };
+        let location = match (self.visible_directory(fid)?, info) {
+            (None, _) => Location::Internal,
+            (Some(striped), _) if striped != fid => Location::StripeOf(striped),
+            (Some(_), Some(info)) => self.of(&info)?.map_or(Location::Internal, Location::Named),
+            (Some(_), None) => return Err(Errno::PERM.into()),
+        };
+        Ok(Directory { mdt, location })
     }
 
     fn links(&self, fid: Fid) -> io::Result<Vec<Link>> {

@@ -20,6 +20,7 @@ use rustix::process::geteuid;
 use crate::attributes::timestamps;
 use crate::client::{DIRECTORY_FLAGS, Lustre, Place};
 use crate::errors::{IoResultExt, quoted};
+use crate::saved_xattrs;
 
 /// The sticky bit has no effect on a private object, so it can mark an unfinished one.
 const UNFINISHED: Mode = Mode::SVTX;
@@ -68,12 +69,17 @@ impl Rebuilder for Lustre {
             .or_cannot(|| format!("turn {placeholder} into a released file"))
     }
 
-    /// Links and unlinks, because Lustre rejects `RENAME_NOREPLACE` (`ll_rename`).
-    fn publish(&self, fid: Fid, hidden: &[u8], path: &[u8]) -> Result<Creation> {
+    fn link(&self, fid: Fid, path: &[u8]) -> Result<Creation> {
         let is_linked = self.at_path(path, |place| {
             Ok(link(&self.by_fid(fid)?, place).none_on(Errno::EXIST)?.is_some() || place.is_name_of(fid)?)
         });
-        if !is_linked.or_cannot(|| format!("create {}", quoted(path)))? {
+        let is_linked = is_linked.or_cannot(|| format!("create {}", quoted(path)))?;
+        Ok(if is_linked { Creation::Created } else { Creation::NameInUse })
+    }
+
+    /// Links and unlinks, because Lustre rejects `RENAME_NOREPLACE` (`ll_rename`).
+    fn publish(&self, fid: Fid, hidden: &[u8], path: &[u8]) -> Result<Creation> {
+        if self.link(fid, path)? == Creation::NameInUse {
             return Ok(Creation::NameInUse);
         }
         let published = self.at_path(hidden, |place| {
@@ -163,18 +169,24 @@ fn create_symlink(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> 
 
 fn finish(file: &OwnedFd, attributes: &Attributes) -> io::Result<()> {
     set_project(file, attributes)?;
+    saved_xattrs::restore(file, attributes)?;
     set_owner(file, attributes)?;
-    fs::fchmod(file, restored_mode(attributes))?;
+    fs::fchmod(file, restored_mode(attributes)?)?;
     Ok(fs::futimens(file, &timestamps(attributes))?)
 }
 
 /// A file loses its set-id bits, because its content may not be the version that was given them.
-fn restored_mode(attributes: &Attributes) -> Mode {
-    let mode = Mode::from_raw_mode(attributes.permissions.into());
+fn restored_mode(attributes: &Attributes) -> io::Result<Mode> {
+    let permissions = match saved_xattrs::access_acl(attributes)? {
+        Some(acl) => attributes.permissions & 0o7000 | acl.mode(),
+        None => attributes.permissions,
+    };
+
+    let mode = Mode::from_raw_mode(permissions.into());
     if attributes.file_type == FileType::Directory {
-        mode
+        Ok(mode)
     } else {
-        mode - (Mode::SUID | Mode::SGID | UNFINISHED)
+        Ok(mode - (Mode::SUID | Mode::SGID | UNFINISHED))
     }
 }
 
@@ -202,6 +214,7 @@ fn import(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> {
     }
     let file = place.open(OFlags::WRONLY | DELAY_LAYOUT)?;
     set_project(&file, attributes)?;
+    saved_xattrs::restore(&file, attributes)?;
     let request = hsm_user_import {
         hui_size: attributes.size,
         hui_atime: attributes.atime.0.cast_unsigned(),
@@ -210,7 +223,7 @@ fn import(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> {
         hui_mtime_ns: 0,
         hui_uid: attributes.uid,
         hui_gid: attributes.gid,
-        hui_mode: restored_mode(attributes).bits(),
+        hui_mode: restored_mode(attributes)?.bits(),
         hui_archive_id: attributes.hsm.archive.0,
     };
     import_into(&file, request)

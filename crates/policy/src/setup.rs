@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use coordinatool_base::time::Now;
-use coordinatool_policy_core::config::{self, Accounts, ChangelogUser, Config, MAX_FILE_BYTES, Parsed};
+use coordinatool_policy_core::config::{
+    self, Accounts, ChangelogUser, Config, MAX_FILE_BYTES, Parsed, Problem,
+};
 use coordinatool_policy_core::documents::{self, IndexerState, MdtIndex};
 use coordinatool_policy_core::ports;
 use coordinatool_policy_index::Database;
@@ -58,10 +60,17 @@ pub fn read_text(path: &Path) -> Result<String, String> {
 
 /// The error has one line per problem.
 pub fn parse(path: &Path) -> Result<Parsed, String> {
-    config::parse(&read_text(path)?, &SystemAccounts).map_err(|problems| {
-        let lines: Vec<_> = problems.iter().map(|problem| format!("{}:{problem}", path.display())).collect();
-        lines.join("\n")
-    })
+    config::parse(&read_text(path)?, &SystemAccounts).map_err(|problems| describe(path, &problems))
+}
+
+/// See [`config::parse_without_rules`].
+pub fn load_without_rules(path: &Path) -> Result<Config, String> {
+    config::parse_without_rules(&read_text(path)?).map_err(|problems| describe(path, &problems))
+}
+
+fn describe(path: &Path, problems: &[Problem]) -> String {
+    let lines: Vec<_> = problems.iter().map(|problem| format!("{}:{problem}", path.display())).collect();
+    lines.join("\n")
 }
 
 /// Like [`parse`], without the warnings.

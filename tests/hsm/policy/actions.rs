@@ -69,16 +69,23 @@ fn a_release_rule_makes_dry_runs_until_it_is_enabled_and_after_each_change() {
 }
 
 #[test]
-fn a_file_whose_copy_is_missing_is_archived_again_instead_of_released() {
+fn a_file_whose_copy_is_missing_or_damaged_is_archived_again_instead_of_released() {
     let bed = Testbed::start("policy-missing-copy");
     let (_daemon, mover) = start_hsm(&bed);
-    let files = archived_files(&bed, 2);
+    let files = archived_files(&bed, 3);
     let copy = copy_path(mover.archive(), &files.fids()[0]);
     fs::remove_file(&copy).unwrap();
+
+    // Only the checksum shows this damage.
+    let damaged = fs::File::options().write(true).open(copy_path(mover.archive(), &files.fids()[2])).unwrap();
+    let mtime = damaged.metadata().unwrap().modified().unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&damaged, b"\xff", 0).unwrap();
+    damaged.set_modified(mtime).unwrap();
+
     let mut engine = Engine::start(&bed, RELEASE);
     engine.enable("release");
     engine.run("release");
-    assert_eq!(released(&files), [false, true]);
+    assert_eq!(released(&files), [false, true, false]);
     engine.reload(ARCHIVE);
     bed.wait("the copy exists again", || copy.exists());
 }

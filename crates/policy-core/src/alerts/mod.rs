@@ -66,6 +66,8 @@ pub enum AlertKind {
     WorkerHung,
     JournalFailed,
     ReloadFailed,
+    RulesInvalid,
+    EmptyProtection,
     /// A kind of a newer version.
     #[serde(other)]
     Unknown,
@@ -143,6 +145,18 @@ fn engine(problem: &Problem) -> Option<Alert> {
                  fix the file and reload again"
             );
             AlertKind::ReloadFailed.warning("", message)
+        }
+        Problem::RulesInvalid { error } => {
+            let message = format!(
+                "no rule runs, because the rules are invalid: {error}; the changelogs are still read; run \
+                 `ctool policy check`, and fix the file or the name service"
+            );
+            AlertKind::RulesInvalid.error("", message)
+        }
+        Problem::EmptyProtection(protection) => {
+            let subject =
+                format!("{}: {}", protection.rule.as_deref().unwrap_or("exclude"), protection.condition);
+            AlertKind::EmptyProtection.error(&subject, protection.to_string())
         }
         Problem::Unknown => return None,
     })
@@ -229,7 +243,7 @@ fn blocked(rule: &RuleStatus) -> Option<Alert> {
     let (kind, fix) = match reason {
         // These are part of normal operation.
         Blocked::IndexIncomplete | Blocked::SlotsReserved => return None,
-        Blocked::ClockJump => (AlertKind::ClockJump, ""),
+        Blocked::ClockJump | Blocked::ClockAhead => (AlertKind::ClockJump, ""),
         Blocked::Undelivered => (AlertKind::RuleBlocked, ""),
         Blocked::ArchivePaused | Blocked::NotDispatching => (AlertKind::RuleBlocked, "; see `ctool status`"),
         Blocked::Error(_) => (AlertKind::RuleBlocked, "; fix the cause, and the rule continues by itself"),

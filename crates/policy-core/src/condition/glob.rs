@@ -128,7 +128,16 @@ impl Glob {
     }
 
     pub(super) fn is_literal(&self) -> bool {
-        self.elements.iter().all(|element| matches!(element, Element::One(ByteSet::Literal(_))))
+        self.literal().is_some()
+    }
+
+    /// Returns the only text that matches, unless the pattern has wildcards.
+    fn literal(&self) -> Option<Vec<u8>> {
+        let bytes = self.elements.iter().map(|element| match element {
+            Element::One(ByteSet::Literal(byte)) => Some(*byte),
+            _ => None,
+        });
+        bytes.collect()
     }
 }
 
@@ -195,6 +204,17 @@ impl PathGlob {
 
     pub(super) fn matches(&self, path: &[u8]) -> bool {
         matches(&self.0, path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()), Glob::matches)
+    }
+
+    /// Returns the path up to the first name with a wildcard. Everything that matches is at or below it.
+    pub(crate) fn fixed_start(&self) -> Vec<u8> {
+        let mut path = Vec::new();
+        for element in &self.0 {
+            let Element::One(glob) = element else { break };
+            let Some(name) = glob.literal() else { break };
+            crate::paths::push(&mut path, &name);
+        }
+        path
     }
 
     /// Returns whether the pattern looks like an attempt to match a whole tree, such as `scratch` or `*.tmp`.

@@ -12,7 +12,9 @@ use std::path::Path;
 
 pub use self::expression::Expression;
 pub(crate) use self::glob::{Glob, escape};
+use self::predicate::FileTime;
 pub use self::predicate::Predicate;
+use crate::deleted::Accuracy;
 use crate::file::{Attributes, Xattr};
 use crate::time::Timestamp;
 
@@ -20,6 +22,8 @@ use crate::time::Timestamp;
 #[derive(Debug, Clone, Copy)]
 pub struct FileView<'a> {
     pub attributes: &'a Attributes,
+    /// Anything but [`Accuracy::Current`] occurs only for deleted files.
+    pub accuracy: Accuracy,
     pub name: Option<&'a [u8]>,
     /// Relative to the root of the file system.
     pub path: Option<&'a [u8]>,
@@ -105,6 +109,10 @@ impl Condition {
             _ => None,
         };
         self.leaves().into_iter().filter_map(name).collect()
+    }
+
+    pub fn tests_last_access(&self) -> bool {
+        self.leaves().into_iter().any(|predicate| matches!(predicate, Predicate::Age(FileTime::Access, ..)))
     }
 
     /// Returns the times after `now` at which the result can change if the file stays as it is, earliest first.

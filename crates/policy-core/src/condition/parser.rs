@@ -8,6 +8,8 @@
 //! list       = "(" value {"," value} ")" | "[" value {"," value} "]"
 //! ```
 
+use std::time::Duration;
+
 use super::glob::{Glob, PathGlob};
 use super::lexer::{self, Token};
 use super::predicate::{ATTRIBUTES, Attribute, COMPARISONS, Comparison, FLAGS, Quantity};
@@ -219,8 +221,18 @@ fn predicate(
         Attribute::Number(quantity) => {
             Predicate::Number(quantity, comparison, number(quantity, value, context)?)
         }
-        Attribute::Age(time) => Predicate::Age(time, comparison, parse_duration(value)?),
+        Attribute::Age(time) => Predicate::Age(time, comparison, age(value)?),
     })
+}
+
+/// In the age of a file, `6m` more often means months than minutes.
+fn age(value: &str) -> Result<Duration> {
+    if value.strip_suffix('m').is_some_and(|number| number.trim_end().parse::<f64>().is_ok()) {
+        return Err(format!(
+            "`{value}` is ambiguous; write minutes like {value}in, and months in days, like 180d"
+        ));
+    }
+    parse_duration(value)
 }
 
 fn number(quantity: Quantity, value: &str, context: &Context<'_>) -> Result<u64> {

@@ -9,6 +9,7 @@ use lustreapi_sys::abi::{
 
 use super::FileView;
 use super::glob::{Glob, PathGlob};
+use crate::deleted::Accuracy;
 use crate::file::{ArchiveId, Attributes, FileType, HsmState};
 use crate::keywords::Keywords;
 use crate::time::Timestamp;
@@ -127,6 +128,10 @@ pub(super) const FLAGS: Keywords<u32> = Keywords {
 impl Predicate {
     /// Returns `None` if the attribute is unknown.
     pub(super) fn holds(&self, view: &FileView<'_>, now: Timestamp) -> Option<bool> {
+        if !self.is_known_at(view.accuracy) {
+            return None;
+        }
+
         let file = view.attributes;
         let mirrors = || file.layout.as_ref().map(|layout| layout.mirrors.iter());
         Some(match self {
@@ -148,6 +153,15 @@ impl Predicate {
             Self::Number(quantity, comparison, number) => comparison.holds(quantity.of(file)?, *number),
             Self::Age(time, comparison, age) => comparison.holds(now.since(time.of(file)), *age),
         })
+    }
+
+    fn is_known_at(&self, accuracy: Accuracy) -> bool {
+        match self {
+            Self::Path(_) | Self::Name(_) | Self::NameIgnoringCase(_) => true,
+            Self::Number(Quantity::Group, ..) => accuracy < Accuracy::AccessChanged,
+            Self::Number(Quantity::Owner, ..) => accuracy < Accuracy::OwnerChanged,
+            _ => accuracy < Accuracy::NeverRead,
+        }
     }
 
     /// Returns the first second in which the comparison of an age has its final result.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use coordinatool_base::config::Permission;
 
-pub(crate) use self::rules::{MAX_FILES, MAX_PARALLEL_OPERATIONS, MAX_RULES};
+pub(crate) use self::rules::{DEFAULT_MAX_FILES, MAX_FILES, MAX_PARALLEL_OPERATIONS, MAX_RULES};
 use coordinatool_base::sockets::{DIRECTORY, POLICY_PREFIX};
 
 pub use crate::condition::{Accounts, NoAccounts};
@@ -56,6 +56,8 @@ pub struct Config {
     pub hsm_daemon: Option<HsmDaemon>,
     /// The lowest `hsm.max_requests` of the MDTs.
     pub mdt_max_requests: Option<u64>,
+    /// The engine reads each copy before the first release of its file.
+    pub verify_checksums: bool,
     /// The age at which data without a copy raises an alert. `None` disables the alert.
     pub unarchived_alert: Option<Duration>,
     pub policy: Policy,
@@ -121,12 +123,46 @@ pub fn parse(text: &str, accounts: &dyn Accounts) -> Result<Parsed, Vec<Problem>
         return Err(vec![Problem::new(1, &message)]);
     }
     let errors = reader::Errors::default();
-    let config = settings::read(&root, accounts, &errors);
+    let config = settings::read(&root, settings::Rules::Read(accounts), &errors);
     let errors = errors.into_sorted();
     match config {
         Some(config) if errors.is_empty() => Ok(Parsed { warnings: warnings::find(&config, &root), config }),
         _ => Err(errors),
     }
+}
+
+/// Parses only the settings, so that the changelogs can be drained and files undeleted whatever is wrong with the
+/// rules. The policy has no rules at all, because each of them can protect files from another.
+pub fn parse_without_rules(text: &str) -> Result<Config, Vec<Problem>> {
+    let errors = reader::Errors::default();
+    let root = coordinatool_yaml::parse(text, 0)
+        .or_else(|_| coordinatool_yaml::parse(&blank_out_rules(text), 0))
+        .map_err(|faults| faults.into_iter().map(Problem::from).collect::<Vec<_>>())?;
+    let config = settings::read(&root, settings::Rules::Skip, &errors);
+
+    let errors = errors.into_sorted();
+    match config {
+        Some(config) if errors.is_empty() => Ok(config),
+        _ => Err(errors),
+    }
+}
+
+/// Empties the lines of `exclude` and `rules`, for a file in which they are not even valid YAML.
+fn blank_out_rules(text: &str) -> String {
+    let mut kept = String::new();
+    let mut is_in_rules = false;
+    for line in text.lines() {
+        if let Some((key, _)) = line.split_once(':')
+            && settings::KEYS.contains(&key)
+        {
+            is_in_rules = key == "exclude" || key == "rules";
+        }
+        if !is_in_rules {
+            kept.push_str(line);
+        }
+        kept.push('\n');
+    }
+    kept
 }
 
 impl Config {

@@ -19,6 +19,7 @@ pub(crate) const MAX_RULES: usize = 100;
 const MAX_NAME_BYTES: usize = 64;
 /// A run keeps its candidates in memory, at 40 bytes each.
 pub(crate) const MAX_FILES: usize = 2_000_000;
+pub(crate) const DEFAULT_MAX_FILES: usize = 100_000;
 const MAX_PARALLEL_REQUESTS: usize = 100_000;
 /// Each release or `lfs` command takes a thread.
 pub(crate) const MAX_PARALLEL_OPERATIONS: usize = 256;
@@ -69,14 +70,15 @@ impl Kind {
     }
 }
 
-pub(super) fn read(file: Field<'_>, context: &Context<'_>) -> Policy {
+pub(super) fn read(file: Field<'_>, context: &Context<'_>, policy: &mut Policy) {
     let fields = file.get("rules").and_then(Field::list).unwrap_or_default();
     if let Some(excess) = fields.get(MAX_RULES) {
         excess.error(format!("a policy can have at most {MAX_RULES} rules"));
     }
     let mut names = BTreeSet::new();
     let rules = fields.into_iter().take(MAX_RULES).filter_map(|field| rule(field, &mut names, context));
-    Policy { rules: rules.collect(), exclude: exclusion(file.get("exclude"), context) }
+    policy.rules = rules.collect();
+    policy.exclude = exclusion(file.get("exclude"), context);
 }
 
 fn rule(field: Field<'_>, names: &mut BTreeSet<String>, context: &Context<'_>) -> Option<Rule> {
@@ -192,7 +194,7 @@ fn limits(rule: Field<'_>, kind: Kind) -> Limits {
         Kind::Mirror | Kind::Resync | Kind::Migrate => (4, MAX_PARALLEL_OPERATIONS),
     };
     let default = Limits {
-        max_files: 100_000,
+        max_files: DEFAULT_MAX_FILES,
         max_bytes: u64::MAX,
         max_share_percent: match kind {
             Kind::Remove => 10.0,

@@ -5,12 +5,13 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use coordinatool_base::config::address::{is_host_and_port, listen_address};
+use coordinatool_base::config::value::parse_switch;
 use coordinatool_yaml::Node;
 
 use super::reader::{Errors, Field};
 use super::rules::{self, parse_interval};
 use super::{Accounts, ChangelogUser, Config, HsmDaemon, TlsFiles};
-use crate::condition::Context;
+use crate::condition::{Condition, Context};
 use crate::documents::MdtIndex;
 use crate::policy::{Action, Policy};
 use crate::units::{DAY, parse_number};
@@ -37,6 +38,8 @@ pub(super) const KEYS: &[&str] = &[
     "tls_key",
     "hsm_daemon",
     "mdt_max_requests",
+    "migrate_hsm_allowed",
+    "verify_checksums",
     "unarchived_alert",
 ];
 
@@ -46,11 +49,31 @@ const MAX_SCAN_THREADS: usize = 256;
 /// Relative to the mount point, so that the journal is not on the disk of the index.
 const DEFAULT_JOURNAL_DIR: &str = ".coordinatool-policy";
 
-pub(super) fn read(root: &Node, accounts: &dyn Accounts, errors: &Errors) -> Option<Config> {
+#[derive(Clone, Copy)]
+pub(super) enum Rules<'a> {
+    Read(&'a dyn Accounts),
+    Skip,
+}
+
+pub(super) fn read(root: &Node, wanted: Rules<'_>, errors: &Errors) -> Option<Config> {
     let file = Field::root(root, errors).mapping(KEYS)?;
     let mount = file.required("mount", "the mount point of the Lustre client");
     let mount = mount.and_then(|mount| mount.parse(parse_path)).unwrap_or_else(|| "/".into());
-    let policy = rules::read(file, &Context { mount: &mount, accounts });
+
+    let mut policy = Policy {
+        exclude: Condition::Constant(false),
+        rules: Vec::new(),
+        migrate_hsm_allowed: file.optional("migrate_hsm_allowed", parse_switch).unwrap_or(false),
+    };
+    let default_keep_deleted = match wanted {
+        Rules::Read(accounts) => {
+            rules::read(file, &Context { mount: &mount, accounts }, &mut policy);
+            longest_grace(&policy).max(30 * DAY)
+        }
+        // The grace periods are unknown, and any record may still be needed.
+        Rules::Skip => Duration::MAX,
+    };
+
     let changelog_user = changelog_user(file).unwrap_or(ChangelogUser::None);
     let default_scan_interval = if changelog_user == ChangelogUser::None { DAY } else { 30 * DAY };
     let api_listen = file.optional("api_listen", listen_address).flatten();
@@ -67,9 +90,7 @@ pub(super) fn read(root: &Node, accounts: &dyn Accounts, errors: &Errors) -> Opt
         journal_dir: file
             .optional("journal_dir", parse_path)
             .unwrap_or_else(|| mount.join(DEFAULT_JOURNAL_DIR)),
-        keep_deleted: file
-            .optional("keep_deleted", parse_interval)
-            .unwrap_or_else(|| longest_grace(&policy).max(30 * DAY)),
+        keep_deleted: file.optional("keep_deleted", parse_interval).unwrap_or(default_keep_deleted),
         api_socket: file.optional("api_socket", parse_path),
         api_group: file.optional("api_group", |text| Ok(text.to_owned())),
         api_read_group: file.optional("api_read_group", |text| Ok(text.to_owned())),
@@ -77,6 +98,7 @@ pub(super) fn read(root: &Node, accounts: &dyn Accounts, errors: &Errors) -> Opt
         metrics_listen: file.optional("metrics_listen", listen_address).flatten(),
         tls: tls_files(file, api_listen.is_some() || matches!(hsm_daemon, Some(HsmDaemon::Tls(_)))),
         mdt_max_requests: file.optional("mdt_max_requests", |text| parse_number(text, 1..=u64::MAX)),
+        verify_checksums: file.optional("verify_checksums", parse_switch).unwrap_or(true),
         unarchived_alert: file
             .optional("unarchived_alert", parse_interval_or_never)
             .unwrap_or_else(|| longest_archive_quiet(&policy).map(|quiet| quiet + DAY)),

@@ -205,3 +205,30 @@ fn the_manual_has_every_key_and_valid_examples() {
         assert_eq!(parsed.expect(example).warnings, []);
     }
 }
+
+#[test]
+fn the_settings_load_whatever_is_wrong_with_the_rules() {
+    for rules in [
+        "exclude: owner == former-user",
+        "rules:\n- {name: a, action: arhcive}",
+        "rules:\n- name: a\n  when: 'size > 1\n  action: [release",
+    ] {
+        let text = format!("mount: /mnt/lustre\n{rules}\nchangelog_user: cl7\n");
+        assert!(super::parse(&text, &super::NoAccounts).is_err(), "{text}");
+
+        let config = super::parse_without_rules(&text).unwrap();
+        assert_eq!(config.changelog_user, super::ChangelogUser::All("cl7".to_owned()));
+        assert_eq!((config.policy.rules.len(), config.keep_deleted), (0, std::time::Duration::MAX));
+    }
+    assert!(super::parse_without_rules("mount: relative\nchangelog_user: cl1").is_err());
+}
+
+#[test]
+fn an_age_in_m_is_ambiguous() {
+    let parse = |age: &str| {
+        let rule = format!("{{name: a, action: archive, every: 6m, when: last_access > {age}}}");
+        super::parse(&format!("mount: /mnt\nchangelog_user: cl1\nrules: [{rule}]"), &super::NoAccounts)
+    };
+    assert!(parse("18m").is_err());
+    assert!(parse("18min").is_ok() && parse("1h30m").is_ok());
+}

@@ -8,7 +8,7 @@ use coordinatool_yaml::Node;
 use super::settings::longest_grace;
 use super::{ChangelogUser, Config, Problem};
 use crate::condition::{Condition, Predicate};
-use crate::policy::{Action, Policy, Rule};
+use crate::policy::{Action, Rule};
 use crate::units::HOUR;
 
 /// `root` is the YAML from which `config` was read.
@@ -22,7 +22,7 @@ pub(super) fn find(config: &Config, root: &Node) -> Vec<Problem> {
             for (rule, node) in config.policy.rules.iter().zip(node.items().unwrap_or_default()) {
                 let problem =
                     |message| Problem::new(node.place.line, &format!("rule `{}`: {message}", rule.name));
-                warnings.extend(of_rule(&config.policy, rule).into_iter().map(problem));
+                warnings.extend(of_rule(config, rule).into_iter().map(problem));
             }
         }
     }
@@ -43,7 +43,8 @@ fn of_setting(config: &Config, key: &str) -> Option<String> {
     Some(message.to_owned())
 }
 
-fn of_rule(policy: &Policy, rule: &Rule) -> Vec<String> {
+fn of_rule(config: &Config, rule: &Rule) -> Vec<String> {
+    let policy = &config.policy;
     let mut messages = Vec::from_iter(shallow_path(&rule.unless, true));
     messages.extend(shallow_path(&rule.when, false));
     if let Some(earlier) = policy.rules_ahead_of(rule).find(|earlier| shadows(earlier, rule)) {
@@ -57,12 +58,20 @@ fn of_rule(policy: &Policy, rule: &Rule) -> Vec<String> {
         messages.push("only archived files can be released, but the policy has no archive rule".to_owned());
     }
     if let Action::Remove { grace } = rule.action {
-        let conditions =
-            policy.rules_ahead_of(rule).chain([rule]).flat_map(|rule| [&rule.when, &rule.unless]);
-        if let Some(name) = conditions.chain([&policy.exclude]).flat_map(Condition::xattrs).next() {
+        let rules = policy.rules_ahead_of(rule).chain([rule]);
+        let conditions: Vec<_> =
+            rules.flat_map(|rule| [&rule.when, &rule.unless]).chain([&policy.exclude]).collect();
+        if config.changelog_user == ChangelogUser::None && conditions.iter().copied().any(tests_name) {
+            messages.push(
+                "it never acts where the result depends on a path or name, because only a changelog shows where a \
+                 file was when it was deleted; set `changelog_user`, or test the owner or project instead"
+                    .to_owned(),
+            );
+        }
+        if let Some(name) = conditions.into_iter().flat_map(Condition::xattrs).next() {
             messages.push(format!(
-                "it never acts where the result depends on `xattr.{name}`, because the extended attributes of \
-                 deleted files are unknown; test them only in rules with other actions"
+                "it never acts where the result depends on `xattr.{name}`, because rules cannot test the extended \
+                 attributes of deleted files; test them only in rules with other actions"
             ));
         }
         if grace < HOUR {
@@ -70,6 +79,12 @@ fn of_rule(policy: &Policy, rule: &Rule) -> Vec<String> {
         }
     }
     messages
+}
+
+fn tests_name(condition: &Condition) -> bool {
+    let mut leaves = condition.leaves().into_iter();
+    leaves
+        .any(|leaf| matches!(leaf, Predicate::Path(_) | Predicate::Name(_) | Predicate::NameIgnoringCase(_)))
 }
 
 /// Compares the conditions by their form, so it misses cases such as `size > 1` before `size > 2`.

@@ -117,8 +117,30 @@ fn a_copy_is_removed_after_the_grace_period_of_its_first_rule() {
             time: Timestamp(0),
             uptime: Uptime(0),
             copy,
+            ..Deleted::default()
         };
         assert_eq!(decider(&policy, "short").deleted(&file, Uptime(settled)), expected, "{file:?}");
+    }
+}
+
+#[test]
+fn a_copy_stays_if_the_rule_depends_on_something_that_is_not_proven() {
+    for (exclude, evidence, accuracy, expected) in [
+        ("path under legal", Evidence::Complete, Accuracy::NeverRead, Due),
+        ("path under legal", Evidence::Deletion, Accuracy::Current, Unknown),
+        ("owner == 5", Evidence::Deletion, Accuracy::AccessChanged, Due),
+        ("owner == 5", Evidence::Complete, Accuracy::OwnerChanged, Unknown),
+        ("size > 1TiB", Evidence::Complete, Accuracy::NeverRead, Unknown),
+        ("false", Evidence::Missing, Accuracy::Current, No(Reason::PossiblyMigrated)),
+    ] {
+        let text = format!(
+            "mount: /mnt\nchangelog_user: cl1\nmigrate_hsm_allowed: true\nexclude: {exclude}\n\
+             rules: [{{name: expire, action: remove, grace: 1s}}]"
+        );
+        let policy = crate::config::parse(&text, &crate::config::NoAccounts).unwrap().config.policy;
+        let path = Some(b"work/file".to_vec());
+        let file = Deleted { path, copy: CopyState::Kept, evidence, accuracy, ..Deleted::default() };
+        assert_eq!(decider(&policy, "expire").deleted(&file, Uptime(9)), expected, "{exclude}: {file:?}");
     }
 }
 

@@ -1,16 +1,23 @@
 //! Keeps the index current.
 //!
-//! The indexer is the only writer of rows, and it commits each reading of Lustre before it starts the next. An
-//! old reading can therefore never replace a newer one.
+//! The indexer commits each reading of Lustre before it starts the next, so an old reading can never replace a
+//! newer one. The only other writer of rows is undelete, which also queues each of them to be read again.
 
+mod deletions;
+mod former_names;
+mod last_path;
+mod locate;
 mod refresh;
 mod rows;
 mod scan;
+mod second_reading;
 
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
+use self::locate::Group;
+use self::second_reading::SecondReadings;
 use crate::Step;
 use crate::documents::{self, Cursors, IndexerState, MdtIndex};
 use crate::ports::{Change, Clock, Error, FileSystem, Index, Queue, Result, Transaction};
@@ -45,6 +52,9 @@ pub struct Indexer {
     started: Mono,
     uptime_at_start: Uptime,
     next_retry: Mono,
+    /// The deleted files that wait for the readers to confirm their paths.
+    locating: Option<Group>,
+    second_readings: SecondReadings,
 }
 
 impl Indexer {
@@ -55,8 +65,15 @@ impl Indexer {
         state.check_file_system(&settings.file_system)?;
         state.file_system.clone_from(&settings.file_system);
         let started = ports.clock.now().mono;
-        let mut indexer =
-            Self { settings, uptime_at_start: state.uptime, state, started, next_retry: started };
+        let mut indexer = Self {
+            settings,
+            uptime_at_start: state.uptime,
+            state,
+            started,
+            next_retry: started,
+            locating: None,
+            second_readings: SecondReadings::default(),
+        };
         indexer.commit(ports, Transaction::default())?;
         Ok(indexer)
     }
@@ -73,6 +90,9 @@ impl Indexer {
         let listed = self.process(Queue::Directories, ports)?;
         self.sweep(listed == 0, ports)?;
         self.retry_if_due(ports)?;
+        self.read_directories_again(ports)?;
+        self.locate(&cursors, ports)?;
+        self.forget_old_names(&cursors, ports)?;
         if self.uptime(ports).since(self.state.uptime) >= UPTIME_INTERVAL {
             self.commit(ports, Transaction::default())?;
         }
@@ -102,10 +122,12 @@ impl Indexer {
             return Ok(0);
         }
         let changes: Vec<Change> = batches.iter().flat_map(|batch| &batch.changes).copied().collect();
-        let mut transaction = match queue {
-            Queue::Changes | Queue::FailedChanges => self.refresh(&changes, ports)?,
-            Queue::Directories | Queue::FailedDirectories => self.list(&changes, ports)?,
+        let mut transaction = if matches!(queue, Queue::Directories | Queue::FailedDirectories) {
+            self.list(&changes, ports)?
+        } else {
+            self.refresh(&changes, ports)?
         };
+        self.second_readings.add(&transaction.put_rows, ports.clock.now().mono);
         transaction.pop = batches.iter().map(|batch| batch.id).collect();
         self.commit(ports, transaction)?;
         Ok(changes.len())

@@ -31,4 +31,7 @@ pub struct StoredCopy {
     pub size: u64,
     /// The file's mtime when it was archived.
     pub mtime: Timestamp,
+    /// The file's owner and group when it was archived.
+    pub uid: u32,
+    pub gid: u32,
 }

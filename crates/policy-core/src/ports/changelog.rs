@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Result;
 use crate::Fid;
+use crate::documents::MdtIndex;
+use crate::file::Link;
+use crate::time::RecordTime;
 
 pub trait Changelog {
     /// Starts reading at the first record whose index is at least `from`.
@@ -27,29 +30,79 @@ pub enum Clearing {
 }
 
 /// Identifies a record. An MDT that has lost its last records reuses their indexes, but not their times.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub index: u64,
-    /// `cr_time`: the seconds shifted left by 30 bits, plus the nanoseconds.
-    pub time: u64,
+    pub time: RecordTime,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+impl Position {
+    /// Orders the records of all MDTs. Between MDTs, the order is only as good as their clocks.
+    pub fn order(self) -> (RecordTime, u64) {
+        (self.time, self.index)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     pub position: Position,
     /// A rename that replaces a file concerns two files. A mark or an open concerns none.
     pub changes: [Option<Change>; 2],
+    pub lost_names: Vec<LostName>,
+}
+
+/// A name that a file or directory had until a changelog record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LostName {
+    pub fid: Fid,
+    /// Before Lustre 2.16, the parent can be a stripe of a directory (LU-10283).
+    pub link: Link,
+    pub cause: NameLoss,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NameLoss {
+    Renamed,
+    /// The file had further names, or a process had it open (LU-18860).
+    Unlinked,
+    LastLinkRemoved,
+    DirectoryRemoved,
+    /// The name now leads to a new FID on another MDT.
+    Migrated,
+    /// The other half of a migration: the file did not exist yet, and the parent of the link is its earlier FID.
+    Predecessor,
+}
+
+impl NameLoss {
+    /// Returns whether the FID can have ceased to exist with this record.
+    pub fn may_be_deletion(self) -> bool {
+        !matches!(self, Self::Renamed | Self::Predecessor)
+    }
+}
+
+/// A [`LostName`] with the record that reported it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FormerName {
+    pub lost: LostName,
+    pub mdt: MdtIndex,
+    pub until: Position,
 }
 
 /// A reason to read a file again. The order of changes does not matter, and repeating one is harmless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// Any other event. This includes an unlink without the last-link flag, which Lustre before 2.17 omits for
-    /// an open file (LU-18860).
+    /// Any other event.
     Touched(Fid),
     Restored(Fid),
     /// The file has changed since it was archived.
     Dirtied(Fid),
+    /// The file's data may have changed.
+    Written(Fid),
+    /// The mode, the group or an ACL has changed.
+    AccessChanged(Fid),
+    OwnerChanged(Fid),
+    /// An unlink without the last-link flag. Lustre before 2.17 also omits the flag for an open file (LU-18860).
+    Unlinked(Fid),
     LastLinkRemoved {
         fid: Fid,
         had_copy: bool,
@@ -67,6 +120,10 @@ impl Change {
             Self::Touched(fid)
             | Self::Restored(fid)
             | Self::Dirtied(fid)
+            | Self::Written(fid)
+            | Self::AccessChanged(fid)
+            | Self::OwnerChanged(fid)
+            | Self::Unlinked(fid)
             | Self::LastLinkRemoved { fid, .. }
             | Self::Migrated { old: fid, .. } => fid,
         }

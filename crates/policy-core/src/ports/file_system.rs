@@ -4,7 +4,8 @@
 
 use super::Result;
 use crate::Fid;
-use crate::file::{ArchiveId, Attributes, Details, Entry};
+use crate::documents::MdtIndex;
+use crate::file::{ArchiveId, Attributes, Details, Entry, Link};
 use crate::layout::{MirrorId, Ost};
 
 pub trait FileSystem {
@@ -24,6 +25,9 @@ pub trait FileSystem {
     /// Reads everything that a rule can test, including the extended attributes `xattrs`.
     fn inspect(&self, fids: &[Fid], xattrs: &[String]) -> Vec<Result<Lookup<Details>>>;
 
+    /// Finds the present places of directories that changelog records name.
+    fn locate(&self, directories: &[Fid]) -> Vec<Result<Directory>>;
+
     fn entry_at(&self, path: &[u8]) -> Result<Option<Entry>>;
 
     /// Does not wait for an OST that is down.
@@ -38,6 +42,24 @@ pub enum Lookup<T> {
     /// The MDT returned ENOENT for the FID. Nothing else, such as a missing mount, may produce this result.
     Gone,
     /// The file belongs to Lustre or to coordinatool. Listings omit these files.
+    Internal,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Directory {
+    /// The MDT that stores the directory, or that stored it until its deletion.
+    pub mdt: MdtIndex,
+    pub location: Location,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Location {
+    Root,
+    Named(Link),
+    /// The FID is that of one stripe of this directory.
+    StripeOf(Fid),
+    Deleted,
+    /// The directory belongs to Lustre or to coordinatool.
     Internal,
 }
 
@@ -104,6 +126,9 @@ pub trait Rebuilder {
     /// Turns a placeholder into a released file. An interrupted call can be repeated. A file whose import is
     /// complete stays unchanged.
     fn import(&self, placeholder: Fid, attributes: &Attributes) -> Result<()>;
+
+    /// Gives a file a further name. Succeeds if the file already has this name.
+    fn link(&self, fid: Fid, path: &[u8]) -> Result<Creation>;
 
     /// Renames the file `fid` from `hidden` to `path`. An interrupted call can be repeated.
     fn publish(&self, fid: Fid, hidden: &[u8], path: &[u8]) -> Result<Creation>;

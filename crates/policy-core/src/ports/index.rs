@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Result};
+use super::{Change, FormerName, Result};
 use crate::Fid;
 use crate::deleted::{CopyState, Deleted};
 use crate::file::Row;
-use crate::time::Timestamp;
+use crate::time::{RecordTime, Timestamp};
 
 /// The largest page that an index returns. Short reads keep the database's write-ahead log small.
 pub const PAGE_ROWS: usize = 4096;
@@ -40,6 +40,13 @@ pub trait Index {
     /// the record. Unlike [`Self::commit`], this is also allowed outside the active engine.
     fn swap_copy_state(&self, fid: Fid, expected: CopyState, new: Option<CopyState>) -> Result<bool>;
 
+    /// Stores the row of a file that undelete has created, and queues the file to be read again. Like
+    /// [`Self::swap_copy_state`], this is allowed outside the active engine.
+    fn add_undeleted(&self, row: &Row) -> Result<()>;
+
+    /// Returns the stored former names of these files, in any order.
+    fn former_names(&self, fids: &[Fid]) -> Result<Vec<FormerName>>;
+
     /// Returns the oldest batches of a queue, until they hold at least `min_changes` or none is left.
     fn peek(&self, queue: Queue, min_changes: usize) -> Result<Vec<Batch>>;
 
@@ -68,8 +75,14 @@ pub struct Transaction {
     pub drop_rows: Vec<Fid>,
     /// Keeps an existing record of the same FID.
     pub add_deleted: Vec<Deleted>,
+    /// Replaces existing records, except for their [`Deleted::copy`].
+    pub update_deleted: Vec<Deleted>,
     /// Deletes those of these records whose state is [`CopyState::Absent`].
     pub expire_deleted: Vec<Fid>,
+    /// Keeps an existing entry of the same FID and position.
+    pub add_former_names: Vec<FormerName>,
+    /// Deletes the former names that were lost before this time.
+    pub forget_names_before: Option<RecordTime>,
     pub pop: Vec<BatchId>,
     pub push: Vec<(Queue, Vec<Change>)>,
     /// Deletes all deferrals of these rules.
@@ -98,13 +111,15 @@ pub enum Queue {
     FailedChanges,
     /// Directories that could not be listed completely.
     FailedDirectories,
+    /// Files that have lost a name whose path is not determined yet.
+    Unlinked,
 }
 
 impl Queue {
     /// The number of changes that the indexer processes in one step.
     pub fn batch_len(self) -> usize {
         match self {
-            Self::Changes | Self::FailedChanges => 8192,
+            Self::Changes | Self::FailedChanges | Self::Unlinked => 8192,
             Self::Directories | Self::FailedDirectories => 512,
         }
     }

@@ -9,10 +9,11 @@ mod index;
 use coordinatool_base::time::Now;
 
 pub use self::archives::{Archives, CopyCheck, StoredCopy};
-pub use self::changelog::{Change, Changelog, Clearing, Position, Record};
+pub use self::changelog::{Change, Changelog, Clearing, FormerName, LostName, NameLoss, Position, Record};
 pub use self::coordinator::{Completion, Coordinator, FileRequests, HistoryId, Load, RequestResult};
 pub use self::file_system::{
-    Actions, Creation, FileSystem, Lookup, Operation, Outcome, Rebuilder, Request, RequestKind,
+    Actions, Creation, Directory, FileSystem, Location, Lookup, Operation, Outcome, Rebuilder, Request,
+    RequestKind,
 };
 pub use self::index::{Batch, BatchId, Deferral, Index, PAGE_ROWS, Queue, QueueSize, Transaction};
 

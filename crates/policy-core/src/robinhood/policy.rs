@@ -95,7 +95,7 @@ impl Policy<'_> {
             let watermarks = triggers::watermarks(trigger, self.kind)?;
             self.check_order(!watermarks.is_empty(), notes)?;
             let unless = yaml::exclusion("unless", &self.ignored()?);
-            let common = [unless, triggers::schedule(trigger, self.parameters, self.kind)?].concat();
+            let common = [unless, triggers::schedule(trigger, self.parameters, self.kind, notes)?].concat();
             let groups = self.groups(trigger, notes)?;
             if rules.len() + groups.len() * watermarks.len().max(1) > MAX_RULES {
                 return Err(trigger

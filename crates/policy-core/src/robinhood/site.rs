@@ -49,6 +49,9 @@ impl<'a> Site<'a> {
     pub fn settings(&self, notes: &mut Vec<String>) -> Result<String> {
         let mut lines = vec![
             "# Converted from robinhood. coordinatool-policy.yaml(5) describes the keys.".to_owned(),
+            "# If this `fs_path` is a subdirectory, set `mount` to the mount point, and add".to_owned(),
+            "# `not path under \"SUBDIRECTORY\"` to `exclude`. Otherwise the rules apply to all files."
+                .to_owned(),
             format!("mount: {}", yaml::scalar(self.mount)),
         ];
         lines.extend(self.changelog_users()?);

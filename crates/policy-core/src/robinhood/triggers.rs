@@ -4,7 +4,7 @@ use super::actions::Kind;
 use super::criteria::Formula;
 use super::tree::Block;
 use super::{Notes, Result, values};
-use crate::config::{MAX_FILES, MAX_PARALLEL_OPERATIONS};
+use crate::config::{DEFAULT_MAX_FILES, MAX_FILES, MAX_PARALLEL_OPERATIONS};
 use crate::layout::parse_pool_name;
 use crate::units::{format_duration, format_size};
 
@@ -95,15 +95,33 @@ pub(super) fn watermarks(trigger: &Block, kind: Kind) -> Result<Vec<Watermark>> 
 }
 
 /// Returns the lines `every` and `limits`.
-pub(super) fn schedule(trigger: &Block, parameters: &Block, kind: Kind) -> Result<Vec<String>> {
+pub(super) fn schedule(
+    trigger: &Block,
+    parameters: &Block,
+    kind: Kind,
+    notes: &mut Notes,
+) -> Result<Vec<String>> {
     // The lower cap applies, and zero means none (`set_limits` in `policy_triggers.c`).
     let cap = |key, parser: fn(&str) -> Option<u64>| -> Result<Option<u64>> {
         let caps = [trigger.parse(key, parser)?, parameters.parse(key, parser)?];
         Ok(caps.into_iter().flatten().filter(|cap| *cap > 0).min())
     };
     let mut limits = Vec::new();
-    if let Some(files) = cap("max_action_count", values::count)? {
-        limits.push(format!("max_files: {}", files.min(MAX_FILES as u64)));
+    match cap("max_action_count", values::count)? {
+        Some(files) if files <= MAX_FILES as u64 => limits.push(format!("max_files: {files}")),
+        Some(_) => {
+            limits.push(format!("max_files: {MAX_FILES}"));
+            notes.insert(format!("`max_action_count` was lowered to the largest `max_files`, {MAX_FILES}"));
+        }
+        None => {
+            notes.insert(format!(
+                "robinhood had no cap, but a run now takes at most {DEFAULT_MAX_FILES} files; raise `max_files` in \
+                 `limits`, or shorten `every`"
+            ));
+        }
+    }
+    if kind != Kind::Archive {
+        notes.insert("a run also takes only a share of all files; see `max_share` in `limits`".to_owned());
     }
     if let Some(bytes) = cap("max_action_volume", values::size)? {
         limits.push(format!("max_bytes: {}", format_size(bytes)));

@@ -28,12 +28,10 @@ use crate::policy::{Action, Policy, Rule};
 use crate::ports::{
     Actions, Archives, Clock, Coordinator, Error, FileSystem, Index, Operation, Outcome, Result, Transaction,
 };
-use crate::time::Timestamp;
+use crate::time::{MAX_CLOCK_STEP, Timestamp};
 use crate::{Fid, Step};
 
 const HISTORY_RUNS: usize = 20;
-/// A larger difference between the system clock and the monotonic clock is a jump.
-const MAX_CLOCK_STEP: Duration = Duration::from_secs(300);
 /// How long destructive rules wait after a jump, so that the clock can be corrected.
 const CLOCK_JUMP_HOLD: Duration = Duration::from_secs(3600);
 
@@ -189,6 +187,9 @@ impl Runner {
         if self.must_wait_for_scan(context)? {
             return Ok(Progress::Blocked(Blocked::IndexIncomplete));
         }
+        if self.would_release_early(context)? {
+            return Ok(Progress::Blocked(Blocked::ClockAhead));
+        }
         match &mut self.phase {
             Phase::Idle if !is_requested && now.mono < self.next_run => Ok(Progress::Waiting),
             Phase::Idle => {
@@ -228,6 +229,15 @@ impl Runner {
     fn has_clock_jumped(&mut self, now: Now) -> bool {
         let expected = std::mem::replace(&mut self.last_step, now).wall_at(now.mono);
         Duration::from_nanos(expected.0.abs_diff(now.wall.0)) > MAX_CLOCK_STEP
+    }
+
+    /// Files look older than they are if the engine's clock is ahead. Grace periods do not use that clock.
+    fn would_release_early(&self, context: &Context<'_>) -> Result<bool> {
+        if !matches!(context.decider.rule.action, Action::Release { .. }) {
+            return Ok(false);
+        }
+        let cursors = Cursors::load(context.ports.index, &self.mdts)?;
+        Ok(cursors.0.values().any(|cursor| cursor.is_engine_clock_ahead))
     }
 
     fn must_wait_for_scan(&self, context: &Context<'_>) -> Result<bool> {

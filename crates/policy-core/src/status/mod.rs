@@ -11,6 +11,7 @@ use crate::alerts::{self, Alert};
 use crate::documents::{self, Controls, Cursors, Gap, IndexerState, MdtIndex, Mode, RuleState, Scan};
 use crate::policy::Policy;
 use crate::ports::{Index, Queue, Result};
+use crate::protections::EmptyProtection;
 use crate::survey::{Headline, Usage};
 use crate::time::Timestamp;
 
@@ -66,6 +67,11 @@ pub enum Problem {
     ReloadFailed {
         error: String,
     },
+    /// The engine runs without rules.
+    RulesInvalid {
+        error: String,
+    },
+    EmptyProtection(EmptyProtection),
     /// A problem of a newer version.
     #[serde(other)]
     Unknown,

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::deleted::{CopyState, Deleted};
+use crate::deleted::{Accuracy, CopyState, Deleted};
 use crate::file::FileType;
 use crate::ports::{Index, Result, Transaction};
 use crate::time::Uptime;
@@ -26,6 +26,12 @@ pub(super) struct Expiry {
 /// Returns whether an undelete can bring back the file's data.
 pub(super) fn has_copy(file: &Deleted) -> bool {
     matches!(file.copy, CopyState::Kept | CopyState::Undeleting(_))
+}
+
+/// The record of a hard link stays as long as its file can be undeleted.
+fn is_name_of_kept_file(record: &Deleted, index: &dyn Index) -> Result<bool> {
+    let CopyState::OtherName(fid) = record.copy else { return Ok(false) };
+    Ok(index.deleted_file(fid)?.as_ref().is_some_and(has_copy))
 }
 
 fn period(file: &Deleted) -> u64 {
@@ -53,8 +59,10 @@ impl Expiry {
         let mut expire_deleted = Vec::new();
         let mut leaves = Vec::new();
         for file in page.iter().filter(|file| self.is_old(file)) {
-            if matches!(file.copy, CopyState::Migrated(_)) {
-                index.swap_copy_state(file.fid, file.copy, None)?;
+            if file.copy != CopyState::Absent {
+                if !is_name_of_kept_file(file, index)? {
+                    index.swap_copy_state(file.fid, file.copy, None)?;
+                }
             } else if !self.may_complete_a_tree(file) {
                 expire_deleted.push(file.fid);
             } else if file.attributes.file_type != FileType::Directory {
@@ -76,7 +84,7 @@ impl Expiry {
 
     fn is_old(&self, file: &Deleted) -> bool {
         let lacks_copy = match file.copy {
-            CopyState::Absent => true,
+            CopyState::Absent | CopyState::Undeleted(_) | CopyState::OtherName(_) => true,
             CopyState::Migrated(_) => !file.attributes.hsm.may_have_copy(),
             CopyState::Kept | CopyState::Removing | CopyState::Undeleting(_) => false,
         };
@@ -86,7 +94,7 @@ impl Expiry {
     fn may_complete_a_tree(&self, file: &Deleted) -> bool {
         let can_be_recreated = match file.attributes.file_type {
             FileType::Directory | FileType::Symlink => true,
-            FileType::File => file.attributes.size == 0,
+            FileType::File => file.attributes.size == 0 && file.accuracy != Accuracy::NeverRead,
             FileType::Special => false,
         };
         let adjacent = period(file).saturating_sub(1)..=period(file) + 1;

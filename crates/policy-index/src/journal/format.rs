@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 use crate::encoding::{self, Damaged, Stored};
 
-pub const VERSION: u64 = 1;
+pub const VERSION: u64 = 2;
 const FRAME_PREFIX_BYTES: u64 = 12;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl<R: Read> Reader<R> {
         };
         let json: serde_json::Value = serde_json::from_slice(&payload).map_err(|_| Error::NoHeader)?;
         match json["version"].as_u64() {
-            Some(version) if version != VERSION => Err(Error::Version(version)),
+            Some(version) if !(1..=VERSION).contains(&version) => Err(Error::Version(version)),
             _ => Ok((serde_json::from_value(json).map_err(|_| Error::NoHeader)?, reader)),
         }
     }

@@ -9,6 +9,7 @@ use std::io::{self, BufReader, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use coordinatool_policy_core::deleted::Evidence;
 use coordinatool_policy_core::documents::{self, IndexerState};
 use coordinatool_policy_core::ports::{self, Index, PAGE_ROWS, Transaction};
 use coordinatool_policy_core::time::Uptime;
@@ -196,6 +197,11 @@ impl Writer {
             }
             for deleted in records.iter_mut().filter_map(|(_, deleted)| deleted.as_mut()) {
                 deleted.uptime = uptime;
+                // The changelog records that would have confirmed the path were in the other index.
+                if deleted.evidence == Evidence::Pending {
+                    deleted.evidence = Evidence::Missing;
+                    deleted.logged = None;
+                }
             }
             self.database.write(|connection| write::recover_deleted(connection, &records))?;
         }

@@ -7,10 +7,13 @@ use coordinatool_policy_core::config::IndexLocation;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::ports::{Change, Deferral, Error, Index, Queue, Transaction};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_core::time::{RecordTime, Timestamp};
 use coordinatool_policy_index::Database;
 
-use crate::support::{activate, all_deleted, all_pages, all_rows, assert_fails, commit, deleted, fid, row};
+use crate::support::{
+    activate, all_deleted, all_pages, all_rows, assert_fails, commit, deleted, fid, former_name,
+    logged_deletion, row, row_with_xattrs,
+};
 
 /// An empty database.
 pub struct Site<'a> {
@@ -23,6 +26,9 @@ pub const CASES: &[fn(&Site<'_>)] = &[
     rows_are_replaced_moved_and_dropped,
     deleted_files_are_listed_by_path,
     copy_states_change_only_from_the_expected_state,
+    an_update_keeps_the_state_of_the_copy,
+    former_names_are_kept_until_their_cutoff,
+    a_command_adds_the_row_of_an_undeleted_file,
     queues_keep_their_order,
     deferrals_belong_to_one_rule,
     a_failed_commit_changes_nothing,
@@ -115,6 +121,36 @@ fn copy_states_change_only_from_the_expected_state(site: &Site<'_>) {
     assert_eq!(all_deleted(&index), []);
 }
 
+fn an_update_keeps_the_state_of_the_copy(site: &Site<'_>) {
+    let index = activate(&site.location);
+    let copy = CopyState::OtherName(fid(9));
+    commit(&index, |change| change.add_deleted = vec![Deleted { copy, ..deleted(1, "preliminary") }]);
+    commit(&index, |change| {
+        change.update_deleted = vec![logged_deletion(1, "final"), logged_deletion(2, "absent")]
+    });
+    assert_eq!(all_deleted(&index), [Deleted { copy, ..logged_deletion(1, "final") }]);
+}
+
+fn former_names_are_kept_until_their_cutoff(site: &Site<'_>) {
+    let index = activate(&site.location);
+    let names =
+        [(1, 255), (1, 256), (1, 256), (2, 300), (3, 300)].map(|(number, time)| former_name(number, time));
+    commit(&index, |change| change.add_former_names = names.to_vec());
+    assert_eq!(index.former_names(&[fid(1), fid(2), fid(4)]).unwrap().len(), 3);
+
+    commit(&index, |change| change.forget_names_before = Some(RecordTime(256)));
+    assert_eq!(index.former_names(&[fid(1)]).unwrap(), [former_name(1, 256)]);
+}
+
+fn a_command_adds_the_row_of_an_undeleted_file(site: &Site<'_>) {
+    let index = activate(&site.location);
+    commit(&index, |change| change.put_rows = vec![row(1, 5), row(2, 5)]);
+    Database::open(&site.location).unwrap().add_undeleted(&row_with_xattrs(1)).unwrap();
+    assert_eq!(all_rows(&index), [row_with_xattrs(1), row(2, 5)]);
+    assert_eq!(index.peek(Queue::Changes, 1).unwrap()[0].changes, [Change::Touched(fid(1))]);
+}
+
+/// The changes of format 1.
 pub fn every_change() -> Vec<Change> {
     vec![
         Change::Touched(fid(1)),
@@ -202,7 +238,7 @@ fn commands_neither_create_nor_commit(site: &Site<'_>) {
 fn unknown_databases_are_refused(site: &Site<'_>) {
     activate(&site.location);
     for (sql, cause) in
-        [("UPDATE policy_index SET version = 2", "version 2"), ("DROP TABLE policy_index", "another program")]
+        [("UPDATE policy_index SET version = 3", "version 3"), ("DROP TABLE policy_index", "another program")]
     {
         (site.sql)(sql);
         assert_fails(Database::open(&site.location), cause);

@@ -1,10 +1,10 @@
-//! Every later version must read the sample of format 1 (tests/data/formats/README.md).
+//! Every later version must read the samples of formats 1 and 2 (tests/data/formats/README.md).
 
 use std::process::Command;
 
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::documents::{self, Controls, Cursor, IndexerState, MdtIndex, RuleState};
-use coordinatool_policy_core::ports::{Index, Queue};
+use coordinatool_policy_core::ports::{Change, Index, Queue};
 use coordinatool_policy_core::survey::Usage;
 use coordinatool_policy_core::time::Uptime;
 use coordinatool_policy_index::Database;
@@ -15,7 +15,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::conformance::{deferral, every_change};
-use crate::support::{activate, all_deleted, all_rows, deleted, fid, row, sqlite};
+use crate::support::{
+    activate, all_deleted, all_rows, assert_fails, deleted, fid, former_name, logged_deletion, row,
+    row_with_xattrs, sqlite,
+};
 
 /// The first object id of the constructed values.
 const FIRST: u32 = 100_000;
@@ -23,10 +26,15 @@ const QUEUES: [Queue; 4] =
     [Queue::Changes, Queue::Directories, Queue::FailedChanges, Queue::FailedDirectories];
 
 fn unpack() -> TempDir {
+    unpack_format(1)
+}
+
+fn unpack_format(version: u32) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
-    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/formats/policy-index-1.tar.gz");
+    let sample =
+        format!("{}/../../tests/data/formats/policy-index-{version}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     assert!(
-        Command::new("tar").args(["-xzf", sample, "-C"]).arg(directory.path()).status().unwrap().success()
+        Command::new("tar").args(["-xzf", &sample, "-C"]).arg(directory.path()).status().unwrap().success()
     );
     directory
 }
@@ -63,6 +71,42 @@ fn the_journal_is_recognized_by_its_index_and_fills_a_new_one() {
         Writer::recover(index.clone(), &directory.path().join("journal"), &identity).unwrap();
         assert_eq!(all_deleted(&index), deleted_files(uptime));
     }
+}
+
+#[test]
+fn a_command_reads_an_older_index_but_does_not_change_it() {
+    let directory = unpack();
+    let index = Database::open(&sqlite(directory.path())).unwrap();
+    assert_eq!(all_deleted(&index), deleted_files(Uptime(600)));
+    assert_fails(index.add_undeleted(&row(1, 7)), "restart coordinatool-policy");
+}
+
+fn deleted_files_of_format_2(uptime: Uptime) -> Vec<Deleted> {
+    let states = [(1, CopyState::Undeleted(fid(8))), (2, CopyState::OtherName(fid(9)))];
+    states.map(|(number, copy)| Deleted { copy, uptime, ..logged_deletion(number, "a/b") }).to_vec()
+}
+
+fn changes_of_format_2() -> Vec<Change> {
+    vec![
+        Change::Written(fid(1)),
+        Change::AccessChanged(fid(2)),
+        Change::OwnerChanged(fid(3)),
+        Change::Unlinked(fid(4)),
+    ]
+}
+
+#[test]
+fn the_additions_of_format_2_are_read() {
+    let directory = unpack_format(2);
+    let index = activate(&sqlite(directory.path()));
+    assert_eq!(all_rows(&index), [row_with_xattrs(3), row(4, 7)]);
+    assert_eq!(all_deleted(&index), deleted_files_of_format_2(Uptime(600)));
+    assert_eq!(index.former_names(&[fid(1)]).unwrap(), [former_name(1, 300)]);
+    assert_eq!(index.peek(Queue::Unlinked, 1).unwrap()[0].changes, changes_of_format_2());
+
+    let new = activate(&sqlite(&directory.path().join("new")));
+    Writer::recover(new.clone(), &directory.path().join("journal"), "testfs").unwrap();
+    assert_eq!(all_deleted(&new), deleted_files_of_format_2(Uptime(0)));
 }
 
 #[test]

@@ -178,12 +178,12 @@ fn untrusted_journals_are_refused() {
     assert_fails(Writer::recover(site.index("new"), &site.path("journal"), "otherfs"), "another file system");
     let mut newer = Vec::new();
     format::write_header(
-        &format::Header { version: 2, file_system: "testfs".into(), generation: 1 },
+        &format::Header { version: 3, file_system: "testfs".into(), generation: 1 },
         &mut newer,
     )
     .unwrap();
     fs::write(site.file(), newer).unwrap();
-    assert_fails(site.writer(&index), "version 2");
+    assert_fails(site.writer(&index), "version 3");
     fs::set_permissions(site.path("journal"), Permissions::from_mode(0o777)).unwrap();
     assert_fails(site.writer(&index), "other users");
 }

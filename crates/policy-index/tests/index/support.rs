@@ -3,18 +3,21 @@ use std::path::Path;
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::config::IndexLocation;
-use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::file::{ArchiveId, Attributes, Entry, FileType, Hsm, Row, ScanNumber};
+use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
+use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_core::file::{
+    ArchiveId, Attributes, Entry, FileType, Hsm, Link, Row, SavedXattrs, ScanNumber,
+};
 use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
-use coordinatool_policy_core::ports::{Index, Transaction};
-use coordinatool_policy_core::time::{Timestamp, Uptime};
+use coordinatool_policy_core::ports::{FormerName, Index, LostName, NameLoss, Position, Transaction};
+use coordinatool_policy_core::time::{RecordTime, Timestamp, Uptime};
 use coordinatool_policy_index::Database;
 
 pub fn fid(number: u32) -> Fid {
     Fid::new(0x2_0000_0401, number, 0)
 }
 
-/// Sets every field. The optional ones vary, so that a reused buffer would show its previous value.
+/// Sets every field of format 1. The optional ones vary, so that a reused buffer would show its previous value.
 pub fn row(number: u32, parent: u32) -> Row {
     let has = |bit: u32| number & (1 << bit) != 0;
     let mirror = |id: u32| Mirror {
@@ -41,6 +44,7 @@ pub fn row(number: u32, parent: u32) -> Row {
         layout: (!number.is_multiple_of(7))
             .then(|| Layout { mirrors: (0..number % 3).map(mirror).collect() }),
         link_target: b"../".repeat(number as usize % 3),
+        ..Attributes::default()
     };
     let name = [b"\xff'\n", number.to_string().as_bytes()].concat();
     Row {
@@ -59,6 +63,35 @@ pub fn deleted(number: u32, path: impl AsRef<[u8]>) -> Deleted {
         time: Timestamp(1_800_000_001),
         uptime: Uptime(600),
         copy: CopyState::Kept,
+        ..Deleted::default()
+    }
+}
+
+/// Also sets the fields that format 2 has added.
+pub fn row_with_xattrs(number: u32) -> Row {
+    let mut row = row(number, 7);
+    let values = vec![("user.empty".to_owned(), Vec::new()), ("user.origin".to_owned(), b"\0\xff".to_vec())];
+    row.entry.attributes.saved_xattrs = SavedXattrs { values, is_incomplete: true };
+    row
+}
+
+/// Also sets the fields that format 2 has added.
+pub fn logged_deletion(number: u32, path: &str) -> Deleted {
+    Deleted {
+        attributes: row_with_xattrs(number).entry.attributes,
+        logged: Some(former_name(number, 300).until),
+        evidence: Evidence::Deletion,
+        accuracy: Accuracy::OwnerChanged,
+        ..deleted(number, path)
+    }
+}
+
+pub fn former_name(number: u32, time: u64) -> FormerName {
+    let link = Link { parent: fid(77), name: b"\xffold".to_vec() };
+    FormerName {
+        lost: LostName { fid: fid(number), link, cause: NameLoss::DirectoryRemoved },
+        mdt: MdtIndex(3),
+        until: Position { index: u64::MAX - time, time: RecordTime(time) },
     }
 }
 

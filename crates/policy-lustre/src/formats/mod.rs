@@ -3,6 +3,7 @@
 //! The offsets are those of lustre_user.h and lustre_idl.h from Lustre 2.12 to 2.17. Extended attributes have a fixed
 //! byte order. The client converts all other structures to that of the host.
 
+pub mod acl;
 pub mod changelog;
 pub mod file_info;
 pub mod layout;

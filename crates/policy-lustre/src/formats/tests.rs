@@ -1,11 +1,14 @@
 //! Parses captures from Lustre 2.17.57 on x86-64. The expected values are those that `lfs` and `stat` printed.
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{ArchiveId, Hsm};
+use coordinatool_policy_core::file::{ArchiveId, Hsm, Link};
 use coordinatool_policy_core::layout::{Mirror, MirrorId, OstIndex};
-use coordinatool_policy_core::ports::Change::{LastLinkRemoved, Migrated, Restored, Touched};
-use coordinatool_policy_core::ports::Record;
+use coordinatool_policy_core::ports::Change::{
+    AccessChanged, LastLinkRemoved, Migrated, OwnerChanged, Restored, Touched, Unlinked, Written,
+};
+use coordinatool_policy_core::ports::{NameLoss, Record};
 
+use super::acl::Acl;
 use super::file_info::FileInfo;
 use super::{changelog, layout, statfs, xattrs};
 
@@ -37,18 +40,22 @@ fn mirror(id: u16, pools: &[&str], osts: &[u32]) -> Mirror {
 fn changelog_records_name_the_changed_files() {
     let records = records(&[capture("changelog_records/mdt0"), capture("changelog_records/mdt1")].concat());
     assert!(records.iter().map(|record| record.position.index).eq((1..=161).chain(559..=571)));
-    assert_eq!(records[0].position.time, (1_798_266_230 << 30) + 227_892_752);
+    assert_eq!(records[0].position.time.0, (1_798_266_230 << 30) + 227_892_752);
     let fid = |oid| Fid::new(0x2_0000_0bd2, oid, 0);
+    let target = |index: usize| records[index - 1].changes[0].unwrap().fid();
     let removed = |oid, had_copy| LastLinkRemoved { fid: fid(oid), had_copy };
     for (index, event, expected) in [
         (1, "mkdir", vec![Touched(fid(0x55))]),
         (8, "rename", vec![Touched(fid(0x57))]),
         (13, "rename over a file", vec![Touched(fid(0x58)), removed(0x59, false)]),
-        (17, "unlink of one name", vec![Touched(fid(0x57))]),
+        (17, "unlink of one name", vec![Unlinked(fid(0x57))]),
+        (20, "chmod", vec![AccessChanged(target(20))]),
+        (21, "chown", vec![OwnerChanged(target(21))]),
+        (24, "setxattr", vec![Touched(target(24))]),
         (29, "rmdir", vec![removed(0x5f, false)]),
         (51, "archive", vec![Touched(fid(0x67))]),
         (57, "restore", vec![Restored(fid(0x67))]),
-        (65, "close after writing", vec![Touched(fid(0x67))]),
+        (65, "close after writing", vec![Written(fid(0x67))]),
         (83, "unlink of an archived file", vec![removed(0x67, true)]),
         (100, "rename over an archived file", vec![Touched(fid(0x6f)), removed(0x6e, true)]),
         (159, "open", vec![]),
@@ -58,6 +65,28 @@ fn changelog_records_name_the_changed_files() {
     ] {
         let record = records.iter().find(|record| record.position.index == index).unwrap();
         assert_eq!(record.changes.into_iter().flatten().collect::<Vec<_>>(), expected, "{event}");
+    }
+}
+
+#[test]
+fn changelog_records_show_the_names_that_files_lose() {
+    let records = records(&[capture("changelog_records/mdt0"), capture("changelog_records/mdt1")].concat());
+    for (index, expected) in [
+        (1, vec![]),
+        (8, vec![(0x57, 0x55, "a", NameLoss::Renamed)]),
+        (13, vec![(0x58, 0x55, "c", NameLoss::Renamed), (0x59, 0x55, "d", NameLoss::LastLinkRemoved)]),
+        (17, vec![(0x57, 0x55, "b2", NameLoss::Unlinked)]),
+        (29, vec![(0x5f, 0x55, "dir2", NameLoss::DirectoryRemoved)]),
+        (571, vec![(0x7b, 0x55, "mig", NameLoss::Migrated), (0xaa, 0x7b, "mig", NameLoss::Predecessor)]),
+    ] {
+        let record = records.iter().find(|record| record.position.index == index).unwrap();
+        let lost = record
+            .lost_names
+            .iter()
+            .map(|lost| (lost.fid.oid, lost.link.parent.oid, lost.link.name.as_slice(), lost.cause));
+        let expected =
+            expected.into_iter().map(|(oid, parent, name, cause)| (oid, parent, name.as_bytes(), cause));
+        assert_eq!(lost.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "record {index}");
     }
 }
 
@@ -95,7 +124,7 @@ fn xattrs_give_the_hsm_state_and_the_names() {
         xattrs::hsm(&capture("lustre_xattrs/released")),
         Some(Hsm { flags: 0xd, archive: ArchiveId(1) })
     );
-    let link = |name: &str| xattrs::Link { parent: Fid::new(0x2_4000_0bd2, 9, 0), name: name.into() };
+    let link = |name: &str| Link { parent: Fid::new(0x2_4000_0bd2, 9, 0), name: name.into() };
     let bytes = capture("lustre_xattrs/two-links");
     assert_eq!(xattrs::links(&bytes), Some(vec![link("plain"), link("plain.link")]));
     assert!((0..bytes.len()).all(|length| xattrs::links(&bytes[..length]).is_none()));
@@ -109,7 +138,10 @@ fn losing_an_acl_gives_no_user_more_access() {
         let entries = [(0x01, 6), (0x02, named_user), (0x04, group), (0x10, 6), (0x20, (mode & 0o7) as u8)];
         let mut acl = vec![2, 0, 0, 0];
         acl.extend(entries.into_iter().flat_map(|(tag, access)| [tag, 0, access, 0, 0, 0, 0, 0]));
-        assert_eq!(mode & xattrs::mode_limit(&acl).unwrap(), expected, "{entries:?}");
+        let acl = Acl::parse(&acl).unwrap();
+        assert_eq!(mode & acl.mode_limit(), expected, "{entries:?}");
+        assert_eq!(acl.mode(), mode & 0o777, "{entries:?}");
+        assert_eq!(Acl::parse(&acl.closed()).unwrap().mode(), 0o600, "{entries:?}");
     }
 }
 

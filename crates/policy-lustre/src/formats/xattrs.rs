@@ -1,7 +1,7 @@
-//! The extended attributes `trusted.hsm`, `trusted.projid`, `trusted.link` and `system.posix_acl_access`.
+//! The extended attributes `trusted.hsm`, `trusted.projid` and `trusted.link`.
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{ArchiveId, Hsm};
+use coordinatool_policy_core::file::{ArchiveId, Hsm, Link};
 
 use super::{bytes_at, text};
 
@@ -21,38 +21,8 @@ pub fn project(bytes: &[u8]) -> Option<u32> {
     text(bytes)?.parse().ok()
 }
 
-/// Returns the mode bits that a file can keep without its ACL, so that no user gains access. With an ACL, the mode's
-/// group bits are only the mask, and an entry can deny a user or group the access that others have (acl(5)).
-pub fn mode_limit(acl: &[u8]) -> Option<u16> {
-    const VERSION: u32 = 2;
-    const ENTRY_BYTES: usize = 8;
-    const ACL_USER: u16 = 0x02;
-    const ACL_GROUP_OBJ: u16 = 0x04;
-    const ACL_GROUP: u16 = 0x08;
-    const ACL_MASK: u16 = 0x10;
-    let mut limit = 0o7777;
-    for entry in acl.strip_prefix(&VERSION.to_le_bytes())?.chunks(ENTRY_BYTES) {
-        let denied = !u16::from_le_bytes(bytes_at(entry, 2)?) & 0o7;
-        limit &= !match u16::from_le_bytes(bytes_at(entry, 0)?) {
-            ACL_USER | ACL_MASK => denied << 3 | denied,
-            ACL_GROUP_OBJ => denied << 3,
-            ACL_GROUP => denied,
-            _ => 0,
-        };
-    }
-    Some(limit)
-}
-
-/// One name of a file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Link {
-    /// In a striped directory, this is the FID of a stripe.
-    pub parent: Fid,
-    pub name: Vec<u8>,
-}
-
 /// Parses `struct link_ea_header`, which has the byte order of the MDS, and its big-endian entries. The MDT omits
-/// the names that do not fit in 4096 bytes.
+/// the names that do not fit in 4096 bytes. In a striped directory, the parent is the FID of a stripe.
 pub fn links(bytes: &[u8]) -> Option<Vec<Link>> {
     let magic = bytes_at(bytes, 0)?;
     let decode =

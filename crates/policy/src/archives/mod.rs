@@ -22,6 +22,8 @@ pub struct Destinations {
     /// See [`Settings::unknown_line`].
     unknown_line: Option<String>,
     control: Control,
+    /// [`Archives::check`] reads the copies that no restore has read yet.
+    pub verifies_checksums: bool,
 }
 
 impl Destinations {
@@ -35,7 +37,7 @@ impl Destinations {
                 archives.insert(ArchiveId(*id), locations.open(location, &mount)?);
             }
         }
-        Ok(Self { mount, archives, unknown_line, control: Control::default() })
+        Ok(Self { mount, archives, unknown_line, control: Control::default(), verifies_checksums: false })
     }
 
     /// Returns the place of a line in coordinatool.conf that could be a mistyped `destination`.
@@ -92,9 +94,11 @@ impl Destinations {
             .map_err(|error| archive::Error::lustre("open the file", error))
             .and_then(|opened| coordinatool_mover::expected_copy(&opened, file.fid, file.attributes.size))
             .map_err(|error| Error::Lustre(error.to_string()))?;
+        let is_first_release = file.attributes.restored < Some(file.attributes.mtime);
+        let depth = if self.verifies_checksums && is_first_release { Depth::Checksum } else { Depth::Length };
         let mut problems = Vec::new();
         for (_, archive) in self.matching(id) {
-            let findings = archive.verify(file.fid, &expected, Depth::Length, &self.control);
+            let findings = archive.verify(file.fid, &expected, depth, &self.control);
             if findings.iter().all(|finding| finding.result.is_ok()) {
                 return Ok(CopyCheck::Good);
             }
@@ -136,6 +140,8 @@ impl Archives for Destinations {
             archive,
             size: copy.attributes.size,
             mtime: Timestamp(copy.version.map_or(copy.attributes.mtime, |version| version.mtime)),
+            uid: copy.attributes.uid,
+            gid: copy.attributes.gid,
         }))
     }
 

@@ -51,7 +51,7 @@ struct Row {
 }
 
 pub fn run(options: &DuOptions) -> Result<Exit> {
-    let site = Site::open(options.search.common.policy.as_deref())?;
+    let site = Site::open_ignoring_rules(options.search.common.policy.as_deref())?;
     let query = Query::new(&site, &options.search)?;
     let mut total = Usage::default();
     let mut sums = BTreeMap::<Key, Usage>::new();

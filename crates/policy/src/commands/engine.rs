@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::site::{load_policy, policy_path};
+use super::site::{load_settings, policy_path};
 use super::{Error, Exit, Result};
 
 pub struct Engine {
@@ -80,7 +80,7 @@ fn socket(policy: &Path) -> Result<PathBuf> {
 }
 
 fn configured_socket(policy: &Path) -> Result<PathBuf> {
-    let config = load_policy(Some(policy))?;
+    let config = load_settings(Some(policy))?;
     let socket = config.api_socket.clone().or_else(|| Some(config.api_socket(&mounted_name(&config.mount)?)));
     Ok(socket.ok_or_else(|| format!("no Lustre file system is mounted on {}", config.mount.display()))?)
 }

@@ -23,7 +23,7 @@ pub fn run(options: &FindOptions) -> Result<Exit> {
     } else {
         Format::Path
     };
-    let site = Site::open(options.search.common.policy.as_deref())?;
+    let site = Site::open_ignoring_rules(options.search.common.policy.as_deref())?;
     let mut listing = Listing::new(&site, format);
     let is_complete = Query::new(&site, &options.search)?.run(&site, &mut |file| listing.add(&file))?;
     listing.finish();

@@ -61,7 +61,7 @@ fn staleness(site: &Site, indexer: &IndexerState) -> Option<String> {
     }
 }
 
-/// Waits until the index has all changelog records from before this call.
+/// Waits until the index has all deletions from before this call, with their final paths.
 pub fn wait_until_settled(site: &Site) -> Result<()> {
     if site.config.changelog_user == ChangelogUser::None {
         return Ok(());
@@ -72,7 +72,7 @@ pub fn wait_until_settled(site: &Site) -> Result<()> {
     let uptime = indexer.uptime;
     let _bar =
         Bar::start().inspect(|bar| bar.set_message("waiting for the engine to record recent deletions"));
-    while indexer.settled <= uptime {
+    while indexer.located <= uptime {
         let timeout = (started.elapsed() > MAX_DELAY).then(|| "the engine is busy or stopped".to_owned());
         if let Some(problem) = staleness(site, &indexer).or(timeout) {
             return Err(format!(

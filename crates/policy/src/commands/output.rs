@@ -125,6 +125,8 @@ pub fn copy_name(file: &Deleted) -> &'static str {
         CopyState::Removing => "removing",
         CopyState::Undeleting(_) => "undeleting",
         CopyState::Migrated(_) => "migrated",
+        CopyState::Undeleted(_) => "undeleted",
+        CopyState::OtherName(_) => "link",
     }
 }
 

@@ -10,6 +10,7 @@ use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, FileType, Row};
 use coordinatool_policy_core::paths::Paths;
 use coordinatool_policy_core::ports::{self, FileSystem, Index, Lookup};
+use coordinatool_policy_core::time::Timestamp;
 
 use super::output::warn;
 use super::site::{Site, is_at_or_below};
@@ -83,6 +84,18 @@ fn is_condition(argument: &Path, context: &Context<'_>) -> bool {
         && (has_operator || Condition::parse(text, context).is_ok())
 }
 
+/// Reads leave no changelog record, so a file can have been read at any time since the index got its atime.
+fn depends_on_unseen_read(condition: &Condition, entry: &Entry, now: Timestamp) -> bool {
+    if !condition.tests_last_access() {
+        return false;
+    }
+    let just_read = Attributes { atime: now, ..entry.attributes.clone() };
+    let indexed = condition.evaluate(&FileView::indexed(entry), now);
+    let after_read =
+        condition.evaluate(&FileView { attributes: &just_read, ..FileView::indexed(entry) }, now);
+    indexed != after_read || indexed == Truth::Unknown
+}
+
 struct Search<'a> {
     site: &'a Site,
     query: &'a Query,
@@ -119,6 +132,11 @@ impl Search<'_> {
         let Query { top, condition, .. } = self.query;
         let mut uncertain = Vec::new();
         for Row { entry, .. } in rows {
+            if depends_on_unseen_read(condition, entry, self.site.now) {
+                uncertain.push(entry);
+                continue;
+            }
+
             let file = FileView::indexed(entry);
             if condition.evaluate(&file, self.site.now) == Truth::False {
                 continue;
@@ -183,7 +201,7 @@ impl Search<'_> {
         for file in files {
             let file = file?;
             let path = file.path.as_deref();
-            match self.query.condition.evaluate(&FileView::at(path, &file.attributes, None), self.site.now) {
+            match self.query.condition.evaluate(&FileView::deleted(&file), self.site.now) {
                 Truth::True => (self.sink)(Match::from(&file)),
                 Truth::Unknown => self.give_up(file.fid, path, UNKNOWN_ATTRIBUTE),
                 Truth::False => {}

@@ -1,5 +1,6 @@
 //! The policy file, the file system and the index, as a command opens them.
 
+use std::cmp::Reverse;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -11,7 +12,7 @@ use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::documents::{self, Controls, IndexerState, Mode, RuleState};
 use coordinatool_policy_core::file::{Details, Row};
 use coordinatool_policy_core::policy::Rule;
-use coordinatool_policy_core::ports::{self, FileSystem, Index, Lookup};
+use coordinatool_policy_core::ports::{self, FileSystem, Index, Lookup, Position};
 use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_index::Database;
 use coordinatool_policy_lustre::Lustre;
@@ -38,10 +39,22 @@ pub fn load_policy(given: Option<&Path>) -> Result<Config> {
     setup::load(&policy_path(given)).map_err(|error| Exit::InvalidPolicy.because(error))
 }
 
+pub fn load_settings(given: Option<&Path>) -> Result<Config> {
+    setup::load_without_rules(&policy_path(given)).map_err(|error| Exit::InvalidPolicy.because(error))
+}
+
 impl Site {
     /// Fails if the index belongs to another file system.
     pub fn open(policy: Option<&Path>) -> Result<Self> {
-        let config = load_policy(policy)?;
+        Self::with_config(load_policy(policy)?)
+    }
+
+    /// For the commands that do not use the rules, and must work whatever is wrong with them.
+    pub fn open_ignoring_rules(policy: Option<&Path>) -> Result<Self> {
+        Self::with_config(load_settings(policy)?)
+    }
+
+    fn with_config(config: Config) -> Result<Self> {
         let lustre = setup::open_lustre(&config)?;
         let index = setup::open_index(&config, &lustre)?;
         Ok(Self { config, lustre, index, now: Clock::new().now().into() })
@@ -119,10 +132,18 @@ impl Site {
 
 /// Orders the deleted versions of a path. One whose undelete was interrupted comes last, so that it is completed.
 pub fn recency(file: &Deleted) -> impl Ord + use<> {
-    (matches!(file.copy, CopyState::Undeleting(_)), file.time, file.attributes.ctime, file.fid)
+    let is_interrupted = matches!(file.copy, CopyState::Undeleting(_));
+    (
+        is_interrupted,
+        file.time,
+        file.logged.map(Position::order),
+        file.attributes.ctime,
+        Reverse(file.fid.ver),
+        file.fid,
+    )
 }
 
-/// Joins the pages of a listing, without the files that have only moved to another MDT.
+/// Joins the pages of a listing, without the files that exist under another FID.
 fn deleted_files(
     page_after: impl Fn(Option<&Deleted>) -> ports::Result<Vec<Deleted>>,
 ) -> impl Iterator<Item = ports::Result<Deleted>> {
@@ -132,7 +153,9 @@ fn deleted_files(
             Ok(files) => files.into_iter().map(Ok).collect(),
             Err(error) => vec![Err(error)],
         })
-        .filter(|file| !matches!(file, Ok(Deleted { copy: CopyState::Migrated(_), .. })))
+        .filter(|file| {
+            !matches!(file, Ok(Deleted { copy: CopyState::Migrated(_) | CopyState::Undeleted(_), .. }))
+        })
 }
 
 pub fn is_at_or_below(path: &[u8], directory: &[u8]) -> bool {

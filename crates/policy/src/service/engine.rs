@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::ports::{Clock, Error};
+use coordinatool_policy_core::protections::EmptyProtection;
 use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_lustre::Lustre;
 use parking_lot::Mutex;
@@ -37,6 +38,10 @@ pub struct Engine {
     pub health: Health,
     pub role: Mutex<Role>,
     pub reload_error: Mutex<Option<String>>,
+    /// Why the engine runs without rules.
+    pub rules_error: Mutex<Option<String>>,
+    /// The protections of the policy that matched nothing when they were last checked.
+    pub empty_protections: Mutex<Vec<EmptyProtection>>,
     pub queries: IndexCalls,
     /// Commands read, change and write one document, so they must not overlap.
     pub commands: IndexCalls,
@@ -55,6 +60,8 @@ impl Engine {
             health: Health::default(),
             role: Mutex::new(Role::Inactive),
             reload_error: Mutex::default(),
+            rules_error: Mutex::default(),
+            empty_protections: Mutex::default(),
             queries: IndexCalls::new(QUERY_TIMEOUT),
             commands: IndexCalls::new(COMMAND_TIMEOUT),
             config: Mutex::new(Arc::new(config)),

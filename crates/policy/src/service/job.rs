@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_policy_core::Step;
 use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer};
@@ -12,6 +11,7 @@ use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 use coordinatool_policy_core::survey::Survey;
+use coordinatool_policy_core::{Step, protections};
 
 use super::engine::Engine;
 use super::settings::Clients;
@@ -22,6 +22,10 @@ use crate::setup;
 const IDLE_DELAY: Duration = Duration::from_secs(1);
 /// The delay of a runner that waits for movers. It refills their queue only this often.
 const POLL_DELAY: Duration = Duration::from_millis(100);
+const PROTECTIONS_INTERVAL: Duration = Duration::from_secs(60);
+/// An idle reader waits this many times as long as it took to find its position in the changelog.
+const READER_IDLE_FACTOR: u32 = 4;
+const MAX_READER_DELAY: Duration = Duration::from_secs(10);
 /// The limit for a step that copies file data with `lfs`.
 const MAX_COPY_TIME: Duration = Duration::from_secs(6 * 3600);
 
@@ -41,6 +45,10 @@ pub enum Job {
         rule: Box<Rule>,
         policy: Arc<Policy>,
         mdts: Vec<MdtIndex>,
+    },
+    /// Checks that the paths and pools that the policy protects still exist.
+    Protections {
+        policy: Arc<Policy>,
     },
     Survey {
         config: Arc<Config>,
@@ -66,6 +74,7 @@ impl Job {
                 mdts: mdts.clone(),
             });
         }
+        jobs.push(Self::Protections { policy });
         jobs.push(Self::Indexer { mdts: mdts.clone(), scan_interval: config.scan_interval });
         jobs.push(Self::Survey { config: Arc::clone(config), mdts });
         jobs
@@ -76,6 +85,7 @@ impl Job {
             Self::Indexer { .. } => "indexer".to_owned(),
             Self::Reader { mdt, .. } => format!("changelog MDT{:04x}", mdt.0),
             Self::Runner { rule, .. } => format!("rule {}", rule.name),
+            Self::Protections { .. } => "protections".to_owned(),
             Self::Survey { .. } => "survey".to_owned(),
         }
     }
@@ -105,7 +115,10 @@ impl Job {
             Self::Reader { mdt, user } => {
                 let mut changelog = engine.lustre.changelog(*mdt);
                 let mut reader = Reader::new(*mdt, user.clone()?, index)?;
-                Box::new(move || reader.step(&mut changelog, index, clock).map(delay_after))
+                Box::new(move || match reader.step(&mut changelog, index, clock)? {
+                    Step::Busy => Ok(Duration::ZERO),
+                    Step::Idle => Ok(reader_delay(changelog.search_time())),
+                })
             }
             Self::Runner { rule, policy, mdts } => {
                 let mut runner =
@@ -117,6 +130,11 @@ impl Job {
                     }
                 })
             }
+            Self::Protections { policy } => Box::new(move || {
+                let found = protections::find_empty(policy, &engine.lustre)?;
+                *engine.empty_protections.lock() = found;
+                Ok(PROTECTIONS_INTERVAL)
+            }),
             Self::Survey { config, mdts } => {
                 let mut survey = Survey::new(mdts.clone());
                 Box::new(move || survey.step(config, index, clock).map(delay_after))
@@ -134,6 +152,12 @@ fn runner_ports<'a>(engine: &'a Engine, term: &'a Term, clients: &'a Clients) ->
         archives: &clients.archives,
         clock: &engine.clock,
     }
+}
+
+/// Each pass starts at the oldest record that any changelog user keeps (LU-15481). If another user is far behind,
+/// a pass takes long, and passes without a pause would keep the MDT busy.
+fn reader_delay(search_time: Duration) -> Duration {
+    (search_time * READER_IDLE_FACTOR).clamp(IDLE_DELAY, MAX_READER_DELAY)
 }
 
 fn delay_after(step: Step) -> Duration {

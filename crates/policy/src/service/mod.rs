@@ -35,10 +35,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub fn run(options: &Options) -> Result<(), Failure> {
     raise_file_limit();
-    let config = settings::load(&options.policy)?;
+    let (config, rules_error) = settings::load_at_start(&options.policy)?;
     let lustre = setup::open_lustre(&config).map_err(Failure::System)?;
     let clients = Clients::open(&config, &lustre)?;
     let engine = Arc::new(Engine::new(options.policy.clone(), config, lustre, clients));
+    *engine.rules_error.lock() = rules_error;
     let failure = |error: io::Error| Failure::System(error.to_string());
     let runtime = coordinatool_system::runtime().map_err(failure)?;
     let result = LocalSet::new().block_on(&runtime, serve(&engine));

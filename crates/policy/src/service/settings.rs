@@ -20,7 +20,8 @@ pub struct Clients {
 
 impl Clients {
     pub fn open(config: &Config, lustre: &Lustre) -> Result<Self, String> {
-        let archives = Destinations::open(&config.mount)?;
+        let mut archives = Destinations::open(&config.mount)?;
+        archives.verifies_checksums = config.verify_checksums;
         let releases = config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Release { .. }));
         if releases && archives.matching(ArchiveId::UNSPECIFIED).next().is_none() {
             tracing::warn!(
@@ -32,7 +33,19 @@ impl Clients {
     }
 }
 
-pub fn load(path: &Path) -> Result<Config, String> {
+/// Also returns why the rules are missing, if they are. An engine without rules still drains the changelogs.
+pub fn load_at_start(path: &Path) -> Result<(Config, Option<String>), String> {
+    let error = match load(path) {
+        Ok(config) => return Ok((config, None)),
+        Err(error) => error,
+    };
+    match setup::load_without_rules(path) {
+        Ok(config) => Ok((config, Some(error.replace('\n', "; ")))),
+        Err(_) => Err(error),
+    }
+}
+
+fn load(path: &Path) -> Result<Config, String> {
     let parsed = setup::parse(path)?;
     for warning in &parsed.warnings {
         tracing::warn!("{}:{warning}", path.display());
@@ -48,6 +61,7 @@ pub fn reload(engine: &Engine) -> Result<(), String> {
     }
     let clients = Clients::open(&config, &engine.lustre)?;
     engine.reconfigure(config, clients);
+    *engine.rules_error.lock() = None;
     Ok(())
 }
 

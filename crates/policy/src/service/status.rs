@@ -26,12 +26,15 @@ pub async fn gather(engine: &Engine) -> Status {
         ..EngineStatus::default()
     };
     own.problems.extend(engine.reload_error.lock().clone().map(|error| Problem::ReloadFailed { error }));
+    own.problems.extend(engine.rules_error.lock().clone().map(|error| Problem::RulesInvalid { error }));
     match engine.role() {
         Role::Inactive => {}
         Role::Standby(reason) => own.standby = Some(reason),
         Role::Active(term) => {
             let config = engine.config();
             let mut active = own.clone();
+            let empty_protections = engine.empty_protections.lock().clone();
+            active.problems.extend(empty_protections.into_iter().map(Problem::EmptyProtection));
             let load = move |term: &Term| {
                 active.index_bytes = Some(term.index.size_bytes()?);
                 active.problems.extend(term.journal.error().map(|error| Problem::JournalFailed { error }));

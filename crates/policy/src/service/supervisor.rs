@@ -19,6 +19,8 @@ const NAME: &str = "engine";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// An engine that cannot read its index for this long releases its claim, because a standby may be able to.
 const MAX_INDEX_OUTAGE: Duration = Duration::from_secs(30);
+/// The time between two attempts to load invalid rules. A name service that was down at boot comes back by itself.
+const RULES_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 pub struct Reload;
 
@@ -31,13 +33,18 @@ struct Supervisor {
     engine: Arc<Engine>,
     active: Option<Active>,
     workers: Workers,
+    rules_tried: Instant,
 }
 
 /// The thread stops all workers and ends when the sender of `reloads` is dropped.
 pub fn spawn(engine: Arc<Engine>, reloads: Receiver<Reload>) -> io::Result<JoinHandle<()>> {
     std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
-        let mut supervisor =
-            Supervisor { engine: Arc::clone(&engine), active: None, workers: Workers::default() };
+        let mut supervisor = Supervisor {
+            engine: Arc::clone(&engine),
+            active: None,
+            workers: Workers::default(),
+            rules_tried: Instant::now(),
+        };
         loop {
             let result = engine.health.watch(NAME, MAX_STEP_TIME, || supervisor.step());
             engine.health.set_error(NAME, result.err().map(|error| error.to_string()));
@@ -57,6 +64,7 @@ impl Supervisor {
             self.workers.stop_all();
             return Ok(());
         }
+        self.retry_rules();
         if self.active.is_none() {
             self.try_activate().inspect_err(|_| *self.engine.role.lock() = Role::Inactive)?;
         }
@@ -89,6 +97,17 @@ impl Supervisor {
         };
         *self.engine.role.lock() = role;
         Ok(())
+    }
+
+    fn retry_rules(&mut self) {
+        if self.engine.rules_error.lock().is_none() || self.rules_tried.elapsed() < RULES_RETRY_INTERVAL {
+            return;
+        }
+        self.rules_tried = Instant::now();
+        if settings::reload(&self.engine).is_ok() {
+            *self.engine.reload_error.lock() = None;
+            tracing::info!("loaded the rules of {}", self.engine.policy_path.display());
+        }
     }
 
     fn reload(&mut self) {

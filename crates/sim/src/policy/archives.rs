@@ -1,7 +1,7 @@
 //! The copies in the archives.
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{ArchiveId, Details};
+use coordinatool_policy_core::file::{ArchiveId, Attributes, Details};
 use coordinatool_policy_core::ports::{Archives, CopyCheck, Error, Result, StoredCopy};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST};
 
@@ -17,8 +17,14 @@ pub struct ArchiveCopy {
 impl Site {
     pub fn store_copy(&mut self, fid: Fid, archive: ArchiveId) {
         let inode = &self.namespace.inodes[&fid];
-        let stored = StoredCopy { archive, size: inode.attributes.size, mtime: inode.attributes.mtime };
+        let Attributes { size, mtime, uid, gid, .. } = inode.attributes;
+        let stored = StoredCopy { archive, size, mtime, uid, gid };
         self.copies.insert(fid, ArchiveCopy { stored, content: inode.content });
+
+        // The mover stores a reference in an xattr. That changes the ctime, and must make no rule act again.
+        let now = self.time();
+        self.update(fid, |inode| inode.attributes.ctime = now);
+
         self.update(fid, |inode| {
             let hsm = &mut inode.attributes.hsm;
             hsm.flags = (hsm.flags | HS_EXISTS | HS_ARCHIVED) & !(HS_DIRTY | HS_LOST);
@@ -69,7 +75,7 @@ impl Archives for Thread<'_> {
         self.call("rebind", Error::Archive, |site, _| {
             site.note(format_args!("rebinding {old} to {new}"));
             if let Some(copy) = site.copies.remove(&old) {
-                site.check_rebind(old, new);
+                site.check_rebind(old, new, copy.content);
                 site.copies.insert(new, copy);
             }
             if site.copies.contains_key(&new) {

@@ -2,12 +2,15 @@
 
 use std::num::NonZeroU64;
 
-use coordinatool_policy_core::ports::{Change, Changelog, Clearing, Error, Position, Record, Result};
+use coordinatool_policy_core::ports::{
+    Change, Changelog, Clearing, Error, LostName, Position, Record, Result,
+};
+use coordinatool_policy_core::time::RecordTime;
 
 use super::site::Site;
 use super::thread::Thread;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Logged {
     pub record: Record,
     pub was_read: bool,
@@ -27,6 +30,10 @@ pub struct Log {
     /// The highest index that the MDT has lost in a crash.
     pub reused_up_to: u64,
     crashes: u32,
+    /// The time of the first record.
+    pub started: Option<RecordTime>,
+    /// The log has been purged, or has lost records or its user.
+    pub was_disturbed: bool,
 }
 
 impl Log {
@@ -57,6 +64,7 @@ impl Log {
     /// Loses the last records, and evicts the readers.
     pub fn crash(&mut self, lost_records: u64) {
         self.crashes += 1;
+        self.was_disturbed = true;
         self.reused_up_to = self.reused_up_to.max(self.last_index);
         self.last_index = self.last_index.saturating_sub(lost_records);
         self.records.retain(|logged| logged.record.position.index <= self.last_index);
@@ -65,17 +73,30 @@ impl Log {
 }
 
 impl Site {
-    pub fn log(&mut self, mdt: usize, change: Change, second: Option<Change>) {
+    /// Returns the time of the next record. It differs between any two records of any MDTs.
+    pub fn next_record_time(&self) -> RecordTime {
+        RecordTime(RecordTime::from(self.time()).0 + self.ledger.changes + 1)
+    }
+
+    pub fn log(&mut self, mdt: usize, change: Change) {
+        self.log_with_names(mdt, [Some(change), None], Vec::new());
+    }
+
+    pub fn log_with_names(&mut self, mdt: usize, changes: [Option<Change>; 2], lost_names: Vec<LostName>) {
+        let time = self.next_record_time();
         self.ledger.changes += 1;
-        self.hash(change.fid().oid.into());
-        let log = &mut self.logs[mdt];
-        if log.is_recording() {
-            log.last_index += 1;
-            let position = Position { index: log.last_index, time: self.ledger.changes };
-            let record = Record { position, changes: [Some(change), second] };
-            log.records.push(Logged { record, was_read: false, is_committed: false });
-            self.note(format_args!("MDT {mdt}: {record:?}"));
+        self.hash(changes[0].map_or(0, |change| change.fid().oid.into()));
+        if !self.logs[mdt].is_recording() {
+            return;
         }
+
+        let position = Position { index: self.logs[mdt].last_index + 1, time };
+        let record = Record { position, changes, lost_names };
+        self.note(format_args!("MDT {mdt}: {record:?}"));
+        let log = &mut self.logs[mdt];
+        log.last_index = position.index;
+        log.started.get_or_insert(time);
+        log.records.push(Logged { record, was_read: false, is_committed: false });
     }
 }
 
@@ -114,9 +135,9 @@ impl Changelog for Device<'_> {
             for logged in log.records[first..].iter_mut().take(page_len) {
                 logged.was_read = true;
                 self.handle.next_index = logged.record.position.index + 1;
-                page.push(logged.record);
+                page.push(logged.record.clone());
             }
-            watch.step.records.extend(&page);
+            watch.step.records.extend_from_slice(&page);
             Ok(page)
         })
     }

@@ -7,8 +7,8 @@ crate::coverage::checks! {
     ArchiveIsNotPaused: Common,
     /// No copy of a living or open file is removed.
     RemovedFileIsGone: Common,
-    /// No copy is removed after an evident move to another MDT.
-    RemovedFileHasNotMoved: Rare,
+    /// No copy is removed that a file still needs after a move to another MDT.
+    RemovedFileHasNotMoved: Common,
     /// No copy is removed within its grace period.
     GracePeriodIsOver: Common,
     /// No copy is removed between a detectable changelog gap and the end of a scan.
@@ -57,8 +57,14 @@ crate::coverage::checks! {
     ClearedRecordsAreCommitted: Common,
     /// No living file is dropped from the index.
     DroppedRowIsDeleted: Common,
-    /// Undelete does not take the copy of a file whose move to another MDT is indexed.
-    UndeletedFileHasNotMoved: Rare,
+    /// A record that claims a proven path has the true last path and time of its file.
+    RecordHasTruePath: Common,
+    /// Undelete does not take a copy that a file still needs after a move to another MDT.
+    UndeletedFileHasNotMoved: Common,
+    /// Undelete gives no access that the file did not have.
+    UndeleteGivesNoAccess: Common,
+    /// Undelete reports every version that is not the last one.
+    OutdatedVersionIsReported: Rare,
     /// Undelete does not take the copy of a living file.
     UndeletedFileIsGone: Common,
     /// Undelete does not take a copy that is being removed.

@@ -8,7 +8,7 @@ use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::documents::Controls;
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::ports::{
-    Batch, BatchId, Deferral, Error, Index, Queue, QueueSize, Result, Transaction,
+    Batch, BatchId, Change, Deferral, Error, FormerName, Index, Queue, QueueSize, Result, Transaction,
 };
 
 use super::thread::Thread;
@@ -17,6 +17,7 @@ use super::thread::Thread;
 pub struct Database {
     pub rows: BTreeMap<Fid, Row>,
     pub deleted: BTreeMap<Fid, Deleted>,
+    former_names: Vec<FormerName>,
     pub batches: Vec<(Queue, Batch)>,
     pub documents: BTreeMap<String, String>,
     deferrals: BTreeMap<String, BTreeMap<Fid, Deferral>>,
@@ -40,8 +41,21 @@ impl Database {
         for file in transaction.add_deleted {
             self.deleted.entry(file.fid).or_insert(file);
         }
+        for file in transaction.update_deleted {
+            if let Some(stored) = self.deleted.get_mut(&file.fid) {
+                *stored = Deleted { copy: stored.copy, ..file };
+            }
+        }
         for expired in transaction.expire_deleted {
             self.deleted.retain(|fid, file| *fid != expired || file.copy != CopyState::Absent);
+        }
+        for name in transaction.add_former_names {
+            if !self.former_names.contains(&name) {
+                self.former_names.push(name);
+            }
+        }
+        if let Some(cutoff) = transaction.forget_names_before {
+            self.former_names.retain(|name| name.until.time >= cutoff);
         }
         self.batches.retain(|(_, batch)| !transaction.pop.contains(&batch.id));
         for (queue, changes) in transaction.push {
@@ -142,14 +156,23 @@ impl Index for Thread<'_> {
                 site.database.deleted.remove(&fid);
                 site.observe_dropped_record(fid);
             }
-            if let (
-                CopyState::Absent | CopyState::Kept | CopyState::Migrated(_),
-                Some(CopyState::Undeleting(_)),
-            ) = (expected, new)
-            {
-                site.check_undelete_start(fid);
-            }
             Ok(true)
+        })
+    }
+
+    fn add_undeleted(&self, row: &Row) -> Result<()> {
+        self.call("add_undeleted", Error::Index, |site, _| {
+            let mut transaction = Transaction { put_rows: vec![row.clone()], ..Transaction::default() };
+            transaction.enqueue(Queue::Changes, &[Change::Touched(row.entry.fid)]);
+            site.database.apply(transaction);
+            Ok(())
+        })
+    }
+
+    fn former_names(&self, fids: &[Fid]) -> Result<Vec<FormerName>> {
+        self.call("former_names", Error::Index, |site, _| {
+            let names = site.database.former_names.iter().rev();
+            Ok(names.filter(|name| fids.contains(&name.lost.fid)).cloned().collect())
         })
     }
 

@@ -151,6 +151,7 @@ impl Site {
         self.record_purge(mdt, deregisters);
         let log = &mut self.logs[mdt];
         log.clear(log.last_index);
+        log.was_disturbed = true;
         if deregisters {
             self.report.lost_users += 1;
             log.cleared = None;
@@ -213,7 +214,7 @@ impl Site {
         }
         // A reader that has never seen a record needs one to notice a gap, and two before it can clear.
         for mdt in [0, 0, 1, 1] {
-            self.log(mdt, Change::Touched(ROOT), None);
+            self.log(mdt, Change::Touched(ROOT));
         }
     }
 }

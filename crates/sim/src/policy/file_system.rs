@@ -1,11 +1,12 @@
 //! The calls that read Lustre. Each file is read at a moment of its own.
 
 use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{Details, Entry};
 use coordinatool_policy_core::layout::{Ost, OstIndex};
-use coordinatool_policy_core::ports::{Error, FileSystem, Lookup, Result};
+use coordinatool_policy_core::ports::{Directory, Error, FileSystem, Location, Lookup, Result};
 
-use super::namespace::ROOT;
+use super::namespace::{ROOT, mdt_of};
 use super::scenario::{OST_BYTES, PIN_XATTR, POOLS};
 use super::thread::Thread;
 
@@ -91,6 +92,22 @@ impl FileSystem for Thread<'_> {
             })
         };
         fids.iter().map(inspect).collect()
+    }
+
+    fn locate(&self, directories: &[Fid]) -> Vec<Result<Directory>> {
+        let locate = |&fid| {
+            self.call("locate", Error::Lustre, |site, _| {
+                site.file_error(fid)?;
+                site.ledger.last_handled = fid;
+                let location = match site.namespace.inodes.get(&fid) {
+                    _ if fid == ROOT => Location::Root,
+                    Some(inode) => Location::Named(inode.links[0].clone()),
+                    None => Location::Deleted,
+                };
+                Ok(Directory { mdt: MdtIndex(mdt_of(fid) as u32), location })
+            })
+        };
+        directories.iter().map(locate).collect()
     }
 
     fn entry_at(&self, path: &[u8]) -> Result<Option<Entry>> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{Attributes, Entry, FileType};
+use coordinatool_policy_core::file::{Attributes, Entry, FileType, Link};
 use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
 use coordinatool_policy_core::ports::{Change, Lookup};
 
@@ -12,12 +12,6 @@ use super::site::Site;
 
 pub const ROOT: Fid = Fid::new(1, 1, 0);
 pub const EXCLUDED: Fid = Fid::new(1, 2, 0);
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Link {
-    pub parent: Fid,
-    pub name: Vec<u8>,
-}
 
 #[derive(Debug, Clone, Default)]
 pub struct Inode {
@@ -158,7 +152,7 @@ impl Namespace {
 impl Site {
     pub fn create(&mut self, link: Link, mut inode: Inode) -> Fid {
         let fid = self.namespace.new_fid(self.rng.below(2) as usize);
-        self.log(mdt_of(link.parent), Change::Touched(fid), None);
+        self.log(mdt_of(link.parent), Change::Touched(fid));
         inode.links = vec![link];
         inode.attributes.ctime = self.time();
         self.note(format_args!("created {fid}: {inode:?}"));
@@ -168,9 +162,13 @@ impl Site {
 
     /// Changes a file if it exists, and logs a record.
     pub fn update(&mut self, fid: Fid, change: impl FnOnce(&mut Inode)) {
-        if let Some(inode) = self.namespace.inodes.get_mut(&fid) {
+        self.update_as(Change::Touched(fid), change);
+    }
+
+    pub fn update_as(&mut self, logged: Change, change: impl FnOnce(&mut Inode)) {
+        if let Some(inode) = self.namespace.inodes.get_mut(&logged.fid()) {
             change(inode);
-            self.log(mdt_of(fid), Change::Touched(fid), None);
+            self.log(mdt_of(logged.fid()), logged);
         }
     }
 }

@@ -2,19 +2,9 @@
 
 use crate::report::report;
 
-/// Row labels in the order of the checker's enum `KnownFailure`.
-const KNOWN_FAILURES: [&str; 3] = [
-    "known failure: excluded copy removed, file moved",
-    "known failure: excluded copy removed, directory moved",
-    "known failure: copy kept for an outdated path",
-];
-
 report! {
     width 56;
-    arrays {
-        /// Violations that a known bug of the engine causes, by kind.
-        known_failures: KNOWN_FAILURES;
-    }
+    arrays {}
     scan_only: "sites without changelogs", true;
     steps: "steps of workers", true;
     nested_steps: "  inside another worker's call", true;
@@ -29,6 +19,8 @@ report! {
     scans: "scans completed", true;
     renames_during_listings: "renames while directories were listed", true;
     directory_renames: "directories renamed", true;
+    corrected_paths: "paths of deleted files that the index had wrong", true;
+    unread_deletions: "archived files deleted before their first reading", true;
     hard_links: "hard links", true;
     deleted_while_open: "archived files deleted while open", true;
     revived: "deletions that an MDT lost", true;
@@ -54,12 +46,11 @@ report! {
     full_runs: "runs that reached their cap", true;
     undeletes: "files undeleted with data", true;
     resumed_undeletes: "  after an interruption", true;
+    relinks: "hard links undeleted", true;
     late_undeletes: "undeletes that lost against a removal", true;
     discarded_placeholders: "  after creating a placeholder", true;
     raced_releases: "allowed: protected between inspection and release", false;
-    unnoticed_moves: "allowed: copy removed after an unrecorded MDT move", false;
-    undeleted_moves: "allowed: undeleted before an MDT move was indexed", false;
-    unscanned_moves: "allowed: moved and deleted between two scans", false;
+    unproven_deletions: "allowed: copy kept for lack of changelog records", false;
     orphans: "allowed: copy kept that the index never knew", false;
 }
 

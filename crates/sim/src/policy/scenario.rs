@@ -47,7 +47,7 @@ impl Scenario {
     pub fn generate(rng: &mut Rng) -> Self {
         Self {
             files: if rng.one_in(500) { 300 } else { rng.between(4, 14) },
-            turns: rng.between(60, 200),
+            turns: rng.between(60, 260),
             scan_only: rng.one_in(6),
             has_other_reader: rng.one_in(4),
             flags_open_files: rng.one_in(2),
@@ -88,6 +88,10 @@ pub struct Rules {
     pub watermark: Option<Watermark>,
     pub grace: u64,
     pub placement: Placement,
+    /// Otherwise the policy tests no path, so that it can also remove copies whose last paths are not proven.
+    pub excludes_directory: bool,
+    /// Also the setting of the MDTs.
+    pub migrate_hsm_allowed: bool,
     pub limits: Limits,
 }
 
@@ -112,6 +116,8 @@ impl Rules {
                 2 => Placement::MigrateAndResync,
                 _ => Placement::None,
             },
+            excludes_directory: if scenario.scan_only { rng.one_in(3) } else { !rng.one_in(4) },
+            migrate_hsm_allowed: rng.one_in(2),
             limits: Limits {
                 max_files: if is_capped { rng.between(1, 5) as usize } else { 1000 },
                 max_bytes: if is_capped { rng.between(300, 3000) } else { u64::MAX },
@@ -163,7 +169,12 @@ impl Rules {
                 rules.push(rule(Action::Resync { quiet }));
             }
         }
-        Ok(Policy { exclude: condition(&format!("path under \"{EXCLUDED_DIRECTORY}\""))?, rules })
+        let exclude = if self.excludes_directory {
+            condition(&format!("path under \"{EXCLUDED_DIRECTORY}\""))?
+        } else {
+            Condition::Constant(false)
+        };
+        Ok(Policy { exclude, rules, migrate_hsm_allowed: self.migrate_hsm_allowed })
     }
 }
 

@@ -4,13 +4,14 @@ use std::cell::RefCell;
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::file::{Attributes, Hsm};
+use coordinatool_policy_core::file::{Attributes, Hsm, Link};
 use coordinatool_policy_core::ports::{Creation, Error, Lookup, Rebuilder, Result};
 use coordinatool_policy_core::undelete::Undeleter;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
 use super::Check;
-use super::namespace::{Inode, Link, mdt_of};
+use super::checker::Watch;
+use super::namespace::Inode;
 use super::site::Site;
 use super::thread::Thread;
 use super::world::World;
@@ -27,7 +28,7 @@ impl World {
         let site = &mut *self.site();
         let mut records: Vec<_> = site.database.deleted.values().collect();
         if !site.rng.one_in(4) {
-            records.retain(|file| file.copy != CopyState::Absent);
+            records.retain(|file| !matches!(file.copy, CopyState::Absent | CopyState::Undeleted(_)));
         }
         *selected = site.rng.pick(&records).copied().cloned();
     }
@@ -37,8 +38,8 @@ impl World {
         let process = self.site().start_process();
         let unused_name = format!("undeleted-{process:?}");
         self.site().note(format_args!("undeleting {file:?}"));
-        self.site().ledger.undeleted.insert(file.fid);
-        let watch = &RefCell::default();
+        self.site().ledger.undeleted.insert(Fid { ver: 0, ..file.fid });
+        let watch = &RefCell::<Watch>::default();
         let thread = &Thread {
             world: self,
             process,
@@ -47,13 +48,22 @@ impl World {
             has_foreign_mount: false,
             fault_factor: 4,
         };
-        let undeleter = Undeleter { index: thread, file_system: thread, rebuilder: thread, archives: thread };
+        let migrate_hsm_allowed = self.site().rules.migrate_hsm_allowed;
+        let undeleter = Undeleter {
+            index: thread,
+            file_system: thread,
+            rebuilder: thread,
+            archives: thread,
+            migrate_hsm_allowed,
+        };
+        let last_state = self.site().knowable_last_state(file);
+        watch.borrow_mut().step.last_state.clone_from(&last_state);
         let result = undeleter.undelete(file, path.unwrap_or(unused_name.as_bytes()));
         let mut site = self.site();
         site.processes.remove(&process);
         site.note(format_args!("undelete of {}: {result:?}", file.fid));
         if let Ok(result) = result {
-            site.check_undelete(file, result);
+            site.check_undelete(file, result, last_state.as_ref());
         }
     }
 }
@@ -70,7 +80,7 @@ fn no_such_file() -> Error {
 
 impl Rebuilder for Thread<'_> {
     fn create(&self, path: &[u8], attributes: &Attributes) -> Result<Creation> {
-        self.call("create", Error::Lustre, |site, _| {
+        self.call("create", Error::Lustre, |site, watch| {
             let link = site.resolve(path)?;
             if site.namespace.target(&link).is_some() {
                 return Ok(Creation::NameInUse);
@@ -80,6 +90,7 @@ impl Rebuilder for Thread<'_> {
                 attributes.size == 0,
                 format_args!("undelete replaces data by an empty file"),
             );
+            site.check_access(watch, attributes);
             let attributes = Attributes { hsm: Hsm::default(), restored: None, ..attributes.clone() };
             site.create(link, Inode { attributes, ..Inode::default() });
             Ok(Creation::Created)
@@ -116,20 +127,20 @@ impl Rebuilder for Thread<'_> {
                     !site.copies.contains_key(&fid),
                     format_args!("undelete discards {fid} with its copy"),
                 );
-                let change = site.unlink(fid, &link);
-                site.log(mdt_of(link.parent), change, None);
+                site.remove_tree(fid, &link);
             }
             Ok(())
         })
     }
 
     fn import(&self, placeholder: Fid, attributes: &Attributes) -> Result<()> {
-        self.call("import", Error::Lustre, |site, _| {
+        self.call("import", Error::Lustre, |site, watch| {
             let inode = site.namespace.inodes.get(&placeholder).ok_or_else(no_such_file)?;
             if !inode.is_placeholder {
                 return Ok(());
             }
             site.check_import(placeholder, attributes);
+            site.check_access(watch, attributes);
             site.ledger.history.record_first_data(placeholder);
             let content = site.copies.get(&placeholder).map_or(0, |copy| copy.content);
             let hsm = Hsm { flags: HS_EXISTS | HS_ARCHIVED | HS_RELEASED, ..attributes.hsm };
@@ -142,8 +153,7 @@ impl Rebuilder for Thread<'_> {
         })
     }
 
-    /// Links and unlinks, like the real port.
-    fn publish(&self, fid: Fid, hidden: &[u8], path: &[u8]) -> Result<Creation> {
+    fn link(&self, fid: Fid, path: &[u8]) -> Result<Creation> {
         let is_linked = self.call("link", Error::Lustre, |site, _| {
             let link = site.resolve(path)?;
             if let Some(existing) = site.namespace.target(&link) {
@@ -161,14 +171,18 @@ impl Rebuilder for Thread<'_> {
             site.update(fid, |inode| inode.links.push(link));
             Ok(true)
         })?;
-        if !is_linked {
+        Ok(if is_linked { Creation::Created } else { Creation::NameInUse })
+    }
+
+    /// Links and unlinks, like the real port.
+    fn publish(&self, fid: Fid, hidden: &[u8], path: &[u8]) -> Result<Creation> {
+        if self.link(fid, path)? == Creation::NameInUse {
             return Ok(Creation::NameInUse);
         }
         self.call("unlink", Error::Lustre, |site, _| {
             let link = site.resolve(hidden)?;
             if hidden != path && site.namespace.target(&link) == Some(fid) {
-                let change = site.unlink(fid, &link);
-                site.log(mdt_of(link.parent), change, None);
+                site.remove_tree(fid, &link);
             }
             Ok(Creation::Created)
         })

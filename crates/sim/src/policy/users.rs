@@ -1,12 +1,12 @@
 //! The operations of users.
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType};
-use coordinatool_policy_core::ports::{Change, RequestKind};
+use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Link};
+use coordinatool_policy_core::ports::{Change, LostName, NameLoss, RequestKind};
 use coordinatool_policy_core::time::Timestamp;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED};
 
-use super::namespace::{EXCLUDED, Inode, Link, ROOT, mdt_of};
+use super::namespace::{EXCLUDED, Inode, ROOT, mdt_of};
 use super::scenario::PINNED_PROJECT;
 use super::site::Site;
 
@@ -23,6 +23,7 @@ enum Operation {
     Read,
     OpenOrClose,
     TogglePin,
+    ChangeMode,
     ToggleFlag(u32),
     AddMirror,
     Request(RequestKind),
@@ -55,7 +56,7 @@ impl Site {
         // Races need an operation on the very file that a worker is handling.
         let recent = Some(self.ledger.last_handled).filter(|fid| self.namespace.inodes.contains_key(fid));
         let fid = recent.filter(|_| self.rng.one_in(3)).unwrap_or_else(|| self.pick_inode(|_| true));
-        let operation = match self.rng.below(28) {
+        let operation = match self.rng.below(30) {
             0..6 => Operation::Unlink,
             6..10 => Operation::Rename,
             10 => Operation::MoveToOtherMdt,
@@ -68,6 +69,7 @@ impl Site {
             23 => Operation::ToggleFlag(if self.rng.one_in(2) { HS_NORELEASE } else { HS_NOARCHIVE }),
             24 => Operation::AddMirror,
             25 => Operation::Request(RequestKind::Archive),
+            26 | 27 => Operation::ChangeMode,
             _ => Operation::Request(RequestKind::Remove),
         };
         if fid != ROOT && fid != EXCLUDED {
@@ -85,14 +87,13 @@ impl Site {
             return;
         };
         match operation {
-            Operation::Unlink if self.namespace.children(fid).next().is_some() => {}
-            Operation::Unlink => {
-                let change = self.unlink(fid, &link);
-                self.log(mdt_of(link.parent), change, None);
-            }
+            Operation::Unlink if self.namespace.children(fid).next().is_some() && !self.rng.one_in(3) => {}
+            Operation::Unlink => self.remove_tree(fid, &link),
             Operation::Rename => self.rename(fid, &link),
             _ if inode.is_placeholder => {}
             Operation::MoveToOtherMdt if inode.is_open || self.database.is_undeleting_to(fid) => {}
+            Operation::MoveToOtherMdt
+                if inode.attributes.hsm.flags != 0 && !self.rules.migrate_hsm_allowed => {}
             Operation::MoveToOtherMdt => {
                 // After a rename, only the changelog shows that the file was not deleted.
                 if self.rng.one_in(2) {
@@ -118,6 +119,9 @@ impl Site {
             }
             Operation::OpenOrClose => self.update(fid, |inode| inode.is_open ^= true),
             Operation::TogglePin => self.update(fid, |inode| inode.is_pinned ^= true),
+            Operation::ChangeMode => {
+                self.update_as(Change::AccessChanged(fid), |inode| inode.attributes.permissions ^= 0o044);
+            }
             Operation::ToggleFlag(flag) => self.update(fid, |inode| inode.attributes.hsm.flags ^= flag),
             Operation::AddMirror if inode.mirrors.len() != 1 => {}
             Operation::AddMirror => {
@@ -155,7 +159,14 @@ impl Site {
         let time = if self.rng.one_in(3) { OLD_TIME } else { self.time() };
         let project = Some(if self.rng.one_in(10) { PINNED_PROJECT } else { 0 });
         let mut inode = Inode {
-            attributes: Attributes { file_type, project, atime: time, mtime: time, ..Attributes::default() },
+            attributes: Attributes {
+                file_type,
+                project,
+                permissions: 0o644,
+                atime: time,
+                mtime: time,
+                ..Attributes::default()
+            },
             hides_project: self.rng.one_in(16),
             hides_paths: self.rng.one_in(16),
             ..Inode::default()
@@ -174,7 +185,9 @@ impl Site {
         }
 
         let now = self.time();
-        self.update(fid, |inode| {
+        let has_copy = self.namespace.inodes[&fid].has(HS_EXISTS);
+        let logged = if has_copy { Change::Dirtied(fid) } else { Change::Written(fid) };
+        self.update_as(logged, |inode| {
             if inode.mirrors.is_empty() {
                 inode.attributes.size = 100;
                 inode.add_mirror(0);
@@ -197,7 +210,7 @@ impl Site {
         {
             inode.attributes.hsm.flags &= !HS_RELEASED;
             inode.add_mirror(self.rng.below(4));
-            self.log(mdt_of(fid), Change::Restored(fid), None);
+            self.log(mdt_of(fid), Change::Restored(fid));
         }
     }
 
@@ -207,26 +220,46 @@ impl Site {
         self.namespace.inodes.retain(|_, inode| inode.is_open || !inode.links.is_empty());
     }
 
-    pub fn unlink(&mut self, fid: Fid, link: &Link) -> Change {
+    /// Deletes a name, after everything below it.
+    pub fn remove_tree(&mut self, fid: Fid, link: &Link) {
+        let children: Vec<_> =
+            self.namespace.children(fid).map(|(child, link)| (child, link.clone())).collect();
+        for (child, link) in children {
+            self.remove_tree(child, &link);
+        }
+
+        let (change, lost) = self.unlink(fid, link);
+        self.log_with_names(mdt_of(link.parent), [Some(change), None], vec![lost]);
+    }
+
+    /// The caller must log the result next.
+    fn unlink(&mut self, fid: Fid, link: &Link) -> (Change, LostName) {
+        let lost = |cause| LostName { fid, link: link.clone(), cause };
         let before = self.namespace.inodes[&fid].clone();
+        self.record_unlink(fid, link);
         self.namespace.inodes.entry(fid).and_modify(|inode| inode.links.retain(|other| other != link));
         self.ledger.history.record_lost_link(fid, link);
         if before.links.len() > 1 {
-            return Change::Touched(fid);
+            return (Change::Unlinked(fid), lost(NameLoss::Unlinked));
         }
 
         self.record_deletion(fid, link);
         let had_copy = before.has(HS_EXISTS);
+        let cause = if before.is(FileType::Directory) {
+            NameLoss::DirectoryRemoved
+        } else {
+            NameLoss::LastLinkRemoved
+        };
         if before.is_open {
             self.report.deleted_while_open += u64::from(had_copy);
             if !self.scenario.flags_open_files {
-                return Change::Touched(fid);
+                return (Change::Unlinked(fid), lost(NameLoss::Unlinked));
             }
         } else {
             self.namespace.inodes.remove(&fid);
             self.namespace.deleted.insert(fid, before);
         }
-        Change::LastLinkRemoved { fid, had_copy }
+        (Change::LastLinkRemoved { fid, had_copy }, lost(cause))
     }
 
     fn rename(&mut self, fid: Fid, from: &Link) {
@@ -242,7 +275,10 @@ impl Site {
         self.namespace.renames += 1;
         self.note(format_args!("renamed to {}, over {replaced:?}", self.namespace.path(&to).escape_ascii()));
         let unlinked = replaced.map(|other| self.unlink(other, &to));
-        self.log(mdt_of(to.parent), Change::Touched(fid), unlinked);
+        let mut lost_names = vec![LostName { fid, link: from.clone(), cause: NameLoss::Renamed }];
+        lost_names.extend(unlinked.as_ref().map(|(_, lost)| lost.clone()));
+        let changes = [Some(Change::Touched(fid)), unlinked.map(|(change, _)| change)];
+        self.log_with_names(mdt_of(to.parent), changes, lost_names);
         self.ledger.history.record_lost_link(fid, from);
         self.namespace.inodes.entry(fid).and_modify(|inode| {
             inode.links.retain(|link| link != from);
@@ -252,6 +288,7 @@ impl Site {
 
     fn move_to_other_mdt(&mut self, old: Fid) {
         let Some(link) = self.namespace.inodes.get(&old).map(|inode| inode.links[0].clone()) else { return };
+        self.record_unlink(old, &link);
         self.record_deletion(old, &link);
 
         let Some(mut inode) = self.namespace.inodes.remove(&old) else { return };
@@ -271,6 +308,11 @@ impl Site {
             }
         }
 
-        self.log(mdt_of(new), Change::Migrated { old, new }, None);
+        let predecessor = Link { parent: old, name: link.name.clone() };
+        let lost = vec![
+            LostName { fid: old, link, cause: NameLoss::Migrated },
+            LostName { fid: new, link: predecessor, cause: NameLoss::Predecessor },
+        ];
+        self.log_with_names(mdt_of(new), [Some(Change::Migrated { old, new }), None], lost);
     }
 }

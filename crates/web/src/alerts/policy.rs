@@ -78,6 +78,7 @@ fn convert(about: &AlertSubject<'_>, alert: &reported::Alert, prefix: &str) -> A
     let fault = match kind {
         AlertKind::WorkerFailed
         | AlertKind::WorkerHung
+        | AlertKind::RulesInvalid
         | AlertKind::ChangelogStalled
         | AlertKind::UnreadableFiles => Fault::PolicyStalled,
         AlertKind::ChangelogGap | AlertKind::ChangelogUserLost | AlertKind::ChangelogSilent => {

@@ -1,6 +1,8 @@
 //! The `ctool` commands that the policy engine's program runs.
 
 mod audit;
+mod check;
+mod last_state;
 mod rules;
 mod s3;
 mod search;

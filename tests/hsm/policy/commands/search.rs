@@ -1,8 +1,9 @@
 //! `ctool find` and `ctool du`.
 
 use std::ffi::OsStr;
-use std::fs;
+use std::fs::{self, FileTimes};
 use std::os::unix::ffi::OsStrExt;
+use std::time::SystemTime;
 
 use harness::Testbed;
 use rustix::fs::{XattrFlags, setxattr};
@@ -18,10 +19,19 @@ fn find_and_du_answer_while_the_engine_is_stopped() {
     fs::write(site.path("odd").join(OsStr::from_bytes(b"\x1b[2J\n\xff")), "").unwrap();
     fs::hard_link(site.path("a/small"), site.path("a/b/second")).unwrap();
     setxattr(site.path("a/b/large"), "user.keep", b"yes", XattrFlags::empty()).unwrap();
+    let long_ago = FileTimes::new().set_accessed(SystemTime::UNIX_EPOCH).set_modified(SystemTime::UNIX_EPOCH);
+    for name in ["a.b/other", "a/b/large"] {
+        fs::File::open(site.path(name)).unwrap().set_times(long_ago).unwrap();
+    }
     site.archive();
     fs::remove_file(site.path("a/gone")).unwrap();
     site.wait_until_deleted("a/gone");
     site.engine.stop();
+    fs::File::open(site.path("a.b/other")).unwrap().set_times(long_ago).unwrap();
+    fs::File::open(site.path("a/b/large"))
+        .unwrap()
+        .set_times(FileTimes::new().set_accessed(SystemTime::now()))
+        .unwrap();
 
     for (line, expected) in [
         ("find a.b", "a.b a.b/other"),
@@ -30,6 +40,7 @@ fn find_and_du_answer_while_the_engine_is_stopped() {
         ("find a 'name == \"second\"'", "a/b/second"),
         ("find a 'name == \"small\"'", "a/small"),
         ("find a 'xattr.user.keep == \"yes\"'", "a/b/large"),
+        ("find 'last_access > 1y'", "a.b/other"),
         ("find --deleted a", "a/gone"),
         ("find odd 'type == file'", r#""odd/\u{1b}[2J\n\xFF" odd/plain"#),
     ] {

@@ -10,7 +10,7 @@ use coordinatool_cli_common::table::Table;
 use coordinatool_cli_common::text::{one_line, shown, size, span};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::decision::{Decider, Reason, Verdict};
-use coordinatool_policy_core::deleted::Deleted;
+use coordinatool_policy_core::deleted::{Deleted, Evidence};
 use coordinatool_policy_core::documents::Mode;
 use coordinatool_policy_core::file::{Attributes, Details};
 use coordinatool_policy_core::policy::Rule;
@@ -157,7 +157,12 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
     let settled = site.indexer()?.settled;
     let verdict = forecast(Decider { policy, rule, now }, subject.attributes(), |decider| match subject {
         Subject::Living { file, .. } => decider.inspected(file),
-        Subject::Deleted(file) => decider.deleted(file, settled.plus(decider.now.since(now))),
+        Subject::Deleted(file) => {
+            // The changelogs confirm a recent deletion within seconds.
+            let evidence =
+                if file.evidence == Evidence::Pending { Evidence::Complete } else { file.evidence };
+            decider.deleted(&Deleted { evidence, ..file.clone() }, settled.plus(decider.now.since(now)))
+        }
     });
     let (due, text) = match verdict {
         Verdict::Due => (Some(now), "due now".to_owned()),

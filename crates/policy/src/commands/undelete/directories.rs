@@ -4,16 +4,17 @@
 //! command recognizes the directory. The record then stays as long as deleted files below it remain, because it
 //! proves who owned their directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_cli_common::policy::UndeleteOptions;
-use coordinatool_policy_core::deleted::{CopyState, Deleted};
+use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted};
 use coordinatool_policy_core::file::{Attributes, FileType};
 use coordinatool_policy_core::ports::{self, Creation, FileSystem, Index, Rebuilder};
+use coordinatool_policy_core::undelete::{add_to_index, safe_attributes};
 use coordinatool_policy_core::{Fid, paths};
 
 use super::Item;
-use super::report::{Outcome, Report};
+use super::report::{Outcome, Recreated, Report, Shortcoming};
 use crate::commands::Result;
 use crate::commands::output::{Names, warn};
 use crate::commands::site::Site;
@@ -49,7 +50,7 @@ struct Original {
 
 impl From<Deleted> for Original {
     fn from(record: Deleted) -> Self {
-        Self { parent: record.parent, attributes: record.attributes.clone(), record: Some(record) }
+        Self { parent: record.parent, attributes: safe_attributes(&record, None), record: Some(record) }
     }
 }
 
@@ -62,10 +63,11 @@ impl<'a> Directories<'a> {
     /// Provides the directories above an item, and the item itself if it is a directory.
     pub fn prepare(&mut self, item: &Item, report: &mut Report<'_>) -> Result<()> {
         let Item { file, target, .. } = item;
+        let owner = safe_attributes(file, None).uid;
         if file.attributes.file_type == FileType::Directory {
-            self.provide(target, file.fid, file.attributes.uid, report)
+            self.provide(target, file.fid, owner, report)
         } else {
-            self.provide_parent(target, file.parent, file.attributes.uid, report)
+            self.provide_parent(target, file.parent, owner, report)
         }
     }
 
@@ -153,6 +155,7 @@ impl<'a> Directories<'a> {
         let is_known = original.is_some();
         let Original { parent, attributes, record } =
             original.unwrap_or_else(|| self.private_directory(child_owner));
+        let shortcomings = record.as_ref().map(directory_shortcomings).unwrap_or_default();
         let owner = attributes.uid;
         self.provide_parent(path, parent, owner, report)?;
         let mut directory = Directory { fid: Fid::default(), owner, record: None };
@@ -161,7 +164,9 @@ impl<'a> Directories<'a> {
                 return Err(format!("another process has just created {name}; try again").into());
             }
             let entry = site.lustre.entry_at(path)?;
-            let fid = entry.ok_or_else(|| format!("another process has deleted {name} again"))?.fid;
+            let entry = entry.ok_or_else(|| format!("another process has deleted {name} again"))?;
+            let fid = entry.fid;
+            add_to_index(entry, &site.index)?;
             directory = self.mark_recreated(Directory { fid, owner, record })?;
         }
         if !is_known {
@@ -170,7 +175,7 @@ impl<'a> Directories<'a> {
                 self.names.user(owner)
             ));
         }
-        report.add(path, &attributes, &Outcome::Undeleted);
+        report.add(path, FileType::Directory, &Outcome::Recreated(Recreated { size: 0, shortcomings }));
         Ok(directory)
     }
 
@@ -213,10 +218,21 @@ impl<'a> Directories<'a> {
 
     fn finish(&self, path: &[u8], directory: Directory) -> ports::Result<()> {
         let Some(record) = directory.record else { return Ok(()) };
-        self.site.lustre.set_times(path, &record.attributes)?;
+        if record.accuracy != Accuracy::NeverRead {
+            self.site.lustre.set_times(path, &record.attributes)?;
+        }
         let mut remaining = record.path.iter().flat_map(|path| self.site.deleted_below(path));
         let is_needed = remaining.any(|file| !file.is_ok_and(|file| file.path == record.path));
         let state = is_needed.then_some(CopyState::Absent);
         self.site.index.swap_copy_state(record.fid, CopyState::Undeleting(directory.fid), state).map(drop)
+    }
+}
+
+/// Unlike a file, a directory has no copy that could show its owner.
+fn directory_shortcomings(record: &Deleted) -> BTreeSet<Shortcoming> {
+    if record.accuracy == Accuracy::NeverRead {
+        BTreeSet::from([Shortcoming::OwnerUnknown])
+    } else {
+        Shortcoming::of_attributes(record)
     }
 }

@@ -1,74 +1,162 @@
 //! Recreates one deleted file that is not a directory, or predicts the result.
 
 use coordinatool_cli_common::policy::UndeleteOptions;
-use coordinatool_policy_core::deleted::{CopyState, Deleted};
+use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted};
 use coordinatool_policy_core::file::{FileType, HsmState};
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup, Result};
-use coordinatool_policy_core::undelete::{Refusal, Undeleted, Undeleter};
+use coordinatool_policy_core::undelete::{LinkedFile, Refusal, Undeleted, Undeleter, safe_attributes};
 
 use super::Item;
-use super::report::Outcome;
+use super::report::{Outcome, Recreated, Shortcoming};
 use crate::archives::Destinations;
 use crate::commands::site::Site;
 
-pub fn recreate(
-    site: &Site,
-    archives: &Destinations,
-    item: &Item,
-    options: &UndeleteOptions,
-) -> Result<Outcome> {
-    let Item { file, target, .. } = item;
-    let attributes = &file.attributes;
-    let copy = match attributes.file_type {
-        FileType::File => archives.newest_copy(file.fid, attributes.hsm.archive)?.map(|(_, copy)| copy),
-        _ => None,
-    };
-    // The new file takes the length of its copy, which would hide that the copy is truncated.
-    if let Some(copy) = &copy
-        && copy.attributes.size != attributes.size
-        && matches!(attributes.hsm.state(), HsmState::Archived | HsmState::Released | HsmState::Lost)
-        && !options.ignore_length
-    {
-        return Ok(Outcome::Failed(format!(
-            "the file had {} bytes, but its copy {} has {} bytes; accept it with --ignore-length",
-            attributes.size, copy.location, copy.attributes.size
-        )));
-    }
-    let copy_size = copy.map(|copy| copy.attributes.size);
-    let result = if options.dry_run {
-        predict(site, file, target, copy_size)?
-    } else if copy_size.is_none() && site.lustre.complete_creation(target, attributes)? {
-        site.index.swap_copy_state(file.fid, file.copy, None)?;
-        Undeleted::Current
-    } else {
-        Undeleter { index: &site.index, file_system: &site.lustre, rebuilder: &site.lustre, archives }
-            .undelete(file, target)?
-    };
-    Ok(match result {
-        Undeleted::Current => Outcome::Undeleted,
-        Undeleted::OlderVersion => Outcome::OlderVersion(copy_size.unwrap_or(attributes.size)),
-        Undeleted::Refused(refusal) => Outcome::Failed(refusal.to_string()),
-    })
+pub struct Files<'a> {
+    pub site: &'a Site,
+    pub archives: &'a Destinations,
+    pub options: &'a UndeleteOptions,
 }
 
-fn predict(site: &Site, file: &Deleted, target: &[u8], copy_size: Option<u64>) -> Result<Undeleted> {
-    let attributes = &file.attributes;
-    Ok(match (file.copy, attributes.file_type) {
-        (CopyState::Removing, _) => Undeleted::Refused(Refusal::Removing),
-        _ if site
-            .lustre
-            .entry_at(target)?
-            .is_some_and(|entry| file.copy != CopyState::Undeleting(entry.fid)) =>
-        {
-            Undeleted::Refused(Refusal::NameInUse)
+/// The result for one version of a path.
+enum Attempt {
+    Done(Recreated),
+    Refused(Refusal),
+    WrongLength(String),
+}
+
+impl Files<'_> {
+    /// Brings back the newest version of a path that has a copy.
+    pub fn recreate(&self, item: &Item) -> Result<Outcome> {
+        let mut attempt = self.attempt(&item.file, &item.target)?;
+
+        // Editors save a file by replacing it. The last version with a copy is then another file.
+        for older in item.older.iter().filter(|older| is_version_of(older, &item.file)) {
+            if !matches!(attempt, Attempt::Refused(Refusal::NoCopy)) {
+                break;
+            }
+            attempt = self.attempt(older, &item.target)?;
+            if let Attempt::Done(recreated) = &mut attempt {
+                recreated.shortcomings.insert(Shortcoming::OlderVersion);
+            }
         }
-        (_, FileType::Special) => Undeleted::Refused(Refusal::Special),
-        (CopyState::Undeleting(_), _) | (_, FileType::Directory | FileType::Symlink) => Undeleted::Current,
-        _ if site.inspect(file.fid, &[])? != Lookup::Gone => Undeleted::Refused(Refusal::StillExists),
-        _ => match copy_size {
-            None if attributes.size > 0 => Undeleted::Refused(Refusal::NoCopy),
-            None => Undeleted::Current,
-            Some(size) => Undeleted::from_copy(attributes, size),
-        },
-    })
+
+        Ok(match attempt {
+            Attempt::Done(recreated) => Outcome::Recreated(recreated),
+            Attempt::WrongLength(problem) => Outcome::Failed(problem),
+            Attempt::Refused(refusal @ Refusal::NoCopy) if item.file.copy == CopyState::Kept => {
+                Outcome::Failed(format!(
+                    "{refusal}, although it was archived; check that mdt.*.hsm.remove_archive_on_last_unlink is 0"
+                ))
+            }
+            Attempt::Refused(refusal) => Outcome::Failed(refusal.to_string()),
+        })
+    }
+
+    fn undeleter(&self) -> Undeleter<'_> {
+        Undeleter {
+            index: &self.site.index,
+            file_system: &self.site.lustre,
+            rebuilder: &self.site.lustre,
+            archives: self.archives,
+            migrate_hsm_allowed: self.site.config.policy.migrate_hsm_allowed,
+        }
+    }
+
+    fn attempt(&self, listed: &Deleted, target: &[u8]) -> Result<Attempt> {
+        // The file may have come back under another of its names since it was listed.
+        let Some(record) = self.site.index.deleted_file(listed.fid)? else {
+            return Ok(Attempt::Refused(Refusal::Changed));
+        };
+        let CopyState::OtherName(fid) = record.copy else { return self.with_data(&record, &record, target) };
+
+        match self.undeleter().linked_file(fid)? {
+            LinkedFile::Lost => Ok(Attempt::Refused(Refusal::NoCopy)),
+            LinkedFile::Deleted(file) => self.with_data(&record, &file, target),
+            LinkedFile::Living(fid) => {
+                let result = if !self.options.dry_run {
+                    self.undeleter().undelete(&record, target)?
+                } else if self.site.lustre.entry_at(target)?.is_some_and(|entry| entry.fid != fid) {
+                    Undeleted::Refused(Refusal::NameInUse)
+                } else {
+                    Undeleted::Current
+                };
+                Ok(match result {
+                    Undeleted::Refused(refusal) => Attempt::Refused(refusal),
+                    _ => Attempt::Done(Recreated { size: record.attributes.size, ..Recreated::default() }),
+                })
+            }
+        }
+    }
+
+    /// `name` is the record of `file` itself, or that of one of its hard links.
+    fn with_data(&self, name: &Deleted, file: &Deleted, target: &[u8]) -> Result<Attempt> {
+        let attributes = &file.attributes;
+        let copy = match attributes.file_type {
+            FileType::File => {
+                self.archives.newest_copy(file.fid, attributes.hsm.archive)?.map(|(_, copy)| copy)
+            }
+            _ => None,
+        };
+
+        // The new file takes the length of its copy, which would hide that the copy is truncated.
+        if let Some(copy) = &copy
+            && copy.attributes.size != attributes.size
+            && matches!(attributes.hsm.state(), HsmState::Archived | HsmState::Released | HsmState::Lost)
+            && !self.options.ignore_length
+        {
+            return Ok(Attempt::WrongLength(format!(
+                "the file had {} bytes, but its copy {} has {} bytes; accept it with --ignore-length",
+                attributes.size, copy.location, copy.attributes.size
+            )));
+        }
+
+        let copy_size = copy.map(|copy| copy.attributes.size);
+        let is_empty = copy_size.is_none() && !matches!(Undeleted::without_copy(file), Undeleted::Refused(_));
+        let result = if self.options.dry_run {
+            self.predict(file, target, copy_size)?
+        } else if is_empty && self.site.lustre.complete_creation(target, &safe_attributes(file, None))? {
+            self.undeleter().finish_creation(file, target)?
+        } else {
+            self.undeleter().undelete(name, target)?
+        };
+
+        let mut shortcomings = Shortcoming::of_attributes(file);
+        match result {
+            Undeleted::Refused(refusal) => return Ok(Attempt::Refused(refusal)),
+            Undeleted::Current => {}
+            Undeleted::OlderVersion => shortcomings.extend([Shortcoming::OlderVersion]),
+            Undeleted::Empty => shortcomings.extend([Shortcoming::Empty]),
+        }
+        Ok(Attempt::Done(Recreated { size: copy_size.unwrap_or(attributes.size), shortcomings }))
+    }
+
+    fn predict(&self, file: &Deleted, target: &[u8], copy_size: Option<u64>) -> Result<Undeleted> {
+        let existing = self.site.lustre.entry_at(target)?;
+        Ok(match (file.copy, file.attributes.file_type) {
+            (CopyState::Removing, _) => Undeleted::Refused(Refusal::Removing),
+            _ if existing.is_some_and(|entry| file.copy != CopyState::Undeleting(entry.fid)) => {
+                Undeleted::Refused(Refusal::NameInUse)
+            }
+            (_, FileType::Special) => Undeleted::Refused(Refusal::Special),
+            (CopyState::Undeleting(_), _) | (_, FileType::Directory | FileType::Symlink) => {
+                Undeleted::Current
+            }
+            _ if self.site.inspect(file.fid, &[])? != Lookup::Gone => {
+                Undeleted::Refused(Refusal::StillExists)
+            }
+            _ => match copy_size {
+                None => Undeleted::without_copy(file),
+                Some(size) => Undeleted::from_copy(file, size),
+            },
+        })
+    }
+}
+
+/// An earlier file of the same name stands in for the newest one only if it was in the same directory, and had the
+/// same owner as far as that is known.
+fn is_version_of(older: &Deleted, newest: &Deleted) -> bool {
+    let is_owner_unknown = older.accuracy.max(newest.accuracy) == Accuracy::NeverRead;
+    older.attributes.file_type == FileType::File
+        && older.parent == newest.parent
+        && (is_owner_unknown || older.attributes.uid == newest.attributes.uid)
 }

@@ -1,12 +1,16 @@
 //! `ctool undelete`. Deleted files are processed in the order of their paths, which puts parents first.
 
+mod arguments;
 mod directories;
 mod files;
 mod report;
 
+use std::cmp::Reverse;
+use std::path::Path;
+
 use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_cli_common::policy::UndeleteOptions;
-use coordinatool_cli_common::text::span;
+use coordinatool_cli_common::text::{shown, span};
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::FileType;
 use coordinatool_policy_core::ports::{self, FileSystem, Index};
@@ -14,6 +18,7 @@ use coordinatool_policy_core::undelete::{Refusal, is_hidden_name};
 use coordinatool_policy_core::{Fid, paths};
 
 use self::directories::Directories;
+use self::files::Files;
 use self::report::{Outcome, Report};
 use super::find::{Format, Listing};
 use super::output::warn;
@@ -31,15 +36,22 @@ type Records<'a> = Box<dyn Iterator<Item = ports::Result<Deleted>> + 'a>;
 struct Item {
     file: Deleted,
     target: Vec<u8>,
-    other_versions: u64,
+    /// The earlier files of the same path, newest first.
+    older: Vec<Deleted>,
+}
+
+impl Item {
+    fn involves_hard_link(&self) -> bool {
+        self.older.iter().chain([&self.file]).any(|file| matches!(file.copy, CopyState::OtherName(_)))
+    }
 }
 
 pub fn run(options: &UndeleteOptions) -> Result<Exit> {
     let parsed_fid = options.fid.as_deref().map(str::parse::<Fid>).transpose();
     let fid = parsed_fid.map_err(|error| Exit::Usage.because(format!("--fid: {error}")))?;
-    let site = Site::open(options.common.policy.as_deref())?;
-    let path = options.path.as_deref().map(|path| site.relative(path)).transpose()?;
-    let to = options.to.as_deref().map(|path| site.relative(path)).transpose()?;
+    let site = Site::open_ignoring_rules(options.common.policy.as_deref())?;
+    let path = options.path.as_deref().map(|path| relative(&site, path)).transpose()?;
+    let to = options.to.as_deref().map(|path| relative(&site, path)).transpose()?;
     let _lock = if options.list || options.dry_run { None } else { Some(site.lustre.lock_undelete()?) };
     if !options.no_wait {
         freshness::wait_until_settled(&site)?;
@@ -51,18 +63,18 @@ pub fn run(options: &UndeleteOptions) -> Result<Exit> {
     let top = source.as_deref().unwrap_or_default();
     let records: Records<'_> = match single {
         Some(file) => Box::new(std::iter::once(Ok(file))),
-        None => Box::new(site.deleted_below(top).filter(|file| match file {
-            Ok(file) => is_selected(file, &site, options),
-            Err(_) => true,
-        })),
+        None => Box::new(site.deleted_below(top).filter(|file| !file.as_ref().is_ok_and(is_placeholder))),
     };
+    let is_selected = |file: &Deleted| fid.is_some() || is_recent(file, &site, options);
     let exit = if options.list {
-        list(&site, records, options)?
+        list(&site, records.filter(|file| file.as_ref().ok().is_none_or(is_selected)), options)?
     } else {
         let target = to.as_deref().or(source.as_deref());
         let target =
             target.ok_or_else(|| Exit::Usage.because("the file's path is unknown; give one with --to"))?;
-        recreate(&site, newest_versions(records, top, target), target, options)?
+        let items = newest_versions(records, top, target);
+        let items = items.filter(|item| item.as_ref().ok().is_none_or(|item| is_selected(&item.file)));
+        recreate(&site, items, target, options)?
     };
     match exit {
         Exit::NoMatch => {
@@ -74,23 +86,38 @@ pub fn run(options: &UndeleteOptions) -> Result<Exit> {
     }
 }
 
+fn relative(site: &Site, path: &Path) -> Result<Vec<u8>> {
+    arguments::relative_to(&site.config.mount, path)
+        .map_err(|cause| Exit::Usage.because(format!("cannot use {}: {cause}", shown(path))))
+}
+
 fn record_of(site: &Site, fid: Fid) -> Result<Deleted> {
     match site.index.deleted_file(fid)? {
         None => Err(Exit::NoMatch.because(format!("no deleted file has the FID {fid}"))),
         Some(Deleted { copy: CopyState::Migrated(_), .. }) => {
             Err(format!("cannot undelete {fid}: {}", Refusal::Migrated).into())
         }
+        Some(Deleted { copy: CopyState::Undeleted(new), .. }) => {
+            Err(Exit::NoMatch.because(format!("{fid} has already been undeleted, and now has the FID {new}")))
+        }
         Some(file) => Ok(file),
     }
 }
 
-fn is_selected(file: &Deleted, site: &Site, options: &UndeleteOptions) -> bool {
-    let is_placeholder = file.path.as_deref().is_some_and(|path| is_hidden_name(paths::split(path).1));
-    let is_recent = options.since.is_none_or(|since| site.now.since(file.time) <= since);
-    !is_placeholder && (is_recent || matches!(file.copy, CopyState::Undeleting(_)))
+fn is_placeholder(file: &Deleted) -> bool {
+    file.path.as_deref().is_some_and(|path| is_hidden_name(paths::split(path).1))
 }
 
-fn list(site: &Site, records: Records<'_>, options: &UndeleteOptions) -> Result<Exit> {
+fn is_recent(file: &Deleted, site: &Site, options: &UndeleteOptions) -> bool {
+    options.since.is_none_or(|since| site.now.since(file.time) <= since)
+        || matches!(file.copy, CopyState::Undeleting(_))
+}
+
+fn list(
+    site: &Site,
+    records: impl Iterator<Item = ports::Result<Deleted>>,
+    options: &UndeleteOptions,
+) -> Result<Exit> {
     let mut listing = Listing::new(site, if options.common.json { Format::Json } else { Format::Long });
     let mut exit = Exit::NoMatch;
     for file in records {
@@ -110,19 +137,23 @@ fn newest_versions(
     let mut records = records.peekable();
     std::iter::from_fn(move || {
         Some(records.next()?.map(|mut file| {
-            let mut other_versions = 0;
-            while let Some(Ok(other)) =
+            let mut older = Vec::new();
+            while let Some(Ok(mut other)) =
                 records.next_if(|next| next.as_ref().is_ok_and(|next| next.path == file.path))
             {
-                file = std::cmp::max_by_key(file, other, recency);
-                other_versions += 1;
+                if recency(&other) > recency(&file) {
+                    std::mem::swap(&mut file, &mut other);
+                }
+                older.push(other);
             }
+            older.sort_by_key(|older| Reverse(recency(older)));
+
             let mut target = target.to_vec();
             let rest = below(file.path.as_deref().unwrap_or_default(), source);
             if !rest.is_empty() {
                 paths::push(&mut target, rest);
             }
-            Item { file, target, other_versions }
+            Item { file, target, older }
         }))
     })
 }
@@ -134,25 +165,25 @@ fn recreate(
     options: &UndeleteOptions,
 ) -> Result<Exit> {
     let parent = paths::split(top).0;
-    if options.to.is_some() && site.lustre.entry_at(parent)?.is_none() {
-        return Err(Exit::Usage.because(format!("--to: {} does not exist", site.absolute(parent))));
+    let parent_type = site.lustre.entry_at(parent)?.map(|entry| entry.attributes.file_type);
+    if options.to.is_some() && parent_type != Some(FileType::Directory) {
+        return Err(Exit::Usage.because(format!(
+            "--to: the directory {} does not exist, or its path has a symbolic link of a user",
+            site.absolute(parent)
+        )));
     }
+
     let archives = Destinations::open(&site.config.mount)?;
     let mut directories = Directories::new(site, top, options);
     let mut report = Report::new(site, options);
-    let recreate_files = |files: Vec<&Item>, report: &mut Report<'_>| {
-        let outcomes = parallel_map(&files, |item| files::recreate(site, &archives, item, options));
-        for (item, outcome) in files.into_iter().zip(outcomes) {
-            report.add_item(item, &outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string())));
-        }
-    };
+    let recreator = Files { site, archives: &archives, options };
     loop {
         let batch = items.by_ref().take(BATCH_PATHS).collect::<ports::Result<Vec<_>>>()?;
         let mut files: Vec<&Item> = Vec::new();
         for item in &batch {
             // A file that had replaced a directory gets its name before that directory's entries can claim it.
             if files.iter().any(|file| is_at_or_below(&item.target, &file.target)) {
-                recreate_files(std::mem::take(&mut files), &mut report);
+                recreate_files(&recreator, std::mem::take(&mut files), &mut report);
             }
             match directories.prepare(item, &mut report) {
                 Ok(()) if item.file.attributes.file_type == FileType::Directory => {}
@@ -160,7 +191,7 @@ fn recreate(
                 Err(error) => report.add_item(item, &Outcome::Failed(error.message)),
             }
         }
-        recreate_files(files, &mut report);
+        recreate_files(&recreator, files, &mut report);
         let position = batch.last().map(|item| item.target.as_slice());
         for error in directories.finish_before(position) {
             warn(&error.to_string());
@@ -169,5 +200,16 @@ fn recreate(
         if batch.is_empty() {
             return Ok(report.finish());
         }
+    }
+}
+
+fn recreate_files(recreator: &Files<'_>, items: Vec<&Item>, report: &mut Report<'_>) {
+    // Several hard links can lead to the same deleted file, so they take turns.
+    let (links, files): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| item.involves_hard_link());
+    let mut outcomes = parallel_map(&files, |item| recreator.recreate(item));
+    outcomes.extend(links.iter().map(|item| recreator.recreate(item)));
+
+    for (item, outcome) in files.into_iter().chain(links).zip(outcomes) {
+        report.add_item(item, &outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string())));
     }
 }

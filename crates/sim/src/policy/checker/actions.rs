@@ -1,15 +1,15 @@
 //! The rules for each action on a file.
 
 use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::file::Link;
 use coordinatool_policy_core::policy::Action;
 use coordinatool_policy_core::ports::{Operation, Request, RequestKind};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED};
 
-use super::deletions::record_forbids_removal;
 use super::runs::usage_percent;
 use super::{Intent, Watch};
 use crate::policy::Check;
-use crate::policy::namespace::{EXCLUDED, Inode, Link};
+use crate::policy::namespace::Inode;
 use crate::policy::scenario::PINNED_PROJECT;
 use crate::policy::site::Site;
 
@@ -22,12 +22,18 @@ pub struct Inspection {
 
 impl Site {
     fn is_protected_name(&self, link: &Link) -> bool {
-        self.namespace.is_below(link, EXCLUDED) || link.name.starts_with(b".")
+        self.is_excluded(link) || link.name.starts_with(b".")
+    }
+
+    fn lacks_needed_paths(&self, inode: &Inode) -> bool {
+        inode.hides_paths && self.rules.excludes_directory
     }
 
     /// Returns why a file must not be archived.
     pub(super) fn archive_objection(&self, inode: &Inode) -> Option<&'static str> {
-        if inode.hides_paths || inode.links.iter().all(|link| self.is_protected_name(link)) {
+        if self.lacks_needed_paths(inode)
+            || (!inode.hides_paths && inode.links.iter().all(|link| self.is_protected_name(link)))
+        {
             Some("all its names are excluded or unknown")
         } else if inode.attributes.size == 0 || inode.has(HS_NOARCHIVE | HS_RELEASED) {
             Some("it cannot be archived")
@@ -38,9 +44,9 @@ impl Site {
 
     /// Returns why a file's layout must not be changed.
     pub(super) fn layout_objection(&self, inode: &Inode) -> Option<&'static str> {
-        if inode.hides_paths {
+        if self.lacks_needed_paths(inode) {
             Some("its names are unknown")
-        } else if inode.links.iter().any(|link| self.is_protected_name(link)) {
+        } else if !inode.hides_paths && inode.links.iter().any(|link| self.is_protected_name(link)) {
             Some("one of its names is excluded")
         } else {
             (inode.attributes.size == 0 || inode.has(HS_RELEASED)).then_some("it has no data in Lustre")
@@ -123,14 +129,11 @@ impl Site {
             is_gone,
             format_args!("the copy of the living or open file {fid} is removed"),
         );
-        if self.successor(fid).is_some() {
-            self.report.unnoticed_moves += 1;
-            self.require(
-                Check::RemovedFileHasNotMoved,
-                !self.is_move_evident(fid),
-                format_args!("the copy of {fid} is removed, but the file only moved to another MDT"),
-            );
-        }
+        self.require(
+            Check::RemovedFileHasNotMoved,
+            !self.has_successor(fid),
+            format_args!("the copy of {fid} is removed, but the file only moved to another MDT"),
+        );
         let age_ms = self.ledger.deleted_at_ms.get(&fid).map_or(0, |deleted| self.now_ms - deleted);
         self.require(
             Check::GracePeriodIsOver,
@@ -153,7 +156,7 @@ impl Site {
         let size = record.map_or(0, |record| self.knowable_size(record));
         self.require(
             Check::RecordAllowsRemoval,
-            record.is_some_and(|record| !record_forbids_removal(record)),
+            record.is_some_and(|record| !self.record_forbids_removal(record)),
             format_args!("the copy of {fid} is removed although its last known path is excluded or unknown"),
         );
         self.check_last_path_is_not_excluded(fid);

@@ -4,7 +4,7 @@ use coordinatool_policy_core::deleted::CopyState;
 use coordinatool_policy_core::documents::RuleState;
 use coordinatool_policy_core::file::{Attributes, Entry};
 
-use super::deletions::{KeepReason, KnownFailure};
+use super::deletions::KeepReason;
 use super::runs::usage_percent;
 use crate::policy::Check;
 use crate::policy::namespace::Inode;
@@ -97,7 +97,7 @@ impl Site {
     /// Fails if a copy of a deleted file remains that the engine could have removed.
     fn check_remaining_copies(&mut self) -> Result<(), String> {
         let mut orphans = 0;
-        let mut with_outdated_path = Vec::new();
+        let mut unproven = 0;
         for fid in self.copies.keys().filter(|fid| !self.namespace.inodes.contains_key(fid)) {
             let record = self.database.deleted.get(fid);
             let is_known = self.ledger.known_copies.contains(fid)
@@ -105,7 +105,7 @@ impl Site {
 
             Check::RemainingCopyHasReason.reached();
             match record.and_then(|record| self.reason_to_keep(record)) {
-                Some(KeepReason::OutdatedPath) if is_known => with_outdated_path.push(*fid),
+                Some(KeepReason::MissingRecords) => unproven += 1,
                 Some(_) => {}
                 None if is_known => {
                     return Err(format!("the copy of the deleted file {fid} is never removed"));
@@ -116,13 +116,7 @@ impl Site {
 
         // Count only now, because the check is repeated until it passes.
         self.report.orphans = orphans;
-        for fid in with_outdated_path {
-            if self.scenario.scan_only {
-                self.report.unscanned_moves += 1;
-            } else {
-                self.count_known_failure(KnownFailure::KeptForOutdatedPath, fid);
-            }
-        }
+        self.report.unproven_deletions = unproven;
         Ok(())
     }
 }

@@ -1,13 +1,13 @@
 //! The rules for changelogs and for the records of deleted files.
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::ports::{Change, Transaction};
+use coordinatool_policy_core::deleted::CopyState;
+use coordinatool_policy_core::file::Link;
+use coordinatool_policy_core::ports::Transaction;
 use lustreapi_sys::abi::HS_EXISTS;
 
 use super::Watch;
 use crate::policy::Check;
-use crate::policy::namespace::{Inode, Link};
 use crate::policy::site::Site;
 
 /// A loss of records that a reader can detect.
@@ -29,7 +29,7 @@ impl Site {
 
     /// Records that a file is about to lose `link`, its last name, or to lose its FID in a move to another MDT.
     pub fn record_deletion(&mut self, fid: Fid, link: &Link) {
-        self.record_last_path(fid, link);
+        self.record_last_state(fid, link);
 
         // A file that comes back and is deleted again before the indexer sees it keeps its grace period.
         if self.database.rows.contains_key(&fid) || !self.ledger.revived.contains(&fid) {
@@ -93,7 +93,7 @@ impl Site {
     }
 
     pub fn check_commit(&mut self, watch: &Watch, transaction: &Transaction) {
-        self.observe_paths(transaction);
+        self.check_records(transaction);
 
         let queued = || transaction.push.iter().flat_map(|(_, changes)| changes);
         for record in &watch.step.records {
@@ -105,8 +105,6 @@ impl Site {
                 logged.is_committed = true;
             }
         }
-        let moves = queued().filter(|change| matches!(change, Change::Migrated { .. }));
-        self.ledger.evident_moves.extend(moves.map(|change| change.fid()));
         for fid in &transaction.drop_rows {
             let has_name = self.namespace.inodes.get(fid).is_some_and(|inode| !inode.links.is_empty());
             self.require(
@@ -129,40 +127,11 @@ impl Site {
             if !self.database.deleted.contains_key(&file.fid) {
                 self.ledger.rebound.remove(&file.fid);
             }
-            if watch.step.changes_at_start == self.ledger.changes && self.has_unchanged_successor(file) {
-                self.ledger.evident_moves.insert(file.fid);
-            }
         }
     }
 
-    /// Returns the living file that was archived as `fid` before it moved to another MDT.
-    pub(super) fn successor(&self, fid: Fid) -> Option<&Inode> {
-        self.namespace.named().map(|(_, inode)| inode).find(|inode| inode.archived_as == Some(fid))
-    }
-
-    /// Returns whether the file lives on under another FID, and still matches its last row and its path.
-    fn has_unchanged_successor(&self, file: &Deleted) -> bool {
-        // The unlink record of a lost deletion contradicts the move.
-        if self.ledger.revived.contains(&file.fid) {
-            return false;
-        }
-        let (Some(inode), Some(row)) = (self.successor(file.fid), self.database.rows.get(&file.fid)) else {
-            return false;
-        };
-
-        let indexed = &row.entry.attributes;
-        let path = self.knowable_path(file);
-        indexed.hsm.flags & HS_EXISTS != 0
-            && inode.attributes.mtime == indexed.mtime
-            && inode.attributes.size == indexed.size
-            && inode.links.iter().any(|link| Some(self.namespace.path(link).as_slice()) == path)
-    }
-
-    pub(super) fn is_move_evident(&self, fid: Fid) -> bool {
-        let mut changes =
-            self.logs.iter().flat_map(|log| &log.records).map(|logged| logged.record.changes[0]);
-        let is_logged =
-            changes.any(|change| matches!(change, Some(Change::Migrated { old, .. }) if old == fid));
-        self.ledger.evident_moves.contains(&fid) || (is_logged && !self.scenario.scan_only)
+    /// Returns whether a living file was archived as `fid` before it moved to another MDT.
+    pub(super) fn has_successor(&self, fid: Fid) -> bool {
+        self.namespace.named().any(|(_, inode)| inode.archived_as == Some(fid))
     }
 }

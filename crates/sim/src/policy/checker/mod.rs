@@ -23,6 +23,7 @@ use self::deletions::History;
 use self::index::Purge;
 use self::runs::{ClockHold, Prohibition, RunWatch};
 use super::Check;
+use super::namespace::Inode;
 use super::scenario::Rules;
 use super::site::Site;
 use super::workers::Role;
@@ -43,12 +44,12 @@ pub struct Ledger {
     pub undeleted: BTreeSet<Fid>,
     /// The new file that last received each deleted file's copy.
     rebound: BTreeMap<Fid, Fid>,
+    /// The content of the copy that was last taken from each file.
+    rebound_contents: BTreeMap<Fid, u32>,
     imported: BTreeSet<Fid>,
     deleted_at_ms: BTreeMap<Fid, u64>,
     /// The deleted files whose rows showed their copies.
     known_copies: BTreeSet<Fid>,
-    /// The old FIDs of the files whose move to another MDT was evident to the engine.
-    evident_moves: BTreeSet<Fid>,
     /// The files for which a rule has submitted a remove request.
     removed: BTreeSet<Fid>,
     purges: [Option<Purge>; 2],
@@ -83,7 +84,6 @@ pub struct Watch {
 #[derive(Debug, Default)]
 pub struct StepWatch {
     first_call: u64,
-    changes_at_start: u64,
     started_ms: u64,
     engine_time: Timestamp,
     has_clock_jumped: bool,
@@ -100,6 +100,8 @@ pub struct StepWatch {
     pub inspected: BTreeMap<Fid, Inspection>,
     pub with_good_copy: Vec<Fid>,
     pub without_remove: Vec<Fid>,
+    /// The file that is being undeleted, if the engine has had every record about it.
+    pub last_state: Option<Inode>,
 }
 
 impl Watch {
@@ -117,7 +119,6 @@ impl Site {
         let previous_error = watch.clock_error_seconds.take();
         watch.step = StepWatch {
             first_call: self.report.calls,
-            changes_at_start: self.ledger.changes,
             started_ms: self.now_ms,
             engine_time: self.engine_time(),
             has_clock_jumped: previous_error.is_some_and(|error| error != self.clock_error_seconds),

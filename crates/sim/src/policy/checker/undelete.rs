@@ -2,35 +2,56 @@
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::file::Attributes;
+use coordinatool_policy_core::file::{Attributes, FileType};
 use coordinatool_policy_core::undelete::{Refusal, Undeleted};
 
+use super::Watch;
 use crate::policy::Check;
+use crate::policy::namespace::Inode;
 use crate::policy::site::Site;
 
 impl Site {
-    /// Undelete also works while the engine is down, so it can only respect a move that the indexer has applied.
-    pub fn check_undelete_start(&mut self, fid: Fid) {
-        if self.successor(fid).is_some() {
-            self.report.undeleted_moves += 1;
-            let mut queued = self.database.batches.iter().flat_map(|(_, batch)| &batch.changes);
-            let is_known =
-                self.ledger.evident_moves.contains(&fid) && !queued.any(|change| change.fid() == fid);
-            self.require(
-                Check::UndeletedFileHasNotMoved,
-                !is_known,
-                format_args!("undelete takes the copy of {fid}, which only moved to another MDT"),
-            );
+    /// Returns a deleted file as it was last, if its record could reflect that: the changelogs have lost nothing,
+    /// and the indexer has applied all their records about the file.
+    pub fn knowable_last_state(&self, record: &Deleted) -> Option<Inode> {
+        if self.scenario.scan_only || self.logs.iter().any(|log| log.was_disturbed) {
+            return None;
         }
+
+        let uncommitted = self.logs.iter().flat_map(|log| &log.records).filter(|logged| !logged.is_committed);
+        let unread = uncommitted.flat_map(|logged| logged.record.changes.iter().flatten());
+        let queued = self.database.batches.iter().flat_map(|(_, batch)| &batch.changes);
+        if unread.chain(queued).any(|change| change.fid() == record.fid)
+            || self.database.deleted.get(&record.fid) != Some(record)
+        {
+            return None;
+        }
+        self.ledger.history.last_state(record.fid).filter(|inode| !inode.is_placeholder).cloned()
     }
 
-    pub fn check_rebind(&mut self, old: Fid, new: Fid) {
+    pub fn check_access(&mut self, watch: &Watch, attributes: &Attributes) {
+        let Some(last) = &watch.step.last_state else { return };
+        let gained = attributes.permissions & !last.attributes.permissions & 0o077;
+        self.require(
+            Check::UndeleteGivesNoAccess,
+            gained == 0,
+            format_args!("undelete adds the mode {gained:o}"),
+        );
+    }
+
+    pub fn check_rebind(&mut self, old: Fid, new: Fid, content: u32) {
         let is_gone = !self.namespace.inodes.contains_key(&old);
         self.require(
             Check::UndeletedFileIsGone,
             is_gone,
             format_args!("undelete takes the copy of the living file {old}"),
         );
+        self.require(
+            Check::UndeletedFileHasNotMoved,
+            !self.has_successor(old),
+            format_args!("undelete takes the copy of {old}, which only moved to another MDT"),
+        );
+        self.ledger.rebound_contents.insert(old, content);
         if self.ledger.rebound.get(&new) == Some(&old) {
             // The copy returns from an unfinished file that was deleted.
             return;
@@ -59,8 +80,27 @@ impl Site {
         self.ledger.imported.insert(fid);
     }
 
-    pub fn check_undelete(&mut self, file: &Deleted, result: Undeleted) {
+    pub fn check_undelete(&mut self, file: &Deleted, result: Undeleted, last_state: Option<&Inode>) {
         let fid = file.fid;
+        if matches!(file.copy, CopyState::OtherName(_)) {
+            self.report.relinks += u64::from(!matches!(result, Undeleted::Refused(_)));
+            return;
+        }
+
+        if let Some(last) = last_state.filter(|last| last.is(FileType::File))
+            && result == Undeleted::Current
+        {
+            let is_last_version = match self.ledger.rebound_contents.get(&fid) {
+                Some(content) => *content == last.content,
+                None => last.attributes.size == 0,
+            };
+            self.require(
+                Check::OutdatedVersionIsReported,
+                is_last_version,
+                format_args!("undelete passes off an earlier version of {fid} as its last one"),
+            );
+        }
+
         match result {
             Undeleted::Refused(Refusal::Removing | Refusal::Changed) => self.report.late_undeletes += 1,
             Undeleted::Refused(Refusal::NoCopy) => {
@@ -76,7 +116,7 @@ impl Site {
             }
             Undeleted::Refused(_) => {}
             _ if self.knowable_size(file) == 0 => {}
-            Undeleted::Current | Undeleted::OlderVersion => {
+            Undeleted::Current | Undeleted::OlderVersion | Undeleted::Empty => {
                 self.report.undeletes += 1;
                 self.report.resumed_undeletes += u64::from(matches!(file.copy, CopyState::Undeleting(_)));
                 let has_data =

@@ -1,5 +1,8 @@
 //! `ctool policy check`.
 
+mod file_system;
+mod mdt_parameters;
+
 use std::path::Path;
 
 use coordinatool_cli_common::console::{print_error, say};
@@ -13,22 +16,57 @@ use super::site::policy_path;
 use super::{Exit, Result};
 use crate::setup::{self, SystemAccounts};
 
+/// The results of checking one policy file.
+#[derive(Default)]
+struct Findings<'a> {
+    text: &'a str,
+    errors: Vec<Problem>,
+    warnings: Vec<Problem>,
+    /// What could not be checked on this host, and how to check it.
+    unchecked: Vec<String>,
+}
+
+impl Findings<'_> {
+    /// Reports an error at the first line that contains `near`.
+    fn error(&mut self, near: &str, message: String) {
+        let position =
+            self.text.lines().position(|line| !line.trim_start().starts_with('#') && line.contains(near));
+        self.errors.push(Problem { line: position.unwrap_or(0) + 1, message });
+    }
+}
+
 pub fn run(options: &PolicyFileOptions) -> Result<Exit> {
     let path = policy_path(options.file.as_deref().or(options.common.policy.as_deref()));
     let text = setup::read_text(&path).map_err(|error| Exit::InvalidPolicy.because(error))?;
-    let (rules, errors, warnings) = match config::parse(&text, &SystemAccounts) {
-        Ok(Parsed { config, warnings }) => (config.policy.rules, Vec::new(), warnings),
-        Err(errors) => (Vec::new(), errors, Vec::new()),
-    };
+
+    let mut findings = Findings { text: &text, ..Findings::default() };
+    let mut rules = Vec::new();
+    match config::parse(&text, &SystemAccounts) {
+        Err(errors) => findings.errors = errors,
+        Ok(Parsed { config, warnings }) => {
+            findings.warnings = warnings;
+            file_system::check(&config, options.file.is_some(), &mut findings);
+            rules = config.policy.rules;
+        }
+    }
+
+    let Findings { errors, warnings, unchecked, .. } = findings;
     let is_valid = errors.is_empty();
     if options.common.json {
         let names: Vec<_> = rules.iter().map(|rule| &rule.name).collect();
-        print_json(
-            &json!({ "valid": is_valid, "rules": names, "errors": to_json(&errors), "warnings": to_json(&warnings) }),
-        );
+        print_json(&json!({
+            "valid": is_valid,
+            "rules": names,
+            "errors": to_json(&errors),
+            "warnings": to_json(&warnings),
+            "unchecked": unchecked,
+        }));
     } else {
         print_problems(&path, "error", &errors);
         print_problems(&path, "warning", &warnings);
+        for note in unchecked {
+            print_error(&format!("not checked: {note}"));
+        }
         if is_valid {
             say(&format!("{} is valid: {}", shown(&path), count(rules.len() as u64, "rule")));
         }

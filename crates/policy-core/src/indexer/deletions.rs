@@ -1,0 +1,204 @@
+//! Creates and corrects the records of deleted files. Their paths are preliminary until [`super::locate`] has run.
+
+use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED};
+
+use super::Ports;
+use super::former_names::FormerNames;
+use crate::Fid;
+use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
+use crate::file::{Attributes, Entry, FileType, Row};
+use crate::paths::Paths;
+use crate::ports::{Change, Error, FileSystem, FormerName, Index, NameLoss, Queue, Result, Transaction};
+use crate::time::{Timestamp, Uptime};
+
+/// A file that has no name any more.
+pub(super) struct Vanished<'a> {
+    pub fid: Fid,
+    pub changes: &'a [Change],
+    pub row: Option<Row>,
+}
+
+/// Records the deletions of one batch of changes.
+pub(super) struct Recorder<'a> {
+    pub ports: Ports<'a>,
+    pub now: Timestamp,
+    pub uptime: Uptime,
+    pub reads_changelogs: bool,
+}
+
+impl Recorder<'_> {
+    /// Returns the changes of the files that could not be recorded, with the errors.
+    pub fn record<'c>(
+        &self,
+        files: Vec<Vanished<'c>>,
+        transaction: &mut Transaction,
+    ) -> Result<Vec<(&'c [Change], Error)>> {
+        let mut failed = Vec::new();
+        if files.is_empty() {
+            return Ok(failed);
+        }
+        let index = self.ports.index;
+        let fids: Vec<Fid> = files.iter().map(|file| file.fid).collect();
+        let records = index.deleted(&fids)?;
+        let mut names = FormerNames::default();
+        names.load(&fids, index)?;
+
+        let mut paths = Paths::default();
+        for (Vanished { fid, changes, row }, earlier) in files.into_iter().zip(records) {
+            let last_name = names.of(fid).last();
+            let (entry, accuracy) = match (row, &earlier, last_name) {
+                (Some(row), _, _) => (row.entry, Accuracy::Current),
+                (None, Some(earlier), _) => {
+                    self.correct(earlier, changes, last_name, transaction)?;
+                    continue;
+                }
+                (None, None, Some(name)) if has_unlink(changes) => (unread_entry(name), Accuracy::NeverRead),
+                (None, None, _) => continue,
+            };
+
+            let path = paths.of(&entry, index)?.map(<[u8]>::to_vec);
+            let copy =
+                match initial_state(changes, &entry.attributes, path.as_deref(), self.ports.file_system) {
+                    Ok(copy) => copy,
+                    Err(error) => {
+                        failed.push((changes, error));
+                        continue;
+                    }
+                };
+            let Entry { parent, attributes, .. } = entry;
+            let mut record = Deleted { fid, parent, path, attributes, copy, accuracy, ..Deleted::default() };
+            self.restart(&mut record, last_name);
+            note_unread_changes(&mut record, changes);
+
+            forget_earlier_deletion(earlier.as_ref(), index)?;
+            if accuracy != Accuracy::NeverRead {
+                transaction.drop_rows.push(fid);
+            }
+            transaction.add_deleted.push(record);
+        }
+
+        let records = transaction.add_deleted.iter().chain(&transaction.update_deleted);
+        let pending = records.filter(|record| record.evidence == Evidence::Pending);
+        let pending: Vec<_> = pending.map(|record| Change::Touched(record.fid)).collect();
+        transaction.enqueue(Queue::Unlinked, &pending);
+        Ok(failed)
+    }
+
+    /// Starts the grace period and the search for the path.
+    fn restart(&self, record: &mut Deleted, last_name: Option<&FormerName>) {
+        record.logged = last_name.map(|name| name.until);
+        record.time = self.now;
+        record.uptime = self.uptime;
+        record.evidence = if self.reads_changelogs { Evidence::Pending } else { Evidence::Missing };
+    }
+
+    /// Applies changes that arrive after the file's disappearance was noticed.
+    fn correct(
+        &self,
+        stored: &Deleted,
+        changes: &[Change],
+        last_name: Option<&FormerName>,
+        transaction: &mut Transaction,
+    ) -> Result<()> {
+        // A move to another MDT is final, because records can be applied in any order.
+        let is_open = matches!(stored.copy, CopyState::Absent | CopyState::Kept);
+        if let Some(reported) = reported_state(changes)
+            && is_open
+            && reported != stored.copy
+        {
+            self.ports.index.swap_copy_state(stored.fid, stored.copy, Some(reported))?;
+        }
+
+        let mut record = stored.clone();
+        note_unread_changes(&mut record, changes);
+        let is_newer =
+            |name: &FormerName| record.logged.is_none_or(|logged| name.until.order() > logged.order());
+        if is_open && last_name.is_some_and(is_newer) {
+            self.restart(&mut record, last_name);
+        }
+        if has_unlink(changes) && record.evidence != Evidence::Pending {
+            // This can be the late record of a hard link.
+            transaction.enqueue(Queue::Unlinked, &[Change::Touched(record.fid)]);
+        }
+        if record != *stored {
+            transaction.update_deleted.push(record);
+        }
+        Ok(())
+    }
+}
+
+fn has_unlink(changes: &[Change]) -> bool {
+    changes.iter().any(|change| matches!(change, Change::Unlinked(_) | Change::LastLinkRemoved { .. }))
+}
+
+/// Returns all that the changelog shows about a file that the indexer has never read.
+fn unread_entry(name: &FormerName) -> Entry {
+    let is_directory = name.lost.cause == NameLoss::DirectoryRemoved;
+    let file_type = if is_directory { FileType::Directory } else { FileType::File };
+    Entry {
+        fid: name.lost.fid,
+        parent: name.lost.link.parent,
+        name: name.lost.link.name.clone(),
+        attributes: Attributes { file_type, ..Attributes::default() },
+    }
+}
+
+/// The file can no longer be read, but undelete must not take its outdated attributes for the last ones.
+fn note_unread_changes(record: &mut Deleted, changes: &[Change]) {
+    let file = &mut record.attributes;
+    for change in changes {
+        match change {
+            Change::Dirtied(_) => file.hsm.flags = (file.hsm.flags | HS_DIRTY) & !HS_RELEASED,
+            // Lustre marks only files with a copy as dirty.
+            Change::Written(_) if file.size == 0 && record.accuracy != Accuracy::NeverRead => {
+                file.hsm.flags |= HS_DIRTY
+            }
+            Change::AccessChanged(_) => record.accuracy = record.accuracy.max(Accuracy::AccessChanged),
+            Change::OwnerChanged(_) => record.accuracy = record.accuracy.max(Accuracy::OwnerChanged),
+            _ => {}
+        }
+    }
+}
+
+/// Returns the state of a vanished file's copy according to the changelog, if it has a record of the cause.
+pub(super) fn reported_state(changes: &[Change]) -> Option<CopyState> {
+    // A migration sorts last, and takes precedence.
+    changes.iter().rev().find_map(|change| match change {
+        Change::Migrated { new, .. } => Some(CopyState::Migrated(*new)),
+        Change::LastLinkRemoved { had_copy: true, .. } => Some(CopyState::Kept),
+        _ => None,
+    })
+}
+
+fn initial_state(
+    changes: &[Change],
+    old: &Attributes,
+    path: Option<&[u8]>,
+    file_system: &dyn FileSystem,
+) -> Result<CopyState> {
+    if let Some(state) = reported_state(changes) {
+        return Ok(state);
+    }
+    if !old.hsm.may_have_copy() {
+        return Ok(CopyState::Absent);
+    }
+    // Without its changelog record, a move to another MDT looks like a deletion next to an identical new file.
+    let successor = path.map(|path| file_system.entry_at(path)).transpose()?.flatten().filter(|entry| {
+        let new = &entry.attributes;
+        new.hsm.may_have_copy() && new.size == old.size && new.mtime == old.mtime
+    });
+    Ok(successor.map_or(CopyState::Kept, |entry| CopyState::Migrated(entry.fid)))
+}
+
+/// An MDT that crashes can lose a deletion after the engine has recorded it. When the file is deleted again, it
+/// needs a new record with a new grace period.
+fn forget_earlier_deletion(earlier: Option<&Deleted>, index: &dyn Index) -> Result<()> {
+    if let Some(earlier) = earlier
+        && matches!(earlier.copy, CopyState::Absent | CopyState::Kept)
+    {
+        // This fails if the record is a new one, from an engine that has taken over.
+        index.commit(&Transaction::default())?;
+        index.swap_copy_state(earlier.fid, earlier.copy, None)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! The names that files and directories have lost, as the changelog readers have stored them.
+
+use std::time::Duration;
+
+use rustc_hash::FxHashMap;
+
+use super::{Indexer, Ports};
+use crate::Fid;
+use crate::documents::Cursors;
+use crate::ports::{FormerName, Index, Position, Queue, Result, Transaction};
+use crate::time::{RecordTime, Timestamp};
+
+/// Former names are deleted only this often, because that takes a pass over all of them.
+const RETENTION: Duration = Duration::from_secs(600);
+/// A file or directory that cannot be read needs them later. The limit keeps a lasting fault from filling the index.
+const RETENTION_DURING_ERRORS: Duration = Duration::from_secs(86_400);
+
+/// The former names of some files, each list with the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct FormerNames(FxHashMap<Fid, Vec<FormerName>>);
+
+impl FormerNames {
+    /// Adds the names of files that have not been loaded yet.
+    pub fn load(&mut self, fids: &[Fid], index: &dyn Index) -> Result<()> {
+        let mut missing: Vec<Fid> = fids.iter().copied().filter(|fid| !self.0.contains_key(fid)).collect();
+        missing.sort_unstable();
+        missing.dedup();
+        if missing.is_empty() {
+            return Ok(());
+        }
+
+        let mut names = index.former_names(&missing)?;
+        names.sort_by_key(|name| name.until.order());
+        self.0.extend(missing.into_iter().map(|fid| (fid, Vec::new())));
+        for name in names {
+            self.0.entry(name.lost.fid).or_default().push(name);
+        }
+        Ok(())
+    }
+
+    pub fn of(&self, fid: Fid) -> &[FormerName] {
+        self.0.get(&fid).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the name that a directory had at `moment`, if it has lost that name since.
+    pub fn at(&self, directory: Fid, moment: Position) -> Option<&FormerName> {
+        self.of(directory).iter().find(|name| name.until.order() > moment.order())
+    }
+}
+
+impl Indexer {
+    /// Deletes the former names that no deletion can need any more.
+    pub(super) fn forget_old_names(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
+        let Some((cutoff, reached_at)) = self.state.next_names_cutoff else {
+            // A cutoff in the future would leave later deletions without paths, so two clocks must agree on it.
+            let now = RecordTime::from(Timestamp::from(ports.clock.now()));
+            let latest = cursors.0.values().map(|cursor| cursor.read_until).max();
+            let cutoff = latest.unwrap_or_default().min(now);
+            if cutoff > self.state.names_kept_since {
+                self.state.next_names_cutoff = Some((cutoff, self.uptime(ports)));
+            }
+            return Ok(());
+        };
+        let age = self.state.located.since(reached_at);
+        if age < RETENTION {
+            return Ok(());
+        }
+        let has_errors = self.state.last_unreadable_directory >= Some(reached_at)
+            || ports.index.queue_size(Queue::FailedChanges)?.changes > 0;
+        if has_errors && age < RETENTION_DURING_ERRORS {
+            return Ok(());
+        }
+
+        self.state.names_kept_since = cutoff;
+        self.state.next_names_cutoff = None;
+        self.commit(ports, Transaction { forget_names_before: Some(cutoff), ..Transaction::default() })
+    }
+}

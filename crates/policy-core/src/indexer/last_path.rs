@@ -1,0 +1,168 @@
+//! Determines the path that a name had when it was unlinked.
+//!
+//! The unlink record has the name and the directory. At that moment, each directory above had the first name that
+//! it has lost since. If it has lost none, it had its present name.
+
+use std::collections::BTreeSet;
+
+use rustc_hash::FxHashMap;
+
+use super::former_names::FormerNames;
+use crate::Fid;
+use crate::documents::{Cursors, MdtIndex};
+use crate::file::Link;
+use crate::paths::{self, MAX_DEPTH};
+use crate::ports::{Directory, FormerName, Index, Location, NameLoss, Result};
+use crate::time::RecordTime;
+
+/// The present places of directories. `None` if Lustre returned an error.
+pub(super) type Directories = FxHashMap<Fid, Option<Directory>>;
+
+#[derive(Debug)]
+pub(super) enum Resolution {
+    Found(LastPath),
+    /// This directory needs a first pass, because it has had none or has new records.
+    Needs(Fid),
+    /// A directory could not be looked up.
+    Unreadable,
+    /// A directory has been deleted without a changelog record.
+    Unknown,
+    /// The file belonged to Lustre or to coordinatool.
+    Internal,
+}
+
+#[derive(Debug)]
+pub(super) struct LastPath {
+    pub parent: Fid,
+    pub path: Vec<u8>,
+    /// The changelogs in which a missing record would make the path wrong.
+    pub depends_on: Changelogs,
+}
+
+#[derive(Debug)]
+pub(super) enum Changelogs {
+    Of(BTreeSet<MdtIndex>),
+    All,
+}
+
+impl Changelogs {
+    /// Returns whether the readers have seen every record of these changelogs from `time` on.
+    pub fn are_complete_since(&self, time: RecordTime, cursors: &Cursors) -> bool {
+        if cursors.0.is_empty() {
+            return false;
+        }
+
+        cursors.0.iter().all(|(mdt, cursor)| {
+            let is_needed = match self {
+                Self::Of(mdts) => mdts.contains(mdt),
+                Self::All => true,
+            };
+
+            // An idle MDT has no record that could prove anything. It counts only if it is needed, or if it is
+            // known to have lost records.
+            let may_be_idle = match cursor.complete_since {
+                Some(_) => cursor.last_gap.is_none(),
+                None => !cursor.user_lost,
+            };
+            cursor.is_complete_since(time) || (may_be_idle && !is_needed)
+        })
+    }
+}
+
+pub(super) struct Resolver<'a> {
+    pub names: &'a FormerNames,
+    /// The names as the first pass saw them. Only for these have all earlier records of all MDTs arrived.
+    pub confirmed_names: &'a FormerNames,
+    pub directories: &'a Directories,
+    pub index: &'a dyn Index,
+}
+
+impl Resolver<'_> {
+    pub fn resolve(&self, unlink: &FormerName) -> Result<Resolution> {
+        // A rename is logged by the MDT of the new parent. If its record is missing, the wrong path therefore leads
+        // through a directory of that MDT.
+        let mut mdts = BTreeSet::from([unlink.mdt]);
+        let mut has_guessed_stripe = false;
+
+        let mut child = unlink.lost.fid;
+        let mut link = unlink.lost.link.clone();
+        let mut steps: Vec<Link> = Vec::new();
+        for _ in 0..MAX_DEPTH {
+            let directory = match self.directories.get(&link.parent) {
+                None => return Ok(Resolution::Needs(link.parent)),
+                Some(None) => return Ok(Resolution::Unreadable),
+                Some(Some(directory)) => directory,
+            };
+            mdts.insert(directory.mdt);
+
+            let former = self.names.at(link.parent, unlink.until);
+            if former != self.confirmed_names.at(link.parent, unlink.until) {
+                return Ok(Resolution::Needs(link.parent));
+            }
+
+            let next = match (&directory.location, former) {
+                (Location::Internal, None) => return Ok(Resolution::Internal),
+                (Location::Root, _) => {
+                    steps.push(link);
+                    let depends_on = if has_guessed_stripe { Changelogs::All } else { Changelogs::Of(mdts) };
+                    return Ok(Resolution::Found(join(&steps, depends_on)));
+                }
+                // The directory has since moved to another MDT with its entries, and had another FID at that time.
+                (_, Some(former)) if former.lost.cause == NameLoss::Predecessor => {
+                    link.parent = former.lost.link.parent;
+                    continue;
+                }
+                (_, Some(former)) => &former.lost.link,
+                (Location::Named(present), None) => present,
+                (Location::StripeOf(striped), None) => {
+                    link.parent = *striped;
+                    continue;
+                }
+                (Location::Deleted, None) => match self.names.of(link.parent).last() {
+                    // A directory outlives its entries, even if the clock of its MDT is behind.
+                    Some(last) if last.lost.cause == NameLoss::DirectoryRemoved => &last.lost.link,
+                    Some(_) => return Ok(Resolution::Unknown),
+                    None => {
+                        let Some(striped) = self.owner_of_deleted_stripe(child, &link)? else {
+                            return Ok(Resolution::Unknown);
+                        };
+                        has_guessed_stripe = true;
+                        link.parent = striped;
+                        continue;
+                    }
+                },
+            };
+            child = link.parent;
+            steps.push(std::mem::replace(&mut link, next.clone()));
+        }
+        Ok(Resolution::Unknown)
+    }
+
+    /// The stripes of a directory are deleted without records. The index has the directory itself as the parent of
+    /// `child`, provided that it has indexed this very name.
+    fn owner_of_deleted_stripe(&self, child: Fid, link: &Link) -> Result<Option<Fid>> {
+        let indexed = match self.index.row(child)? {
+            Some(row) => Link { parent: row.entry.parent, name: row.entry.name },
+            None => {
+                let Some(record) = self.index.deleted_file(child)? else { return Ok(None) };
+                let name = paths::split(record.path.as_deref().unwrap_or_default()).1.to_vec();
+                Link { parent: record.parent, name }
+            }
+        };
+
+        let namesakes = self.names.of(child).iter().filter(|former| former.lost.link.name == link.name);
+        if indexed.name != link.name || indexed.parent == link.parent || namesakes.count() != 1 {
+            return Ok(None);
+        }
+        Ok(Some(indexed.parent))
+    }
+}
+
+/// `steps` lead from the file up to the root.
+fn join(steps: &[Link], depends_on: Changelogs) -> LastPath {
+    let mut path = Vec::new();
+    for step in steps.iter().rev() {
+        paths::push(&mut path, &step.name);
+    }
+    LastPath { parent: steps.first().map(|step| step.parent).unwrap_or_default(), path, depends_on }
+}

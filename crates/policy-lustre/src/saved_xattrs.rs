@@ -1,0 +1,135 @@
+//! Reads the ACLs and extended attributes that undelete needs, and restores them.
+
+use std::ffi::CString;
+use std::io;
+use std::os::fd::AsFd;
+
+use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, FileType, SavedXattrs};
+use rustix::fs::{XattrFlags, fremovexattr, fsetxattr};
+use rustix::io::Errno;
+
+use crate::client::Place;
+use crate::errors::{IoResultExt, unknown_format};
+use crate::formats::acl::Acl;
+
+/// Bounds what a user can add to the index per file. ACLs do not count, because they decide about access.
+const MAX_SAVED_BYTES: usize = 4096;
+
+/// The starts of the names of attributes that describe one inode, and must not pass to another. Most are Lustre's
+/// (`XATTR_NAME_*` in lustre_idl.h). Copytools store the identity of a copy in the others.
+const INTERNAL_PREFIXES: [&str; 15] = [
+    "trusted.coordinatool.",
+    "trusted.dataver",
+    "trusted.dmv",
+    "trusted.dummy",
+    "trusted.fid",
+    "trusted.hsm",
+    "trusted.lfsck_",
+    "trusted.lhsm",
+    "trusted.link",
+    "trusted.lma",
+    "trusted.lmv",
+    "trusted.lov",
+    "trusted.projid",
+    "trusted.som",
+    "trusted.version",
+];
+
+fn is_acl(name: &str) -> bool {
+    name == ACCESS_ACL || name == DEFAULT_ACL
+}
+
+/// Like the set-id bits, `security.capability` is left out: the copy may not be the version that was given it.
+fn is_saved(name: &str) -> bool {
+    match name.split_once('.') {
+        // Since 2.16, Lustre sets `user.job` on each new file.
+        Some(("user", rest)) => rest != "job",
+        Some(("trusted", _)) => !INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix)),
+        _ => is_acl(name) || name == "security.selinux",
+    }
+}
+
+pub(crate) fn read(place: &Place<'_>) -> io::Result<SavedXattrs> {
+    let list = place.xattr_names().none_on(Errno::OPNOTSUPP)?.unwrap_or_default();
+    let mut saved = SavedXattrs::default();
+    let mut names = Vec::new();
+    for name in list.split(|byte| *byte == 0) {
+        match str::from_utf8(name) {
+            Ok(name) if is_saved(name) => names.push(name),
+            Ok(_) => {}
+            Err(_) => saved.is_incomplete = true,
+        }
+    }
+    // A stable order keeps the row unchanged. It also puts the attributes that users control last.
+    names.sort_unstable();
+
+    let mut free_bytes = MAX_SAVED_BYTES;
+    for name in names {
+        let Some(value) = place.xattr(&CString::new(name)?).none_on(Errno::OPNOTSUPP)?.flatten() else {
+            continue;
+        };
+        let bytes = if is_acl(name) { 0 } else { name.len() + value.len() };
+        if bytes > free_bytes {
+            saved.is_incomplete = true;
+            continue;
+        }
+        free_bytes -= bytes;
+        saved.values.push((name.to_owned(), value));
+    }
+    Ok(saved)
+}
+
+pub(crate) fn access_acl(attributes: &Attributes) -> io::Result<Option<Acl>> {
+    let Some((_, value)) = attributes.saved_xattrs.values.iter().find(|(name, _)| name == ACCESS_ACL) else {
+        return Ok(None);
+    };
+    Acl::parse(value).map(Some).ok_or_else(|| unknown_format("the ACL"))
+}
+
+/// Replaces the ACLs that a new file has inherited, and sets the other attributes. The file stays closed to all but
+/// its owner until it gets its mode.
+pub(crate) fn restore(file: impl AsFd, attributes: &Attributes) -> io::Result<()> {
+    remove_if_present(&file, ACCESS_ACL)?;
+    if attributes.file_type == FileType::Directory {
+        remove_if_present(&file, DEFAULT_ACL)?;
+    }
+
+    for (name, value) in &attributes.saved_xattrs.values {
+        if is_saved(name) && name != ACCESS_ACL {
+            set(&file, name, value)?;
+        }
+    }
+    match access_acl(attributes)? {
+        Some(acl) => set(&file, ACCESS_ACL, &acl.closed()),
+        None => Ok(()),
+    }
+}
+
+fn set(file: impl AsFd, name: &str, value: &[u8]) -> io::Result<()> {
+    fsetxattr(file, name, value, XattrFlags::empty())
+        .map_err(|errno| io::Error::other(format!("cannot set the attribute {name:?}: {errno}")))
+}
+
+fn remove_if_present(file: impl AsFd, name: &str) -> io::Result<()> {
+    match fremovexattr(file, name) {
+        Ok(()) | Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(()),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attributes_of_lustre_and_of_copies_are_not_saved() {
+        for name in ["user.origin", "trusted.site.class", "security.selinux", ACCESS_ACL, DEFAULT_ACL] {
+            assert!(is_saved(name), "{name}");
+        }
+        for name in
+            ["trusted.coordinatool.copy", "trusted.hsm", "trusted.lov", "lustre.lov", "security.capability"]
+        {
+            assert!(!is_saved(name), "{name}");
+        }
+    }
+}

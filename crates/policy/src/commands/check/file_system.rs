@@ -1,0 +1,69 @@
+//! Compares a valid policy file with the mounted file system.
+
+use coordinatool_policy_core::config::{ChangelogUser, Config};
+use coordinatool_policy_core::documents::{self, Cursor, MdtIndex};
+use coordinatool_policy_core::ports::Result;
+use coordinatool_policy_core::protections;
+use coordinatool_policy_lustre::Lustre;
+
+use super::Findings;
+use super::mdt_parameters::MdtParameters;
+use crate::setup;
+
+/// `is_draft` is true for a file that was named on the command line. It may be meant for another host.
+pub(super) fn check(config: &Config, is_draft: bool, findings: &mut Findings<'_>) {
+    let lustre = match setup::open_lustre(config) {
+        Ok(lustre) => lustre,
+        Err(error) if is_draft => {
+            return findings.unchecked.push(format!("the paths, pools and MDTs: {error}"));
+        }
+        Err(error) => return findings.error("mount", format!("mount: {error}")),
+    };
+    if let Err(error) = check_mounted(config, &lustre, findings) {
+        findings.error("mount", format!("mount: {error}"));
+    }
+}
+
+fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) -> Result<()> {
+    for protection in protections::find_empty(&config.policy, lustre)? {
+        findings.error(protection.rule.as_deref().unwrap_or("exclude"), protection.to_string());
+    }
+
+    let mut remote_mdts = Vec::new();
+    for mdt in lustre.mdts()? {
+        let name = format!("{}-MDT{:04x}", lustre.fsname(), mdt.0);
+        check_user(config, lustre, mdt, &name, findings);
+        match MdtParameters::read(&name) {
+            Some(parameters) => parameters.check(config, mdt, &name, findings),
+            None => remote_mdts.push(name),
+        }
+    }
+
+    if !remote_mdts.is_empty() {
+        findings.unchecked.push(format!(
+            "the parameters of {}, which only an MDS can read; verify changelog_users, changelog_mask, \
+             migrate_hsm_allowed and hsm.remove_archive_on_last_unlink there, as docs/policy/lustre.md describes",
+            remote_mdts.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+/// A client cannot list the changelog users, but the index shows whether the MDT has rejected this one.
+fn check_user(config: &Config, lustre: &Lustre, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
+    if config.changelog_user == ChangelogUser::None {
+        return;
+    }
+    let user = match setup::changelog_user(config, mdt) {
+        Ok(user) => user,
+        Err(error) => return findings.error("changelog_user", error),
+    };
+
+    // There is no index before the first start of the engine.
+    let Ok(index) = setup::open_index(config, lustre) else { return };
+    let Ok(cursor) = documents::load::<Cursor>(&index, &Cursor::key(mdt)) else { return };
+    if cursor.user == user && cursor.user_lost {
+        let message = format!("changelog_user: {name} has rejected {user}; see `ctool policy status`");
+        findings.error("changelog_user", message);
+    }
+}

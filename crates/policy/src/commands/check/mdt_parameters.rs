@@ -1,0 +1,133 @@
+//! Checks the parameters of an MDT on which the policy depends. `lctl` can read them only on the MDT's server.
+
+use std::process::{Command, Stdio};
+
+use coordinatool_policy_core::config::Config;
+use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_core::policy::Action;
+
+use super::Findings;
+
+/// The types of changelog records without which the index or the paths of deleted files become wrong.
+const NEEDED_RECORDS: [&str; 15] = [
+    "CREAT", "MKDIR", "HLINK", "SLINK", "UNLNK", "RMDIR", "RENME", "CLOSE", "LYOUT", "TRUNC", "SATTR",
+    "XATTR", "HSM", "CTIME", "MIGRT",
+];
+
+/// The texts that `lctl` prints. A parameter that this version of Lustre lacks is `None`.
+#[derive(Debug, Default)]
+pub(super) struct MdtParameters {
+    remove_archive_on_last_unlink: String,
+    migrate_hsm_allowed: Option<String>,
+    changelog_users: Option<String>,
+    changelog_mask: Option<String>,
+}
+
+impl MdtParameters {
+    /// Returns `None` if the MDT is not on this host.
+    pub fn read(mdt: &str) -> Option<Self> {
+        Some(Self {
+            remove_archive_on_last_unlink: get(&format!("mdt.{mdt}.hsm.remove_archive_on_last_unlink"))?,
+            migrate_hsm_allowed: get(&format!("mdt.{mdt}.migrate_hsm_allowed")),
+            changelog_users: get(&format!("mdd.{mdt}.changelog_users")),
+            // From Lustre 2.15, the first parameter includes the masks of single users.
+            changelog_mask: get(&format!("mdd.{mdt}.changelog_current_mask"))
+                .or_else(|| get(&format!("mdd.{mdt}.changelog_mask"))),
+        })
+    }
+
+    pub fn check(&self, config: &Config, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
+        let has_grace_period =
+            config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Remove { .. }));
+        if has_grace_period && is_set(&self.remove_archive_on_last_unlink) {
+            let message = format!(
+                "grace: {name} removes each copy when its file is deleted, so nothing can be undeleted; run \
+                 `lctl set_param -P mdt.{name}.hsm.remove_archive_on_last_unlink=0` on the MGS"
+            );
+            findings.error("grace", message);
+        }
+
+        if self.migrate_hsm_allowed.as_deref().is_some_and(is_set) && !config.policy.migrate_hsm_allowed {
+            let message = format!(
+                "{name} lets archived files move to another MDT, which can look like a deletion; add \
+                 `migrate_hsm_allowed: true` to the policy file"
+            );
+            findings.error("migrate_hsm_allowed", message);
+        }
+
+        let Some(user) = config.changelog_user.of(mdt) else { return };
+        if self.changelog_users.as_deref().is_some_and(|users| !lists_user(users, user)) {
+            let message = format!(
+                "changelog_user: {name} has no user {user}; run `lctl --device {name} changelog_register`"
+            );
+            findings.error("changelog_user", message);
+        }
+
+        let missing = self.changelog_mask.as_deref().map(missing_records).unwrap_or_default();
+        if !missing.is_empty() {
+            let message = format!(
+                "changelog_user: the changelog of {name} omits records that the engine needs; run \
+                 `lctl set_param -P mdd.{name}.changelog_mask='+{}'` on the MGS",
+                missing.join(" +")
+            );
+            findings.error("changelog_user", message);
+        }
+    }
+}
+
+fn get(parameter: &str) -> Option<String> {
+    let output =
+        Command::new("lctl").args(["get_param", "-n", parameter]).stdin(Stdio::null()).output().ok()?;
+    if !output.status.success() {
+        return None;
+    }
+    Some(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn is_set(value: &str) -> bool {
+    value.trim() == "1"
+}
+
+/// Each user has a line that starts with `cl1` or `cl1-NAME`.
+fn lists_user(users: &str, user: &str) -> bool {
+    users.lines().any(|line| line.split([' ', '\t', '-']).next() == Some(user))
+}
+
+fn missing_records(mask: &str) -> Vec<&'static str> {
+    let present: Vec<_> = mask.split([' ', ',', '\n']).collect();
+    NEEDED_RECORDS.into_iter().filter(|needed| !present.contains(needed)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_policy_core::config::{self, NoAccounts};
+
+    use super::*;
+
+    fn errors(parameters: &MdtParameters) -> usize {
+        let text = "mount: /mnt\nchangelog_user: cl1\nrules: [{name: expire, action: remove, grace: 30d}]";
+        let config = config::parse(text, &NoAccounts).unwrap().config;
+        let mut findings = Findings::default();
+        parameters.check(&config, MdtIndex(0), "fs-MDT0000", &mut findings);
+        findings.errors.len()
+    }
+
+    #[test]
+    fn each_parameter_that_defeats_the_policy_is_an_error() {
+        let good = MdtParameters {
+            remove_archive_on_last_unlink: "0\n".to_owned(),
+            migrate_hsm_allowed: Some("0\n".to_owned()),
+            changelog_users: Some("current_index: 9\nID index (idle) mask\ncl1-policy 8 (3)\n".to_owned()),
+            changelog_mask: Some(format!("MARK {}\n", NEEDED_RECORDS.join(" "))),
+        };
+        assert_eq!(errors(&good), 0);
+
+        let bad = MdtParameters {
+            remove_archive_on_last_unlink: "1\n".to_owned(),
+            migrate_hsm_allowed: Some("1\n".to_owned()),
+            changelog_users: Some("current_index: 9\nID index (idle) mask\ncl12 8 (3)\n".to_owned()),
+            changelog_mask: good.changelog_mask.map(|mask| mask.replace("RENME ", "")),
+        };
+        assert_eq!(errors(&bad), 4);
+    }
+}
