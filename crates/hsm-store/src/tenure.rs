@@ -1,7 +1,7 @@
 //! The time limit of a failover term, shared by the threads that must respect it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::failover::Epoch;
@@ -26,6 +26,7 @@ struct Shared {
     valid_until: AtomicU64,
     /// The highest later epoch that a mover has reported, or 0.
     superseded_by: AtomicU64,
+    store_failure: OnceLock<String>,
 }
 
 impl Tenure {
@@ -40,6 +41,7 @@ impl Tenure {
             clock,
             valid_until,
             superseded_by: AtomicU64::new(0),
+            store_failure: OnceLock::new(),
         }))
     }
 
@@ -75,6 +77,19 @@ impl Tenure {
 
     pub fn end(&self) {
         self.0.valid_until.store(ENDED, Ordering::SeqCst);
+    }
+
+    /// Ends the term because the store cannot keep redis up to date. The cause is kept unless the term had ended before.
+    pub fn end_for_store(&self, cause: String) {
+        if self.is_valid() {
+            self.0.store_failure.get_or_init(|| cause);
+        }
+        self.end();
+    }
+
+    /// Returns why the store has ended the term, if it has.
+    pub fn store_failure(&self) -> Option<&str> {
+        self.0.store_failure.get().map(String::as_str)
     }
 
     /// Ends the term if a mover has seen a later one.

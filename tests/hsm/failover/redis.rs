@@ -59,6 +59,32 @@ fn no_daemon_is_active_during_a_redis_outage_and_no_request_is_lost() {
 }
 
 #[test]
+fn a_full_redis_is_named_in_the_status_and_loses_no_request() {
+    let bed = Testbed::start("fo-full");
+    let redis = Redis::start(&bed);
+    let group = start_pair(&bed, &settings(&redis).line("settle_ms 1000"));
+    let memory: String = redis.ask(&["INFO", "memory"]);
+    let used: u64 =
+        memory.lines().find_map(|line| line.strip_prefix("used_memory:")).unwrap().parse().unwrap();
+    redis.ask::<()>(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    redis.ask::<()>(&["CONFIG", "SET", "maxmemory", &(used + 200_000).to_string()]);
+
+    let files = FileSet::create(&bed, 0..300);
+    // Lustre limits the size of one call.
+    for first in (0..300).step_by(10) {
+        files.part(first..first + 10).archive(&Request::data("x".repeat(1200)));
+    }
+    bed.wait("both daemons report the cause", || {
+        [A, B]
+            .into_iter()
+            .all(|node| group.query(node, "failover").is_some_and(|view| view.to_string().contains("OOM")))
+    });
+
+    redis.ask::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
+    bed.wait("redis has all requests", || redis.requests().len() == files.len());
+}
+
+#[test]
 fn an_emptied_redis_loses_no_request() {
     no_request_is_lost("fo-flush", |_, _, redis| redis.ask(&["FLUSHALL"]));
 }

@@ -214,6 +214,7 @@ impl Election {
     fn serving(&mut self, now: Mono, suspect: bool) {
         let timing = self.timing();
         let Role::Active(term) = &mut self.role else { return };
+        self.failure = None;
         term.lease.serving = true;
         term.lease.complete = true;
         if suspect {
@@ -231,6 +232,10 @@ impl Election {
         let released = Lease { released: true, serving: false, ..lease };
         let released = match finish {
             Finish::Interrupted => return self.hold_off_until = now + self.config.write_interval(),
+            Finish::NotStored(cause) => {
+                self.failure = Some((cause, now + self.config.timeout * FAILURE_TIMEOUTS));
+                return self.hold_off_until = now + self.config.write_interval();
+            }
             Finish::Clean { successor } => Lease { clean: true, successor, ..released },
             Finish::Failed(cause) => {
                 self.failure = Some((cause, now + self.config.timeout * FAILURE_TIMEOUTS));

@@ -104,6 +104,9 @@ pub enum Finish {
     /// The lease was lost, or the store could not keep redis up to date. The daemon has saved its requests on
     /// its own disk, and takes the lease again unless another daemon has taken it.
     Interrupted,
+    /// The term could not start, because redis did not accept the queue for this reason. As after `Interrupted`, the
+    /// lease is not released: only this daemon's disk has all requests.
+    NotStored(String),
     /// The term could not start, for this reason. The lease is released, so that a standby can try.
     Failed(String),
 }

@@ -99,12 +99,19 @@ impl Failover {
         if self.starting {
             return alerts;
         }
-        if self.active.is_none() {
-            let text = match &self.redis_error {
-                Some(error) => {
+        // A daemon that fails to start its terms holds the lease for most of the time, but never serves.
+        let mut candidates =
+            self.daemons.iter().filter(|daemon| self.active.is_none() || daemon.role == DaemonRole::Active);
+        let failing = candidates.find_map(|daemon| Some((&daemon.name, daemon.problem.as_ref()?)));
+        if self.active.is_none() || (!self.serving && failing.is_some()) {
+            let text = match (&self.redis_error, failing) {
+                (Some(error), _) => {
                     format!("{} cannot find an active daemon or become active: {error}", self.name)
                 }
-                None => {
+                (None, Some((name, problem))) => {
+                    format!("no daemon is active, so no request is dispatched; {name}: {problem}")
+                }
+                (None, None) => {
                     "no daemon is active, so no request is dispatched; a takeover is in progress".to_owned()
                 }
             };
@@ -123,5 +130,22 @@ impl Failover {
             add(Severity::Warning, "no_standby", "", text.to_owned());
         }
         alerts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_daemon_that_cannot_start_its_terms_is_named_whether_or_not_it_holds_the_lease() {
+        for (active, role) in [(None, DaemonRole::Standby), (Some("a".to_owned()), DaemonRole::Active)] {
+            let failing = Daemon { name: "a".into(), role, problem: Some("OOM".into()), ..Daemon::default() };
+            let standby = Daemon { name: "b".into(), healthy: true, ..Daemon::default() };
+            let alerts = Failover { active, daemons: vec![failing, standby], ..Failover::default() }.alerts();
+            assert!(
+                matches!(&alerts[..], [alert] if alert.kind == "no_active_daemon" && alert.text.ends_with("a: OOM"))
+            );
+        }
     }
 }

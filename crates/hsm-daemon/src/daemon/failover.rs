@@ -218,8 +218,11 @@ impl Daemon<'_> {
             Err(error @ DaemonError::KilledTwice) => return Err(error),
             Err(error) => {
                 tracing::error!("cannot become active: {error}");
-                let finish =
-                    if tenure.is_valid() { Finish::Failed(error.to_string()) } else { Finish::Interrupted };
+                let finish = match tenure.store_failure() {
+                    Some(cause) => Finish::NotStored(cause.to_owned()),
+                    None if tenure.is_valid() => Finish::Failed(error.to_string()),
+                    None => Finish::Interrupted,
+                };
                 report_end(elector, tenure, finish);
                 return Ok(if resources.signals.stop.was_received() { Next::Exit } else { Next::Standby });
             }

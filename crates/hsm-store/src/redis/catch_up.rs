@@ -104,7 +104,7 @@ impl RedisStore {
         let spill = self.spill.path().display();
         if let Some(tenure) = &self.tenure {
             // This must precede the report that the changes in the spill are durable.
-            tenure.end();
+            tenure.end_for_store(format!("{}: {reason}", self.server));
             tracing::error!("{}: {reason}; saving the queue in {spill}", self.server);
         } else {
             tracing::error!(
