@@ -322,6 +322,20 @@ impl Handle {
         self.fds.by_fid.get()
     }
 
+    /// Opens a file to read its attributes. liblustreapi opens a released file in the same way, which does not wait
+    /// for a restore.
+    pub fn open_file(&self, fid: lustreapi_sys::Fid) -> Option<std::fs::File> {
+        let name = std::ffi::CString::new(fid.file_name()).ok()?;
+        let flags = libc::O_RDONLY | libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC;
+        // SAFETY: the name is NUL-terminated.
+        let fd = unsafe { libc::openat(self.by_fid_fd(), name.as_ptr(), flags) };
+        if fd < 0 {
+            return None;
+        }
+        // SAFETY: the descriptor was just opened and has no other owner.
+        Some(unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) })
+    }
+
     /// Sends a record to the process that owns the connection to the daemon.
     pub fn send_record(&'static self, record: &Record) {
         let bytes = record.encode();

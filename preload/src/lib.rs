@@ -10,6 +10,7 @@
 //! connection. Begin, progress and end also drive it, so that lease renewals and completions do not have to
 //! wait for a single-threaded copytool to call recv again.
 
+mod archive_error;
 mod attempts;
 mod clock;
 mod descriptor;
@@ -464,7 +465,7 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
             let rc = call(0, if errval == 0 { libc::ESTALE } else { errval });
             report_withheld(&attempt, reason, errval, rc)
         } else {
-            let rc = call(hp_flags, errval);
+            let rc = call(hp_flags, archive_error::for_mdt(&attempt, errval));
             // SAFETY: `phcp` is valid, as above. The real end sets it to null when it frees the handle.
             if rc == -libc::EINVAL && unsafe { *phcp } == hcp && !hcp.is_null() {
                 attempts::insert(hcp as usize, &attempt);

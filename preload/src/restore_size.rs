@@ -8,7 +8,6 @@
 //!
 //! A longer copy is accepted: a file in a read-write PCC grows while Lustre regards it as released.
 
-use std::ffi::CString;
 use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd};
 
@@ -48,16 +47,7 @@ pub unsafe fn shortfall(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Option<Sh
 }
 
 fn size_at_release(handle: &Handle, fid: Fid) -> Option<u64> {
-    let name = CString::new(fid.file_name()).ok()?;
-    // liblustreapi opens the released file in the same way, which does not wait for the restore.
-    let flags = libc::O_RDONLY | libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC;
-    // SAFETY: the name is NUL-terminated.
-    let fd = unsafe { libc::openat(handle.by_fid_fd(), name.as_ptr(), flags) };
-    if fd < 0 {
-        return None;
-    }
-    // SAFETY: the descriptor was just opened and has no other owner.
-    let file = unsafe { File::from_raw_fd(fd) };
+    let file = handle.open_file(fid)?;
     let mut som = [0u8; SOM_BYTES];
     // SAFETY: the name is NUL-terminated, and the buffer has the given length.
     let len = unsafe {

@@ -1,0 +1,35 @@
+//! Keeps the failure of a needless ARCHIVE from damaging its file.
+//!
+//! Since LU-19829, the MDT marks an archived file dirty when an ARCHIVE of it fails, unless the error is EALREADY
+//! (`hsm_cdt_request_completed`). Another request may have archived the file in the meantime. If the file is also
+//! released, Lustre then refuses to restore it.
+
+use std::ffi::c_int;
+use std::os::fd::AsRawFd;
+
+use lustreapi_sys::abi::{self, HS_ARCHIVED, HS_DIRTY, hsm_user_state};
+use lustreapi_sys::ioctl;
+
+use crate::attempts::{self, Attempt};
+
+/// Returns the error to report to the MDT for an attempt that its copytool has ended with `errval`.
+pub fn for_mdt(attempt: &Attempt, errval: c_int) -> c_int {
+    if errval != 0 && may_end_archive(attempt) && has_current_copy(attempt) { libc::EALREADY } else { errval }
+}
+
+/// The MDT applies the completion of a cancel to the cancelled request, whose action is known only if it has begun.
+fn may_end_archive(attempt: &Attempt) -> bool {
+    if attempt.action != abi::HSMA_CANCEL {
+        return attempt.action == abi::HSMA_ARCHIVE;
+    }
+    attempts::find_running(attempt.handle, &attempt.key)
+        .is_none_or(|cancelled| cancelled.action == abi::HSMA_ARCHIVE)
+}
+
+fn has_current_copy(attempt: &Attempt) -> bool {
+    let Some(file) = attempt.handle.open_file(attempt.key.fid) else { return false };
+    let mut state = hsm_user_state::default();
+    // SAFETY: the argument of this request is a struct hsm_user_state.
+    let rc = unsafe { libc::ioctl(file.as_raw_fd(), ioctl::HSM_STATE_GET, &mut state) };
+    rc == 0 && state.hus_states & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED
+}
