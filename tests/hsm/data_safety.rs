@@ -9,7 +9,7 @@ use harness::{
     ARCHIVED, Daemon, FileSet, Gate, Mover, MoverSettings, RELEASED, Request, Settings, Testbed,
     TestbedSettings, Value,
 };
-use lustreapi_sys::abi::HS_DIRTY;
+use lustreapi_sys::abi::{HS_DIRTY, HS_EXISTS};
 
 const EIO: u16 = 5;
 const EBUSY: u16 = 16;
@@ -73,6 +73,57 @@ fn a_remove_of_a_released_file_is_never_sent() {
         let read = bed.lustre().read(&files.path(number)).finish_text();
         assert_eq!(read, Ok(format!("foo.{number}\n")), "the file's data must survive");
     }
+}
+
+/// Two files are changed and archived again, one while its REMOVE is running and one while it is queued.
+#[test]
+fn a_file_that_is_archived_during_its_remove_can_become_dirty_again() {
+    let bed = Testbed::start("saving-order");
+    let daemon = Daemon::start(&bed, &Settings::new().line("max_remove 1"));
+    let gate = Gate::open_for_all(&bed, "1");
+    let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..2);
+    archived(&files);
+
+    gate.close();
+    files.part(0..1).remove(&Request::default());
+    bed.wait("the first remove has begun", || count(&mover, "begun", "REMOVE") == 1);
+    files.part(1..2).remove(&Request::default());
+    daemon.wait_known(2);
+    for path in files.paths() {
+        fs::write(path, "second version").unwrap();
+    }
+    bed.wait("both files are dirty", || files.states().iter().all(|state| state & HS_DIRTY != 0));
+    files.archive(&Request::archive(1));
+    bed.wait("the queued remove is superseded", || count(&mover, "begun", "ARCHIVE") == 3);
+    gate.open();
+
+    bed.wait("both files are archived", || files.states() == [HS_EXISTS | ARCHIVED; 2]);
+    files.wait_ended();
+    assert_eq!((count(&mover, "received", "REMOVE"), mover.copies()), (1, 2));
+}
+
+/// The file becomes archived while a mover works on an ARCHIVE, which then fails. Had the file been released too,
+/// the flag `dirty` would prevent its restore.
+#[test]
+fn a_failed_archive_does_not_make_an_archived_file_dirty() {
+    let bed = Testbed::start("saving-locked");
+    let _daemon = Daemon::start(&bed, &Settings::new());
+    let gate = Gate::closed_for_all(&bed, "1");
+    let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..1);
+    files.archive(&Request::archive(1));
+    bed.wait("the archive has begun", || count(&mover, "begun", "ARCHIVE") == 1);
+
+    let path = files.path(0);
+    let marked = bed.lustre().run(&["set-state", "--set", "exists,archived", path.to_str().unwrap()]);
+    assert!(marked.status.success(), "{marked:?}");
+    fs::remove_dir_all(mover.archive()).unwrap();
+    fs::write(mover.archive(), "not a directory").unwrap();
+    gate.open();
+
+    assert_eq!(outcomes(files.wait_ended()), [(Status::Failed, EALREADY)]);
+    assert_eq!(files.states()[0] & HS_DIRTY, 0);
 }
 
 /// The MDTs restart while REMOVEs are queued. Only the resubmitted requests may reach a mover, never the

@@ -25,11 +25,11 @@ struct FullRun {
 }
 
 const FULL_RUNS: [FullRun; 6] = [
-    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0xe76ded0218723b5e", new_seeds: 10_000 },
+    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0x4fbef783b5522254", new_seeds: 10_000 },
     FullRun {
         simulator: "failover",
         fixed_seeds: 10_000,
-        fingerprint: "0x8b0216a97fdb6503",
+        fingerprint: "0x5e071b48767e3943",
         new_seeds: 20_000,
     },
     FullRun { simulator: "ha", fixed_seeds: 1_000, fingerprint: "0xbf32611c8f1eee9f", new_seeds: 6_000 },

@@ -91,6 +91,11 @@ impl Context {
         self.lustre_timeout.unwrap_or(self.config.request_timeout)
     }
 
+    /// Returns the length of the lease that movers get.
+    pub fn lease(&self) -> Duration {
+        self.config.lease.min(self.config.client_grace)
+    }
+
     /// Returns the time between two keepalives for a request, or `None` if keepalives are disabled.
     pub fn keepalive_interval(&self) -> Option<Duration> {
         let interval = self.request_timeout() / 4;

@@ -26,6 +26,8 @@ pub struct MoverReport {
     /// Damaged or missing copies that were rewritten from the other destination.
     pub repaired_copies: u64,
     pub unavailable: Vec<UnavailableDestination>,
+    /// A removed copy can still be restored, so a REMOVE that this mover finishes late destroys no data.
+    pub keeps_removed_copies: bool,
 }
 
 /// A directory or bucket that a mover cannot use.

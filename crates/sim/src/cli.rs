@@ -134,15 +134,7 @@ fn run<R: Counters>(simulator: &Simulator<R>, args: &SeedArgs) -> ExitCode {
 
 fn print_summary<R: Counters>(summary: &Summary<R>) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
-    write!(out, "{} seeds\n{}{}", summary.seeds, summary.coverage, summary.report)?;
-
-    writeln!(out, "seeds that failed because of a known bug: {}", summary.known_failures.len())?;
-    for (seed, failure) in &summary.known_failures {
-        if let Some(bug) = failure.known_bug {
-            writeln!(out, "known bug {bug:?} in seed {seed}: {failure}")?;
-        }
-    }
-    Ok(())
+    write!(out, "{} seeds\n{}{}", summary.seeds, summary.coverage, summary.report)
 }
 
 /// Returns a message for each reason why the run has failed.
@@ -154,12 +146,6 @@ fn find_errors<R: Counters>(simulator: &Simulator<R>, args: &SeedArgs, summary: 
     // The totals lack the seeds that failed or were not run, so there is no point in checking them.
     if !errors.is_empty() {
         return errors;
-    }
-
-    if summary.has_too_many_known_failures() {
-        errors.push(
-            "known bugs occur in far more seeds than usual, so a change has made them worse".to_owned(),
-        );
     }
 
     if summary.seeds >= simulator.long_run_seeds && !args.ignore_coverage {
@@ -225,8 +211,5 @@ pub fn check_seed(seed: u64, trace: bool, once: bool) -> Result<hsm::Report, Str
 
 fn check<R: Counters>(simulator: &Simulator<R>, seed: u64, trace: bool, once: bool) -> Result<R, String> {
     let repeat = if once { Repeat::Never } else { Repeat::Every(1) };
-    match simulator.run_seed(seed, repeat, trace) {
-        Ok((report, _)) => Ok(report),
-        Err(failure) => Err(failure.description),
-    }
+    simulator.run_seed(seed, repeat, trace).map(|(report, _)| report)
 }

@@ -13,7 +13,6 @@ pub mod archive;
 pub mod cli;
 pub mod coverage;
 pub mod failover;
-pub mod failure;
 pub mod ha;
 pub mod hsm;
 pub mod network;

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use crate::coverage::Coverage;
-use crate::failure::Failure;
 use crate::seeds::Seeds;
 use crate::{archive, failover, ha, hsm, policy};
 
@@ -26,7 +25,7 @@ pub struct Simulator<R> {
     pub name: &'static str,
     /// In a run of at least this many seeds, every fault must have had an effect and every check must be made.
     pub long_run_seeds: u64,
-    run: fn(seed: u64, trace: bool) -> Result<R, Failure>,
+    run: fn(seed: u64, trace: bool) -> Result<R, String>,
     take_coverage: fn() -> Coverage,
 }
 
@@ -34,7 +33,7 @@ pub const HSM: Simulator<hsm::Report> = Simulator {
     name: "hsm",
     // Some checks apply only to the few seeds that have no faults and no operator commands.
     long_run_seeds: 2000,
-    run: hsm::run_and_classify,
+    run: |seed, trace| hsm::run(seed, hsm::Options { trace }),
     take_coverage: hsm::Check::take_coverage,
 };
 
@@ -42,36 +41,32 @@ pub const FAILOVER: Simulator<failover::Report> = Simulator {
     name: "failover",
     // Each seed is short and has few faults.
     long_run_seeds: 5000,
-    run: |seed, trace| Ok(failover::run(seed, trace)?),
+    run: failover::run,
     take_coverage: failover::Check::take_coverage,
 };
 
-pub const HA: Simulator<ha::Report> = Simulator {
-    name: "ha",
-    long_run_seeds: 200,
-    run: |seed, trace| Ok(ha::run(seed, trace)?),
-    take_coverage: ha::Check::take_coverage,
-};
+pub const HA: Simulator<ha::Report> =
+    Simulator { name: "ha", long_run_seeds: 200, run: ha::run, take_coverage: ha::Check::take_coverage };
 
 pub const JOBS: Simulator<ha::jobs::Report> = Simulator {
     name: "jobs",
     // Each kind of fault must hit each window of a task.
     long_run_seeds: 2000,
-    run: |seed, trace| Ok(ha::jobs::run(seed, trace)?),
+    run: ha::jobs::run,
     take_coverage: ha::jobs::Check::take_coverage,
 };
 
 pub const POLICY: Simulator<policy::Report> = Simulator {
     name: "policy",
     long_run_seeds: 2000,
-    run: |seed, trace| Ok(policy::run(seed, trace)?),
+    run: policy::run,
     take_coverage: policy::Check::take_coverage,
 };
 
 pub const ARCHIVE: Simulator<archive::Report> = Simulator {
     name: "archive",
     long_run_seeds: 2000,
-    run: |seed, trace| Ok(archive::run(seed, trace)?),
+    run: archive::run,
     take_coverage: archive::Check::take_coverage,
 };
 
@@ -101,30 +96,23 @@ pub struct Summary<R> {
     pub report: R,
     /// The checks that were made in the seeds that passed.
     pub coverage: Coverage,
-    /// The seeds that failed in a new way.
+    /// The seeds that failed.
     pub failures: Vec<(u64, String)>,
-    /// The seeds that failed because of a known bug.
-    pub known_failures: Vec<(u64, Failure)>,
 }
 
 impl<R: Counters> Simulator<R> {
-    /// Runs a range of seeds. A known bug does not end the run. `trace` prints every event.
+    /// Runs a range of seeds. `trace` prints every event.
     pub fn run_seeds(&self, seeds: Seeds, repeat: Repeat, trace: bool) -> Summary<R> {
-        // `Seeds::run` stops at the first `Err`, so a known bug must be an `Ok`.
-        let results = seeds.run(|seed| match self.run_seed(seed, repeat, trace) {
-            Err(Failure { known_bug: None, description }) => Err(description),
-            passed_or_known => Ok(passed_or_known),
-        });
+        let results = seeds.run(|seed| self.run_seed(seed, repeat, trace));
 
         let mut summary = Summary::<R>::default();
         for (seed, result) in results {
             summary.seeds += 1;
             match result {
-                Ok(Ok((report, coverage))) => {
+                Ok((report, coverage)) => {
                     summary.report.add(&report);
                     summary.coverage.add(&coverage);
                 }
-                Ok(Err(failure)) => summary.known_failures.push((seed, failure)),
                 Err(description) => summary.failures.push((seed, description)),
             }
         }
@@ -135,7 +123,7 @@ impl<R: Counters> Simulator<R> {
     ///
     /// # Errors
     /// Returns the violated invariant, or an error if the seed is repeated and the two runs differ.
-    pub fn run_seed(&self, seed: u64, repeat: Repeat, trace: bool) -> Result<(R, Coverage), Failure> {
+    pub fn run_seed(&self, seed: u64, repeat: Repeat, trace: bool) -> Result<(R, Coverage), String> {
         // Discard the counts that an earlier run has left in this thread.
         (self.take_coverage)();
         let report = self.run_catching_panics(seed, trace)?;
@@ -145,69 +133,24 @@ impl<R: Counters> Simulator<R> {
             let first = report.fingerprint();
             let second = self.run_catching_panics(seed, false)?.fingerprint();
             if first != second {
-                return Err(Failure::from(format!(
+                return Err(format!(
                     "the run is not deterministic: fingerprint {first:#x} in the first run, {second:#x} in the \
                      second"
-                )));
+                ));
             }
         }
         Ok((report, coverage))
     }
 
-    fn run_catching_panics(&self, seed: u64, trace: bool) -> Result<R, Failure> {
+    fn run_catching_panics(&self, seed: u64, trace: bool) -> Result<R, String> {
         let run = self.run;
         std::panic::catch_unwind(|| run(seed, trace)).unwrap_or_else(|_| {
-            Err("an assertion in a state machine failed; see the panic message above".to_owned().into())
+            Err("an assertion in a state machine failed; see the panic message above".to_owned())
         })
     }
 
     /// Returns the command that prints every event of a seed.
     pub fn trace_command(&self, seed: u64) -> String {
         format!("coordinatool-sim {} --seeds 1 --seed {seed} --trace", self.name)
-    }
-}
-
-impl<R> Summary<R> {
-    /// Returns whether known bugs occur much more often than they do by chance, which is in fewer than one seed of
-    /// 10,000. A change that makes such a bug common must not pass.
-    pub fn has_too_many_known_failures(&self) -> bool {
-        self.known_failures.len() as u64 > 3 + self.seeds / 2000
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::failure::KnownBug;
-
-    /// Fails with a known bug for seeds 2 to 9, and in a new way for seed 12.
-    const FAILING: Simulator<hsm::Report> = Simulator {
-        run: |seed, _| match seed {
-            2..=9 => {
-                Err(Failure { known_bug: Some(KnownBug::RemoveLeavesNewerCopy), description: String::new() })
-            }
-            12 => Err(String::new().into()),
-            _ => Ok(hsm::Report::default()),
-        },
-        ..HSM
-    };
-
-    fn run_failing(first: u64, count: u64) -> Summary<hsm::Report> {
-        FAILING.run_seeds(Seeds { first, count, jobs: 1, all: false }, Repeat::Never, false)
-    }
-
-    #[test]
-    fn a_known_bug_is_listed_and_any_other_failure_ends_the_run() {
-        let summary = run_failing(9, 10);
-
-        assert_eq!(summary.seeds, 4);
-        assert!(matches!(summary.known_failures[..], [(9, _)]));
-        assert!(matches!(summary.failures[..], [(12, _)]));
-        assert!(!summary.has_too_many_known_failures());
-    }
-
-    #[test]
-    fn a_known_bug_that_has_become_common_is_noticed() {
-        assert!(run_failing(1, 10).has_too_many_known_failures());
     }
 }

@@ -74,6 +74,33 @@ fn a_stopped_mover_returns_its_restore_without_failing_the_reader() {
 }
 
 #[test]
+fn a_frozen_mover_raises_an_alert_and_loses_its_restore() {
+    let bed = Testbed::start("native-frozen");
+    let _daemon = Daemon::start(&bed, &Settings::new().line("lease_ms 2000").line("client_grace_ms 3600000"));
+    let mut fast = native(&bed, "fast").start(&bed);
+    let files = large_file(&bed);
+    archive(&files);
+    files.release();
+    fast.stop();
+    let mut slow = slow_mover(&bed);
+    let reader = bed.lustre().read(&files.path(0));
+    wait_progress(&bed, &files);
+
+    slow.freeze();
+    fast.start_again();
+    assert!(reader.finish().unwrap() == vec![7; FILE_BYTES]);
+    let has_alert = || {
+        let status = bed.client(&["status"], "").stdout;
+        String::from_utf8_lossy(&status).contains("mover slow is connected but does not respond")
+    };
+    bed.wait("the status has the alert", has_alert);
+
+    slow.signal(Signal::CONT);
+    bed.wait("the alert has cleared", || !has_alert());
+    files.check_each_done_once("RESTORE");
+}
+
+#[test]
 fn a_mover_without_a_lease_stops_and_reports_nothing_to_the_mdt() {
     let bed = Testbed::start("native-lease");
     let mut daemon = Daemon::start(&bed, &Settings::new().line("client_grace_ms 3000"));

@@ -109,13 +109,8 @@ impl Coordinator {
         if self.cx.leadership.is_some() && self.cx.config.ask_lustre && self.must_hold_for_claims(handle) {
             return self.cx.table.hold_for_claims(handle);
         }
-        let request = self.cx.table.at(handle);
         // Set a blocked request aside now, so that movers do not have to skip it at the head of the queue.
-        if self.cx.table.is_blocked_by_file(request.fid, request.kind) {
-            self.wait_for_file(handle);
-        } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects)
-            && !self.dispatch.joins_limited(&mut self.cx, handle)
-        {
+        if !self.set_aside_for_file(handle, effects) && !self.dispatch.joins_limited(&mut self.cx, handle) {
             self.dispatch.enqueue(&mut self.cx, handle, At::Back);
         }
     }
@@ -154,6 +149,7 @@ impl Coordinator {
         }
         let handle = self.insert(&item, kind);
         self.cx.table.set(handle, marks, true);
+        self.mdt.order_after_resubmission(&self.cx, handle, effects);
         if self.cx.store_full {
             self.cx.table.persist_later(handle);
             // Only `info`: the shell has already logged that the store is full, and the status counts these
@@ -172,6 +168,9 @@ impl Coordinator {
         let handle = self.dispatch.admit(&mut self.cx, item, kind, is_truncated(item));
         self.mdt.admitted(&mut self.cx, handle);
         self.avoid_tried_movers(handle);
+        if kind == Kind::Restore {
+            self.dispatch.exempt_blocked_archives(&mut self.cx, item.fid);
+        }
         if kind != Kind::Archive {
             self.archive_usage.mark_used(item.archive_id);
         }

@@ -69,12 +69,10 @@ impl Coordinator {
 
     /// Completes a detached request as cancelled.
     fn complete_cancelled(&mut self, handle: Handle, item: ActionItem, errno: i32, effects: &mut Effects) {
-        let fid = self.cx.table.at(handle).fid;
         self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
         self.mdt.clear_failure(self.cx.table.target(handle), effects);
         self.mdt.end_cancelled(&self.cx, item, errno, effects);
         self.forget(handle, effects);
-        self.dispatch.release_file(&mut self.cx, fid);
     }
 
     /// Completes a request that was being cancelled when its mover stopped running it. It is not dispatched

@@ -88,7 +88,6 @@ impl Coordinator {
         self.dispatch.movers.count_done(&mut self.cx, mover, Kind::Restore);
         self.mdt.check_missing_copy(&mut self.cx, search, effects);
         self.forget(handle, effects);
-        self.dispatch.release_file(&mut self.cx, key.fid);
     }
 
     /// Prepares to resubmit a running REMOVE that found no copy. Returns `None` unless another mover may find

@@ -18,6 +18,7 @@ impl Coordinator {
     /// the check gets it first.
     pub(super) fn answered(&mut self, answer: LustreAnswer, effects: &mut Effects) {
         tracing::debug!(?answer, "received a reply from the MDT");
+        let Some(answer) = self.mdt.verify_cookie(&self.cx, answer, effects) else { return };
         if let Some(checked) = self.mdt.check_answered(&mut self.cx, &answer) {
             let class = self.cx.table.at(checked.handle).class;
             self.carry_out(checked.decision, effects);
@@ -79,6 +80,7 @@ impl Coordinator {
                 self.drop_waiting(handle, effects);
                 self.mdt.retry_was_not_started(&self.cx, target, effects);
             }
+            Decision::Supersede(handle) => self.supersede(handle, effects),
             Decision::NoCopy(file) => self.copy_is_missing(file, effects),
             Decision::End(handle, errno) => {
                 self.report(handle, Line::Done(self.cx.table.dfid(handle), errno), effects);

@@ -1,12 +1,13 @@
 //! Handles `done`, with which a mover reports that it has finished a request.
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::errno::ENOSYS;
+use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS};
 use coordinatool_hsm_protocol::message::{Done, Reply};
 
 use super::Coordinator;
 use crate::dispatch::movers::Peer;
 use crate::effect::Effects;
+use crate::errno::ESTALE;
 use crate::ids::Handle;
 use crate::mdt::{Acknowledgement, AfterEnd, Completion, CopySearch, LostRequest};
 use crate::outcome::{Blame, Outcome};
@@ -53,17 +54,39 @@ impl Coordinator {
         let mover = request.owner;
         tracing::info!(
             %key, status = done.status, mover = %self.dispatch.movers.at(mover).id,
-            "copy was removed, but the MDT rejected the completion; reporting it again"
+            "copy was removed, but the MDT rejected the completion"
         );
         self.report(handle, Line::Done(done.dfid, done.status), effects);
         self.dispatch.movers.record_done(&mut self.cx, handle, true);
         self.update_mover_health(handle, 0, Blame::No);
         self.cx.table.set(handle, REDELIVERED, false);
+        if self.mdt.was_overtaken(&self.cx, handle) {
+            return self.fail_overtaken_remove(handle, done.status, effects);
+        }
         match self.mdt.unacknowledged_remove(&self.cx, handle, done.status, effects) {
             Some(lost) => self.investigate_completion(handle, lost, effects),
             // The pre-dispatch check will find that the copy is gone and complete the request.
             None => self.requeue(handle, effects),
         }
+    }
+
+    /// Ends a REMOVE that deleted a copy either before or after a newer ARCHIVE wrote one. It is kept as a failed
+    /// request, which raises an alert and keeps the policy engine from releasing the file. `rejection` is the MDT's
+    /// reply to the mover.
+    fn fail_overtaken_remove(&mut self, handle: Handle, rejection: i32, effects: &mut Effects) {
+        let item = self.cx.table.item(handle, true);
+        tracing::error!(
+            key = %item.key(),
+            "the file was archived again while a mover was removing its copy; check that the new copy exists"
+        );
+        self.mdt.given_up(&mut self.cx, handle, ESTALE, effects);
+        if rejection != ENOENT {
+            self.mdt.end(&self.cx, item, ESTALE, effects);
+        }
+
+        self.stop(handle);
+        self.views.set_outcome(handle, Outcome::Dropped, ESTALE);
+        self.forget(handle, effects);
     }
 
     fn finished(&mut self, handle: Handle, done: Done, unacknowledged: bool, effects: &mut Effects) {
@@ -113,7 +136,6 @@ impl Coordinator {
         if kind == Kind::Remove && done.status == 0 {
             self.mdt.copy_removed(&mut self.cx, key);
         }
-        self.dispatch.release_file(&mut self.cx, key.fid);
     }
 
     /// Evaluates the result of a request that was not cancelled. Returns `false` if the request needs further

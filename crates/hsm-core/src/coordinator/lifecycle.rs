@@ -1,5 +1,6 @@
 //! State transitions of a request: start, stop, requeue and removal.
 
+use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::Coordinator;
@@ -48,16 +49,21 @@ impl Coordinator {
         self.views.request_changed(&self.cx, handle, Some(&mover), RequestChange::Requeued);
         if self.must_hold_for_claims(handle) {
             self.cx.table.hold_for_claims(handle);
-        } else if !lost_at_mdt || !self.mdt.investigate_requeued(&mut self.cx, handle) {
-            self.dispatch.enqueue(&mut self.cx, handle, At::Back);
+        } else {
+            let is_set_aside = (lost_at_mdt && self.mdt.investigate_requeued(&mut self.cx, handle))
+                || self.mdt.check_if_superseded(&mut self.cx, handle, effects);
+            if !is_set_aside {
+                self.dispatch.enqueue(&mut self.cx, handle, At::Back);
+            }
         }
         self.report(handle, Line::Assign, effects);
         self.dispatch.release_file(&mut self.cx, fid);
     }
 
-    /// Removes a completed, detached request from all state and from the store.
+    /// Removes a completed, detached request from all state and from the store, and releases the requests that
+    /// wait for the same file.
     pub(super) fn forget(&mut self, handle: Handle, effects: &mut Effects) {
-        let was_next_for_file = self.cx.table.clear_released(handle);
+        self.cx.table.clear_released(handle);
         self.views.ended(&self.cx, &self.dispatch, self.mdt.view(), handle);
         let request = self.cx.table.at(handle);
         let key = request.key();
@@ -71,9 +77,10 @@ impl Coordinator {
         self.mdt.removed(&mut self.cx, handle, key);
         self.cx.counts.pending[kind.at()] -= 1;
         self.cx.counts.ended += 1;
-        if was_next_for_file {
-            self.dispatch.release_file(&mut self.cx, key.fid);
+        if kind == Kind::Remove {
+            self.mdt.remove_ended(&self.cx, key, effects);
         }
+        self.dispatch.release_file(&mut self.cx, key.fid);
     }
 
     /// Fails a running restore at its MDT and resubmits it.
@@ -139,10 +146,7 @@ impl Coordinator {
         if self.must_hold_for_claims(handle) {
             return self.cx.table.hold_for_claims(handle);
         }
-        let request = self.cx.table.at(handle);
-        if self.cx.table.is_blocked_by_file(request.fid, request.kind) {
-            self.wait_for_file(handle);
-        } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects) {
+        if !self.set_aside_for_file(handle, effects) {
             self.dispatch.enqueue(&mut self.cx, handle, at);
         }
     }

@@ -8,6 +8,7 @@ mod cancel;
 mod copy_search;
 mod decisions;
 mod done;
+mod file_order;
 mod holds;
 mod invariants;
 mod lifecycle;
@@ -157,6 +158,9 @@ impl Coordinator {
             tracing::debug!(conn = conn.0, "ignoring a message from a closed connection");
             return;
         };
+        if self.dispatch.movers.close_if_evicted(peer, effects) {
+            return;
+        }
         match message {
             Message::Ehlo(ehlo) => {
                 if let Some(hello) = self.dispatch.movers.ehlo(&self.cx, peer, ehlo, effects) {
@@ -187,7 +191,12 @@ impl Coordinator {
             Message::Queue(queue) => self.queue(conn, queue, effects),
             Message::Lock(lock) => self.set_lock(conn, lock, effects),
             Message::Status { verbose } => self.views.start_status(&self.cx, conn, verbose, effects),
-            Message::Lease { serial } => self.dispatch.movers.renew_lease(&self.cx, peer, serial, effects),
+            Message::Lease { serial } => {
+                self.dispatch.movers.renew_lease(&self.cx, peer, serial, effects);
+                if self.dispatch.movers.end_silence(peer.mover) {
+                    self.liveness_changed(peer.mover);
+                }
+            }
             Message::Report(report) => {
                 self.dispatch.movers.set_report(peer.mover, report);
                 effects.reply(conn, Reply::Report(self.archive_usage.used()));

@@ -5,7 +5,7 @@ use coordinatool_hsm_protocol::errno::ENOENT;
 use super::Coordinator;
 use crate::dispatch::movers::{ArchiveHealth, MoverChange, MoverDue, MoverTimer};
 use crate::effect::Effects;
-use crate::ids::Handle;
+use crate::ids::{Handle, MoverId};
 use crate::outcome::Blame;
 
 impl Coordinator {
@@ -22,9 +22,17 @@ impl Coordinator {
             match due {
                 MoverDue::Policy(name, change) => self.policy_changed(&name, change),
                 MoverDue::Quarantines => return self.review_quarantines(),
+                MoverDue::Unresponsive(mover) => return self.liveness_changed(mover),
                 MoverDue::GraceEnded(mover) => return self.grace_ended(mover, effects),
             }
         }
+    }
+
+    /// Updates the scheduling after a mover has stopped or resumed renewing its lease.
+    pub(super) fn liveness_changed(&mut self, mover: MoverId) {
+        self.availability_changed = true;
+        self.dispatch.service_changed(&mut self.cx, mover);
+        self.review_quarantines();
     }
 
     /// Ends the quarantine of movers that are now needed, because another mover has disconnected or was

@@ -11,7 +11,7 @@ use super::Coordinator;
 use super::timers::CoordinatorTimer;
 use crate::counters::Counters;
 use crate::dispatch::NoEligibleMover;
-use crate::dispatch::movers::{PausedArchive, RefusedMover};
+use crate::dispatch::movers::{PausedArchive, RefusedMover, UnresponsiveMover};
 use crate::mdt::{FailedRequest, MissingCopies};
 use crate::ops::{FileActivity, Workload};
 use crate::selection::Select;
@@ -57,6 +57,11 @@ impl Coordinator {
     /// Returns one result per FID, or `None` while the store is being read and a request could be missed.
     pub fn file_activities(&self, fids: &[Fid]) -> Option<Vec<FileActivity>> {
         self.read_so_far().is_none().then(|| self.inspect().file_activities(fids))
+    }
+
+    /// Returns the connected movers that have stopped renewing their lease.
+    pub fn unresponsive_movers(&self) -> Vec<UnresponsiveMover> {
+        self.dispatch.movers.view().unresponsive_movers()
     }
 
     /// Returns the names of the drained movers.

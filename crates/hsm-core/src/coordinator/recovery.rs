@@ -24,6 +24,7 @@ impl Coordinator {
     ) {
         // The requests got no keepalives while the daemon was down.
         self.mdt.keep_alive_soon(&self.cx);
+        let may_be_outdated = suspect;
         let suspect = suspect && !self.cx.config.settle.is_zero();
         if suspect && !requests.is_empty() {
             self.start_settling(effects);
@@ -48,6 +49,9 @@ impl Coordinator {
             let handle = self.insert(&item, kind);
             self.cx.table.set(handle, STORED | RECOVERED, true);
             self.cx.table.set(handle, LISTED, listed);
+            if may_be_outdated {
+                self.mdt.distrust_cookie(&self.cx, handle);
+            }
             match mover.filter(|mover| !mover.is_empty()) {
                 Some(mover) => self.recovered_running(handle, &mover),
                 None if suspect => self.cx.table.hold_for_claims(handle),

@@ -116,9 +116,13 @@ impl Coordinator {
         effects: &mut Effects,
     ) {
         let Request { fid, kind, .. } = *self.cx.table.at(handle);
-        if self.cx.table.is_blocked_by_file(fid, kind) {
-            self.cx.table.clear_released(handle);
+        if self.cx.table.must_wait_for_file(handle) {
+            let was_next_for_file = self.cx.table.clear_released(handle);
             self.wait_for_file(handle);
+            // An older request of the same class may have been waiting behind this one.
+            if was_next_for_file {
+                self.dispatch.release_file(&mut self.cx, fid);
+            }
             return draft.set_aside();
         }
         if self.dispatch.set_aside_if_limited(&mut self.cx, handle) {

@@ -62,6 +62,7 @@ impl Timer {
             Self::Dispatch(DispatchTimer::Tape(_)) => 17,
             Self::Dispatch(DispatchTimer::Locations) => 18,
             Self::Coordinator(CoordinatorTimer::Holds) => 19,
+            Self::Movers(MoverTimer::Silence(_)) => 20,
         }
     }
 }
@@ -149,6 +150,7 @@ mod tests {
                 MoverTimer::Probe(HostId::new(0)),
                 MoverTimer::Policy,
                 MoverTimer::Archives,
+                MoverTimer::Silence(mover),
             ],
             Timer::Movers,
         );

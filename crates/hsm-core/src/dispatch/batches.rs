@@ -202,8 +202,7 @@ impl Dispatch {
     }
 
     pub(super) fn has_free_slot(&self, mover: MoverId) -> bool {
-        self.capacities.at(mover).slots.iter().any(Slot::is_free)
-            && !self.movers.is_drained_or_quarantined(mover)
+        self.capacities.at(mover).slots.iter().any(Slot::is_free) && !self.movers.is_out_of_service(mover)
     }
 
     /// Returns the mover with the fewest slots in use among those with a free slot for the tag. Ties go to
@@ -384,7 +383,7 @@ impl Dispatch {
             let key = self.tags.at(tag).key;
             let own = host.is_some() && key.place == Place::Host(host);
             let keep = match connected {
-                true if self.movers.is_drained_or_quarantined(mover) => own,
+                true if self.movers.is_out_of_service(mover) => own,
                 true => self.batches_for(mover, key.archive_id),
                 false => keep_own && own,
             };

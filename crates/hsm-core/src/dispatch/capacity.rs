@@ -141,9 +141,14 @@ impl Dispatch {
     /// Applies a changed policy to the mover of this name, if it is known.
     pub fn policy_changed(&mut self, cx: &mut Context, name: &str) {
         if let Some(mover) = self.movers.mover_named(name) {
-            self.movers.review_pauses_later();
-            self.capacities_changed(cx, [mover]);
+            self.service_changed(cx, mover);
         }
+    }
+
+    /// Applies a change in whether, or how much, a mover may work.
+    pub fn service_changed(&mut self, cx: &mut Context, mover: MoverId) {
+        self.movers.review_pauses_later();
+        self.capacities_changed(cx, [mover]);
     }
 
     pub(super) fn review_allowance(&mut self, cx: &mut Context, mover: MoverId) {

@@ -175,7 +175,7 @@ impl Dispatch {
                 if slot.tag.is_some() {
                     assert_eq!(self.tags.at(slot.tag).slots.get(&mover), Some(&(number as u32)));
                 }
-                let active = entry.is_present() && !self.movers.is_drained_or_quarantined(mover);
+                let active = entry.is_present() && !self.movers.is_out_of_service(mover);
                 let free = slot.is_free() && active;
                 if free && self.available.everyone.connected < 32 {
                     let idle = self.tags.ids().find(|&tag| {

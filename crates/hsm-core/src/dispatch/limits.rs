@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use lustreapi_sys::Fid;
 
 use super::DispatchTimer;
 use super::enqueue::At;
@@ -261,6 +262,19 @@ impl Dispatch {
                 usage.bytes = usage.bytes.saturating_sub(bytes);
             }
             self.review_limit(cx, &group);
+        }
+    }
+
+    /// Releases the charges of the file's running archives if it has a RESTORE. An ARCHIVE of a released file blocks
+    /// until the file is restored, so it must not occupy the capacity that the RESTORE needs.
+    pub fn exempt_blocked_archives(&mut self, cx: &mut Context, fid: Fid) {
+        for archive in cx.table.archives_awaiting_restore(fid) {
+            let mover = cx.table.at(archive).owner;
+            if self.movers.mark_blocked(archive, mover) {
+                self.end_use(cx, archive, mover);
+                self.refresh_mover(cx, mover);
+                self.wake_mover(mover);
+            }
         }
     }
 

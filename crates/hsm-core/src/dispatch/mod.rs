@@ -176,6 +176,7 @@ impl Dispatch {
         self.count_running(cx, handle, mover, 1);
         self.begin_use(cx, handle, mover);
         self.refresh_mover(cx, mover);
+        self.exempt_blocked_archives(cx, cx.table.at(handle).fid);
     }
 
     /// Takes a running request from its mover and leaves it detached.

@@ -12,14 +12,14 @@ use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Action, Kind};
 use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED};
 use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
-use lustreapi_sys::Fid;
 
 use super::MdtTimer;
 use super::dispatch_rules::{CheckResult, RequestFacts, RequiredQueries};
 use super::lost_requests::{LostRequest, Stage};
 use super::questions::Questions;
+use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
-use crate::collections::{Deadlines, Recent};
+use crate::collections::Deadlines;
 use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::Handle;
@@ -152,32 +152,6 @@ pub struct Checked {
     pub has_room_again: bool,
 }
 
-/// The files for which an ARCHIVE recently stopped running, with the time.
-#[derive(Debug, Default)]
-pub struct LateArchives {
-    files: Recent<Fid, Mono>,
-    /// The time since which `files` is complete. Older entries have been evicted.
-    since: Mono,
-}
-
-impl LateArchives {
-    /// Returns whether an ARCHIVE of the file may have stopped after `after`. The result is not valid for
-    /// times before the daemon started.
-    fn may_have(&self, fid: Fid, after: Mono) -> bool {
-        after < self.since || self.last(fid).is_some()
-    }
-
-    pub(super) fn add(&mut self, fid: Fid, at: Mono) {
-        if let Some(evicted_at) = self.files.add(fid, at) {
-            self.since = evicted_at;
-        }
-    }
-
-    fn last(&self, fid: Fid) -> Option<Mono> {
-        self.files.get(&fid)
-    }
-}
-
 impl Mdt {
     fn request_facts(&self, cx: &Context, handle: Handle) -> RequestFacts {
         let request = cx.table.at(handle);
@@ -195,8 +169,12 @@ impl Mdt {
                 && cx.keepalive_interval().is_some()
                 && !self.restart_checks.is_confirmed(request, cx.now.mono),
             may_be_archived: request.kind == Kind::Archive
-                && (request.has(RECOVERED) || self.late_archives.may_have(request.fid, request.queued)),
+                && (request.has(RECOVERED)
+                    || self.recent_changes.may_have_changed(request.fid, request.queued)),
+            cookie_is_unverified: self.reused_cookies.is_unverified(handle),
             removed: self.is_copy_gone(cx, handle),
+            lacks_copy: request.kind == Kind::Archive && self.removed.contains(request.fid),
+            superseded: self.is_superseded(cx, handle),
             must_wait: request.kind == Kind::Archive && self.pending_ends.would_harm(request.fid),
         }
     }
@@ -224,8 +202,8 @@ impl Mdt {
     }
 
     fn is_fresh(&self, cx: &Context, handle: Handle, check: &Check) -> bool {
-        // The replies are stale if an ARCHIVE of the file has stopped since the queries were sent.
-        let changed = self.late_archives.last(cx.table.at(handle).fid);
+        // The replies are stale if an ARCHIVE or a REMOVE of the file has ended since the queries were sent.
+        let changed = self.recent_changes.changed_at(cx.table.at(handle).fid);
         if cx.table.at(handle).kind == Kind::Remove && check.asked < cx.hold_changed_at {
             return false;
         }
@@ -283,6 +261,21 @@ impl Mdt {
         removed
     }
 
+    /// Returns whether the request is a superseded REMOVE whose check may start now.
+    pub fn can_check_superseded(&self, cx: &Context, handle: Handle) -> bool {
+        cx.config.ask_lustre && self.is_superseded(cx, handle) && !self.checks.is_full()
+    }
+
+    /// Starts the check of a detached REMOVE immediately if it is superseded, because it needs no mover. Returns
+    /// whether it did.
+    pub fn check_if_superseded(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
+        let superseded = self.can_check_superseded(cx, handle);
+        if superseded {
+            self.check_first(cx, handle, effects);
+        }
+        superseded
+    }
+
     fn ask(&mut self, cx: &mut Context, handle: Handle, tries: u32, effects: &mut Effects) {
         let RequiredQueries { alive, state, logged } = self.questions(cx, handle);
         let check = Check {
@@ -295,7 +288,7 @@ impl Mdt {
         let key = cx.table.at(handle).key();
         let number = self.checks.of.ask(&mut cx.table, handle, check);
         if alive {
-            effects.ask(LustreCall::KeepAlive { key, number });
+            effects.ask(self.reused_cookies.keepalive(cx, key, number));
         }
         if state {
             effects.ask(LustreCall::State { key, number });
@@ -373,6 +366,12 @@ impl Mdt {
                     "copy has already been removed; completing the REMOVE successfully without a mover"
                 );
                 Decision::Investigate(handle, LostRequest::new(Stage::End))
+            }
+            CheckResult::Superseded => Decision::Supersede(handle),
+            CheckResult::Renew if has_newer_remove(cx, key) => Decision::End(handle, EALREADY),
+            CheckResult::Renew => {
+                tracing::info!(%key, "a REMOVE has completed since the ARCHIVE arrived; resubmitting the ARCHIVE");
+                Decision::Investigate(handle, LostRequest::new(Stage::Renew))
             }
             CheckResult::End(errno) => refuse(cx, handle, errno),
             CheckResult::Ended => self.drop_late(cx, handle),

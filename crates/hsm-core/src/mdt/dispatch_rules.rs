@@ -1,16 +1,20 @@
 //! Decides which queries a request needs before dispatch, and interprets the MDT's replies.
 //!
-//! A queued request can become stale, and two cases are harmful:
+//! A queued request can become stale, and these cases are harmful:
 //!
 //! - A REMOVE of a file that has since been released destroys the only copy. Lustre checks the file's state
 //!   only when it sends the REMOVE, and a release ignores pending requests (mdt_coordinator.c, mdt_open.c).
 //! - A second ARCHIVE of an archived file overwrites or duplicates its copy in the back end. If it fails, it
 //!   can also leave a released file dirty, which cannot be restored.
+//! - A REMOVE that is older than an ARCHIVE of its file deletes a copy that the user has asked for.
+//! - The MDT sets the flag `exists` when it sends an ARCHIVE, and a successful REMOVE clears it (`mdt_hsm_add_hal`,
+//!   `hsm_cdt_request_completed`). If the ARCHIVE succeeds after that, the file is archived without the flag. Lustre
+//!   then never marks it dirty (`mdt_add_dirty_flag`), so it is never archived again.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS};
 use coordinatool_hsm_protocol::lustre_call::FileState;
-use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HSM_FORCE_ACTION};
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HSM_FORCE_ACTION};
 
 /// The error for a REMOVE of a released file. The MDT treats it as an ordinary failure, whereas ECANCELED
 /// would count as a success (Lustre `hsm_cdt_request_completed`).
@@ -48,10 +52,16 @@ pub struct RequestFacts {
     pub(super) may_be_purged: bool,
     /// An ARCHIVE that its MDT may have forgotten in a restart.
     pub(super) may_be_forgotten: bool,
-    /// Another ARCHIVE of the same file may have stopped while this one waited.
+    /// Another ARCHIVE or a REMOVE of the same file may have ended while this ARCHIVE waited.
     pub(super) may_be_archived: bool,
+    /// The cookie may belong to another request by now.
+    pub(super) cookie_is_unverified: bool,
     /// A REMOVE of a copy that is known to be gone.
     pub removed: bool,
+    /// An ARCHIVE of a file whose copy was removed without the MDT's knowledge.
+    pub(super) lacks_copy: bool,
+    /// A REMOVE whose file has a newer ARCHIVE.
+    pub(super) superseded: bool,
     /// An ARCHIVE of a file for which an error completion is still pending at the MDT.
     pub(super) must_wait: bool,
 }
@@ -68,7 +78,8 @@ impl RequestFacts {
             || self.ended_before
             || self.listed
             || self.may_be_purged
-            || self.may_be_forgotten;
+            || self.may_be_forgotten
+            || self.cookie_is_unverified;
         RequiredQueries { alive, state, logged: self.may_be_purged }
     }
 
@@ -95,6 +106,9 @@ impl RequestFacts {
         if self.must_wait {
             return CheckResult::Later;
         }
+        if self.superseded {
+            return CheckResult::Superseded;
+        }
         match (self.kind, state) {
             (_, None | Some(Err(ENOSYS))) => CheckResult::Send,
             // ENOENT means that the file was deleted. Unless its copy is known to be gone too, dispatch the
@@ -104,6 +118,9 @@ impl RequestFacts {
             (_, Some(Err(ENOENT))) => CheckResult::Send,
             (Kind::Remove, Some(Ok(state))) if state.is_released() => CheckResult::End(EBUSY),
             (Kind::Archive, Some(Ok(state))) if self.is_archived(state) => CheckResult::End(EALREADY),
+            (Kind::Archive, Some(Ok(state))) if state.states & (HS_EXISTS | HS_ARCHIVED) == 0 => {
+                CheckResult::Renew
+            }
             (_, Some(Ok(_))) => CheckResult::Send,
             (Kind::Restore, Some(Err(_))) => CheckResult::Send,
             (_, Some(Err(_))) => CheckResult::Later,
@@ -118,6 +135,7 @@ impl RequestFacts {
             || file.states & (HS_ARCHIVED | HS_DIRTY | HS_LOST) == HS_ARCHIVED
                 && file.archive_id == self.archive_id
                 && self.flags & HSM_FORCE_ACTION == 0
+                && !self.lacks_copy
     }
 }
 
@@ -130,6 +148,10 @@ pub enum CheckResult {
     Later,
     /// The copy is already gone, so complete the REMOVE successfully at the MDT.
     Removed,
+    /// Cancel the REMOVE in favor of a newer ARCHIVE.
+    Superseded,
+    /// Replace the ARCHIVE with a new request, so that the MDT sets the flag `exists` again.
+    Renew,
     /// Fail the request at the MDT with this errno.
     End(i32),
     /// Drop the request: it has completed before, and the MDT is not waiting for it.
@@ -140,7 +162,7 @@ pub enum CheckResult {
 
 #[cfg(test)]
 mod tests {
-    use lustreapi_sys::abi::{HS_EXISTS, HS_RELEASED};
+    use lustreapi_sys::abi::HS_RELEASED;
 
     use super::*;
 
@@ -154,7 +176,10 @@ mod tests {
             may_be_purged: false,
             may_be_forgotten: false,
             may_be_archived: false,
+            cookie_is_unverified: false,
             removed: false,
+            lacks_copy: false,
+            superseded: false,
             must_wait: false,
         }
     }

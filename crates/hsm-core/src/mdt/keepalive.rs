@@ -12,7 +12,6 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
-use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
 use super::MdtTimer;
 use super::questions::Answer;
@@ -230,7 +229,7 @@ impl Mdt {
         self.keepalive.asked.insert(key);
         cx.counts.keepalives += 1;
         let number = cx.table.next_sequence();
-        effects.ask(LustreCall::KeepAlive { key, number });
+        effects.ask(self.reused_cookies.keepalive(cx, key, number));
         true
     }
 

@@ -40,6 +40,8 @@ pub enum Stage {
     Acknowledged,
     /// Resubmit the request.
     Request,
+    /// Resubmit an ARCHIVE that the MDT still has, and then end the old request.
+    Renew,
     /// Report success to the MDT for a REMOVE whose copy is gone.
     End,
 }

@@ -14,11 +14,14 @@ mod lost_requests;
 mod missing_copies;
 mod pending_ends;
 mod questions;
+mod recent_changes;
 mod reconcile;
 mod removed_copies;
 mod restart_checks;
 mod restarts;
 mod retries;
+mod reused_cookies;
+mod superseded;
 mod unacknowledged_ends;
 mod undelivered;
 
@@ -26,7 +29,7 @@ use bound_restores::BoundRestores;
 use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
 pub(super) use dispatch_checks::CHECK_AHEAD_COUNT;
-use dispatch_checks::{Checks, LateArchives};
+use dispatch_checks::Checks;
 pub use failed_request::FailedRequest;
 pub(super) use inspection::MdtView;
 use keepalive::KeepAlive;
@@ -36,9 +39,12 @@ pub use missing_copies::MissingCopies;
 pub(super) use missing_copies::{CopySearch, ReleasedFile};
 use pending_ends::PendingEnds;
 use questions::Answer;
+use recent_changes::{RecentChanges, StoppedArchive};
 use removed_copies::RemovedCopies;
 use restart_checks::RestartChecks;
 use retries::Failures;
+use reused_cookies::ReusedCookies;
+use superseded::ResubmittedRemoves;
 pub(super) use unacknowledged_ends::{Acknowledgement, AfterEnd, Completion};
 use undelivered::Undelivered;
 
@@ -53,7 +59,9 @@ use crate::table::{ENDED_BEFORE, State};
 #[derive(Debug, Default)]
 pub(super) struct Mdt {
     checks: Checks,
-    late_archives: LateArchives,
+    recent_changes: RecentChanges,
+    resubmitted: ResubmittedRemoves,
+    reused_cookies: ReusedCookies,
     restart_checks: RestartChecks,
     lost: LostRequests,
     bound: BoundRestores,
@@ -99,6 +107,8 @@ pub enum Decision {
     Failed(Handle, i32),
     /// The request must not run. Fail it with this errno, in the coordinator and at the MDT.
     End(Handle, i32),
+    /// Cancel the REMOVE, because its file has a newer ARCHIVE.
+    Supersede(Handle),
     /// A restore found no copy, and its file is still released. Call [`Mdt::decide_missing_copy`].
     NoCopy(ReleasedFile),
 }
@@ -170,13 +180,19 @@ impl Mdt {
     pub fn stopped(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
         if request.kind == Kind::Archive {
-            self.late_archives.add(request.fid, cx.now.mono);
+            let archive = StoppedArchive {
+                cookie: request.cookie,
+                archive_id: cx.table.archive_id(handle),
+                stopped: cx.now.mono,
+            };
+            self.recent_changes.archive_stopped(request.fid, archive);
         }
     }
 
     /// Updates the state for a request that has left the table.
     pub fn removed(&mut self, cx: &mut Context, handle: Handle, key: RequestKey) {
         self.forget_check(handle);
+        self.reused_cookies.forget(handle);
         self.tombstones.add(key, ());
         self.disarm_keepalive(cx);
     }
@@ -191,6 +207,7 @@ impl Mdt {
         match name.split_once('/') {
             Some((failed_request::RECORD, _)) => self.recovered_failure(cx, name, value),
             Some((removed_copies::RECORD, fid)) => self.recovered_removed(name, fid, value),
+            Some((superseded::RECORD, fid)) => self.resubmitted.recover(fid, value),
             Some((pending_ends::RECORD, key)) => self.recovered_end(cx, key, value),
             _ => return false,
         }

@@ -64,9 +64,10 @@ pub struct PendingEnds {
 
 impl PendingEnd {
     /// Returns whether the completion could mark an archived file dirty. A cancel counts too, because it may
-    /// refer to an ARCHIVE.
+    /// refer to an ARCHIVE. So does a REMOVE: until the MDT accepts the error, an earlier mover can still report
+    /// success, which clears the flag `exists`.
     fn is_harmful(&self) -> bool {
-        matches!(self.item.action, Action::Archive | Action::Cancel) && self.errno != EALREADY
+        self.item.action != Action::Restore && self.errno != EALREADY
     }
 }
 

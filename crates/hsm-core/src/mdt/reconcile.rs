@@ -12,7 +12,6 @@ use std::collections::{BTreeSet, VecDeque};
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
-use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
 
 use super::questions::{Answer, Questions};
@@ -236,7 +235,7 @@ impl Mdt {
                 && let Some((key, found)) = run.found.pop_front()
             {
                 let number = run.asked.ask(&mut cx.table, key, found);
-                effects.ask(LustreCall::KeepAlive { key, number });
+                effects.ask(self.reused_cookies.keepalive(cx, key, number));
             }
             if run.asked.len() == 0 {
                 self.waiting_at_mdts = std::mem::take(&mut run.waiting);

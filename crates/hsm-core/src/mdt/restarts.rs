@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Action, Kind, RequestKey};
-use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, TRANSIENT_ERRNOS};
+use coordinatool_hsm_protocol::errno::{EALREADY, ENOENT, ENOSYS, TRANSIENT_ERRNOS};
 use coordinatool_hsm_protocol::lustre_call::{FileState, LustreCall};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
@@ -24,12 +24,13 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 use super::MdtTimer;
 use super::lost_requests::{KEEPALIVE_STAGES, LostRequest, Stage};
 use super::questions::Answer;
+use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::{ENDED_BEFORE, LISTED, LOST_AT_MDT, State};
+use crate::table::{ENDED_BEFORE, LISTED, LOST_AT_MDT, MAX_REQUESTS_PER_FILE, State};
 
 /// The maximum number of unanswered queries about lost requests.
 const MAX_UNANSWERED: usize = 128;
@@ -37,8 +38,6 @@ const MAX_UNANSWERED: usize = 128;
 /// reports those requests as unknown until it sends them again.
 const CONFIRM_AFTER: Duration = Duration::from_secs(30);
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// The maximum number of requests for one file that are examined.
-const MAX_REQUESTS_PER_FILE: usize = 64;
 
 impl Mdt {
     /// Sets a detached request aside until it is known whether the MDT still has it.
@@ -123,11 +122,15 @@ impl Mdt {
                     continue;
                 }
                 Stage::Confirm | Stage::Redelivery | Stage::Acknowledged => {
-                    LustreCall::KeepAlive { key, number }
+                    self.reused_cookies.keepalive(cx, key, number)
                 }
                 Stage::First | Stage::Wanted | Stage::CheckFile => LustreCall::State { key, number },
                 Stage::Logged | Stage::StillLogged => LustreCall::Logged { key, number },
-                Stage::Request => LustreCall::Request { item: Box::new(cx.table.item(handle, true)), number },
+                Stage::Request | Stage::Renew => {
+                    let item = Box::new(cx.table.item(handle, true));
+                    self.remember_resubmission(cx, &item, effects);
+                    LustreCall::Request { item, number }
+                }
             };
             effects.ask(call);
         }
@@ -144,6 +147,8 @@ impl Mdt {
                 Some(lost) if lost.stage == Stage::Request && self.lost.asked.get(&handle).is_some() => {
                     lost.back = true
                 }
+                // The MDT is expected to know the old request.
+                Some(lost) if lost.stage == Stage::Renew => {}
                 // A mover has completed the request, so this evidence may be outdated. Remember it, because
                 // it may also be a new delivery.
                 Some(lost) if matches!(lost.stage, Stage::CheckFile | Stage::End) => lost.back = true,
@@ -308,11 +313,22 @@ impl Mdt {
         // Do not resubmit a request that has completed before. This does not apply to restores, which the MDT
         // delivers again by itself.
         let over = kind != Kind::Restore && cx.table.at(handle).has(ENDED_BEFORE);
+        // A resubmission would put the request behind a newer one that undoes it.
+        let is_outdated = match kind {
+            Kind::Remove => self.is_superseded(cx, handle),
+            Kind::Archive => stage != Stage::First && has_newer_remove(cx, key),
+            Kind::Restore => false,
+        };
         match stage {
             _ if !wanted || over => {
                 if removed {
                     self.forget_removed(key.fid, effects);
                 }
+                self.end_copy_search(cx, handle, effects);
+                return Decision::Drop(handle);
+            }
+            _ if is_outdated => {
+                tracing::info!(%key, "not resubmitting the request: a newer request for its file supersedes it");
                 self.end_copy_search(cx, handle, effects);
                 return Decision::Drop(handle);
             }
@@ -410,9 +426,15 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let Answer { key, number, value: errno } = answer;
+        if let Some(handle) = self.lost_answered(cx, key, number, Stage::Renew) {
+            return self.renewal_answered(cx, handle, errno, effects);
+        }
         let Some(handle) = self.lost_answered(cx, key, number, Stage::Request) else { return Decision::Wait };
         let back = self.lost.of.get(&handle).is_some_and(|lost| lost.back);
         let later = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+        if errno != 0 && !later {
+            self.forget_resubmission(key, effects);
+        }
         match errno {
             _ if back => {
                 tracing::info!(%key, "MDT still knows the original request; requeuing it");
@@ -444,6 +466,29 @@ impl Mdt {
                 Decision::Ended(handle, Outcome::Dropped, errno)
             }
         }
+    }
+
+    /// Handles the MDT's reply to the resubmission of an ARCHIVE that it still has.
+    fn renewal_answered(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        errno: i32,
+        effects: &mut Effects,
+    ) -> Decision {
+        match errno {
+            // ENOENT means that the file was deleted.
+            0 | ENOENT => {}
+            _ if TRANSIENT_ERRNOS.contains(&errno) && self.lost.may_keep_retrying(handle, cx.now.mono) => {
+                self.ask_later(cx, handle);
+                return Decision::Wait;
+            }
+            _ => {
+                tracing::error!(key = %cx.table.at(handle).key(), errno, "MDT rejected the resubmitted ARCHIVE");
+                self.given_up(cx, handle, errno, effects);
+            }
+        }
+        Decision::End(handle, EALREADY)
     }
 
     /// Handles a repeated delivery of a known request with the data FID `dfid`.

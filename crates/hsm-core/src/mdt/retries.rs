@@ -15,6 +15,7 @@ use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use super::MdtTimer;
 use super::failed_request::{Failure, Stage};
 use super::questions::{Answer, Questions};
+use super::superseded::{has_newer_archive, has_newer_remove};
 use super::{Completion, Mdt};
 use crate::collections::Deadlines;
 use crate::context::Context;
@@ -22,6 +23,7 @@ use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::outcome::Attempt;
 use crate::selection::Select;
+use crate::table::MAX_REQUESTS_PER_FILE;
 
 /// The maximum number of attempts that are remembered for each failed request.
 pub(super) const MAX_ATTEMPTS_KEPT: usize = 8;
@@ -123,6 +125,15 @@ impl Failures {
         self.all.insert(target, failure);
         self.count(Stage::Dead, true);
         self.set_stage(target, stage);
+    }
+}
+
+/// Returns whether the table has a newer request that the retry of this failed request would undo.
+fn is_outdated(cx: &Context, (_, kind, archive_id): Target, key: RequestKey) -> bool {
+    match kind {
+        Kind::Archive => has_newer_remove(cx, key),
+        Kind::Remove => has_newer_archive(cx, key, archive_id),
+        Kind::Restore => false,
     }
 }
 
@@ -251,6 +262,18 @@ impl Mdt {
         }
     }
 
+    /// Deletes the failed REMOVE that a successful ARCHIVE makes obsolete, or the reverse.
+    pub(super) fn clear_opposite_failure(&mut self, (fid, kind, archive_id): Target, effects: &mut Effects) {
+        match kind {
+            Kind::Archive => {
+                self.clear_failure((fid, Kind::Remove, archive_id), effects);
+                self.clear_failure((fid, Kind::Remove, 0), effects);
+            }
+            Kind::Remove => self.clear_failure((fid, Kind::Archive, archive_id), effects),
+            Kind::Restore => {}
+        }
+    }
+
     fn drop_oldest_failed(&mut self, cx: &mut Context, effects: &mut Effects) {
         while self.failed.all.len() > cx.config.dead_letters {
             let oldest = self.failed.expendable.first().or_else(|| self.failed.order.keys().next());
@@ -315,9 +338,15 @@ impl Mdt {
         while self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS {
             let Some(target) = self.failed.due.pop(cx.now.mono) else { break };
             // Skip the resubmission if a request for the same action has arrived in the meantime.
-            let there = cx.table.of_file(target.0, 64);
+            let there = cx.table.of_file(target.0, MAX_REQUESTS_PER_FILE);
             if there.into_iter().any(|handle| cx.table.target(handle) == target) {
                 self.failed.set_stage(target, Stage::Alive);
+                continue;
+            }
+            // The retry would get a new cookie, and undo the newer request. If that one succeeds, it deletes this entry.
+            if self.failed.all.get(&target).is_some_and(|failure| is_outdated(cx, target, failure.item.key()))
+            {
+                self.move_failure(cx, target, Stage::Dead, effects);
                 continue;
             }
             self.failed.set_stage(target, Stage::Asking);
@@ -329,6 +358,7 @@ impl Mdt {
                     "resubmitting a failed request to the MDT"
                 );
                 let item = Box::new(failure.item.clone());
+                self.remember_resubmission(cx, &item, effects);
                 effects.ask(LustreCall::Request { item, number });
             }
         }
@@ -361,6 +391,9 @@ impl Mdt {
             }
             _ => Stage::Dead,
         };
+        if stage == Stage::Dead {
+            self.forget_resubmission(key, effects);
+        }
         if errno == ENOENT {
             tracing::info!(%key, "not retrying the failed request: its file no longer exists");
             self.clear_failure(target, effects);

@@ -65,6 +65,7 @@ impl Mdt {
         let Completion { handle, mover, status } = completion;
         if status == 0 {
             self.clear_failure(cx.table.target(handle), effects);
+            self.clear_opposite_failure(cx.table.target(handle), effects);
             return AfterEnd::Final;
         }
         let request = cx.table.at(handle);

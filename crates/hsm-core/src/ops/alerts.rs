@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::flow::{ClassLoad, Mover, Stranded, Top};
 use super::status::{Lock, Store};
-use crate::Counters;
 use crate::paused::PausedArchive;
 use crate::reason::Reason;
+use crate::{Counters, UnresponsiveMover};
 
 /// The severity of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -267,6 +267,24 @@ pub fn unconfirmed_copies_alert(count: u64, files: &[String]) -> Option<Alert> {
         ),
         command: Some("ctool mover list".to_owned()),
     })
+}
+
+/// Returns the alert for a connected mover that has stopped renewing its lease.
+pub fn unresponsive_mover_alert(mover: &UnresponsiveMover) -> Alert {
+    let mut text = format!(
+        "mover {} is connected but does not respond, so it gets no requests. Check its host, and restart the mover",
+        mover.id
+    );
+    if mover.removes > 0 {
+        text.push_str(&format!("; {} still assigned to it", plural(mover.removes.into(), "REMOVE request")));
+    }
+    Alert {
+        severity: Severity::Critical,
+        kind: "mover_unresponsive".to_owned(),
+        about: mover.id.clone(),
+        text,
+        command: Some("ctool mover list".to_owned()),
+    }
 }
 
 /// Returns the alerts about the store.

@@ -14,7 +14,9 @@ mod status;
 mod text;
 mod workload;
 
-pub use alerts::{Alert, Facts, Severity, alerts, store_alerts, unconfirmed_copies_alert};
+pub use alerts::{
+    Alert, Facts, Severity, alerts, store_alerts, unconfirmed_copies_alert, unresponsive_mover_alert,
+};
 pub use drain::{Drain, Hold, STOP_HOLD};
 pub use event::{Event, Kind as EventKind};
 pub use failover::{Daemon, DaemonRole, Failover, SwitchedOver, Switchover};

@@ -5,6 +5,7 @@
 //! single hash lookup finds.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use coordinatool_hsm_protocol::index::{Index, Near};
 use lustreapi_sys::Fid;
@@ -57,10 +58,26 @@ impl ByFile {
         }
     }
 
+    /// Returns whether the file has more than one request. This needs no hash lookup.
+    pub(super) fn has_several(&self, fid: Fid) -> bool {
+        self.others.range((fid, 0)..=(fid, u64::MAX)).next().is_some()
+    }
+
+    /// Iterates over the requests for a file that have one of these cookies.
+    pub(super) fn within(
+        &self,
+        slab: &RequestSlab,
+        fid: Fid,
+        cookies: RangeInclusive<u64>,
+    ) -> impl Iterator<Item = Handle> {
+        let first = self.first(slab, fid).filter(|&handle| cookies.contains(&slab.at(handle).cookie));
+        let others = self.others.range((fid, *cookies.start())..=(fid, *cookies.end()));
+        first.into_iter().chain(others.map(|(_, &handle)| handle))
+    }
+
     /// Returns up to `max_count` requests for a file.
     pub(super) fn all(&self, slab: &RequestSlab, fid: Fid, max_count: usize) -> Vec<Handle> {
-        let others = self.others.range((fid, 0)..=(fid, u64::MAX)).map(|(_, &handle)| handle);
-        self.first(slab, fid).into_iter().chain(others).take(max_count).collect()
+        self.within(slab, fid, 0..=u64::MAX).take(max_count).collect()
     }
 }
 

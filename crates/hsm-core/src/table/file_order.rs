@@ -1,13 +1,18 @@
 //! Serializes the requests for one file: while one runs, the others wait and then run one after another.
+//!
+//! Archives and removes also keep the order in which their MDT accepted them, which is that of their cookies.
 
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 
-use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::action::{Kind, RequestKey};
 use lustreapi_sys::Fid;
 
 use super::Table;
-use super::request::{RELEASED, Request, State};
+use super::request::{LISTED, RELEASED, Request, State};
 use crate::ids::{ClassId, Handle, Id};
+
+/// The maximum number of requests for one file that are examined.
+pub const MAX_REQUESTS_PER_FILE: usize = 64;
 
 /// A request that waits for its file, as (file, class, timestamp, handle).
 pub type FileWait = (Fid, ClassId, i64, Handle);
@@ -27,6 +32,53 @@ impl Table {
         running.iter().any(|&other| !(kind == Kind::Restore && self.at(other).kind == Kind::Archive))
     }
 
+    /// Returns whether a request must wait for a running or an older request for its file.
+    pub fn must_wait_for_file(&self, handle: Handle) -> bool {
+        let request = self.at(handle);
+        self.by_file.has_several(request.fid)
+            && (self.is_blocked_by_file(request.fid, request.kind)
+                || self.predecessors(handle).next().is_some())
+    }
+
+    /// Iterates over the older removes of an ARCHIVE's file, or the older archives of a REMOVE's file.
+    pub fn predecessors(&self, handle: Handle) -> impl Iterator<Item = Handle> {
+        let request = self.at(handle);
+        let opposite = match request.kind {
+            Kind::Archive => Some(Kind::Remove),
+            Kind::Remove => Some(Kind::Archive),
+            Kind::Restore => None,
+        };
+        opposite.into_iter().flat_map(|kind| self.requests_of(request.fid, kind, 0..=request.cookie))
+    }
+
+    /// Iterates over the requests of this kind that the MDT has accepted for the file after the request `key`. A
+    /// request from a saved list does not count until its MDT has confirmed it.
+    pub fn newer_requests(&self, key: RequestKey, kind: Kind) -> impl Iterator<Item = Handle> {
+        let newer = self.requests_of(key.fid, kind, key.cookie.saturating_add(1)..=u64::MAX);
+        newer.filter(|&handle| !self.at(handle).has(LISTED))
+    }
+
+    /// Returns the running archives of a file that also has a RESTORE. They block when they read the released file.
+    pub fn archives_awaiting_restore(&self, fid: Fid) -> Vec<Handle> {
+        if !self.by_file.has_several(fid)
+            || self.requests_of(fid, Kind::Restore, 0..=u64::MAX).next().is_none()
+        {
+            return Vec::new();
+        }
+        let running = self.busy.get(&fid).into_iter().flatten().copied();
+        running.filter(|&handle| self.at(handle).kind == Kind::Archive).collect()
+    }
+
+    fn requests_of(
+        &self,
+        fid: Fid,
+        kind: Kind,
+        cookies: RangeInclusive<u64>,
+    ) -> impl Iterator<Item = Handle> {
+        let examined = self.by_file.within(&self.slab, fid, cookies).take(MAX_REQUESTS_PER_FILE);
+        examined.filter(move |&handle| self.at(handle).kind == kind)
+    }
+
     /// Sets a detached request aside to wait for its file.
     pub fn wait_for_file(&mut self, handle: Handle) {
         self.enter(handle, State::WaitsForFile);
@@ -43,11 +95,20 @@ impl Table {
     /// or a later class.
     pub fn release_next(&mut self, fid: Fid, mut class: ClassId) -> Option<Handle> {
         loop {
-            let &(_, of, _, handle) = self
+            let waiting = self
                 .file_waits
-                .range((fid, class, i64::MIN, Handle::FIRST)..=(fid, ClassId::NONE, i64::MAX, Handle::NONE))
-                .next()?;
-            if self.next_of_file(fid, of).is_none() && !self.is_blocked_by_file(fid, self.at(handle).kind) {
+                .range((fid, class, i64::MIN, Handle::FIRST)..=(fid, ClassId::NONE, i64::MAX, Handle::NONE));
+            let &(_, of, _, _) = waiting.clone().next()?;
+
+            // Requests can arrive in another order than that of their cookies, so the first may wait for a later one.
+            let ready = waiting
+                .take_while(|wait| wait.1 == of)
+                .take(MAX_REQUESTS_PER_FILE)
+                .map(|&(_, _, _, handle)| handle)
+                .find(|&handle| !self.must_wait_for_file(handle));
+            if let Some(handle) = ready
+                && self.next_of_file(fid, of).is_none()
+            {
                 self.leave(handle);
                 self.released.insert((fid, of), handle);
                 self.set(handle, RELEASED, true);

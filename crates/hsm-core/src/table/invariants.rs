@@ -87,8 +87,7 @@ impl Table {
             );
         }
         for &(fid, class, _, handle) in &self.file_waits {
-            let kind = self.at(handle).kind;
-            let waits = self.is_blocked_by_file(fid, kind) || self.released.contains_key(&(fid, class));
+            let waits = self.must_wait_for_file(handle) || self.released.contains_key(&(fid, class));
             assert!(
                 waits,
                 "request {} waits for its file, but no other request blocks it",

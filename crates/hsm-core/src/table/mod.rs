@@ -18,7 +18,7 @@ use by_file::ByFile;
 use coordinatool_hsm_protocol::action::{ActionItem, Target};
 use data::DataTable;
 pub(super) use data::{NO_REPORT, Place};
-pub(super) use file_order::FileWait;
+pub(super) use file_order::{FileWait, MAX_REQUESTS_PER_FILE};
 pub(super) use hints::{Mapped, find_tag, has_hint, hint_value, map_hosts, report_name, without_nuls};
 use lustreapi_sys::Fid;
 pub(super) use request::{

@@ -182,6 +182,7 @@ fn an_archive_older_than_a_remove_runs_only_if_the_mdt_knows_it() {
         s.lustre(vec![item(Action::Archive, 1, 2, "")]);
         s.done(1, 3, 1, 0);
         assert_eq!(s.work(1, ANY), [0; 0], "{known}");
+        s.state(of_file(1, 2), 0);
         let effects = s.alive(of_file(1, 2), if known { 0 } else { ENOENT });
         assert_eq!(cookies(&effects, 1), if known { vec![2] } else { vec![] });
         assert_eq!(s.waiting(), 0, "{known}");

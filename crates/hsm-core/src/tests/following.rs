@@ -143,7 +143,7 @@ impl World {
                         LustreCall::State { key, number } => self.s.mdt_reply(LustreAnswer::State {
                             key: *key,
                             number: *number,
-                            state: Ok(FileState::default()),
+                            state: Ok(FileState { states: lustreapi_sys::abi::HS_EXISTS, archive_id: 0 }),
                         }),
                         _ => self.s.mdt_reply(call.answer(0)),
                     };

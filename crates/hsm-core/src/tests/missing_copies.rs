@@ -130,6 +130,7 @@ fn with_unconfirmed_copy() -> Session {
 fn the_search_continues_when_an_untried_mover_is_available_again() {
     let mut s = with_unconfirmed_copy();
     assert_eq!(resubmitted_cookies(&s.pass(60)), [0; 0]);
+    s.message(2, Message::Lease { serial: 1 });
     drain(&mut s, "m2", false);
     assert_eq!(resubmitted_cookies(&s.pass(1)), [1]);
     let effects = s.lustre(vec![item(Action::Restore, 1, 50, "")]);

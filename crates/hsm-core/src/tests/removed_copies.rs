@@ -11,6 +11,11 @@ fn again(cookie: u64) -> ActionItem {
     item(Action::Remove, 1, cookie, "")
 }
 
+/// Returns the number of removed copies in the store.
+fn removed_copies(s: &Session) -> usize {
+    notes(s).keys().filter(|name| name.starts_with("removed/")).count()
+}
+
 impl Session {
     /// Answers the keepalive and the state query for the request of file 1 with this cookie.
     fn answer_check(&mut self, cookie: u64, alive: i32, states: u32) -> Vec<Effect> {
@@ -55,7 +60,7 @@ fn removed_and_resubmitted() -> Session {
     assert_eq!(requested(&s.answer_check(1, ENOENT, ARCHIVED)).len(), 1);
     assert_eq!(s.known(), 1, "the request must be kept until the MDT accepts the resubmission");
     s.answer_request(1, 0);
-    assert_eq!((s.known(), notes(&s).len()), (0, 1), "the removal of the copy must be stored");
+    assert_eq!((s.known(), removed_copies(&s)), (0, 1), "the removal of the copy must be stored");
     s
 }
 
@@ -69,7 +74,7 @@ fn a_remove_whose_copy_is_gone_completes_without_a_mover() {
     assert_eq!(completions(&s.answer_check(100, 0, ARCHIVED)), [(100, 0)]);
     assert_eq!(s.known(), 1, "the request must be kept until the MDT accepts the completion");
     s.answer_completion(100, 0);
-    assert_eq!((s.known(), notes(&s).len(), s.core.counters().removes_told), (0, 0, 1));
+    assert_eq!((s.known(), removed_copies(&s), s.core.counters().removes_told), (0, 0, 1));
     // A later REMOVE refers to a new copy and goes to a mover.
     s.mover(2, "m1");
     s.lustre(vec![again(101)]);
@@ -99,16 +104,20 @@ fn a_removed_copy_is_remembered_across_a_restart() {
         assert_eq!(next.work(1, ANY), [0; 0]);
         assert_eq!(completions(&next.answer_check(100, 0, ARCHIVED)), [(100, 0)], "{arrived}");
         next.answer_completion(100, 0);
-        assert_eq!((next.known(), notes(&next).len()), (0, 0));
+        assert_eq!((next.known(), removed_copies(&next)), (0, 0));
     }
 }
 
-/// The ARCHIVE may have created a new copy, which a mover must remove.
+/// The ARCHIVE may have created a new copy, which the user's next REMOVE must delete.
 #[test]
 fn a_remove_after_a_new_archive_goes_to_a_mover() {
     let mut s = removed_and_resubmitted();
-    s.runs(item(Action::Archive, 1, 50, ""));
-    assert_eq!(notes(&s).len(), 0);
+    s.lustre(vec![item(Action::Archive, 1, 50, "")]);
+    s.recv(1, ANY);
+    assert_eq!(cookies(&s.answer_check(50, 0, ARCHIVED), 1), [50]);
+    assert_eq!(removed_copies(&s), 0);
+    s.lustre(vec![again(99)]);
+    assert_eq!(completions(&s.answer_check(99, 0, ARCHIVED)), [(99, libc::ENOSYS)], "the resubmitted REMOVE");
     s.lustre(vec![again(100)]);
     s.done(1, 50, 1, 0);
     s.recv(1, ANY);
@@ -139,7 +148,7 @@ fn the_success_is_repeated_until_the_mdt_accepts_it() {
         let mut then = s.answer_completion(1, second);
         then.extend(s.pass(2));
         match second {
-            0 => assert_eq!((s.known(), notes(&s).len()), (0, 0)),
+            0 => assert_eq!((s.known(), removed_copies(&s)), (0, 0)),
             ENOENT => {
                 assert_eq!(state_queries(&then), [1]);
                 assert_eq!(requested(&s.answer_check(1, ENOENT, ARCHIVED)).len(), 1);
@@ -150,7 +159,7 @@ fn the_success_is_repeated_until_the_mdt_accepts_it() {
             _ => {
                 assert_eq!(completions(&then), [(1, 0)]);
                 s.answer_completion(1, 0);
-                assert_eq!((s.known(), notes(&s).len()), (0, 0));
+                assert_eq!((s.known(), removed_copies(&s)), (0, 0));
             }
         }
     }
@@ -166,7 +175,7 @@ fn the_remove_of_a_file_released_in_the_meantime_does_not_succeed() {
     let mut s = removing();
     s.report_rejected_success(1, ENOENT);
     assert_eq!(requested(&s.answer_check(1, ENOENT, ARCHIVED | HS_RELEASED)), []);
-    assert_eq!((s.known(), notes(&s).len()), (0, 0));
+    assert_eq!((s.known(), removed_copies(&s)), (0, 0));
 }
 
 /// The MDT must stop marking the file as archived, even if a user or an operator cancels the REMOVE.
@@ -196,7 +205,7 @@ fn the_record_of_a_removed_copy_expires() {
     assert_eq!(cookies(&s.answer_check(100, 0, ARCHIVED), 1), [100]);
     // The next record of a removed copy replaces the expired one.
     s.report_rejected_success(100, ENOENT);
-    assert_eq!(notes(&s).len(), 1);
+    assert_eq!(removed_copies(&s), 1);
 }
 
 /// C movers cannot report a rejected success, so their ENOENT may be the copytool's own error.
@@ -207,7 +216,7 @@ fn a_plain_error_does_not_mark_the_copy_as_removed() {
     s.pass_ms(1);
     s.answer_check(1, ENOENT, ARCHIVED);
     s.answer_request(1, 0);
-    assert_eq!(notes(&s).len(), 0);
+    assert_eq!(removed_copies(&s), 0);
     s.lustre(vec![again(100)]);
     s.recv(1, ANY);
     let effects = s.answer_check(100, 0, ARCHIVED);
@@ -246,8 +255,10 @@ fn file_activity_shows_a_failed_remove_until_an_archive_succeeds() {
         let will_retry = retry_limit > 0;
         assert_eq!(remove_flags(&s), (will_retry, true));
         assert_eq!(remove_flags(&Session::with_records(config, records(&s))), (will_retry, true));
-        s.runs(item(Action::Archive, 1, 2, ""));
+        s.lustre(vec![item(Action::Archive, 1, 2, "")]);
+        s.recv(1, ANY);
+        assert_eq!(cookies(&s.answer_check(2, 0, HS_EXISTS), 1), [2]);
         s.done(1, 2, 1, 0);
-        assert_eq!(remove_flags(&s), (will_retry, false));
+        assert_eq!(remove_flags(&s), (false, false));
     }
 }

@@ -122,17 +122,15 @@ fn the_cancel_of_an_archive_is_harmless_while_a_mover_has_another_one() {
 #[test]
 fn a_stopped_archive_invalidates_earlier_checks() {
     let mut s = Session::with_mover(asking());
-    let again = ActionItem { fid: fid(2), dfid: fid(2), ..archive(3, "") };
     s.lustre(vec![remove(1, ""), remove(2, "")]);
     s.recv(1, limits(1, 0, 1));
     for oid in [1, 2] {
         s.alive(oid, 0);
         s.state(oid, 0);
     }
-    s.lustre(vec![again]);
-    assert_eq!(s.work(1, limits(1, 0, 1)), [3], "the ARCHIVE of file 2 must run first");
+    s.mover_with(2, "m1", vec![item(Action::Archive, 2, 1, "")]);
     s.pass(1);
-    s.done(1, 3, 2, 0);
+    s.done(2, 1, 2, 0);
     s.done(1, 1, 1, 0);
     let effects = s.recv(1, limits(1, 0, 1));
     assert_eq!(cookies(&effects, 1), [0; 0]);

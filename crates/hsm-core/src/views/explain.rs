@@ -150,9 +150,13 @@ impl Inspector<'_> {
         Reason::MoverAway { mover: entry.id.to_string(), since: entry.disconnected_at, until }
     }
 
-    /// Adds a reason for each running request that blocks this one's file.
+    /// Adds a reason for each running or older request that blocks this one's file.
     fn why_file(&self, handle: Handle, reasons: &mut Vec<Reason>) {
         let request = self.cx.table.at(handle);
+        let mut older = self.cx.table.predecessors(handle).map(|other| self.cx.table.at(other));
+        if let Some(other) = older.find(|other| other.state != State::Running) {
+            reasons.push(Reason::FileTurn { key: other.key() });
+        }
         if !self.cx.table.is_blocked_by_file(request.fid, request.kind) {
             return;
         }
@@ -345,8 +349,11 @@ impl Inspector<'_> {
         entry.waiting.is_none().then(|| Reason::MoverNotAsking { mover: name() })
     }
 
-    /// Returns a reason if the mover is drained or in quarantine.
+    /// Returns a reason if the mover is unresponsive, drained or in quarantine.
     fn why_barred(&self, mover: MoverId) -> Option<Reason> {
+        if !self.movers.at(mover).is_responsive() {
+            return Some(Reason::MoverNotAsking { mover: self.name(mover) });
+        }
         let policy = self.movers.policy(mover)?;
         match policy.quarantine {
             _ if policy.drained => Some(Reason::Draining { mover: self.name(mover) }),

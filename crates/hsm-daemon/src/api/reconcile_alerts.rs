@@ -70,6 +70,22 @@ pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<Alert
     alerts
 }
 
+/// Returns the alert for a daemon with `failover on` whose successor could not read the MDTs' lists.
+pub(super) fn failover_source_alert(condition: &Condition) -> Option<Alert> {
+    if condition.has_source || !condition.has_lustre {
+        return None;
+    }
+    let text = "`failover` is on, but the daemon cannot read the MDTs' request lists. After a takeover, the requests that \
+                Lustre sends to the failed daemon would be stuck. Set `observers` or `reconcile_command` in \
+                coordinatool.conf on every HSM node, and reload the daemons";
+    Some(Alert {
+        severity: Severity::Warning,
+        kind: "failover_without_lists".to_owned(),
+        text: text.to_owned(),
+        ..Alert::default()
+    })
+}
+
 fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) -> Option<String> {
     let host = &predecessor.host;
     let uuid = predecessor.uuid.as_deref()?;
@@ -146,6 +162,16 @@ fn unadopted_text(unadopted: &Unadopted) -> (String, Option<&'static str>) {
 mod tests {
     use super::*;
     use crate::reconcile::predecessors::Predecessors;
+
+    #[test]
+    fn failover_needs_a_source_of_listings_unless_there_is_no_lustre() {
+        for (has_lustre, has_source, is_alert) in
+            [(true, false, true), (true, true, false), (false, false, false)]
+        {
+            let condition = Condition { has_lustre, has_source, ..Condition::default() };
+            assert_eq!(failover_source_alert(&condition).is_some(), is_alert);
+        }
+    }
 
     #[test]
     fn a_takeover_is_an_alert_only_if_no_listing_will_recover_it() {

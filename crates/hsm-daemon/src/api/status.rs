@@ -3,10 +3,11 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use coordinatool_base::time::Wall;
+use coordinatool_hsm_core::UnresponsiveMover;
 use coordinatool_hsm_core::missing::MissingCopies;
 use coordinatool_hsm_core::ops::{
     CancelReport, Counts, Facts, History, Lock, Mover, PausedArchive, Severity, Status, Store, Stranded, Top,
-    alerts, store_alerts, unconfirmed_copies_alert,
+    alerts, store_alerts, unconfirmed_copies_alert, unresponsive_mover_alert,
 };
 use coordinatool_hsm_core::paused::PausedArchive as CorePaused;
 use coordinatool_http::envelope::good;
@@ -16,7 +17,7 @@ use coordinatool_lustre::tunables::Remark;
 use serde_json::Value;
 
 use super::lustre_alerts::lustre_alerts;
-use super::reconcile_alerts::reconcile_alerts;
+use super::reconcile_alerts::{failover_source_alert, reconcile_alerts};
 use super::{Answer, Context};
 use crate::api::mdts;
 use crate::handle::Stopping;
@@ -38,6 +39,7 @@ struct Snapshot {
     unconfirmed: MissingCopies,
     waiting_at_mdts: u64,
     refused: Vec<(String, String)>,
+    unresponsive: Vec<UnresponsiveMover>,
 }
 
 fn snapshot(shell: &Shell) -> Snapshot {
@@ -87,6 +89,7 @@ fn snapshot(shell: &Shell) -> Snapshot {
             unconfirmed: core.unconfirmed_copies(),
             waiting_at_mdts: core.waiting_at_mdts().values().sum(),
             refused: core.refused_movers(now).into_iter().map(|refused| (refused.id, refused.peer)).collect(),
+            unresponsive: core.unresponsive_movers(),
         }
     })
 }
@@ -135,6 +138,7 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
         unconfirmed,
         waiting_at_mdts,
         refused,
+        unresponsive,
     } = context.core.with(snapshot).await?;
     let obstacles: Vec<(Severity, String)> = mdts.obstacles.iter().map(obstacle).collect();
     status.fsname = context.fsname.to_string();
@@ -159,10 +163,15 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
         obstacles: &obstacles,
     });
     status.alerts.extend(status.holds.iter().flatten().map(|hold| hold.alert(status.now)));
+    status.alerts.extend(unresponsive.iter().map(unresponsive_mover_alert));
     status.alerts.extend(store_alerts(&status.store));
     status.alerts.extend(unconfirmed_copies_alert(unconfirmed.count, &unconfirmed.files));
     status.alerts.extend(lustre_alerts(&context.intake.health(), &context.fsname, std::time::Instant::now()));
-    status.alerts.extend(reconcile_alerts(&context.intake.condition(), &context.fsname));
+    let condition = context.intake.condition();
+    status.alerts.extend(reconcile_alerts(&condition, &context.fsname));
+    if context.failover.is_some() {
+        status.alerts.extend(failover_source_alert(&condition));
+    }
     status.failover = context.failover.as_ref().map(|handle| handle.view.borrow().status.clone());
     status.alerts.extend(status.failover.iter().flat_map(|failover| failover.alerts()));
     status.alerts.sort_by_key(|alert| alert.severity);

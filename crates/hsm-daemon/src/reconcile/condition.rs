@@ -12,6 +12,8 @@ const UNSERVED_GRACE: Duration = Duration::from_secs(15);
 pub(crate) struct Condition {
     /// Whether `observers` or `reconcile_command` is set.
     pub has_source: bool,
+    /// Whether the daemon runs on a Lustre mount.
+    pub has_lustre: bool,
     /// The error of the latest reconciliation from the configured source.
     pub failure: Option<String>,
     /// The latest listing had only settings, so it could not recover any request.

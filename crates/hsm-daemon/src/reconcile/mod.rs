@@ -259,6 +259,7 @@ impl Intake {
         let state = self.state.lock();
         Condition {
             has_source,
+            has_lustre: self.mount.is_some(),
             failure: state.failure.clone(),
             lacks_request_list: state.lacks_request_list,
             predecessors,

@@ -216,6 +216,7 @@ impl<'a> MainLoop<'a> {
         let _ = self.progress.try_send(self.requests.take_progress_due(now, interval));
         let bytes = self.requests.copied_bytes();
         self.link.report(MoverReport {
+            keeps_removed_copies: true,
             archived_bytes: bytes.archived,
             restored_bytes: bytes.restored,
             bytes_per_second: self.throughput.sample(now, bytes.archived + bytes.restored),

@@ -94,13 +94,18 @@ impl World {
 
     /// Closes connections at the daemons' end.
     pub fn close_links(&mut self, selects: impl Fn(&Link) -> bool) {
-        let selected = self.links.iter_mut().filter(|(_, link)| !link.closed_by_daemon && selects(link));
-        let close = |(id, link): (&LinkId, &mut Link)| {
+        let selected: Vec<LinkId> =
+            self.links.iter().filter(|(_, link)| selects(link)).map(|(id, _)| *id).collect();
+        for id in selected {
+            self.close_link(id);
+        }
+    }
+
+    /// Closes one connection at the daemon's end.
+    pub fn close_link(&mut self, id: LinkId) {
+        if let Some(link) = self.links.get_mut(&id).filter(|link| !link.closed_by_daemon) {
             link.closed_by_daemon = true;
             link.to_daemon.clear();
-            *id
-        };
-        for id in selected.map(close).collect::<Vec<_>>() {
             self.schedule_delivery(id);
         }
     }

@@ -303,6 +303,7 @@ impl World {
         let Some(term) = self.nodes[node].term_mut().filter(|_| is_valid) else { return Ok(()) };
         let id = term.id;
         let mut messages = Vec::new();
+        let mut closed = Vec::new();
         for (link, outbox) in &mut term.outboxes.of {
             loop {
                 match outbox.next(term.gate.durable()) {
@@ -312,9 +313,8 @@ impl World {
                         messages.push((*link, bytes));
                     }
                     Next::Wait => break,
-                    Next::Produce(_) | Next::Close(_) => {
-                        return Err(format!("daemon{node} sends a status to a mover, or disconnects it"));
-                    }
+                    Next::Close(_) => break closed.push(*link),
+                    Next::Produce(_) => return Err(format!("daemon{node} sends a status to a mover")),
                 }
             }
         }
@@ -327,6 +327,7 @@ impl World {
             self.checker.sent(self.now, id)?;
             self.send_to_mover(link, bytes);
         }
+        closed.into_iter().for_each(|link| self.close_link(link));
         Ok(())
     }
 }

@@ -51,14 +51,18 @@ impl World {
             && mdt.is_some_and(|mdt| mdt.is_up() && mdt.running().all(|r| r.record.cookie != entry.cookie))
     }
 
-    /// Returns whether a reader hangs because Lustre abandoned a cancelled restore. In the MDT model, the
-    /// layout stays locked until the MDT's coordinator is shut down.
+    /// Returns whether a reader hangs because a user cancelled a restore that the MDT had not started. The MDT then
+    /// accepts no completion for it, and keeps the layout locked until its coordinator is shut down.
     fn hangs_in_lustre(&self, file: &UserFile) -> bool {
-        file.fid.is_some_and(|fid| {
-            self.fs.ledger().any(|entry| {
-                entry.fid == fid && entry.action == Action::Restore && entry.status == RecordStatus::Canceled
-            })
-        })
+        let Some(fid) = file.fid else { return false };
+        let is_abandoned = |restore: &LedgerEntry| {
+            let mut cancels = self.fs.ledger().filter(|cancel| cancel.action == Action::Cancel);
+            restore.status == RecordStatus::Canceled
+                && cancels.any(|cancel| key_of(cancel) == key_of(restore) && cancel.accepted_ends == 0)
+        };
+        self.fs
+            .ledger()
+            .any(|entry| entry.fid == fid && entry.action == Action::Restore && is_abandoned(entry))
     }
 
     /// Describes the unfinished work for a failure report.

@@ -51,10 +51,14 @@ crate::coverage::checks! {
     OnlyCopyIsKept: Common,
     /// A mover with our library removes no copy after it has acknowledged the cancel.
     NoRemoveAfterCancel: Common,
+    /// No REMOVE is dispatched for a copy that was archived after the user's last REMOVE.
+    NewerCopyIsKept: Common,
+    /// An archived file has the flag `exists`, without which Lustre never marks it dirty.
+    ArchivedFileCanBecomeDirty: Common,
     /// The daemon itself reports success only for a REMOVE whose copy is gone.
     DaemonReportsTrueSuccess: Rare,
-    /// No completion from the daemon makes a released file dirty.
-    DaemonLocksNoFile: Common,
+    /// No completion from the daemon or from our library makes a released file dirty.
+    ReleasedFileStaysClean: Common,
     /// A file is released only if the archive has its content.
     ReleasedContentIsArchived: Common,
     /// A restored file has the content that it had when it was released.

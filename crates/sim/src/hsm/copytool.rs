@@ -2,10 +2,10 @@
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::shim::{Effect, End as EndOf, Event};
-use libc::{EBUSY, ECANCELED, EIO, ENOENT, ENOSYS};
+use libc::{EALREADY, EBUSY, ECANCELED, EIO, ENOENT, ENOSYS};
 use lustre_sim::mdt::{self, Call, CopyEnd, CopyStart, Extent, NewFile, Progress};
 use lustreapi_sys::Fid;
-use lustreapi_sys::abi::HP_FLAG_COMPLETED;
+use lustreapi_sys::abi::{HP_FLAG_COMPLETED, HS_ARCHIVED, HS_DIRTY};
 use lustreapi_sys::hal::ActionList;
 
 use super::Check;
@@ -349,7 +349,7 @@ impl World {
                 Some(content) => {
                     self.backend.insert(fid, content);
                     self.removed.remove(&fid);
-                    self.history.copy_written_at.insert(fid, self.now);
+                    self.order.copy_written(attempt.item.key());
                     0
                 }
                 None => EIO,
@@ -366,7 +366,6 @@ impl World {
                 if self.backend.remove(&fid).is_none() {
                     return Ok(ENOENT);
                 }
-                self.history.copy_removed_at.insert(attempt.item.key(), self.now);
                 0
             }
             Action::Cancel => 0,
@@ -417,6 +416,13 @@ impl World {
         Ok(())
     }
 
+    /// Returns the error that our library reports for an ARCHIVE. This follows `preload/src/archive_error.rs`.
+    pub(super) fn archive_error(&self, fid: Fid, errno: i32) -> i32 {
+        let has_current_copy =
+            self.fs.file(fid).is_some_and(|file| file.has(HS_ARCHIVED) && !file.has(HS_DIRTY));
+        if errno != 0 && has_current_copy { EALREADY } else { errno }
+    }
+
     /// Sends the completion of an action to the MDT.
     fn end(&mut self, mover: usize, number: u64) -> Result<(), String> {
         let state = &self.movers[mover];
@@ -425,7 +431,9 @@ impl World {
             return self.withhold_error(mover, number);
         }
         let fid = attempt.volatile.filter(|_| attempt.error == 0).unwrap_or(attempt.item.fid);
-        let end = end_of(&attempt.item, fid, attempt.error, attempt.data_version);
+        let may_substitute = !state.plan.c_library && attempt.item.action == Action::Archive;
+        let errno = if may_substitute { self.archive_error(fid, attempt.error) } else { attempt.error };
+        let end = end_of(&attempt.item, fid, errno, attempt.data_version);
         let then = Continuation::Ended { mover, incarnation: state.incarnation, attempt: number };
         self.call(state.client, Call::CopyEnd(end), then);
         Ok(())
@@ -522,6 +530,10 @@ impl World {
         }
         let incarnation = state.incarnation;
         let client = state.client;
+        let is_other_action =
+            |a: &Attempt| a.item.key() == item.key() && a.begun && a.item.action != Action::Archive;
+        let may_substitute = !state.plan.c_library && !state.attempts.values().any(is_other_action);
+        let errno = if may_substitute { self.archive_error(item.fid, errno) } else { errno };
         let end = end_of(&item, item.fid, errno, 0);
         self.call(
             client,

@@ -11,7 +11,6 @@ use super::Check;
 use super::scenario::SECOND;
 use super::tasks::Continuation;
 use super::world::World;
-use crate::failure::KnownBug;
 
 /// The documented maximum age of the file state on which the daemon bases the dispatch of a REMOVE.
 const MAX_FILE_STATE_AGE_NS: u64 = 10 * SECOND;
@@ -33,6 +32,7 @@ impl World {
     pub(super) fn check_dispatch(&mut self, item: &ActionItem) -> Result<(), String> {
         self.dispatched_at.insert(item.key(), self.now);
         self.check_not_completed(item)?;
+        self.check_newer_copy_is_kept(item)?;
         if item.action != Action::Remove {
             return Ok(());
         }
@@ -110,9 +110,6 @@ impl World {
             return Err(format!("the daemon itself reports {} {} as succeeded", item.action, item.key()));
         }
         if self.backend.contains_key(&item.fid) {
-            if self.is_remove_leaving_newer_copy(item) {
-                self.known_bug = Some(KnownBug::RemoveLeavesNewerCopy);
-            }
             return Err(format!(
                 "the daemon reports REMOVE {} as succeeded, but the archive copy still exists",
                 item.key()
@@ -124,29 +121,30 @@ impl World {
     /// Checks the file after the MDT has processed a completion.
     ///
     /// A failed ARCHIVE marks an archived file dirty, and a file that is both dirty and released can no
-    /// longer be restored. A mover may cause this, but the daemon must not.
+    /// longer be restored. Only a mover with the C library may cause this.
     pub(super) fn check_completion_reply(&mut self, then: &Continuation) -> Result<(), String> {
-        let (fid, by_daemon) = match then {
-            Continuation::DaemonEnd { key, .. } => (key.fid, true),
+        let (fid, mover) = match then {
+            Continuation::DaemonEnd { key, .. } | Continuation::OrphanEnded { key, .. } => (key.fid, None),
             Continuation::Ended { mover, attempt, .. } => {
                 let attempt = self.movers.get(*mover).and_then(|m| m.attempts.get(attempt));
                 let Some(attempt) = attempt else { return Ok(()) };
-                (attempt.item.fid, false)
+                (attempt.item.fid, Some(*mover))
             }
-            Continuation::CancelEnded { item, .. } => (item.fid, false),
-            Continuation::OrphanEnded { key, .. } => (key.fid, false),
+            Continuation::CancelEnded { mover, item, .. } => (item.fid, Some(*mover)),
             _ => return Ok(()),
         };
+        let by_c_library = mover.is_some_and(|mover| self.movers[mover].plan.c_library);
         let Some(file) = self.fs.file(fid) else { return Ok(()) };
 
-        if by_daemon && file.released() {
-            Check::DaemonLocksNoFile.reached();
+        self.check_can_become_dirty(fid, file)?;
+        if !by_c_library && file.released() {
+            Check::ReleasedFileStaysClean.reached();
         }
         if !file.has(HS_DIRTY) || !file.released() || !self.locked.insert(fid) {
             return Ok(());
         }
-        if by_daemon {
-            return Err(format!("a completion sent by the daemon marked the released file {fid} dirty"));
+        if !by_c_library {
+            return Err(format!("a completion marked the released file {fid} dirty"));
         }
         self.report.locked_by_lustre += 1;
         self.retire(fid);
@@ -157,7 +155,7 @@ impl World {
     /// restore can never succeed.
     ///
     /// One case is unavoidable. A restarted MDT may reuse cookies. A query about the earlier request with
-    /// that cookie then binds the new restore to the wrong file, because the MDT binds before it compares the
+    /// that cookie then binds the new restore to the wrong FID, because the MDT binds before it compares the
     /// FIDs.
     pub(super) fn check_not_bound(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
         if item.action != Action::Restore {
@@ -172,7 +170,9 @@ impl World {
             return Ok(());
         }
 
-        if self.fs.ledger().any(|e| e.cookie == item.cookie && e.fid == dfid) {
+        // The daemon's query names the earlier file, or a FID of the same sequence that belongs to no file.
+        let is_earlier_file = |e: &LedgerEntry| e.fid.seq == dfid.seq && e.fid.oid == dfid.oid & !(1 << 31);
+        if self.fs.ledger().any(|e| e.cookie == item.cookie && is_earlier_file(e)) {
             self.report.bound_by_reuse += 1;
         } else if self.scenario.redis && self.excused_requests.contains(&item.key())
             || !self.scenario.store && self.boots > 1
@@ -206,9 +206,6 @@ impl World {
             return Ok(());
         }
 
-        if self.is_restore_by_reused_cookie(fid, source) {
-            self.known_bug = Some(KnownBug::ReusedCookieRestoresWrongData);
-        }
         Err(format!("{fid} was restored with contents {restored:?} instead of {expected:?}"))
     }
 

@@ -49,6 +49,7 @@ impl World {
                 match (&then, &result) {
                     (Continuation::Wrote { fid }, Ok(_)) => self.new_content(*fid),
                     (Continuation::Created { .. }, Ok(mdt::Answer::Fid(fid))) => self.new_content(*fid),
+                    (Continuation::RemoveRequested { fid }, Ok(_)) => self.record_user_remove(*fid),
                     _ => {}
                 }
                 if let Continuation::DaemonCall { call: LustreCall::State { key, .. }, .. } = &then {

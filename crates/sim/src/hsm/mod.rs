@@ -9,8 +9,8 @@ mod data_safety;
 mod durable;
 mod exclusive;
 mod faults;
+mod file_order;
 mod holders;
-mod known_bugs;
 mod mdts;
 mod missing_copies;
 mod mover;
@@ -36,8 +36,6 @@ pub(crate) use copytool::{end_of, start_of};
 pub use report::Report;
 pub(crate) use service::{answer_of, mdt_call};
 
-use crate::failure::Failure;
-
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
     /// Print every event.
@@ -49,10 +47,5 @@ pub struct Options {
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, options: Options) -> Result<Report, String> {
-    run_and_classify(seed, options.trace).map_err(|failure| failure.description)
-}
-
-/// Like [`run`], but also tells whether a failure is caused by a known bug.
-pub(crate) fn run_and_classify(seed: u64, trace: bool) -> Result<Report, Failure> {
-    world::World::new(seed, scenario::Scenario::generate(seed), trace).run()
+    world::World::new(seed, scenario::Scenario::generate(seed), options.trace).run()
 }

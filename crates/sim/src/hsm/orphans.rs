@@ -92,7 +92,9 @@ impl World {
                 attempt.error = self.copy(&attempt)?;
             }
             let fid = volatile.filter(|_| attempt.error == 0).unwrap_or(item.fid);
-            let end = end_of(&item, fid, attempt.error, attempt.data_version);
+            let is_archive = item.action == Action::Archive;
+            let errno = if is_archive { self.archive_error(fid, attempt.error) } else { attempt.error };
+            let end = end_of(&item, fid, errno, attempt.data_version);
             self.note(format_args!(
                 "an orphaned child completes {} with status {}",
                 item.key(),

@@ -14,7 +14,7 @@ report! {
     cancelled: "  cancelled", true;
     /// Requests that a restarted MDT lost and no mover completed. The MDT abandons these itself.
     forgotten_by_mdt: "  lost by a restarted MDT", true;
-    /// Readers that Lustre leaves hanging after a cancelled restore.
+    /// Readers that Lustre leaves hanging after cancelling a restore that was not running.
     hung_in_lustre: "readers hung by a cancelled restore", false;
     /// Blocked readers that received their data.
     readers: "readers served", true;
@@ -44,8 +44,8 @@ report! {
     refused_removes: "removes rejected for a released file", true;
     /// Files that were released while their archive copy was being removed.
     lost_to_releases: "files lost to a release during a remove", false;
-    /// Released files that became unrestorable because a failed archive marked them dirty.
-    locked_by_lustre: "files unrestorable after a failed archive", false;
+    /// Released files that became unrestorable because an archive failed on a mover with the C library.
+    locked_by_lustre: "files unrestorable after a C mover's error", false;
     /// ARCHIVEs that the daemon did not repeat.
     needless_archives: "archives not repeated", true;
     /// Restores that the daemon ended and resubmitted because they were bound to a dead mover.

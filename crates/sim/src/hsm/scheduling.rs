@@ -51,12 +51,6 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
             host: *rng.pick(&[HostRule::Ignore, HostRule::Soft, HostRule::Strict]).unwrap_or(&HostRule::Soft),
             retry: rng.one_in(2),
         });
-        if config.locating.as_ref().is_some_and(|locating| locating.host == HostRule::Strict) {
-            // Archives that block on reading a released file could fill a mover's limit forever, because the
-            // strict rule allows no other mover to run the restores. That deadlock would result from the
-            // configuration, so avoid it.
-            config.limits.movers.clear();
-        }
     }
 }
 

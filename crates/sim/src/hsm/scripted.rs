@@ -9,6 +9,7 @@ use coordinatool_hsm_core::HsmConfig;
 use coordinatool_hsm_core::config::Limit;
 use lustre_sim::mdt::{Action, Call, LedgerEntry, NewFile, RecordStatus, UserRequest};
 use lustreapi_sys::Fid;
+use lustreapi_sys::abi::HS_ARCHIVED;
 
 use super::checker::key_of;
 use super::orders::OrderPlan;
@@ -18,7 +19,6 @@ use super::tasks::{Continuation, Task};
 use super::timeouts::WatchPlan;
 use super::users::UserFile;
 use super::world::{USERS, World};
-use crate::failure::KnownBug;
 
 /// Returns a site with one MDT and one fast mover, and without users or random faults.
 fn quiet_site() -> Scenario {
@@ -181,7 +181,7 @@ fn a_daemon_that_stops_cleanly_reads_its_pipe() {
 }
 
 #[test]
-fn a_remove_that_leaves_a_newer_copy_is_a_known_bug() {
+fn a_remove_that_is_reported_late_leaves_the_file_archived() {
     let mut site = Scenario { store: false, ..quiet_site() };
     let without_removes = [None, None, Some(0)];
     site.movers.push(MoverPlan {
@@ -205,12 +205,13 @@ fn a_remove_that_leaves_a_newer_copy_is_a_known_bug() {
     world.user_call(Call::Write { fid, version: None }, Continuation::Wrote { fid });
     world.request(UserRequest::new(Action::Archive, [fid], b""));
 
-    let failure = world.run().unwrap_err();
-    assert_eq!(failure.known_bug, Some(KnownBug::RemoveLeavesNewerCopy), "{failure}");
+    world.wait(300 * SECOND);
+    assert!(world.backend.contains_key(&fid) && world.fs.file(fid).unwrap().has(HS_ARCHIVED));
+    world.run().unwrap();
 }
 
 #[test]
-fn an_archive_that_blocks_its_restore_is_a_known_bug() {
+fn an_archive_of_a_released_file_does_not_block_its_restore() {
     let mut site = quiet_site();
     site.config.limits.movers = vec![("*".to_owned(), Limit { max: Some(1), ..Limit::default() })];
     site.movers[0].forks = true;
@@ -229,12 +230,11 @@ fn an_archive_that_blocks_its_restore_is_a_known_bug() {
     world.wait_until(|world| world.last_request().status == RecordStatus::Succeed);
     world.user_call(Call::Release { fid }, Continuation::Ignore);
 
-    let failure = world.run().unwrap_err();
-    assert_eq!(failure.known_bug, Some(KnownBug::ArchiveBlocksItsRestore), "{failure}");
+    assert_eq!(world.run().unwrap().blocked_archives, 1);
 }
 
 #[test]
-fn wrong_data_after_a_reused_cookie_is_a_known_bug() {
+fn a_reused_cookie_does_not_give_a_file_the_data_of_another() {
     let mut site = quiet_site();
     site.movers.push(MoverPlan { id: "mover1".to_owned(), archives: vec![2], ..site.movers[0].clone() });
     site.movers[0].archives = vec![1];
@@ -268,12 +268,11 @@ fn wrong_data_after_a_reused_cookie_is_a_known_bug() {
     world.wait_until(|world| !world.last_request().sent.is_empty());
     world.lose_daemon_and_redis(Loss::Older);
 
-    let failure = world.run().unwrap_err();
-    assert_eq!(failure.known_bug, Some(KnownBug::ReusedCookieRestoresWrongData), "{failure}");
+    world.run().unwrap();
 }
 
 #[test]
-fn wrong_data_for_another_reason_is_not_a_known_bug() {
+fn a_restore_with_wrong_data_fails_the_run() {
     let mut world = World::started(quiet_site());
     let fid = world.create_archived_file();
     world.user_call(Call::Release { fid }, Continuation::Ignore);
@@ -281,18 +280,5 @@ fn wrong_data_for_another_reason_is_not_a_known_bug() {
     world.backend.insert(fid, u64::MAX);
     world.request(UserRequest::new(Action::Restore, [fid], b""));
 
-    assert_eq!(world.run().unwrap_err().known_bug, None);
-}
-
-#[test]
-fn unfinished_work_for_another_reason_is_not_a_known_bug() {
-    let mut site = quiet_site();
-    site.config.limits.movers = vec![("*".to_owned(), Limit { max: Some(1), ..Limit::default() })];
-    site.movers[0].archives = vec![1];
-    let mut world = World::started(site);
-
-    let fid = world.create_file();
-    world.request(UserRequest { archive_id: 2, ..UserRequest::new(Action::Archive, [fid], b"") });
-
-    assert_eq!(world.run().unwrap_err().known_bug, None);
+    assert!(world.run().is_err());
 }

@@ -106,9 +106,6 @@ impl World {
                 self.after(delay, Task::Call { client: DAEMON, call: Call::CopyEnd(end), then });
             }
             Output::Effect(Effect::AskLustre(call)) => {
-                if let LustreCall::Request { item, .. } = &call {
-                    self.history.resubmitted_at.entry(item.key()).or_insert(self.now);
-                }
                 self.call(DAEMON, mdt_call(&call), Continuation::DaemonCall { boot, call });
             }
             Output::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
@@ -142,7 +139,6 @@ impl World {
         let mut daemon = Daemon::start(self.boots, &self.scenario.config, self.seed, clock, store)?;
         if daemon.redis().is_some_and(Redis::take_lost) {
             self.forget_with_redis();
-            self.history.recovered_from_outdated_redis.extend(daemon.keys());
         }
         self.check_recovery(&daemon)?;
         self.record_boot(daemon.keys());

@@ -152,6 +152,8 @@ pub(super) enum Continuation {
     Read { file: usize, fid: Fid },
     /// A user writes to a file.
     Wrote { fid: Fid },
+    /// A user requests a remove.
+    RemoveRequested { fid: Fid },
     /// The reply is ignored.
     Ignore,
 }

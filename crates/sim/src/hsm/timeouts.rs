@@ -188,7 +188,7 @@ impl World {
                 && other.created.mono >= entry.created.mono
                 && other.status == RecordStatus::Succeed
         });
-        let unwanted = entry.action == Action::Archive && removed;
+        let unwanted = (entry.action == Action::Archive && removed) || self.is_superseded(entry);
         if done || excused || hidden || twice || unwanted {
             return Ok(false);
         }

@@ -86,7 +86,7 @@ impl World {
             (false, 2) if archived && !released => {
                 // Some users keep using the file and may release it while the remove is still queued.
                 self.users[number].retired = self.rng.one_in(2);
-                self.call(USERS, request(Action::Remove), Continuation::Ignore);
+                self.call(USERS, request(Action::Remove), Continuation::RemoveRequested { fid });
             }
             (false, 3) if self.rng.one_in(4) => {
                 self.users[number].retired = true;

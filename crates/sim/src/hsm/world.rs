@@ -14,7 +14,7 @@ use super::Check;
 use super::archives::Archives;
 use super::daemon::Daemon;
 use super::exclusive::BootState;
-use super::known_bugs::History;
+use super::file_order::RequestOrder;
 use super::missing_copies::BadView;
 use super::mover::Mover;
 use super::operator::Operator;
@@ -24,7 +24,6 @@ use super::report::Report;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::{Continuation, Task};
 use super::users::UserFile;
-use crate::failure::{Failure, KnownBug};
 use crate::hsm::missing_copies;
 use crate::network::{Arrival, End, LinkId, Network};
 use crate::rng::Rng;
@@ -116,9 +115,7 @@ pub(super) struct World {
     pub found_archived: BTreeSet<RequestKey>,
     /// Requests whose completion the MDT rejected and whose mover could not tell the daemon so.
     pub unreported_refusals: BTreeSet<RequestKey>,
-    pub history: History,
-    /// The known bug that explains the check that has just failed.
-    pub known_bug: Option<KnownBug>,
+    pub order: RequestOrder,
     pub faults_over: bool,
     pub rng: Rng,
     /// Random numbers for reconciliation.
@@ -215,8 +212,7 @@ impl World {
             excused_requests: BTreeSet::new(),
             found_archived: BTreeSet::new(),
             unreported_refusals: BTreeSet::new(),
-            history: History::default(),
-            known_bug: None,
+            order: RequestOrder::default(),
             faults_over: false,
             report: Report { fingerprint: 0xcbf2_9ce4_8422_2325, ..Report::default() },
             trace,
@@ -306,14 +302,7 @@ impl World {
     }
 
     /// Runs the event loop until all work has completed or a check fails.
-    pub(super) fn run(mut self) -> Result<Report, Failure> {
-        match self.run_to_the_end() {
-            Ok(()) => Ok(self.report),
-            Err(description) => Err(Failure { known_bug: self.known_bug, description }),
-        }
-    }
-
-    fn run_to_the_end(&mut self) -> Result<(), String> {
+    pub(super) fn run(mut self) -> Result<Report, String> {
         self.run_until(|world| world.faults_over && world.finished())?;
         Check::AllWorkCompletes.reached();
 
@@ -322,7 +311,7 @@ impl World {
         }
         self.check_final_state()?;
         self.report.seconds = self.now / SECOND;
-        Ok(())
+        Ok(self.report)
     }
 
     /// Handles events until `is_done` returns true or a check fails.
@@ -342,9 +331,6 @@ impl World {
             self.now = self.now.max(next);
 
             if self.now > self.scenario.fault_period + 4 * 3600 * SECOND {
-                if self.is_archive_blocking_its_restore() {
-                    self.known_bug = Some(KnownBug::ArchiveBlocksItsRestore);
-                }
                 return Err(format!(
                     "work is still unfinished four hours after the last fault:\n{}",
                     self.outstanding()

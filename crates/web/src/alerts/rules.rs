@@ -447,7 +447,7 @@ fn add_daemon_alerts(site: &Site, at: &str, daemon: &Daemon, found: &mut Vec<Ale
                 }
             }
             "archive_unavailable" => alert.reporting(Fault::ArchiveUnavailable),
-            "mover_away" | "quarantined" | "drained" => alert.reporting(Fault::MoverUnavailable),
+            "mover_away" | "mover_unresponsive" | "quarantined" | "drained" => alert.reporting(Fault::MoverUnavailable),
             "no_mover" | "stranded" => alert.reporting(Fault::NoMover),
             "doubtful" | "pending_ends" => {
                 let mdts = site.targets.values().filter(|target| target.kind == Kind::Mdt && target.file_system == subject);

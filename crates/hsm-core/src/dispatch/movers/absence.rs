@@ -5,6 +5,7 @@ use coordinatool_base::time::Mono;
 use super::MoverTimer;
 use super::Movers;
 use super::sessions::Hello;
+use super::silence::Liveness;
 use crate::context::Context;
 use crate::dispatch::Dispatch;
 use crate::effect::Effects;
@@ -92,8 +93,10 @@ impl Dispatch {
         let order = entry.order;
         entry.conn = None;
         entry.waiting = None;
+        entry.liveness = Liveness::Responsive;
         entry.order = left;
         entry.disconnected_at = cx.now.wall;
+        self.movers.timers.clear(&MoverTimer::Silence(mover));
         self.movers.connected.remove(&order);
         self.movers.disconnected.insert(left, mover);
         self.review_tapes_of(mover);

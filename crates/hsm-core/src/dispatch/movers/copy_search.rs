@@ -36,8 +36,7 @@ impl Movers {
     }
 
     fn accepts_requests(&self, mover: MoverId) -> bool {
-        !self.is_drained_or_quarantined(mover)
-            && self.policy(mover).is_none_or(|policy| policy.most != Some(0))
+        !self.is_out_of_service(mover) && self.policy(mover).is_none_or(|policy| policy.most != Some(0))
     }
 
     /// Returns the next mover to search for the copy. Movers without recent misses are preferred, and then

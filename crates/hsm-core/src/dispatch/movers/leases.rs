@@ -25,8 +25,13 @@ impl Movers {
         if !self.entries.at(mover).features.lease {
             return 0;
         }
-        let lease = cx.config.lease.min(cx.config.client_grace);
-        self.entries.at_mut(mover).lease_until = Some(cx.now.mono + lease + LEASE_MARGIN);
+        let lease = cx.lease();
+        let until = cx.now.mono + lease + LEASE_MARGIN;
+        self.entries.at_mut(mover).lease_until = Some(until);
+        // A mover that is granted a lease of zero sends no renewals.
+        if lease.as_millis() > 0 {
+            self.await_renewal(cx, mover, until);
+        }
         u64::try_from(lease.as_millis()).unwrap_or(u64::MAX)
     }
 

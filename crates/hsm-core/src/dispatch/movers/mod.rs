@@ -15,6 +15,7 @@ mod quarantine;
 mod refused;
 mod registry;
 mod sessions;
+mod silence;
 mod slow_start;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,7 @@ pub use registry::MoverChange;
 use rustc_hash::FxHashMap;
 pub(super) use sessions::MIN_BUFFER_BYTES;
 pub(crate) use sessions::{Answer, Hello, Peer};
+pub use silence::UnresponsiveMover;
 
 use crate::collections::{Deadlines, Interned, RATE_WINDOW, Slab};
 use crate::context::Context;
@@ -91,6 +93,8 @@ pub(crate) enum MoverDue {
     Quarantines,
     /// The requests of this disconnected mover go to other movers. This is the timer's last result.
     GraceEnded(MoverId),
+    /// This connected mover has stopped renewing its lease. This is the timer's last result.
+    Unresponsive(MoverId),
 }
 
 /// The timers of the movers. Timers with equal deadlines fire in the order of the variants.
@@ -104,6 +108,8 @@ pub(crate) enum MoverTimer {
     Policy,
     /// A paused archive is tried again.
     Archives,
+    /// A connected mover has missed a renewal of its lease, or the lease has expired.
+    Silence(MoverId),
 }
 
 impl Movers {
@@ -158,6 +164,7 @@ impl Movers {
         let entry = self.entries.at_mut(mover);
         cx.table.unlink(&mut entry.active, handle);
         entry.running[cx.table.at(handle).kind.at()] -= 1;
+        entry.blocked_archives.remove(&handle);
         self.abort_try(handle);
     }
 
@@ -185,6 +192,11 @@ impl Movers {
             MoverTimer::Grace(mover) => return Some(MoverDue::GraceEnded(mover)),
             MoverTimer::Probe(host) => self.probe_ended(cx, host, effects),
             MoverTimer::Archives => self.pauses_due(cx),
+            MoverTimer::Silence(mover) => {
+                if self.silence_due(cx, mover) {
+                    return Some(MoverDue::Unresponsive(mover));
+                }
+            }
             MoverTimer::Policy => return self.policy_due(cx),
         }
         None

@@ -257,7 +257,7 @@ impl Movers {
                 entry.is_mover
                     && !pause.movers.contains_key(&*entry.id)
                     && available.is_served_by(entry, archive_id)
-                    && !self.is_drained_or_quarantined(mover)
+                    && !self.is_out_of_service(mover)
             });
         }
         self.pauses.of = pauses;

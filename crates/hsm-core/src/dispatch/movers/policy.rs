@@ -129,21 +129,25 @@ impl Movers {
         self.policies.get(&self.entries.at(mover).id)
     }
 
-    /// Returns whether a mover is drained or in quarantine. Both can last long, so batches should not wait
-    /// for the mover.
-    pub(in crate::dispatch) fn is_drained_or_quarantined(&self, mover: MoverId) -> bool {
-        self.policy(mover)
-            .is_some_and(|policy| policy.drained || matches!(policy.quarantine, Some(Quarantine::Until(_))))
+    /// Returns whether a mover is drained, in quarantine or unresponsive. All of these can last long, so batches
+    /// should not wait for the mover.
+    pub(in crate::dispatch) fn is_out_of_service(&self, mover: MoverId) -> bool {
+        let is_barred =
+            |policy: &Policy| policy.drained || matches!(policy.quarantine, Some(Quarantine::Until(_)));
+        !self.entries.at(mover).is_responsive() || self.policy(mover).is_some_and(is_barred)
     }
 
     /// Returns how many more requests a mover may be given, or `None` for no limit.
     fn allowance(&self, cx: &Context, mover: MoverId) -> Option<u32> {
         let entry = self.entries.at(mover);
+        if !entry.is_responsive() {
+            return Some(0);
+        }
         let limit = cx.config.limits.of_mover(&entry.id);
         let policy = self.policies.get(&entry.id);
         let mut allowance = None;
         let mut at_most = |most: u32| allowance = Some(allowance.unwrap_or(u32::MAX).min(most));
-        let load = u32::try_from(entry.load()).unwrap_or(u32::MAX);
+        let load = u32::try_from(entry.load() - entry.blocked_archives.len() as u64).unwrap_or(u32::MAX);
         if let Some(policy) = policy {
             if let Some(most) = policy.most {
                 at_most(most.saturating_sub(load));
@@ -221,6 +225,11 @@ impl Movers {
         }
         self.move_trial(&name, Handle::NONE, handle);
         self.refresh_allowance(cx, mover);
+    }
+
+    /// Stops counting a running ARCHIVE in its mover's load. Returns `false` if it was not counted.
+    pub(in crate::dispatch) fn mark_blocked(&mut self, handle: Handle, mover: MoverId) -> bool {
+        self.entries.at_mut(mover).blocked_archives.insert(handle)
     }
 
     /// Releases the charges of a request that has stopped running on the mover.

@@ -155,6 +155,7 @@ impl Dispatch {
         let healthy = |&other: &MoverId| {
             other != mover
                 && self.movers.entries.at(other).is_mover
+                && self.movers.entries.at(other).is_responsive()
                 && self
                     .movers
                     .policy(other)

@@ -1,6 +1,6 @@
 //! The record of each peer and mover, and its creation and removal.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use coordinatool_base::time::{Mono, Wall};
@@ -9,6 +9,7 @@ use coordinatool_hsm_protocol::report::MoverReport;
 
 use super::MoverTimer;
 use super::Movers;
+use super::silence::Liveness;
 use super::slow_start::SlowStart;
 use crate::collections::Window;
 use crate::context::Context;
@@ -46,11 +47,14 @@ pub struct Mover {
     pub report: Option<Box<MoverReport>>,
     /// When the mover's lease expires, if it has one.
     pub lease_until: Option<Mono>,
+    pub(super) liveness: Liveness,
     /// The mover's running requests, in the order in which they were dispatched or claimed.
     pub active: List,
     /// Running requests with a sequence number up to this one are to be requeued.
     pub(super) retire_up_to: u64,
     pub running: [u32; 3],
+    /// The running archives that wait for the restore of their file. They count against no shared limit.
+    pub(super) blocked_archives: BTreeSet<Handle>,
     pub done: [u64; 3],
     /// The mover's completions in the last minute.
     pub pace: Window,
@@ -67,6 +71,11 @@ impl Mover {
     /// Returns whether this is a connected mover, as opposed to a disconnected one or a client.
     pub fn is_present(&self) -> bool {
         self.is_connected() && self.is_mover
+    }
+
+    /// Returns `false` for a connected mover that has stopped renewing its lease.
+    pub fn is_responsive(&self) -> bool {
+        self.liveness == Liveness::Responsive
     }
 
     /// Returns whether the mover serves this archive. A mover that listed no archive ids serves all.
@@ -149,6 +158,7 @@ impl Movers {
     }
 
     pub(super) fn remove(&mut self, mover: MoverId) {
+        self.timers.clear(&MoverTimer::Silence(mover));
         *self.entries.at_mut(mover) = Mover::default();
         self.entries.remove(mover);
     }

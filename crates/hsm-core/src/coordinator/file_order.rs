@@ -1,0 +1,57 @@
+//! Applies the rules between the requests of one file when one of them arrives, returns or completes.
+
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::errno::{ECANCELED, ENOSYS};
+
+use super::Coordinator;
+use crate::effect::Effects;
+use crate::ids::Handle;
+use crate::outcome::Outcome;
+use crate::table::State;
+
+impl Coordinator {
+    /// Sets a detached request aside if it must wait for its file, or if it needs no mover. Returns whether it did.
+    pub(super) fn set_aside_for_file(&mut self, handle: Handle, effects: &mut Effects) -> bool {
+        // Calls to the MDTs are discarded while the store is being read. The check before dispatch comes later.
+        let may_ask = self.store_recovery.is_none();
+        if may_ask && self.mdt.check_if_superseded(&mut self.cx, handle, effects) {
+            return true;
+        }
+        if !self.cx.table.must_wait_for_file(handle) {
+            return self.mdt.check_if_copy_gone(&mut self.cx, handle, effects);
+        }
+
+        self.wait_for_file(handle);
+        if may_ask && self.cx.table.at(handle).kind == Kind::Archive {
+            self.check_superseded_removes(handle, effects);
+        }
+        true
+    }
+
+    /// Starts the checks that end the removes which an ARCHIVE supersedes. The ARCHIVE would otherwise wait until a
+    /// mover asks for those removes.
+    fn check_superseded_removes(&mut self, archive: Handle, effects: &mut Effects) {
+        let removes: Vec<Handle> = self.cx.table.predecessors(archive).collect();
+        for remove in removes {
+            let state = self.cx.table.at(remove).state;
+            let is_waiting =
+                matches!(state, State::Queued | State::Oversized | State::Limited | State::WaitsForFile);
+            if is_waiting && self.mdt.can_check_superseded(&self.cx, remove) {
+                self.withdraw(remove);
+                self.mdt.check_first(&mut self.cx, remove, effects);
+            }
+        }
+    }
+
+    /// Cancels a waiting REMOVE in favor of a newer ARCHIVE.
+    pub(super) fn supersede(&mut self, handle: Handle, effects: &mut Effects) {
+        let item = self.cx.table.item(handle, true);
+        tracing::info!(key = %item.key(), "cancelling the REMOVE: a newer ARCHIVE of its file supersedes it");
+
+        // ECANCELED would show as a success in `hsm/actions`; see `cancel_error`.
+        self.mdt.end(&self.cx, item, ENOSYS, effects);
+        self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
+        self.withdraw(handle);
+        self.forget(handle, effects);
+    }
+}

@@ -1,0 +1,120 @@
+//! Movers that stay connected but stop renewing their lease, for example because their process is frozen.
+//!
+//! Such a mover gets no more work once it has missed a renewal, and loses its requests when the lease expires. Its
+//! connection stays open until it sends again, because that shows that the process can still resume.
+
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
+
+use super::{MoverTimer, Movers, MoversView, Peer};
+use crate::context::Context;
+use crate::effect::{Effect, Effects};
+use crate::ids::{Handle, MoverId};
+
+/// Whether a connected mover renews its lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Liveness {
+    /// It renews its lease, has none, or is disconnected.
+    #[default]
+    Responsive,
+    /// It has missed a renewal.
+    Silent,
+    /// Requests were taken from it, so its connection must not be used again.
+    Evicted,
+    /// It was evicted, and its connection is being closed.
+    Closing,
+}
+
+/// A connected mover that has stopped renewing its lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnresponsiveMover {
+    pub id: String,
+    /// The number of removes that are still assigned to it.
+    pub removes: u32,
+}
+
+impl Movers {
+    /// Starts to wait for the next renewal of a lease that lasts until `lease_until`. A mover renews after each third
+    /// of its lease.
+    pub(super) fn await_renewal(&mut self, cx: &Context, mover: MoverId, lease_until: Mono) {
+        self.timers.set(MoverTimer::Silence(mover), lease_until - cx.lease() / 3);
+    }
+
+    /// Handles [`MoverTimer::Silence`]. Returns whether the mover has just become unresponsive.
+    pub(super) fn silence_due(&mut self, cx: &mut Context, mover: MoverId) -> bool {
+        let entry = self.entries.at_mut(mover);
+        if entry.liveness != Liveness::Responsive {
+            self.evict(cx, mover);
+            return false;
+        }
+        tracing::warn!(mover = %entry.id, "mover is connected but does not renew its lease; it gets no more requests");
+        entry.liveness = Liveness::Silent;
+
+        // If the daemon itself was suspended, the lease may have expired while a renewal was waiting to be read.
+        let earliest = cx.now.mono + cx.lease() / 3;
+        self.timers.set(MoverTimer::Silence(mover), earliest.max(entry.lease_until.unwrap_or(earliest)));
+        true
+    }
+
+    /// Marks the requests of a mover whose lease has expired for requeuing.
+    fn evict(&mut self, cx: &mut Context, mover: MoverId) {
+        let entry = self.entries.at(mover);
+        let up_to = cx.table.sequence();
+
+        // The mover may be frozen just before it deletes a copy by name. If the REMOVE went to another mover, the file
+        // could be archived again and released, and this mover would then delete its only copy.
+        let mut kept: Vec<Handle> = Vec::new();
+        if !entry.report.as_ref().is_some_and(|report| report.keeps_removed_copies) {
+            let active = cx.table.list_from(entry.active.head);
+            kept.extend(active.filter(|&handle| cx.table.at(handle).kind == Kind::Remove));
+        }
+        let taken = entry.load() - kept.len() as u64;
+        if taken == 0 {
+            return;
+        }
+
+        tracing::warn!(mover = %entry.id, requests = taken, "mover's lease has expired; requeuing its requests");
+        for handle in kept {
+            self.relink_active(cx, handle, mover);
+        }
+        self.entries.at_mut(mover).liveness = Liveness::Evicted;
+        self.retire(mover, up_to);
+    }
+
+    /// Ends the silence of a mover that renews its lease. Returns whether it was silent.
+    pub fn end_silence(&mut self, mover: MoverId) -> bool {
+        let entry = self.entries.at_mut(mover);
+        if entry.liveness != Liveness::Silent {
+            return false;
+        }
+        tracing::warn!(mover = %entry.id, "mover responds again");
+        entry.liveness = Liveness::Responsive;
+        true
+    }
+
+    /// Closes the connection of an evicted mover that has sent a message. Returns whether to ignore the message.
+    ///
+    /// A renewed lease would let the mover continue requests that other movers have. Only the reply to an `ehlo` can
+    /// tell it which ones to abandon.
+    pub fn close_if_evicted(&mut self, Peer { conn, mover }: Peer, effects: &mut Effects) -> bool {
+        let entry = self.entries.at_mut(mover);
+        if entry.liveness == Liveness::Evicted {
+            entry.liveness = Liveness::Closing;
+            effects.visible.push(Effect::Close { conn, reason: "the mover's lease had expired" });
+        }
+        entry.liveness == Liveness::Closing
+    }
+}
+
+impl MoversView<'_> {
+    pub fn unresponsive_movers(&self) -> Vec<UnresponsiveMover> {
+        let connected = self.connected.values().map(|&mover| self.movers.at(mover));
+        connected
+            .filter(|entry| !entry.is_responsive())
+            .map(|entry| UnresponsiveMover {
+                id: entry.id.to_string(),
+                removes: entry.running[Kind::Remove.at()],
+            })
+            .collect()
+    }
+}

@@ -1,0 +1,57 @@
+//! Remembers the files whose HSM state an ARCHIVE or a REMOVE may have changed recently.
+
+use coordinatool_base::time::Mono;
+use lustreapi_sys::Fid;
+
+use crate::collections::Recent;
+
+/// An ARCHIVE that has run on a mover, with any result.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StoppedArchive {
+    pub cookie: u64,
+    pub archive_id: u32,
+    pub stopped: Mono,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Change {
+    at: Mono,
+    last_archive: Option<StoppedArchive>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct RecentChanges {
+    files: Recent<Fid, Change>,
+    /// The time since which `files` is complete. Older entries have been evicted.
+    since: Mono,
+}
+
+impl RecentChanges {
+    /// Returns whether the file may have changed after `after`. The result is not valid for times before the daemon
+    /// started.
+    pub(super) fn may_have_changed(&self, fid: Fid, after: Mono) -> bool {
+        after < self.since || self.changed_at(fid).is_some()
+    }
+
+    pub(super) fn changed_at(&self, fid: Fid) -> Option<Mono> {
+        self.files.get(&fid).map(|change| change.at)
+    }
+
+    pub(super) fn last_archive(&self, fid: Fid) -> Option<StoppedArchive> {
+        self.files.get(&fid)?.last_archive
+    }
+
+    pub(super) fn archive_stopped(&mut self, fid: Fid, archive: StoppedArchive) {
+        self.add(fid, Change { at: archive.stopped, last_archive: Some(archive) });
+    }
+
+    pub(super) fn file_changed(&mut self, fid: Fid, at: Mono) {
+        self.add(fid, Change { at, last_archive: self.last_archive(fid) });
+    }
+
+    fn add(&mut self, fid: Fid, change: Change) {
+        if let Some(evicted) = self.files.add(fid, change) {
+            self.since = evicted.at;
+        }
+    }
+}

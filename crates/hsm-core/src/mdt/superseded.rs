@@ -1,0 +1,224 @@
+//! Decides whether a newer ARCHIVE of its file supersedes a REMOVE.
+//!
+//! The user's last request was then to have a copy, and the REMOVE would delete it. Age is compared by cookie, which
+//! the file's MDT assigns in ascending order.
+//!
+//! A resubmitted REMOVE gets a new cookie, so it looks newer than an ARCHIVE that the MDT has accepted but not
+//! delivered yet. A store record therefore keeps its original cookie until it arrives.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
+use lustreapi_sys::Fid;
+
+use super::Mdt;
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::ids::Handle;
+use crate::table::{CLAIMED, ENDED_BEFORE, RECOVERED, State};
+
+/// The name prefix of the store records for resubmitted removes.
+pub(super) const RECORD: &str = "resubmitted";
+/// The format version, which is the first word of a record's value.
+const VERSION: &str = "1";
+/// How long a record is valid. The new request can wait at the MDT for hours, behind `max_requests`.
+const RETENTION: Duration = Duration::from_secs(86_400);
+/// The maximum number of records; the oldest are evicted.
+const MAX_ENTRIES: usize = 65_536;
+
+/// A REMOVE that was resubmitted, and whose new request has not been decided yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ResubmittedRemove {
+    original_cookie: u64,
+    archive_id: u32,
+    /// The time of the resubmission, in nanoseconds since the epoch.
+    since: i64,
+    is_superseded: bool,
+}
+
+impl ResubmittedRemove {
+    fn to_record(self) -> String {
+        let Self { original_cookie, archive_id, since, is_superseded } = self;
+        format!("{VERSION} {original_cookie} {archive_id} {since} {is_superseded}")
+    }
+
+    fn from_record(value: &str) -> Option<Self> {
+        let mut words = value.split(' ');
+        if words.next() != Some(VERSION) {
+            return None;
+        }
+        let remove = Self {
+            original_cookie: words.next()?.parse().ok()?,
+            archive_id: words.next()?.parse().ok()?,
+            since: words.next()?.parse().ok()?,
+            is_superseded: words.next()?.parse().ok()?,
+        };
+        words.next().is_none().then_some(remove)
+    }
+
+    /// The MDT can drop a resubmission silently. The record must then not be applied to a user's much later REMOVE.
+    fn has_expired(self, cx: &Context) -> bool {
+        let age_ns = i128::from(cx.now.wall.0) - i128::from(self.since);
+        age_ns.unsigned_abs() > RETENTION.as_nanos()
+    }
+}
+
+/// The resubmitted removes, by file.
+#[derive(Debug, Default)]
+pub(super) struct ResubmittedRemoves {
+    of: BTreeMap<Fid, ResubmittedRemove>,
+    by_age: BTreeSet<(i64, Fid)>,
+}
+
+impl ResubmittedRemoves {
+    fn insert(&mut self, fid: Fid, remove: ResubmittedRemove) {
+        if let Some(old) = self.of.insert(fid, remove) {
+            self.by_age.remove(&(old.since, fid));
+        }
+        self.by_age.insert((remove.since, fid));
+    }
+
+    fn store(&mut self, fid: Fid, remove: ResubmittedRemove, effects: &mut Effects) {
+        self.insert(fid, remove);
+        effects.record(format!("{RECORD}/{fid}"), Some(remove.to_record()));
+    }
+
+    pub(super) fn forget(&mut self, fid: Fid, effects: &mut Effects) {
+        if let Some(remove) = self.of.remove(&fid) {
+            self.by_age.remove(&(remove.since, fid));
+            effects.record(format!("{RECORD}/{fid}"), None);
+        }
+    }
+
+    fn forget_oldest(&mut self, cx: &Context, effects: &mut Effects) {
+        while let Some(&(_, fid)) = self.by_age.first()
+            && (self.of.len() > MAX_ENTRIES || self.of.get(&fid).is_some_and(|remove| remove.has_expired(cx)))
+        {
+            self.forget(fid, effects);
+        }
+    }
+
+    /// Loads a store record.
+    pub(super) fn recover(&mut self, fid: &str, value: &str) {
+        match (fid.parse(), ResubmittedRemove::from_record(value)) {
+            (Ok(fid), Some(remove)) => self.insert(fid, remove),
+            _ => tracing::error!(
+                fid,
+                value,
+                "cannot parse the store record of a resubmitted REMOVE; ignoring it"
+            ),
+        }
+    }
+}
+
+/// Returns whether a REMOVE and an ARCHIVE concern the same copy. A REMOVE with archive id 0 deletes all copies.
+fn is_same_copy(remove_archive_id: u32, archive_id: u32) -> bool {
+    remove_archive_id == 0 || remove_archive_id == archive_id
+}
+
+/// Returns whether the table has an ARCHIVE that supersedes the REMOVE with this key and archive id.
+pub(super) fn has_newer_archive(cx: &Context, remove: RequestKey, archive_id: u32) -> bool {
+    let mut archives = cx.table.newer_requests(remove, Kind::Archive);
+    archives.any(|archive| is_same_copy(archive_id, cx.table.archive_id(archive)))
+}
+
+/// Returns whether the table has a REMOVE that is newer than this ARCHIVE. Such an ARCHIVE must not be resubmitted,
+/// because its new cookie would reverse their order.
+pub(super) fn has_newer_remove(cx: &Context, archive: RequestKey) -> bool {
+    cx.table.newer_requests(archive, Kind::Remove).next().is_some()
+}
+
+impl Mdt {
+    /// Returns whether the request is a REMOVE that must not run, because the file has a newer ARCHIVE.
+    pub fn is_superseded(&self, cx: &Context, handle: Handle) -> bool {
+        let request = cx.table.at(handle);
+        if request.kind != Kind::Remove {
+            return false;
+        }
+        let resubmitted = self.resubmitted.of.get(&request.fid);
+        has_newer_archive(cx, request.key(), cx.table.archive_id(handle))
+            || resubmitted.is_some_and(|remove| remove.is_superseded && !remove.has_expired(cx))
+            || self.was_overtaken(cx, handle)
+    }
+
+    /// Returns whether an ARCHIVE that is newer than this REMOVE has already been on a mover. This happens if the
+    /// daemon had lost the REMOVE, or if the ARCHIVE's mover claimed it.
+    pub fn was_overtaken(&self, cx: &Context, handle: Handle) -> bool {
+        let remove = cx.table.at(handle);
+        let mut newer = cx.table.newer_requests(remove.key(), Kind::Archive);
+        if newer.any(|archive| {
+            cx.table.at(archive).state == State::Running
+                && is_same_copy(cx.table.archive_id(handle), cx.table.archive_id(archive))
+        }) {
+            return true;
+        }
+        let Some(archive) = self.recent_changes.last_archive(remove.fid) else { return false };
+
+        // An MDT that restarts with an empty log can assign lower cookies than before. A REMOVE that it has just
+        // delivered is therefore newer than every finished ARCHIVE, whatever its cookie.
+        let may_be_older = remove.has(RECOVERED | CLAIMED | ENDED_BEFORE) || remove.queued <= archive.stopped;
+        may_be_older
+            && remove.cookie < archive.cookie
+            && is_same_copy(cx.table.archive_id(handle), archive.archive_id)
+    }
+
+    /// Call this before a request is resubmitted.
+    pub(super) fn remember_resubmission(&mut self, cx: &Context, item: &ActionItem, effects: &mut Effects) {
+        if Kind::of(item.action) != Some(Kind::Remove) {
+            return;
+        }
+        self.resubmitted.forget_oldest(cx, effects);
+
+        // An earlier attempt may have reached the MDT although it returned an error.
+        let earlier = self.resubmitted.of.get(&item.fid);
+        let was_superseded =
+            earlier.is_some_and(|earlier| earlier.original_cookie == item.cookie && earlier.is_superseded);
+        let remove = ResubmittedRemove {
+            original_cookie: item.cookie,
+            archive_id: item.archive_id,
+            since: cx.now.wall.0,
+            is_superseded: was_superseded || has_newer_archive(cx, item.key(), item.archive_id),
+        };
+        self.resubmitted.store(item.fid, remove, effects);
+    }
+
+    /// Call this when the MDT has rejected a resubmission, so that no new request will arrive.
+    pub(super) fn forget_resubmission(&mut self, original: RequestKey, effects: &mut Effects) {
+        let resubmitted = self.resubmitted.of.get(&original.fid);
+        if resubmitted.is_some_and(|remove| remove.original_cookie == original.cookie) {
+            self.resubmitted.forget(original.fid, effects);
+        }
+    }
+
+    /// Updates the record of a resubmitted REMOVE when a request for its file arrives.
+    pub fn order_after_resubmission(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+        let request = cx.table.at(handle);
+        let Some(&remove) = self.resubmitted.of.get(&request.fid) else { return };
+        if remove.is_superseded || request.cookie <= remove.original_cookie {
+            return;
+        }
+        match request.kind {
+            Kind::Archive if is_same_copy(remove.archive_id, cx.table.archive_id(handle)) => {
+                self.resubmitted.store(
+                    request.fid,
+                    ResubmittedRemove { is_superseded: true, ..remove },
+                    effects,
+                );
+            }
+            // No ARCHIVE came in between, so the new cookie gives the right order.
+            Kind::Remove => self.resubmitted.forget(request.fid, effects),
+            Kind::Archive | Kind::Restore => {}
+        }
+    }
+
+    /// Updates the state for a REMOVE that has left the table.
+    pub fn remove_ended(&mut self, cx: &Context, key: RequestKey, effects: &mut Effects) {
+        self.recent_changes.file_changed(key.fid, cx.now.mono);
+
+        let resubmitted = self.resubmitted.of.get(&key.fid);
+        if resubmitted.is_some_and(|remove| remove.original_cookie < key.cookie) {
+            self.resubmitted.forget(key.fid, effects);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Checks that the archives and removes of one file take effect in the order in which users requested them.
+//!
+//! A daemon can order only the requests that it knows. These checks therefore end when a daemon has lost its store.
+
+use std::collections::BTreeMap;
+
+use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
+use lustre_sim::mdt::{Action, File, LedgerEntry, RecordStatus};
+use lustreapi_sys::Fid;
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
+
+use super::Check;
+use super::checker::key_of;
+use super::world::World;
+
+#[derive(Debug, Default)]
+pub(super) struct RequestOrder {
+    /// For each file, the number of its requests in the ledger after a user's last REMOVE.
+    requests_up_to_remove: BTreeMap<Fid, usize>,
+    /// The cookie of the ARCHIVE that wrote each file's copy.
+    copy_written_by: BTreeMap<Fid, u64>,
+}
+
+impl RequestOrder {
+    pub(super) fn copy_written(&mut self, archive: RequestKey) {
+        self.copy_written_by.insert(archive.fid, archive.cookie);
+    }
+}
+
+impl World {
+    fn requests_of(&self, fid: Fid) -> impl Iterator<Item = &LedgerEntry> {
+        self.fs.ledger().filter(move |entry| entry.fid == fid)
+    }
+
+    fn has_kept_its_store(&self) -> bool {
+        self.known_since() <= 1
+    }
+
+    /// Records that the MDT has accepted a REMOVE from a user, as opposed to a resubmission.
+    pub(super) fn record_user_remove(&mut self, fid: Fid) {
+        let count = self.requests_of(fid).count();
+        self.order.requests_up_to_remove.insert(fid, count);
+    }
+
+    /// Returns whether the MDT accepted a REMOVE after this ARCHIVE, or an ARCHIVE after this REMOVE.
+    pub(super) fn is_superseded(&self, entry: &LedgerEntry) -> bool {
+        let mut later = self.requests_of(entry.fid).skip_while(|other| !std::ptr::eq(*other, entry));
+        later.any(|other| {
+            matches!(
+                (entry.action, other.action),
+                (Action::Archive, Action::Remove) | (Action::Remove, Action::Archive)
+            )
+        })
+    }
+
+    /// Checks a request that the daemon dispatches.
+    pub(super) fn check_newer_copy_is_kept(&self, item: &ActionItem) -> Result<(), String> {
+        if item.action != action::Action::Remove || !self.has_kept_its_store() {
+            return Ok(());
+        }
+        let (Some(&older), Some(&cookie)) =
+            (self.order.requests_up_to_remove.get(&item.fid), self.order.copy_written_by.get(&item.fid))
+        else {
+            return Ok(());
+        };
+        // A request that was lost in the kernel's pipe can be adopted at any later time, even by a later daemon.
+        if self.report.frames_lost + self.report.lost_unseen > 0 {
+            return Ok(());
+        }
+
+        Check::NewerCopyIsKept.reached();
+        let writer = RequestKey { cookie, fid: item.fid };
+        let wrote_copy = |entry: &LedgerEntry| {
+            key_of(entry) == writer
+                && entry.action == Action::Archive
+                && entry.status == RecordStatus::Succeed
+        };
+        if self.requests_of(item.fid).skip(older).any(wrote_copy) {
+            return Err(format!("REMOVE {} is dispatched after the newer ARCHIVE {writer}", item.key()));
+        }
+        Ok(())
+    }
+
+    /// Checks a file after the MDT has processed a completion.
+    pub(super) fn check_can_become_dirty(&self, fid: Fid, file: &File) -> Result<(), String> {
+        if !file.has(HS_ARCHIVED) || !self.has_kept_its_store() {
+            return Ok(());
+        }
+
+        Check::ArchivedFileCanBecomeDirty.reached();
+        if !file.has(HS_EXISTS) {
+            return Err(format!("{fid} is archived without the flag `exists`"));
+        }
+        Ok(())
+    }
+}
