@@ -2,6 +2,7 @@
 # shellcheck shell=bash disable=SC2034 # The scenarios use the variables.
 
 mount="" second_mount="" servers=() remote_shell=(ssh) restart_mdt="" reader=(cat) timeout_s=120 results=""
+mover=coordinatool-mover
 SKIPPED=77
 # The uid and gid of an unprivileged user. The MDT's identity upcall must know it.
 USER_ID=65534
@@ -60,8 +61,12 @@ inspect_file_system() {
 	done
 	((${#mdts[@]})) || usage_error "none of the servers has an MDT of $fsname"
 	daemon=$(unit_for coordinatool "$mount") second_daemon=$(unit_for coordinatool "$second_mount")
-	mover_unit=([1]="$(unit_for coordinatool-mover "$mount")" [2]="$(unit_for coordinatool-mover "$second_mount")")
+	local template=coordinatool-mover
+	if uses_own_mover; then template=coordinatool-native-mover; fi
+	mover_unit=([1]="$(unit_for $template "$mount")" [2]="$(unit_for $template "$second_mount")")
 }
+
+uses_own_mover() { [[ $mover == coordinatool-mover ]]; }
 
 fsname_of() { lfs getname "$1" | sed -E 's/-[0-9a-f]+( .*)?$//'; }
 unit_for() { systemd-escape --path --template="$1@.service" "$2"; }
@@ -141,10 +146,12 @@ start_daemon() { # CONFIGURATION_LINE...: the movers read the same file
 }
 
 start_mover() { # 1|2 [ARCHIVE_DIRECTORY]: mover1 runs on the first mount, mover2 on the second
+	local options="--hsm-root ${2:-$archive} --archive 1"
+	# Each of the two units reads one of the last two variables.
 	drop_in "${mover_unit[$1]}" "COORDINATOOL_CONF=$work/daemon.conf" "COORDINATOOL_CLIENT_ID=mover$1" \
-		"COPYTOOL=lhsmtool_posix --hsm-root ${2:-$archive} --archive 1"
+		"MOVER_OPTIONS=$options" "COPYTOOL=lhsmtool_posix $options"
 	systemctl restart "${mover_unit[$1]}"
-	eventually prints "^mover$1 +(waiting|working|busy|running)" client mover list
+	eventually prints "^mover$1 +(waiting|working|busy|running|.*is unavailable)" client mover list
 }
 
 main_pid() { systemctl show --property MainPID --value "$1"; }

@@ -7,6 +7,7 @@
 # --mount DIR             a client mount on this host
 # --second-mount DIR      another client mount of the same file system on this host
 # --server HOST           a Lustre server; repeat it for each, and name every metadata server
+# --mover PROGRAM         coordinatool-mover (default), or lhsmtool_posix with the preload library
 # --on COMMAND            runs `COMMAND HOST 'shell line'` as root on a server (default: ssh)
 # --restart-mdt COMMAND   restarts MDT 0; without it, the scenario mdt_restart is skipped
 # --read COMMAND          prints a file, waiting for its restore if it is released (default: cat)
@@ -30,6 +31,7 @@ while (($#)); do
 	--mount) mount=${2:?--mount needs a directory}; shift 2 ;;
 	--second-mount) second_mount=${2:?--second-mount needs a directory}; shift 2 ;;
 	--server) servers+=("${2:?--server needs a host}"); shift 2 ;;
+	--mover) mover=${2:?--mover needs a program}; shift 2 ;;
 	--on) read -ra remote_shell <<<"${2:?--on needs a command}"; shift 2 ;;
 	--restart-mdt) export restart_mdt=${2:?--restart-mdt needs a command}; shift 2 ;;
 	--read) read -ra reader <<<"${2:?--read needs a command}"; shift 2 ;;
@@ -47,9 +49,10 @@ done
 ((${#chosen[@]})) || chosen=("${all[@]}")
 [[ $mount && $second_mount && ${#servers[@]} != 0 ]] || usage_error "--mount, --second-mount and --server are required"
 [[ $timeout_s =~ ^[1-9][0-9]*$ ]] || usage_error "--timeout needs a number of seconds"
+[[ $mover =~ ^(coordinatool-mover|lhsmtool_posix)$ ]] || usage_error "--mover must be coordinatool-mover or lhsmtool_posix"
 ((EUID == 0)) || usage_error "must run as root"
-for program in coordinatool ctool lhsmtool_posix lfs curl setpriv; do
-	command -v $program >/dev/null || usage_error "$program is not installed"
+for program in coordinatool ctool "$mover" lhsmtool_posix lfs curl setpriv; do
+	command -v "$program" >/dev/null || usage_error "$program is not installed"
 done
 
 inspect_file_system

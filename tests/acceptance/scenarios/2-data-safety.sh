@@ -27,6 +27,23 @@ scenario_truncated_copy() {
 	have_flag released file
 }
 
+scenario_outdated_copy() {
+	uses_own_mover || skip "needs coordinatool-mover"
+	start_daemon
+	start_mover 1
+	content_of file | tr 1 2 >file
+	client file archive --wait file
+	cp -a "$(copy_of file)" "$work/backup"
+	create file
+	eventually have_flag dirty file
+	client file archive --wait file
+	release file
+	mv "$work/backup" "$(copy_of file)"
+	exits_with 1 client file restore --timeout "${timeout_s}s" file
+	eventually prints 'DATA LOST' client hsm status
+	have_flag released file
+}
+
 scenario_file_flagged_lost() {
 	start_daemon
 	start_mover 1
@@ -48,8 +65,12 @@ scenario_mover_without_its_archive() {
 	client file restore --timeout "${timeout_s}s" "${files[@]}"
 	check_content "${files[@]}"
 	never_prints 'DATA LOST' client hsm status
-	# Check that the faulty mover received a restore; otherwise the scenario proves nothing.
-	prints 'No such file' journal "${mover_unit[2]}"
+	if uses_own_mover; then
+		eventually prints 'mover2 .*is unavailable' client mover list
+	else
+		# Check that the faulty mover received a restore; otherwise the scenario proves nothing.
+		prints 'No such file' journal "${mover_unit[2]}"
+	fi
 }
 
 scenario_remove_of_a_released_file() {

@@ -29,9 +29,9 @@ scenario_drain() {
 scenario_full_archive() {
 	mount -t tmpfs -o size=1m tmpfs "$archive"
 	at_end "umount '$archive'"
-	exits_with 1 dd if=/dev/zero of="$archive/filler" bs=64k status=none
 	start_daemon
 	start_mover 1
+	exits_with 1 dd if=/dev/zero of="$archive/filler" bs=64k status=none
 	files_on_all_mdts 2
 	lfs hsm_archive "${files[@]}"
 	eventually prints 'CRITICAL.*No space left' client hsm status

@@ -43,7 +43,7 @@ impl Run<'_> {
                 "safety violation: the {place:?} has no good copy of {fid}"
             );
             assert!(
-                reported,
+                reported || self.storage.trash_holds(*place, fid, &file.content),
                 "safety violation: the audit missed the bad copy of {fid} in the {place:?}: {report}"
             );
             bad.push(*place);

@@ -78,7 +78,7 @@ fn random_faults_never_restore_wrong_data_or_lose_a_copy() {
     let mut tally = Tally::new();
     for faults in faults.chunks(ROUNDS_PER_TESTBED) {
         let bed = TestbedSettings::new("mover-faults").mounts(3).start();
-        let Some(storage) = Storage::start(bed.directory()) else { return };
+        let Some(storage) = Storage::start(bed.directory(), bed.mount(0)) else { return };
         let settings = Settings::new().line("archive_pause_ms 100").line("quarantine_ms 100");
         let _daemon = Daemon::start(&bed, &settings.line(storage.configuration()));
         let mover = |mount| MoverSettings::new(&bed, &format!("mover{mount}"), mount).native().root("");

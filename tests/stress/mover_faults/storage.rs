@@ -22,17 +22,19 @@ pub const ARCHIVES: [&[Place]; 4] = [
     &[Place::Directory, Place::Bucket],
     &[Place::Bucket, Place::Directory],
 ];
+const REFERENCE: &str = "trusted.coordinatool.copy.";
 const DIRECTORY_SIZE: &str = "size=1g";
 
 pub struct Storage {
     pub server: S3Server,
     pub proxy: Proxy,
     root: PathBuf,
+    lustre: PathBuf,
     is_tmpfs: bool,
 }
 
 impl Storage {
-    pub fn start(directory: &Path) -> Option<Self> {
+    pub fn start(directory: &Path, lustre: &Path) -> Option<Self> {
         let server = S3Server::start(directory)?;
         let root = directory.join("copies");
         fs::create_dir(&root).unwrap();
@@ -40,7 +42,7 @@ impl Storage {
         if !is_tmpfs {
             harness::skip("needs to mount a tmpfs");
         }
-        Some(Self { proxy: Proxy::start(server.address()), server, root, is_tmpfs })
+        Some(Self { proxy: Proxy::start(server.address()), server, root, lustre: lustre.to_owned(), is_tmpfs })
     }
 
     /// Returns the lines for coordinatool.conf.
@@ -114,8 +116,45 @@ impl Storage {
         self.root.join(format!("{:04x}/{name}", (u64::from(fid.oid) ^ fid.seq) & 0xffff))
     }
 
+    /// Returns the object that the file refers to, or else the newest one outside the trash.
     fn key(&self, fid: &str) -> Option<String> {
-        self.server.keys(&format!("{FSNAME}/{fid}/")).pop()
+        let mut keys = self.server.keys(&format!("{FSNAME}/{fid}/"));
+        if let Some(generation) = self.referenced_generation(fid)
+            && let Some(key) = keys.iter().find(|key| key.contains(&generation))
+        {
+            return Some(key.clone());
+        }
+
+        let trash = self.server.keys(&format!("{FSNAME}/trash/{fid}/"));
+        keys.retain(|key| trash.iter().all(|entry| entry.replace("trash/", "") != *key));
+        keys.pop()
+    }
+
+    fn referenced_generation(&self, fid: &str) -> Option<String> {
+        let path = self.lustre.join(".lustre/fid").join(fid);
+        let mut buffer = [0; 4096];
+        let length = rustix::fs::listxattr(&path, &mut buffer).ok()?;
+        let names = String::from_utf8_lossy(&buffer[..length]).into_owned();
+        let numbers = names.split('\0').filter_map(|name| name.strip_prefix(REFERENCE)?.parse::<u64>().ok());
+
+        let length = rustix::fs::getxattr(&path, format!("{REFERENCE}{}", numbers.max()?), &mut buffer).ok()?;
+        String::from_utf8_lossy(&buffer[..length]).split(' ').nth(4).map(str::to_owned)
+    }
+
+    /// Returns whether the trash has a copy with this content, which a restore can use.
+    pub fn trash_holds(&self, place: Place, fid: &str, content: &[u8]) -> bool {
+        match place {
+            Place::Directory => {
+                let group = fid.parse::<Fid>().unwrap().oid % 256;
+                let entries = self.root.join(format!(".coordinatool/trash/{group:02x}/{fid}")).read_dir();
+                let mut paths = entries.into_iter().flatten().map(|entry| entry.unwrap().path());
+                paths.any(|path| fs::read(path).is_ok_and(|data| data == content))
+            }
+            Place::Bucket => {
+                let entries = self.server.keys(&format!("{FSNAME}/trash/{fid}/"));
+                entries.iter().any(|entry| self.server.get(&entry.replace("trash/", "")).as_deref() == Some(content))
+            }
+        }
     }
 }
 
