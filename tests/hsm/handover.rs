@@ -159,6 +159,19 @@ fn next_daemon_takes_over_the_socket_and_registration() {
     manager.stop(daemon);
 }
 
+#[test]
+fn a_socket_on_the_wildcard_address_does_not_block_a_new_address() {
+    let bed = Testbed::start("handover-wildcard");
+    let old_socket = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+    let port = old_socket.local_addr().unwrap().port();
+    let mut manager = ServiceManager::new(&bed, &Settings::new().line(format!("port {port}")));
+    manager.store.push(("coordinatool.1.listener".to_owned(), old_socket.into()));
+
+    let daemon = manager.start();
+    assert!(daemon.log().contains(&format!("closing the socket on 0.0.0.0:{port}")), "{}", daemon.log());
+    manager.stop(daemon);
+}
+
 /// The registration ends when the service manager closes the descriptors, as it does after `systemctl stop`
 /// or when a unit fails permanently.
 #[test]

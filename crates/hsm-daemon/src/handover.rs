@@ -34,7 +34,7 @@ pub struct Inherited {
     listeners: VecDeque<OwnedFd>,
     registration: Option<Registration>,
     old_roots: Vec<OwnedFd>,
-    closed_a_socket: bool,
+    passed_a_socket: bool,
 }
 
 /// An existing copytool registration with Lustre.
@@ -127,16 +127,16 @@ impl Inherited {
             _ => None,
         };
         drop(pipes);
-        let closed_a_socket = others.iter().any(|fd| kind_of(fd) == Some(FileType::Socket));
+        let passed_a_socket = listeners.iter().chain(&others).any(|fd| kind_of(fd) == Some(FileType::Socket));
         drop(others);
         old_roots.extend(roots);
-        Self { listeners, registration, old_roots, closed_a_socket }
+        Self { listeners, registration, old_roots, passed_a_socket }
     }
 
-    /// Returns whether a socket of the previous run was closed as unusable. Its port stays busy until the service
+    /// Returns whether the previous run left a socket. If that is not reused, its port stays busy until the service
     /// manager has closed its own copy too.
-    pub(crate) fn has_closed_a_socket(&self) -> bool {
-        self.closed_a_socket
+    pub(crate) fn has_passed_a_socket(&self) -> bool {
+        self.passed_a_socket
     }
 
     /// Takes the next inherited listening socket.

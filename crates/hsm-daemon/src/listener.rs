@@ -103,15 +103,20 @@ pub fn adopt_or_bind(
     port: &str,
     log_label: &str,
 ) -> io::Result<std::net::TcpListener> {
+    if !inherited.has_passed_a_socket() {
+        return bind(host, port, log_label);
+    }
+
+    let mut configured = Vec::new();
+    for host in host.split(',').map(str::trim).filter(|host| !host.is_empty()) {
+        configured.extend(resolve(host, port)?);
+    }
+
     let mut others = Vec::new();
     let mut found = None;
     while let Some(fd) = inherited.listener() {
         let listener = std::net::TcpListener::from(fd);
         let address = listener.local_addr()?;
-        let mut configured = Vec::new();
-        for host in host.split(',').map(str::trim).filter(|host| !host.is_empty()) {
-            configured.extend(resolve(host, port)?);
-        }
         // A configured port of 0 matches any port.
         let matches_address =
             |of: &SocketAddr| of.ip() == address.ip() && (of.port() == address.port() || of.port() == 0);
@@ -121,15 +126,18 @@ pub fn adopt_or_bind(
             found = Some(listener);
             break;
         }
-        others.push(listener);
+        others.push((listener, address));
     }
-    others.into_iter().for_each(|other| inherited.put_back(other.into()));
 
-    match found {
-        Some(listener) => Ok(listener),
-        None if inherited.has_closed_a_socket() => bind_when_released(host, port, log_label),
-        None => bind(host, port, log_label),
+    // Another address with the same port can block the new one, as the wildcard address does.
+    for (other, address) in others {
+        if found.is_none() && configured.iter().any(|of| of.port() == address.port()) {
+            log_closing(&other);
+        } else {
+            inherited.put_back(other.into());
+        }
     }
+    found.map_or_else(|| bind_when_released(host, port, log_label), Ok)
 }
 
 /// Like [`bind`], but first gives the service manager time to close its copy of the previous socket.
@@ -151,12 +159,15 @@ fn bind_when_released(host: &str, port: &str, log_label: &str) -> io::Result<std
 /// Closes the inherited listening sockets that were not reused.
 pub fn close_others(inherited: &mut Inherited) {
     while let Some(fd) = inherited.listener() {
-        if let Ok(address) = std::net::TcpListener::from(fd).local_addr() {
-            tracing::info!(
-                "closing the socket on {address} from the previous run: this address is no longer \
-                 configured"
-            );
-        }
+        log_closing(&fd.into());
+    }
+}
+
+fn log_closing(listener: &std::net::TcpListener) {
+    if let Ok(address) = listener.local_addr() {
+        tracing::info!(
+            "closing the socket on {address} from the previous run: this address is no longer configured"
+        );
     }
 }
 

@@ -42,7 +42,13 @@ impl Storage {
         if !is_tmpfs {
             harness::skip("needs to mount a tmpfs");
         }
-        Some(Self { proxy: Proxy::start(server.address()), server, root, lustre: lustre.to_owned(), is_tmpfs })
+        Some(Self {
+            proxy: Proxy::start(server.address()),
+            server,
+            root,
+            lustre: lustre.to_owned(),
+            is_tmpfs,
+        })
     }
 
     /// Returns the lines for coordinatool.conf.
@@ -137,7 +143,8 @@ impl Storage {
         let names = String::from_utf8_lossy(&buffer[..length]).into_owned();
         let numbers = names.split('\0').filter_map(|name| name.strip_prefix(REFERENCE)?.parse::<u64>().ok());
 
-        let length = rustix::fs::getxattr(&path, format!("{REFERENCE}{}", numbers.max()?), &mut buffer).ok()?;
+        let length =
+            rustix::fs::getxattr(&path, format!("{REFERENCE}{}", numbers.max()?), &mut buffer).ok()?;
         String::from_utf8_lossy(&buffer[..length]).split(' ').nth(4).map(str::to_owned)
     }
 
@@ -152,7 +159,9 @@ impl Storage {
             }
             Place::Bucket => {
                 let entries = self.server.keys(&format!("{FSNAME}/trash/{fid}/"));
-                entries.iter().any(|entry| self.server.get(&entry.replace("trash/", "")).as_deref() == Some(content))
+                entries
+                    .iter()
+                    .any(|entry| self.server.get(&entry.replace("trash/", "")).as_deref() == Some(content))
             }
         }
     }
