@@ -19,9 +19,13 @@ pub fn state(file: impl AsFd) -> io::Result<FileState> {
     Ok(FileState { states: state.hus_states, archive_id: state.hus_archive_id })
 }
 
-/// Marks the copy as lost, which prevents a release. A successful archive or remove clears the flag.
+/// Marks the copy as lost, which prevents a release and a restore. A successful archive or remove clears the flag.
 pub fn mark_lost(file: impl AsFd) -> io::Result<()> {
     sys::set_flags(file.as_fd(), HS_LOST)
+}
+
+pub fn clear_lost(file: impl AsFd) -> io::Result<()> {
+    sys::clear_flags(file.as_fd(), HS_LOST)
 }
 
 /// Marks the copy as outdated. The MDT rejects this for a released file.

@@ -53,12 +53,24 @@ impl Worker<'_> {
     fn forbid_release(&self, file: &File) -> Result<()> {
         let state = attributes::state(file).or_cannot("read the HSM state")?;
         if state.is_released() {
-            let message = "the file is released, so its copy is its only data".to_owned();
-            return Err(Error::Lustre { errno: libc::EBUSY, message });
+            return Err(is_only_data());
         }
-        if state.states & HS_ARCHIVED != 0 {
-            attributes::mark_lost(file).or_cannot("protect the file from a release")?;
+        if state.states & HS_ARCHIVED == 0 {
+            return Ok(());
+        }
+        attributes::mark_lost(file).or_cannot("protect the file from a release")?;
+
+        // An eviction of this client closes the file, so it can have been released after all. With the flag, Lustre
+        // would refuse to restore it.
+        if attributes::state(file).or_cannot("read the HSM state")?.is_released() {
+            attributes::clear_lost(file).or_cannot("clear the flag `lost` of the released file")?;
+            return Err(is_only_data());
         }
         Ok(())
     }
+}
+
+fn is_only_data() -> Error {
+    let message = "the file is released, so its copy is its only data".to_owned();
+    Error::Lustre { errno: libc::EBUSY, message }
 }
