@@ -25,10 +25,14 @@ impl<T, E: Into<io::Error>> LustreResult<T> for std::result::Result<T, E> {
 pub fn current_attributes(file: &File) -> Result<Attributes> {
     // After a restore, `stat` can return an outdated size. A seek always queries the OSTs (`ll_file_seek`).
     let size = seek(file, SeekFrom::End(0)).or_cannot("read the file's size")?;
-    Ok(Attributes { size, ..Attributes::from(&file.metadata().or_cannot("read the file's attributes")?) })
+
+    // The open and the seek have fetched the rest. A fresh `stat` would cost two RPCs: one for its lock, and one to
+    // cancel that lock when the reference is stored.
+    Ok(Attributes { size, ..cached_attributes(file)? })
 }
 
-pub fn released_attributes(file: &File) -> Result<Attributes> {
+/// Returns the attributes that the client already has. Unlike `stat`, this never waits for a running restore.
+pub fn cached_attributes(file: &File) -> Result<Attributes> {
     let stat = attributes::cached_stat(file).or_cannot("read the file's attributes")?;
     Ok(Attributes {
         size: stat.stx_size,
@@ -45,7 +49,7 @@ pub fn expected_copy(file: &File, fid: Fid, size: u64) -> Result<Expected> {
     Ok(Expected {
         // As in a restore, an empty file can be a placeholder for `--rebind`.
         size: Some(size).filter(|size| *size > 0),
-        mtime: Some(released_attributes(file)?.mtime),
+        mtime: Some(cached_attributes(file)?.mtime),
         stamp: stamp(file, fid)?,
         reference: References::read(file, fid)?.current(),
     })

@@ -26,7 +26,7 @@ impl Worker<'_> {
 
         let references = References::read(&released, fid)?;
         let mut metadata = Metadata {
-            attributes: file_properties::released_attributes(&released)?,
+            attributes: file_properties::cached_attributes(&released)?,
             path: self.mount.path_of(fid).ok(),
             was_archived: true,
             stamp: file_properties::stamp(&released, fid)?,
