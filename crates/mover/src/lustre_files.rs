@@ -85,7 +85,11 @@ impl FileSystem for LustreFiles {
 
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>> {
         let Some(file) = self.open_file(fid)? else { return Ok(None) };
-        let state = attributes::state(&file).or_cannot("read the HSM state")?;
+        let state = match attributes::state(&file) {
+            // The file was deleted after the open.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            result => result.or_cannot("read the HSM state")?,
+        };
 
         let copy_state = if state.is_released() || state.states & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED {
             CopyState::Current
