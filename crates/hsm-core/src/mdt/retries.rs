@@ -15,7 +15,7 @@ use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use super::MdtTimer;
 use super::failed_request::{Failure, Stage};
 use super::questions::{Answer, Questions};
-use super::superseded::{has_newer_archive, has_newer_remove};
+use super::superseded::{ANY_ARCHIVE, has_newer_archive, has_newer_remove};
 use super::{Completion, Mdt};
 use crate::collections::Deadlines;
 use crate::context::Context;
@@ -129,10 +129,10 @@ impl Failures {
 }
 
 /// Returns whether the table has a newer request that the retry of this failed request would undo.
-fn is_outdated(cx: &Context, (_, kind, archive_id): Target, key: RequestKey) -> bool {
+fn is_outdated(cx: &Context, (_, kind, _): Target, key: RequestKey) -> bool {
     match kind {
         Kind::Archive => has_newer_remove(cx, key),
-        Kind::Remove => has_newer_archive(cx, key, archive_id),
+        Kind::Remove => has_newer_archive(cx, key, ANY_ARCHIVE),
         Kind::Restore => false,
     }
 }

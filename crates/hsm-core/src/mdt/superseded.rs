@@ -22,6 +22,8 @@ use crate::table::{CLAIMED, ENDED_BEFORE, RECOVERED, State};
 pub(super) const RECORD: &str = "resubmitted";
 /// The format version, which is the first word of a record's value.
 const VERSION: &str = "1";
+/// A resubmitted REMOVE must not follow a newer ARCHIVE to any archive, because its success clears the file's flags.
+pub(super) const ANY_ARCHIVE: u32 = 0;
 /// How long a record is valid. The new request can wait at the MDT for hours, behind `max_requests`.
 const RETENTION: Duration = Duration::from_secs(86_400);
 /// The maximum number of records; the oldest are evicted.
@@ -31,7 +33,6 @@ const MAX_ENTRIES: usize = 65_536;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ResubmittedRemove {
     original_cookie: u64,
-    archive_id: u32,
     /// The time of the resubmission, in nanoseconds since the epoch.
     since: i64,
     is_superseded: bool,
@@ -39,8 +40,8 @@ struct ResubmittedRemove {
 
 impl ResubmittedRemove {
     fn to_record(self) -> String {
-        let Self { original_cookie, archive_id, since, is_superseded } = self;
-        format!("{VERSION} {original_cookie} {archive_id} {since} {is_superseded}")
+        let Self { original_cookie, since, is_superseded } = self;
+        format!("{VERSION} {original_cookie} {since} {is_superseded}")
     }
 
     fn from_record(value: &str) -> Option<Self> {
@@ -50,7 +51,6 @@ impl ResubmittedRemove {
         }
         let remove = Self {
             original_cookie: words.next()?.parse().ok()?,
-            archive_id: words.next()?.parse().ok()?,
             since: words.next()?.parse().ok()?,
             is_superseded: words.next()?.parse().ok()?,
         };
@@ -176,9 +176,8 @@ impl Mdt {
             earlier.is_some_and(|earlier| earlier.original_cookie == item.cookie && earlier.is_superseded);
         let remove = ResubmittedRemove {
             original_cookie: item.cookie,
-            archive_id: item.archive_id,
             since: cx.now.wall.0,
-            is_superseded: was_superseded || has_newer_archive(cx, item.key(), item.archive_id),
+            is_superseded: was_superseded || has_newer_archive(cx, item.key(), ANY_ARCHIVE),
         };
         self.resubmitted.store(item.fid, remove, effects);
     }
@@ -199,7 +198,7 @@ impl Mdt {
             return;
         }
         match request.kind {
-            Kind::Archive if is_same_copy(remove.archive_id, cx.table.archive_id(handle)) => {
+            Kind::Archive => {
                 self.resubmitted.store(
                     request.fid,
                     ResubmittedRemove { is_superseded: true, ..remove },
@@ -208,7 +207,7 @@ impl Mdt {
             }
             // No ARCHIVE came in between, so the new cookie gives the right order.
             Kind::Remove => self.resubmitted.forget(request.fid, effects),
-            Kind::Archive | Kind::Restore => {}
+            Kind::Restore => {}
         }
     }
 

@@ -127,8 +127,8 @@ fn a_resubmitted_remove_keeps_its_place_across_a_restart() {
     assert_eq!(resubmitted_cookies(&answer(&mut s, 10, ENOENT, DIRTY)), [10]);
     s.answer_request(of_file(1, 10), 0);
 
-    // The MDT had accepted this ARCHIVE before the resubmission.
-    s.lustre(vec![archive_of_file(11)]);
+    // The MDT had accepted this ARCHIVE before the resubmission. Its archive id does not matter.
+    s.lustre(vec![ActionItem { archive_id: 2, ..archive_of_file(11) }]);
     assert_eq!(cookies(&answer(&mut s, 11, 0, DIRTY), 1), [11]);
     s.done(1, 11, 1, 0);
 
@@ -146,10 +146,10 @@ fn a_resubmitted_remove_keeps_its_place_across_a_restart() {
 fn the_record_of_a_resubmitted_remove_is_read_in_its_first_format() {
     let since = Session::new(config()).now.wall.0;
     for (value, is_superseded) in [
-        (format!("1 10 1 {since} true"), true),
-        (format!("1 10 1 {since} false"), false),
-        ("1 10 1 0 true".to_owned(), false),
-        (format!("2 10 1 {since} true"), false),
+        (format!("1 10 {since} true"), true),
+        (format!("1 10 {since} false"), false),
+        ("1 10 0 true".to_owned(), false),
+        (format!("2 10 {since} true"), false),
         (String::new(), false),
     ] {
         let mut s = Session::with_records(asking(), vec![(format!("resubmitted/{}", fid(1)), value.clone())]);
