@@ -2,8 +2,6 @@
 
 use std::fs::File;
 
-use rustix::fs::{AtFlags, StatxFlags, statx};
-
 use crate::error::overall_error;
 use crate::selection::{self, Candidate, select};
 use crate::{
@@ -63,7 +61,7 @@ impl<'a> Located<'a> {
 
             match candidate.read(&**destination, Some(target), control) {
                 Ok(checksum) => {
-                    extend(target, candidate.copy.attributes.size)?;
+                    resize(target, candidate.copy.attributes.size)?;
                     let (copy, verified) = (candidate.copy.clone(), candidate.version);
                     return Ok(Restored { copy, verified, checksum, located: self });
                 }
@@ -221,14 +219,6 @@ impl Restored<'_> {
         };
         archive.store_in(index, &new, control)
     }
-}
-
-/// Appends the hole at the end of a restored file. Most files have none, and a truncate costs two RPCs.
-fn extend(file: &File, size: u64) -> Result<()> {
-    // Only our own writes have changed the file, so the client's size is right.
-    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-    let is_complete = statx(file, "", flags, StatxFlags::SIZE).is_ok_and(|stat| stat.stx_size == size);
-    if is_complete { Ok(()) } else { resize(file, size) }
 }
 
 fn resize(file: &File, size: u64) -> Result<()> {
