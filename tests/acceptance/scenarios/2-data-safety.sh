@@ -31,7 +31,8 @@ scenario_outdated_copy() {
 	uses_own_mover || skip "needs coordinatool-mover"
 	start_daemon
 	start_mover 1
-	content_of file | tr 1 2 >file
+	# Another name of the same length gives other content of the same size.
+	content_of past >file
 	client file archive --wait file
 	cp -a "$(copy_of file)" "$work/backup"
 	create file
