@@ -19,6 +19,8 @@ use super::steps::{Claim, DATA, Item, Step};
 
 /// The number of simulated movers.
 pub const MOVERS: u8 = 5;
+/// The only mover that asks for a lease.
+const LEASED_MOVER: u8 = 2;
 
 pub fn name(mover: u8) -> Option<String> {
     // The last mover is anonymous.
@@ -250,7 +252,7 @@ impl World {
             id: name(mover),
             archive_ids: if mover == 1 && !self.draining { vec![1, 2] } else { Vec::new() },
             hai_list,
-            features: Features { binary_data: false, lease: mover == 2, ..Features::default() },
+            features: Features { binary_data: false, lease: mover == LEASED_MOVER, ..Features::default() },
             ..Ehlo::default()
         };
         self.message(mover, Message::Ehlo(ehlo));
@@ -501,6 +503,10 @@ impl World {
             self.event(Event::Located(found));
             self.pass(1000);
             for mover in 0..MOVERS {
+                // A mover that does not renew its lease counts as frozen.
+                if mover == LEASED_MOVER {
+                    self.message(mover, Message::Lease { serial: 1 });
+                }
                 if !self.movers[usize::from(mover)].waiting {
                     self.recv(
                         mover,
