@@ -158,6 +158,3 @@ echo "The README's installation works on a fresh host."
 echo "Running the acceptance suite on the embedded Lustre ..."
 on_host bash -c 'cd /root/packages/deb && dpkg -i coordinatool{,-client,-mover,-lib,-agent}_*.deb' >/dev/null
 on_host timeout 1800 /root/tree/tests/acceptance/embedded/run.sh </dev/null
-echo "Repeating the scenarios that depend on the mover with another copytool ..."
-on_host timeout 600 /root/tree/tests/acceptance/embedded/run.sh --mover lhsmtool_posix round_trip tls missing_copy \
-	truncated_copy mover_without_its_archive mover_crash full_archive </dev/null

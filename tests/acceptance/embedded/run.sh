@@ -36,5 +36,13 @@ echo 572912 >$SITE/hosts/s1/sys/fs/lustre/osd-ldiskfs/testfs0-MDT0000/kbytestota
 echo 93991359 >$SITE/hosts/s1/sys/kernel/debug/lnet/lnet_memused
 printf '%s\n' "COORDINATOOL_OBSERVER_OPTS=--root $SITE/hosts/s1" "PATH=$PATH" >/etc/sysconfig/coordinatool-observer
 
-"$here/../run.sh" --mount /mnt/lustre --second-mount /mnt/lustre2 --server s1 --server s2 --on on-server \
-	--read 'lustre-sim read' --restart-mdt 'lustre-sim mdt restart 0' --no-skips "$@"
+suite() {
+	"$here/../run.sh" --mount /mnt/lustre --second-mount /mnt/lustre2 --server s1 --server s2 --on on-server \
+		--read 'lustre-sim read' --restart-mdt 'lustre-sim mdt restart 0' --no-skips "$@"
+}
+
+suite "$@"
+if (($# == 0)); then
+	echo "Repeating the scenarios that depend on the mover with another copytool ..."
+	suite --mover lhsmtool_posix round_trip tls missing_copy truncated_copy mover_without_its_archive mover_crash full_archive
+fi
