@@ -231,9 +231,10 @@ fn unbound_restore_of_a_dead_mover_moves_to_another() {
     daemon.wait_mover("agent_1");
     files.release();
     let readers: Vec<_> = (0..2).map(|number| bed.lustre().read(&files.path(number))).collect();
-    bed.wait("both restores have begun and report progress", || {
-        let restores = entries_for(&files, "RESTORE");
-        restores.len() == 2 && restores.iter().all(|entry| entry.progress > 0)
+    // The ledger cannot show that a restore has begun: the daemon's keepalives also count as progress.
+    bed.wait("both restores have begun", || count(&slow, "begun", "RESTORE") == 2);
+    bed.wait("the MDTs have progress reports", || {
+        entries_for(&files, "RESTORE").iter().all(|entry| entry.progress > 0)
     });
     slow.kill();
     other.start_again();
@@ -246,7 +247,6 @@ fn unbound_restore_of_a_dead_mover_moves_to_another() {
         [(Status::Succeeded, 0); 2],
         "the original requests must succeed"
     );
-    assert_eq!(count(&slow, "begun", "RESTORE"), 2);
 }
 
 /// Since Lustre 2.14, an MDT accepts a second ARCHIVE while the first is running. By the time the second can
