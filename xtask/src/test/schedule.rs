@@ -13,7 +13,7 @@ use super::congestion::{Congestion, SAMPLE_INTERVAL};
 use super::runner::{Outcome, Runner};
 use crate::Result;
 
-const LIGHT_TESTS_PER_PROCESSOR: usize = 3;
+const LIGHT_TESTS_PER_PROCESSOR: usize = 4;
 const JOBS_VARIABLE: &str = "COORDINATOOL_TEST_JOBS";
 /// If no test finishes for this long, the running tests are printed.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
@@ -72,6 +72,7 @@ impl Load {
 
 /// The tests with one kind of load.
 struct Queue<'a> {
+    load: Load,
     jobs: usize,
     waiting: VecDeque<&'a Test>,
     running: Vec<&'a Test>,
@@ -83,11 +84,18 @@ impl<'a> Queue<'a> {
 
         // Similar tests would all be busy at the same time, so mix them. The order is the same in every run.
         tests.sort_by_cached_key(|test| hash(&test.full_name));
-        Ok(Self { jobs: load.jobs(processors)?, waiting: tests.into(), running: Vec::new() })
+        Ok(Self { load, jobs: load.jobs(processors)?, waiting: tests.into(), running: Vec::new() })
     }
 
-    fn start_next(&mut self, congestion: &Congestion) -> Option<&'a Test> {
-        let jobs = if congestion.is_overloaded() { 1 } else { self.jobs };
+    fn start_next(&mut self, congestion: &Congestion, light_tests_wait: bool) -> Option<&'a Test> {
+        // Light tests alone cannot keep the processors busy, so the other tests must not be finished before them.
+        let jobs = if congestion.is_overloaded() {
+            1
+        } else if light_tests_wait && self.load != Load::Light {
+            self.jobs.div_ceil(2)
+        } else {
+            self.jobs
+        };
         if self.running.len() >= jobs {
             return None;
         }
@@ -117,8 +125,10 @@ pub fn run_all<'a>(runner: &Runner, tests: &'a [Test]) -> Result<Vec<Outcome<'a>
     std::thread::scope(|scope| {
         while outcomes.len() < tests.len() {
             congestion.update()?;
+            let light_tests_wait =
+                queues.iter().any(|queue| queue.load == Load::Light && !queue.waiting.is_empty());
             for queue in &mut queues {
-                while let Some(test) = queue.start_next(&congestion) {
+                while let Some(test) = queue.start_next(&congestion, light_tests_wait) {
                     let sender = sender.clone();
                     scope.spawn(move || sender.send(runner.run(test)).is_ok());
                 }
