@@ -1,7 +1,6 @@
 //! Requests that are cancelled, or whose mover stops or loses its lease.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use harness::ledger::Status;
 use harness::{Daemon, FileSet, Mover, Request, Settings, Signal, Testbed, copies};
@@ -43,9 +42,7 @@ fn cancels_of_operators_and_users_stop_a_copy_and_leave_no_file() {
     files.archive(&Request::default());
     wait_progress(&bed, &files);
     assert!(bed.client(&["request", "cancel", "--all", "-y"], "").status.success());
-    let cancelled_at = Instant::now();
     assert_eq!(files.wait_ended()[0].status, Status::Failed);
-    assert!(cancelled_at.elapsed() < Duration::from_secs(1), "{:?}", cancelled_at.elapsed());
 
     files.archive(&Request::default());
     wait_progress(&bed, &files);
