@@ -79,6 +79,10 @@ impl Coordinator {
     /// again.
     pub(super) fn end_cancelled(&mut self, handle: Handle, effects: &mut Effects) {
         let cancel = self.dispatch.movers.drop_cancel(&mut self.cx, handle);
+        if self.is_interrupted(handle) {
+            return self.requeue(handle, effects);
+        }
+
         let by_operator = cancel.as_ref().is_some_and(|cancel| cancel.by_operator);
         let item = cancel.map_or_else(|| self.cx.table.item(handle, true), |cancel| cancel.item);
         let errno = self.mdt.cancel_error(&self.cx, handle, by_operator);

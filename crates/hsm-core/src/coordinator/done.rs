@@ -105,6 +105,16 @@ impl Coordinator {
         tracing::debug!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "done");
         self.report(handle, Line::Done(done.dfid, done.status), effects);
         self.dispatch.movers.record_done(&mut self.cx, handle, done.status == 0);
+
+        if let Some(taken) = self.mdt.taken_cookie(handle) {
+            if done.status == 0 {
+                return self.fail_as_maybe_swapped(handle, taken, effects);
+            }
+            if taken.is_interrupted {
+                return self.investigate_completion(handle, LostRequest::forgotten(), effects);
+            }
+        }
+
         if done.status == 0 {
             self.archive_usage.mark_used(self.cx.table.archive_id(handle));
         }

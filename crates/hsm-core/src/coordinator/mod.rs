@@ -21,6 +21,7 @@ mod recovery;
 mod serving;
 mod sessions;
 mod startup;
+mod taken_cookies;
 mod takeover;
 mod timers;
 

@@ -171,7 +171,7 @@ impl Mdt {
             may_be_archived: request.kind == Kind::Archive
                 && (request.has(RECOVERED)
                     || self.recent_changes.may_have_changed(request.fid, request.queued)),
-            cookie_is_unverified: self.reused_cookies.is_unverified(handle),
+            cookie_is_unverified: self.reused_cookies.is_in_doubt(handle),
             removed: self.is_copy_gone(cx, handle),
             lacks_copy: request.kind == Kind::Archive && self.removed.contains(request.fid),
             superseded: self.is_superseded(cx, handle),
@@ -233,6 +233,11 @@ impl Mdt {
     }
 
     fn result(&self, cx: &Context, handle: Handle, check: &Check) -> CheckResult {
+        // The replies can be older than the MDT's restart.
+        if self.taken_cookie(handle).is_some() {
+            return CheckResult::Lost;
+        }
+
         match self.request_facts(cx, handle).evaluate(check.alive.answer(), check.state.answer()) {
             // The MDT still accepts keepalives for purged requests (Lustre `hsm_cancel_all_actions`), so only
             // its log reveals a purge.

@@ -68,6 +68,11 @@ pub struct LostRequest {
 }
 
 impl LostRequest {
+    /// Starts the investigation of a request that the MDT has probably forgotten.
+    pub fn forgotten() -> Self {
+        Self::new(Stage::First)
+    }
+
     pub(super) fn new(stage: Stage) -> Self {
         Self { stage, since: Mono(0), tries: 0, back: false, status: 0, mover: String::new(), last: false }
     }

@@ -44,6 +44,7 @@ use removed_copies::RemovedCopies;
 use restart_checks::RestartChecks;
 use retries::Failures;
 use reused_cookies::ReusedCookies;
+pub(super) use reused_cookies::TakenCookie;
 use superseded::ResubmittedRemoves;
 pub(super) use unacknowledged_ends::{Acknowledgement, AfterEnd, Completion};
 use undelivered::Undelivered;

@@ -143,6 +143,11 @@ fn key_of(name: &str) -> Option<RequestKey> {
 impl Mdt {
     /// Fails a request at its MDT. Call this before the request is removed.
     pub fn end(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
+        // The error would end the restore that has the cookie now.
+        if self.reused_cookies.is_taken(cx, item.key()) {
+            return;
+        }
+
         let recorded = self.record_end(cx, &item, errno, effects);
         self.end_at_lustre(item, errno, recorded, effects);
     }

@@ -113,6 +113,11 @@ impl Mdt {
         while self.lost.asked.len() < MAX_UNANSWERED {
             let Some(handle) = self.lost.due.pop(cx.now.mono) else { break };
             let Some(lost) = self.lost.of.get(&handle) else { continue };
+            if lost.stage == Stage::End && self.taken_cookie(handle).is_some() {
+                self.ask_now(cx, handle, Stage::CheckFile);
+                continue;
+            }
+
             let number = self.lost.asked.ask(&mut cx.table, handle, ());
             let key = cx.table.at(handle).key();
             let call = match lost.stage {

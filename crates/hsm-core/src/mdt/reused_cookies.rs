@@ -1,11 +1,16 @@
-//! Detects that the cookie of a recovered request now belongs to another request.
+//! Keeps an archive or remove request away from its cookie, once that belongs to another request.
 //!
-//! An outdated store can return a request that completed long ago, and a restarted MDT can have given its cookie to
-//! a RESTORE of another file. The MDT finds a request by its cookie alone, and takes the FID of a restore's first
-//! progress report for the file that holds the restored data (Lustre `mdt_hsm_update_request_state`). A keepalive of
-//! the old request would therefore succeed, and its completion would swap the data of the two files.
+//! A restarted MDT continues after the highest cookie in its log (Lustre `hsm_restore_cb`), so it repeats the cookies of
+//! requests that were purged, have expired, or were not yet on its disk. It finds a request by the cookie alone, and
+//! takes the FID of a restore's first progress report for the file that holds the restored data
+//! (`mdt_hsm_update_request_state`). If a RESTORE has the cookie, a keepalive of the old request therefore succeeds, and
+//! its completion swaps the data of the two files.
 //!
-//! The first keepalive of such a request therefore names a *decoy*: a FID on the same MDT that belongs to no file.
+//! The MDT delivers that RESTORE to the coordinator, which then knows that the old request's cookie is *taken*, and
+//! never names it again.
+//!
+//! An outdated store can also return a request after another daemon has received the RESTORE. The first keepalive of
+//! such a request therefore names a *decoy*: a FID on the same MDT that belongs to no file.
 //!
 //! | The cookie belongs to | Reply for the decoy | Reply for the file |
 //! |---|---|---|
@@ -13,11 +18,12 @@
 //! | a REMOVE | success | success |
 //! | a RESTORE | success, and the restore is now bound to the decoy | EINVAL, also for a completion |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use coordinatool_hsm_protocol::action::{Kind, RequestKey};
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 use coordinatool_hsm_protocol::lustre_call::{LustreAnswer, LustreCall};
+use lustreapi_sys::Fid;
 
 use super::Mdt;
 use crate::context::Context;
@@ -27,50 +33,85 @@ use crate::ids::Handle;
 
 /// An MDT gives out at most 0x20000 object ids per sequence (`LUSTRE_METADATA_SEQ_MAX_WIDTH`), and the sequence alone
 /// selects the MDT.
-const DECOY_BIT: u32 = 1 << 31;
+const DECOY_OBJECT_BIT: u32 = 1 << 31;
+/// Cookies start at the time in seconds, and grow by one for each request.
+const DECOY_COOKIE_BIT: u64 = 1 << 63;
 
-/// Converts the key of a request to that of its decoy, and back.
-fn toggle_decoy(mut key: RequestKey) -> RequestKey {
-    key.fid.oid ^= DECOY_BIT;
-    key
+/// Why a request's cookie cannot be used as it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Doubt {
+    /// The request comes from a store that may be outdated.
+    Unverified,
+    Taken(TakenCookie),
+}
+
+/// The cookie of a request belongs to a RESTORE by now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TakenCookie {
+    /// The file of the RESTORE.
+    pub restored_file: Fid,
+    /// The coordinator has cancelled the request on its mover, although nobody has withdrawn the request.
+    pub is_interrupted: bool,
+}
+
+/// The unanswered keepalives that have named one decoy.
+#[derive(Debug)]
+struct Unanswered {
+    request: RequestKey,
+    count: u32,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ReusedCookies {
-    /// The requests whose next keepalive must name the decoy.
-    unverified: BTreeSet<Handle>,
-    /// The number of unanswered keepalives, by the key of their decoy.
-    unanswered: BTreeMap<RequestKey, u32>,
+    doubts: BTreeMap<Handle, Doubt>,
+    by_decoy: BTreeMap<RequestKey, Unanswered>,
 }
 
 impl ReusedCookies {
-    pub(super) fn is_unverified(&self, handle: Handle) -> bool {
-        self.unverified.contains(&handle)
+    pub(super) fn is_in_doubt(&self, handle: Handle) -> bool {
+        self.doubts.contains_key(&handle)
+    }
+
+    pub(super) fn is_taken(&self, cx: &Context, key: RequestKey) -> bool {
+        matches!(self.doubt_of(cx, key), Some(Doubt::Taken(_)))
     }
 
     pub(super) fn forget(&mut self, handle: Handle) {
-        self.unverified.remove(&handle);
+        self.doubts.remove(&handle);
+    }
+
+    fn doubt_of(&self, cx: &Context, key: RequestKey) -> Option<Doubt> {
+        // This spares each keepalive a search of the table.
+        if self.doubts.is_empty() {
+            return None;
+        }
+        self.doubts.get(&cx.table.find(key)?).copied()
     }
 
     /// Returns the call for a keepalive of the request with this key.
     pub(super) fn keepalive(&mut self, cx: &Context, key: RequestKey, number: u64) -> LustreCall {
-        if self.unverified.is_empty() || !cx.table.find(key).is_some_and(|handle| self.is_unverified(handle))
-        {
-            return LustreCall::KeepAlive { key, number };
+        let mut decoy = key;
+        match self.doubt_of(cx, key) {
+            None => return LustreCall::KeepAlive { key, number },
+            Some(Doubt::Unverified) => decoy.fid.oid ^= DECOY_OBJECT_BIT,
+            // The MDT answers as for any request that it has forgotten.
+            Some(Doubt::Taken(_)) => decoy.cookie ^= DECOY_COOKIE_BIT,
         }
-        let decoy = toggle_decoy(key);
-        *self.unanswered.entry(decoy).or_default() += 1;
+
+        self.by_decoy.entry(decoy).or_insert(Unanswered { request: key, count: 0 }).count += 1;
         LustreCall::KeepAlive { key: decoy, number }
     }
 
     /// Closes a keepalive. Returns the key of its request if it named a decoy.
     fn take_decoy(&mut self, decoy: RequestKey) -> Option<RequestKey> {
-        let count = self.unanswered.get_mut(&decoy)?;
-        *count -= 1;
-        if *count == 0 {
-            self.unanswered.remove(&decoy);
+        let unanswered = self.by_decoy.get_mut(&decoy)?;
+        let request = unanswered.request;
+
+        unanswered.count -= 1;
+        if unanswered.count == 0 {
+            self.by_decoy.remove(&decoy);
         }
-        Some(toggle_decoy(decoy))
+        Some(request)
     }
 }
 
@@ -79,8 +120,19 @@ impl Mdt {
     /// restore, the MDT rejects the FID of its volatile file.
     pub fn distrust_cookie(&mut self, cx: &Context, handle: Handle) {
         if cx.config.ask_lustre && cx.table.at(handle).kind != Kind::Restore {
-            self.reused_cookies.unverified.insert(handle);
+            self.reused_cookies.doubts.insert(handle, Doubt::Unverified);
         }
+    }
+
+    pub fn taken_cookie(&self, handle: Handle) -> Option<TakenCookie> {
+        match self.reused_cookies.doubts.get(&handle) {
+            Some(Doubt::Taken(taken)) => Some(*taken),
+            Some(Doubt::Unverified) | None => None,
+        }
+    }
+
+    pub fn set_taken_cookie(&mut self, handle: Handle, taken: TakenCookie) {
+        self.reused_cookies.doubts.insert(handle, Doubt::Taken(taken));
     }
 
     /// Converts a reply for a cookie that belongs to another request into ENOENT. Returns `None` if the reply was for
@@ -91,24 +143,28 @@ impl Mdt {
         answer: LustreAnswer,
         effects: &mut Effects,
     ) -> Option<LustreAnswer> {
-        let LustreAnswer::KeptAlive { key, number, errno } = answer else { return Some(answer) };
-        let Some(key) = self.reused_cookies.take_decoy(key) else {
-            let errno = if errno == EINVAL { ENOENT } else { errno };
-            return Some(LustreAnswer::KeptAlive { key, number, errno });
-        };
+        let LustreAnswer::KeptAlive { key: named, number, errno } = answer else { return Some(answer) };
+        let key = self.reused_cookies.take_decoy(named).unwrap_or(named);
+        let reply = |errno| Some(LustreAnswer::KeptAlive { key, number, errno });
 
-        let errno = match (cx.table.find(key).map(|handle| (handle, cx.table.at(handle).kind)), errno) {
+        if self.reused_cookies.is_taken(cx, key) {
+            return reply(ENOENT);
+        }
+        if key == named {
+            return reply(if errno == EINVAL { ENOENT } else { errno });
+        }
+
+        match (cx.table.find(key).map(|handle| (handle, cx.table.at(handle).kind)), errno) {
             (Some((handle, Kind::Archive)), EINVAL) | (Some((handle, Kind::Remove)), 0 | ECANCELED) => {
                 self.reused_cookies.forget(handle);
                 effects.ask(LustreCall::KeepAlive { key, number });
-                return None;
+                None
             }
             (_, 0 | ECANCELED | EINVAL) => {
                 tracing::info!(%key, "the MDT has given the cookie of a recovered request to another request");
-                ENOENT
+                reply(ENOENT)
             }
-            (_, errno) => errno,
-        };
-        Some(LustreAnswer::KeptAlive { key, number, errno })
+            (_, errno) => reply(errno),
+        }
     }
 }

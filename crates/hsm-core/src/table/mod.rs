@@ -2,6 +2,7 @@
 //!
 //! Other parts may read a [`Request`]; only the table changes it. Classes and movers are only ids here.
 
+mod by_cookie;
 mod by_file;
 mod data;
 mod file_order;
@@ -14,6 +15,7 @@ mod walks;
 
 use std::collections::BTreeSet;
 
+use by_cookie::ByCookie;
 use by_file::ByFile;
 use coordinatool_hsm_protocol::action::{ActionItem, Target};
 use data::DataTable;
@@ -44,6 +46,7 @@ pub const ITEM_BYTES: u64 = 144;
 pub(super) struct Table {
     slab: RequestSlab,
     by_file: ByFile,
+    by_cookie: ByCookie,
     /// Requests whose data FID differs from the file's FID, by (cookie, data FID).
     aliases: FxHashMap<(u64, Fid), Handle>,
     /// Running requests whose data FIDs differ from the file's FID, by data FID.

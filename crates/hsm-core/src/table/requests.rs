@@ -30,6 +30,11 @@ impl Table {
         self.find(RequestKey { cookie, fid }).or_else(|| self.find_alias(cookie, fid))
     }
 
+    /// Returns the latest archive or remove request that has the cookie of `key` on the same MDT.
+    pub fn find_archive_or_remove_by_cookie(&self, key: RequestKey) -> Option<Handle> {
+        self.by_cookie.find(&self.slab, key)
+    }
+
     /// Returns up to `max_count` requests for the file with this FID.
     pub fn of_file(&self, fid: Fid, max_count: usize) -> Vec<Handle> {
         self.by_file.all(&self.slab, fid, max_count)
@@ -83,6 +88,9 @@ impl Table {
         };
         *self.headers.at_mut(class) = (item.archive_id, item.flags);
         self.by_file.insert(&self.slab, handle);
+        if kind != Kind::Restore {
+            self.by_cookie.insert(&self.slab, handle);
+        }
         let usual = item.dfid == item.fid
             && item.extent_offset == 0
             && item.extent_length == u64::MAX
@@ -178,6 +186,7 @@ impl Table {
             self.rare.remove(&handle);
         }
         self.by_file.remove(&self.slab, handle);
+        self.by_cookie.remove(&self.slab, handle);
         if !self.at(handle).has(STORED) {
             self.unpersisted.remove(&handle);
         }

@@ -1,6 +1,6 @@
-//! Requests from an outdated store, whose cookies the MDT may have given to other requests.
+//! Requests whose cookies a restarted MDT may have given to other requests.
 
-use lustreapi_sys::abi::HS_ARCHIVED;
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
 
 use super::*;
 
@@ -65,4 +65,140 @@ fn a_recovered_request_runs_only_if_its_cookie_is_still_its_own() {
         let expected = if runs { (vec![1], vec![], vec![]) } else { (vec![], vec![1], vec![]) };
         assert_eq!(outcome, expected, "{action} with {at_mdt:?}");
     }
+}
+
+/// The restore of file 2, with the cookie of the request for file 1.
+fn restore_with_cookie_1() -> ActionItem {
+    item(Action::Restore, 2, 1, "")
+}
+
+/// Answers all calls for a minute, as an MDT that knows only cookie 1. Returns the calls.
+fn answer_calls(s: &mut Session, action: Action, mut answered: usize) -> Vec<LustreCall> {
+    let first = answered;
+    for _ in 0..60 {
+        s.pass(1);
+        loop {
+            let Some(call) = calls(&s.visible).nth(answered).cloned() else { break };
+            answered += 1;
+            match call {
+                LustreCall::KeepAlive { key, .. } => {
+                    s.mdt_reply(call.answer(if key.cookie == 1 { 0 } else { ENOENT }))
+                }
+                LustreCall::State { key, .. } => {
+                    s.state(key, if action == Action::Remove { HS_EXISTS | HS_ARCHIVED } else { HS_EXISTS })
+                }
+                LustreCall::Logged { key, number } => {
+                    s.mdt_reply(LustreAnswer::Logged { key, number, logged: Ok(Some(action)) })
+                }
+                _ => s.mdt_reply(call.answer(0)),
+            };
+        }
+    }
+    calls(&s.visible).skip(first).cloned().collect()
+}
+
+/// Asserts that the request for file 1 is resubmitted, and that nothing names its old cookie at the MDT.
+#[track_caller]
+fn assert_resubmitted_without_its_cookie(s: &mut Session, action: Action, earlier_calls: usize) {
+    let calls = answer_calls(s, action, earlier_calls);
+    let names_cookie =
+        |call: &LustreCall| matches!(call, LustreCall::KeepAlive { key: named, .. } if *named == key(1));
+
+    assert!(!calls.iter().any(names_cookie), "{action}: {calls:?}");
+    assert_eq!(completions(&s.visible), [], "{action}");
+    let resubmitted: Vec<Fid> = requested(&s.visible).iter().map(|item| item.fid).collect();
+    assert_eq!(resubmitted, [fid(1)], "{action}");
+}
+
+/// Takes no restores, so that a mover's list can hold only the old request.
+const NO_RESTORES: Recv = Recv { max_restore: Some(0), ..ANY };
+
+#[test]
+fn a_waiting_request_gives_up_a_cookie_that_a_restore_arrives_with() {
+    for request in [archive(1, ""), remove(1, "")] {
+        let action = request.action;
+        let mut s = Session::with_mover(with_lustre());
+        s.lustre(vec![request]);
+        s.lustre(vec![restore_with_cookie_1()]);
+        s.recv(1, NO_RESTORES);
+
+        assert_resubmitted_without_its_cookie(&mut s, action, 0);
+        assert_eq!(cookies(&s.visible, 1), [0; 0], "{action}");
+    }
+}
+
+#[test]
+fn a_restarted_daemon_still_knows_that_a_cookie_is_taken() {
+    let mut s = Session::new(with_lustre());
+    s.recover(vec![(archive(1, ""), None), (restore_with_cookie_1(), None)], false);
+    s.mover(1, "m0");
+    s.recv(1, NO_RESTORES);
+
+    assert_resubmitted_without_its_cookie(&mut s, Action::Archive, 0);
+    assert_eq!(cookies(&s.visible, 1), [0; 0]);
+}
+
+#[test]
+fn a_restore_on_another_mdt_takes_no_cookie() {
+    let on_second_mdt = Fid::new(0x2_4000_0402, 2, 0);
+    let mut s = Session::with_mover(with_lustre());
+    s.lustre(vec![archive(1, "")]);
+    s.lustre(vec![ActionItem::new(Action::Restore, on_second_mdt, 1, 1)]);
+    s.recv(1, NO_RESTORES);
+
+    answer_calls(&mut s, Action::Archive, 0);
+    assert_eq!((cookies(&s.visible, 1), resubmitted_cookies(&s.visible)), (vec![1], vec![]));
+}
+
+#[test]
+fn an_operators_cancel_does_not_end_the_restore_that_has_taken_the_cookie() {
+    let mut s = Session::new(with_lustre());
+    s.lustre(vec![archive(1, "")]);
+    s.lustre(vec![restore_with_cookie_1()]);
+
+    s.cancel(Select { fids: vec![fid(1)], ..Select::default() }, false);
+    assert_eq!((s.waiting(), completions(&s.visible)), (1, vec![]));
+}
+
+/// Returns a session in which the archive of file 1 runs, and its mover has just been told to cancel it.
+fn interrupted_archive() -> Session {
+    let mut s = Session::with_mover(with_lustre());
+    s.lustre(vec![archive(1, "")]);
+    s.recv(1, NO_RESTORES);
+    answer_calls(&mut s, Action::Archive, 0);
+    assert_eq!(cookies(&s.visible, 1), [1]);
+
+    s.recv(1, NO_RESTORES);
+    let effects = [s.lustre(vec![restore_with_cookie_1()]), s.pass_ms(1)].concat();
+    let sent: Vec<_> = list(&effects, 1).unwrap().items.iter().map(|item| (item.action, item.fid)).collect();
+    assert_eq!(sent, [(Action::Cancel, fid(1))]);
+    s
+}
+
+#[test]
+fn a_running_request_with_a_taken_cookie_is_cancelled_and_resubmitted() {
+    let mut s = interrupted_archive();
+    let earlier_calls = calls(&s.visible).count();
+    s.done(1, 1, 1, ECANCELED);
+    assert_resubmitted_without_its_cookie(&mut s, Action::Archive, earlier_calls);
+}
+
+#[test]
+fn an_interrupted_request_is_resubmitted_if_its_mover_dies() {
+    let mut s = interrupted_archive();
+    let earlier_calls = calls(&s.visible).count();
+    s.disconnect(1);
+    s.pass(3600);
+    s.mover(2, "m1");
+    s.recv(2, NO_RESTORES);
+    assert_resubmitted_without_its_cookie(&mut s, Action::Archive, earlier_calls);
+}
+
+#[test]
+fn a_success_under_a_taken_cookie_is_kept_as_a_failure() {
+    let mut s = interrupted_archive();
+    s.done(1, 1, 1, 0);
+
+    let failures: Vec<_> = s.core.dead_letters().iter().map(|one| (one.key.fid, one.errno)).collect();
+    assert_eq!(failures, [(fid(1), libc::ESTALE)]);
 }

@@ -1,0 +1,78 @@
+//! Stops an archive or remove request whose cookie a restarted MDT has given to a restore.
+//!
+//! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is resubmitted like any that
+//! the MDT has forgotten. A running one is cancelled first.
+
+use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
+
+use super::Coordinator;
+use crate::effect::Effects;
+use crate::errno::ESTALE;
+use crate::ids::Handle;
+use crate::mdt::TakenCookie;
+use crate::outcome::Outcome;
+use crate::table::{CANCELLING, LISTED, State};
+
+impl Coordinator {
+    /// Takes the cookie of a newly admitted request away from an earlier one.
+    pub(super) fn claim_cookie(&mut self, new: Handle) {
+        // A saved list can be older than the request that has the cookie now.
+        let request = self.cx.table.at(new);
+        if request.kind != Kind::Restore || request.has(LISTED) || !self.cx.config.ask_lustre {
+            return;
+        }
+        let restored_file = request.fid;
+        let Some(old) = self.cx.table.find_archive_or_remove_by_cookie(request.key()) else { return };
+
+        tracing::warn!(
+            key = %self.cx.table.at(old).key(), %restored_file,
+            "a restarted MDT has given the cookie of this request to the restore of another file"
+        );
+        let is_interrupted = self.is_interrupted(old);
+        self.mdt.set_taken_cookie(old, TakenCookie { restored_file, is_interrupted });
+        self.interrupt_if_cookie_is_taken(old);
+    }
+
+    /// Cancels a request on its mover, before the mover can report a success under the cookie of the restore.
+    pub(super) fn interrupt_if_cookie_is_taken(&mut self, handle: Handle) {
+        let Some(taken) = self.mdt.taken_cookie(handle) else { return };
+        let request = self.cx.table.at(handle);
+        if request.state != State::Running || request.has(CANCELLING) {
+            return;
+        }
+
+        self.mdt.set_taken_cookie(handle, TakenCookie { is_interrupted: true, ..taken });
+        let cancel = ActionItem {
+            action: Action::Cancel,
+            data: Box::default(),
+            extra: Box::default(),
+            ..self.cx.table.item(handle, true)
+        };
+        self.dispatch.cancel(&mut self.cx, handle, cancel, true);
+    }
+
+    /// Returns whether the request is still wanted although its mover has a cancel for it.
+    pub(super) fn is_interrupted(&self, handle: Handle) -> bool {
+        self.mdt.taken_cookie(handle).is_some_and(|taken| taken.is_interrupted)
+    }
+
+    /// Ends a request whose success the MDT has accepted, maybe as that of the restore. It is kept as a failed request,
+    /// which raises an alert.
+    pub(super) fn fail_as_maybe_swapped(
+        &mut self,
+        handle: Handle,
+        taken: TakenCookie,
+        effects: &mut Effects,
+    ) {
+        let (file, restored_file) = (self.cx.table.at(handle).fid, taken.restored_file);
+        tracing::error!(
+            "a restarted MDT may have given {restored_file} the data of {file}, because it has reused a cookie; their \
+             archived copies are not affected, so release {restored_file} again, and check both files"
+        );
+        self.mdt.given_up(&mut self.cx, handle, ESTALE, effects);
+
+        self.stop(handle);
+        self.views.set_outcome(handle, Outcome::Dropped, ESTALE);
+        self.forget(handle, effects);
+    }
+}
