@@ -93,6 +93,7 @@ pub fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyI
         attributes,
         version: Some(version),
         retimed: false,
+        has_marked_mtime: false,
         copied_reference: None,
     }
 }

@@ -139,11 +139,13 @@ pub struct CopyInfo {
     pub location: String,
     /// The size is the actual length of the copy.
     pub attributes: Attributes,
-    /// `None` if another tool wrote the copy.
+    /// `None` if another tool wrote the copy, or if its record is lost.
     pub version: Option<Version>,
     /// The copy's mtime was set to another whole second after `version` was recorded. `lhsmtool_posix` does
     /// that when it rewrites a copy in place.
     pub retimed: bool,
+    /// The copy's mtime has the fraction of a second that only movers with references give it.
+    pub has_marked_mtime: bool,
     /// The reference that the Lustre file had when another tool copied it with all its extended attributes.
     pub copied_reference: Option<Version>,
 }

@@ -140,9 +140,10 @@ fn is_rival(copy: &CopyInfo, reference: Version) -> bool {
 /// Returns whether a tool that stores no references can have written `copy` after `reference`. Our own copies are
 /// never evidence against a reference: a later one has failed, or was lost with the MDT.
 fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
-    copy.version.is_none_or(|own| {
-        own.generation > reference.generation && !own.generation.is_from_mover_with_references()
-    })
+    match copy.version {
+        Some(own) => own.generation > reference.generation && !own.generation.is_from_mover_with_references(),
+        None => !copy.has_marked_mtime,
+    }
 }
 
 /// Damage never gives a copy the new mtime or size of the Lustre file. A rewrite in place does.
@@ -233,6 +234,12 @@ impl Rules<'_> {
     /// Fails if `other` shows that `copy` is outdated. Returns the value of [`Candidate::must_equal`].
     fn compare(&self, copy: &CopyInfo, other: &CopyInfo) -> Result<Option<Checksum>> {
         let other_is_usable = self.check_alone(other).is_ok();
+
+        // No other tool is involved, so the reference's checksum decides.
+        if self.reference.is_some() && copy.has_marked_mtime && other.has_marked_mtime {
+            return Ok(None);
+        }
+
         match (copy.version, other.version) {
             // The reference has already decided on a copy with a record.
             (_, Some(_)) if self.reference.is_some() && !other_is_usable => return Ok(None),

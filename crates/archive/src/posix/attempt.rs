@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Timespec, Timestamps, XattrFlags, fsetxattr, futimens};
 
+use super::Posix;
+use super::inspect::{DamagedRecord, inspect};
 use super::record::{self, Identity, Record};
 use super::trash::Bin;
 use super::tree::{self, DATA, LAYOUT, OWNER_READ, RECORD, if_exists, with_suffix};
-use super::{Posix, inspect};
 use crate::reference::XATTR_NAMESPACE;
 use crate::sys::FileSystemKind;
 use crate::transfer::lustre_read_error;
@@ -89,14 +90,13 @@ impl<'a> Attempt<'a> {
     /// Adds the record, the attributes and the layout to the data, and makes all of them durable.
     fn finish(&mut self, data: File, version: Version, metadata: &Metadata) -> io::Result<()> {
         let record = Record { version, identity: None }.to_string();
-        let record_file = if self.posix.record_in_xattr
-            && fsetxattr(&data, record::XATTR, record.as_bytes(), XattrFlags::empty()).is_ok()
-        {
-            self.copy_attributes(&data, metadata, 0);
+        let has_xattr = self.posix.record_in_xattr
+            && fsetxattr(&data, record::XATTR, record.as_bytes(), XattrFlags::empty()).is_ok();
+        self.copy_attributes(&data, metadata, record::marked_fraction(version.generation));
+
+        let record_file = if has_xattr {
             None
         } else {
-            // See `Identity::describes`. Whole microseconds survive more protocols than nanoseconds.
-            self.copy_attributes(&data, metadata, (version.generation.0 % 999_999 + 1) as i64 * 1000);
             Some(Record { version, identity: Some(Identity::of(&data.metadata()?)) }.to_string().into_bytes())
         };
         let mut files = vec![data];
@@ -175,7 +175,7 @@ impl<'a> Attempt<'a> {
         metadata: &Metadata,
         transfer: fn(&Posix, Bin, Fid, &Path) -> io::Result<Option<PathBuf>>,
     ) -> io::Result<bool> {
-        let earlier_version = match inspect(self.fid, path) {
+        let earlier_version = match inspect(self.fid, path, DamagedRecord::Ignore) {
             Ok(None) => return Ok(false),
             Ok(Some(copy)) => copy.version,
             // The transfer fails too if the archive is at fault.

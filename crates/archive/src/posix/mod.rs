@@ -1,6 +1,7 @@
 //! A destination in a directory, in the formats of `lhsmtool_posix`.
 
 mod attempt;
+mod inspect;
 pub mod record;
 mod sync;
 mod trash;
@@ -8,7 +9,7 @@ mod tree;
 
 use std::collections::HashMap;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,19 +17,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use rustix::io::Errno;
 
 use self::attempt::{Attempt, abort_attempts};
-use self::record::{Identity, Record, RecordError};
+use self::inspect::{DamagedRecord, inspect, read_part};
 use self::trash::Bin;
 pub use self::tree::Format;
 use self::tree::{LAYOUT, PARTS, RECORD, if_exists, with_suffix};
-use crate::reference::References;
 use crate::sys::FileSystemKind;
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS, Source};
 use crate::{
     Adopt, Attributes, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation,
-    Metadata, NewCopy, Result, Trashed,
+    Metadata, NewCopy, Purpose, Result, Trashed, Version,
 };
 
 /// The directory that marks a mounted archive. It holds the staging directories, so that no copy can be
@@ -241,6 +240,26 @@ impl Posix {
         [format, format.other()].map(|format| self.root.join(format.path(fid)))
     }
 
+    fn current_copy(&self, fid: Fid, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
+        self.check_name(false)?;
+        let [configured, other] = self.paths(fid).map(|path| inspect(fid, &path, damaged_record));
+        match (configured?, other?) {
+            (None, None) => self.probe(Adopt::Never).map(|()| None),
+            (Some(configured), Some(other)) if self.is_newer(&other, &configured) => Ok(Some(other)),
+            (configured, other) => Ok(configured.or(other)),
+        }
+    }
+
+    fn is_newer(&self, copy: &CopyInfo, other: &CopyInfo) -> bool {
+        if let Some((own, theirs)) = copy.version.zip(other.version) {
+            return own.generation > theirs.generation;
+        }
+
+        let [own, theirs] = [copy, other].map(|copy| fs::metadata(self.path_of(copy)).ok());
+        own.map(|stat| (stat.ctime(), stat.ctime_nsec()))
+            > theirs.map(|stat| (stat.ctime(), stat.ctime_nsec()))
+    }
+
     fn path_of(&self, copy: &CopyInfo) -> PathBuf {
         // The location is for messages, so it has lost the bytes of the root that are not UTF-8.
         let below_root = copy.location.strip_prefix(&self.name).unwrap_or(&copy.location);
@@ -423,23 +442,22 @@ impl Destination for Posix {
     }
 
     fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
-        self.check_name(false)?;
-        let [configured, other] = self.paths(fid).map(|path| inspect(fid, &path));
-        match (configured?, other?) {
-            (None, None) => self.probe(Adopt::Never).map(|()| None),
-            (Some(configured), Some(other)) => {
-                let other_is_newer = match (configured.version, other.version) {
-                    (Some(configured), Some(other)) => other.generation > configured.generation,
-                    _ => {
-                        let changed =
-                            |path| fs::metadata(path).map(|stat| (stat.ctime(), stat.ctime_nsec())).ok();
-                        changed(self.path_of(&other)) > changed(self.path_of(&configured))
-                    }
-                };
-                Ok(Some(if other_is_newer { other } else { configured }))
-            }
-            (configured, other) => Ok(configured.or(other)),
+        self.current_copy(fid, DamagedRecord::Fail)
+    }
+
+    fn find(&self, fid: Fid, reference: Option<Version>, _purpose: Purpose) -> Result<Option<CopyInfo>> {
+        let Some(reference) = reference else { return self.stat(fid) };
+        let current = self.current_copy(fid, DamagedRecord::Ignore)?;
+
+        // A first archive that was frozen takes the copy of a later archive for that of an earlier file.
+        let is_other_version = |copy: &CopyInfo| {
+            let own = copy.version.filter(|own| own.generation.is_from_mover_with_references());
+            own.is_some_and(|own| own.checksum != reference.checksum)
+        };
+        if current.as_ref().is_none_or(is_other_version) {
+            return Ok(self.displaced_copy(fid, reference)?.or(current));
         }
+        Ok(current)
     }
 
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
@@ -508,7 +526,7 @@ impl Destination for Posix {
     }
 
     fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {
-        self.trashed_copies(fid)
+        self.entries(Bin::Trash, fid)
     }
 
     fn reinstate(&self, Trashed { copy, .. }: &Trashed) -> Result<()> {
@@ -536,50 +554,4 @@ impl Destination for Posix {
         }
         Ok(deleted)
     }
-}
-
-/// Describes the copy at `path` without opening it, which could recall it from tape.
-fn inspect(fid: Fid, path: &Path) -> Result<Option<CopyInfo>> {
-    let location = path.display().to_string();
-    let failed = |error| Error::destination(format_args!("inspect {location}"), error);
-    let Some(stat) = if_exists(path.symlink_metadata()).map_err(failed)? else { return Ok(None) };
-    if !stat.is_file() {
-        return Err(Error::Damaged(format!("the copy {location} is not a regular file")));
-    }
-    let bytes = tree::with_read_permission(path, || read_record(path)).map_err(failed)?;
-    let record = bytes.as_deref().map(Record::parse).transpose().map_err(|error| match error {
-        RecordError::Malformed => Error::Damaged(format!("the checksum record of {location} is damaged")),
-        RecordError::NewerFormat => Error::other(
-            Errno::PROTO,
-            format!("the checksum record of {location} needs a newer coordinatool"),
-        ),
-    })?;
-    let version = record
-        .filter(|record| record.identity.is_none_or(|identity| identity.describes(&Identity::of(&stat))))
-        .map(|record| record.version);
-    let retimed = stat.mtime_nsec() == 0 && version.is_some_and(|version| version.mtime != stat.mtime());
-
-    // Our own copies never have a reference, and one that cannot be read is no evidence.
-    let copied_reference = if version.is_none() || retimed {
-        References::read(path, fid).ok().and_then(|references| references.current())
-    } else {
-        None
-    };
-    Ok(Some(CopyInfo { fid, location, attributes: (&stat).into(), version, retimed, copied_reference }))
-}
-
-fn read_record(copy: &Path) -> io::Result<Option<Vec<u8>>> {
-    let mut buffer = [0; record::MAX_BYTES];
-    match rustix::fs::lgetxattr(copy, record::XATTR, &mut buffer) {
-        Ok(length) => Ok(Some(buffer[..length].to_vec())),
-        Err(Errno::NODATA | Errno::OPNOTSUPP) => read_part(copy, RECORD, record::MAX_BYTES),
-        Err(errno) => Err(errno.into()),
-    }
-}
-
-fn read_part(copy: &Path, part: &str, max_bytes: usize) -> io::Result<Option<Vec<u8>>> {
-    let Some(file) = if_exists(File::open(with_suffix(copy, part)))? else { return Ok(None) };
-    let mut bytes = Vec::with_capacity(record::MAX_BYTES);
-    file.take(max_bytes as u64).read_to_end(&mut bytes)?;
-    Ok(Some(bytes))
 }

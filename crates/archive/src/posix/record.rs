@@ -4,11 +4,25 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::time::SystemTime;
 
-use crate::Version;
+use crate::{Generation, Version};
 
 /// Short, so that the record fits into an inode of 256 bytes and needs no block of its own.
 pub const XATTR: &str = "user.ctool";
 pub const MAX_BYTES: usize = 1024;
+
+const NANOS_PER_MILLISECOND: i64 = 1_000_000;
+/// One microsecond, which survives more protocols than a nanosecond.
+const MARK_NANOS: i64 = 1000;
+
+/// Returns the fraction of a second for the mtime of a new copy. It marks the copy as ours even if the record is lost.
+/// The milliseconds tell the copies of one file apart for [`Identity::describes`].
+pub fn marked_fraction(generation: Generation) -> i64 {
+    (generation.0 % 997) as i64 * NANOS_PER_MILLISECOND + MARK_NANOS
+}
+
+pub fn is_marked_fraction(nanos: i64) -> bool {
+    nanos % NANOS_PER_MILLISECOND == MARK_NANOS
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record {

@@ -5,9 +5,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use super::inspect::{DamagedRecord, inspect, without_record};
 use super::tree::{self, DATA, LAYOUT, PARTS, RECORD, if_exists, with_suffix};
-use super::{MARKER, Posix, inspect};
-use crate::{CopyInfo, Error, Fid, Result, Trashed};
+use super::{MARKER, Posix};
+use crate::{CopyInfo, Error, Fid, Result, Trashed, Version};
 
 /// Part of the format: all movers must look for a FID in the same directory.
 const GROUPS: u32 = 256;
@@ -94,16 +95,25 @@ impl Posix {
         Ok(())
     }
 
-    pub(super) fn trashed_copies(&self, fid: Fid) -> Result<Vec<Trashed>> {
-        let directory = self.file_directory(Bin::Trash, fid);
+    /// Returns the displaced copy that was written with `reference`.
+    pub(super) fn displaced_copy(&self, fid: Fid, reference: Version) -> Result<Option<CopyInfo>> {
+        let mut copies = self.entries(Bin::Displaced, fid)?.into_iter().map(|entry| entry.copy);
+        Ok(copies.find(|copy| copy.version == Some(reference)))
+    }
+
+    pub(super) fn entries(&self, bin: Bin, fid: Fid) -> Result<Vec<Trashed>> {
+        let directory = self.file_directory(bin, fid);
         let mut copies = Vec::new();
         for name in tree::names(&directory).map_err(self.failure("list the trash of", fid))? {
             let Some(since) = time_of_entry(&name) else { continue };
             let path = directory.join(name);
 
-            let copy = match inspect(fid, &path) {
-                // Such an entry must not stay forever, and the file's reference can still verify its data.
-                Err(Error::Damaged(_)) => without_record(fid, &path).map_err(self.failure("inspect", fid))?,
+            let copy = match inspect(fid, &path, DamagedRecord::Ignore) {
+                // An entry that is not a regular file must not stay forever.
+                Err(Error::Damaged(_)) => {
+                    let stat = if_exists(path.symlink_metadata()).map_err(self.failure("inspect", fid))?;
+                    stat.map(|stat| without_record(fid, &path, &stat))
+                }
                 result => result?,
             };
             copies.extend(copy.map(|copy| Trashed { copy, since }));
@@ -183,16 +193,4 @@ fn time_of_entry(name: &str) -> Option<SystemTime> {
     let (seconds, random) = name.split_once('_')?;
     u64::from_str_radix(random, 16).ok()?;
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds.parse().ok()?))
-}
-
-fn without_record(fid: Fid, path: &Path) -> io::Result<Option<CopyInfo>> {
-    let Some(stat) = if_exists(path.symlink_metadata())? else { return Ok(None) };
-    Ok(Some(CopyInfo {
-        fid,
-        location: path.display().to_string(),
-        attributes: (&stat).into(),
-        version: None,
-        retimed: false,
-        copied_reference: None,
-    }))
 }

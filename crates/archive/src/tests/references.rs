@@ -115,6 +115,38 @@ fn only_the_referenced_bytes_are_restored() {
     }
 }
 
+/// Gives a copy new bytes and no record, and keeps its mtime, as a backup without xattrs can.
+fn replace_with_same_mtime(path: &Path, data: &[u8]) {
+    let mtime = path.metadata().unwrap().modified().unwrap();
+    replace(path, data, MTIME);
+    File::open(path).unwrap().set_modified(mtime).unwrap();
+}
+
+#[test]
+fn our_copy_without_its_record_is_checked_even_if_the_file_has_its_mtime() {
+    for (data, is_restored) in [(b"two", true), (b"one", false)] {
+        let site = Site::new(1);
+        let expected = site.archive_file(b"two");
+        replace_with_same_mtime(&site.copy(0), data);
+
+        // A user has set the file's mtime to that of the copy.
+        let reference = expected.reference.map(|reference| Version { mtime: MTIME + 5, ..reference });
+        assert_eq!(site.restore(Expected { reference, ..expected }).is_ok(), is_restored);
+    }
+}
+
+#[test]
+fn the_reference_verifies_a_copy_whose_record_is_damaged() {
+    for (data, is_restored) in [(b"one", true), (b"bad", false)] {
+        let site = Site::new(1);
+        let expected = site.archive_file(b"one");
+        replace_with_same_mtime(&site.copy(0), data);
+        site.copy(0).as_path().create(posix::record::XATTR, b"garbage").unwrap();
+
+        assert_eq!(site.restore(expected).is_ok(), is_restored);
+    }
+}
+
 #[test]
 fn a_reference_that_another_tool_has_outdated_does_not_block_its_copy() {
     // The columns: their data, and the mtime that the file had then and has now.

@@ -100,6 +100,19 @@ fn a_first_archive_keeps_the_copy_of_an_earlier_file_with_its_fid() {
     assert_eq!(copies, [b"old"]);
 }
 
+#[test]
+fn a_copy_that_a_frozen_first_archive_has_displaced_is_still_restored() {
+    let site = Site::new(1);
+    let expected = site.archive_file(b"new");
+
+    let file = file_with(b"old");
+    let first = Metadata { was_archived: false, ..metadata(&file) };
+    site.archive.store(FID, &file, &first, &|| Ok(()), &Control::default()).unwrap();
+    site.empty_trash();
+
+    assert_eq!(site.restore(expected).unwrap(), b"new");
+}
+
 /// Stores a copy for [`OTHER`], and returns its version.
 fn store_other(site: &Site, data: &[u8]) -> Version {
     let file = file_with(data);

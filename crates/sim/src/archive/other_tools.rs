@@ -45,6 +45,7 @@ impl World {
             fid,
             bytes: file.bytes.clone(),
             mtime: file.mtime,
+            has_marked_mtime: false,
             record: None,
             copied_reference: None,
         };
@@ -88,7 +89,9 @@ impl World {
                     bucket::key(fid, record)
                 }
             };
-            storage.contents.copies.insert(name, StoredCopy::new(fid, file.bytes.clone(), record));
+            let copy =
+                StoredCopy { has_marked_mtime: false, ..StoredCopy::new(fid, file.bytes.clone(), record) };
+            storage.contents.copies.insert(name, copy);
         }
         if !earlier.is_empty() || file.stamp.is_some() {
             file.stamp = Some(Stamp { generation, checksum });

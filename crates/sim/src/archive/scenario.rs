@@ -18,8 +18,8 @@ const LATE_CALLS: [&str; 4] =
 
 /// What users do to mtimes.
 ///
-/// The mtime is the only evidence for a copy without a record, so the last two would deceive a restore in a seed
-/// with such copies. See "Limits" in `docs/hsm/archive-format.md`.
+/// The mtime is the only evidence for another tool's copy without a record, so the last two would deceive a restore in a
+/// seed with such copies. See "Limits" in `docs/hsm/archive-format.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mtimes {
     /// A write sets a new mtime or keeps the old one. A released file can get a new one.
@@ -66,18 +66,13 @@ impl Scenario {
 
         let has_lhsmtool_posix = destinations[0] == Kind::Directory && rng.one_in(4);
         let loses_xattrs = destinations.contains(&Kind::Directory) && rng.one_in(5);
-        let mtimes = match (loses_xattrs, has_lhsmtool_posix) {
-            (true, _) => Mtimes::OfReleasedFiles,
-            (false, true) => Mtimes::OfAllFiles,
-            (false, false) => Mtimes::Reused,
-        };
 
         let scenario = Self {
             destinations,
             max_files: rng.between(1, 2) as usize,
             steps: rng.between(30, 120),
             grace_seconds: if rng.one_in(3) { 20 } else { 0 },
-            mtimes,
+            mtimes: Mtimes::Reused,
             freeze_interval: rng.between(8, 60),
             error_interval: rng.between(15, 150),
             slow_call: rng.pick(&SLOW_CALLS).copied().unwrap_or_default(),
@@ -93,8 +88,20 @@ impl Scenario {
             reformats: rng.one_in(8),
         };
 
+        let mtimes = if loses_xattrs && (has_lhsmtool_posix || scenario.has_previous_mover) {
+            Mtimes::OfReleasedFiles
+        } else if has_lhsmtool_posix {
+            Mtimes::OfAllFiles
+        } else {
+            Mtimes::Reused
+        };
+
         // Only the clocks order the previous mover's copies against a reference. The manual requires that they agree.
-        Self { has_wrong_clocks: scenario.has_wrong_clocks && !scenario.has_previous_mover, ..scenario }
+        Self {
+            has_wrong_clocks: scenario.has_wrong_clocks && !scenario.has_previous_mover,
+            mtimes,
+            ..scenario
+        }
     }
 
     /// Returns whether two versions of a file can have the same mtime.

@@ -17,13 +17,21 @@ pub struct StoredCopy {
     pub fid: Fid,
     pub bytes: Vec<u8>,
     pub mtime: i64,
+    pub has_marked_mtime: bool,
     pub record: Option<Version>,
     pub copied_reference: Option<Version>,
 }
 
 impl StoredCopy {
     pub fn new(fid: Fid, bytes: Vec<u8>, record: Version) -> Self {
-        Self { fid, bytes, mtime: record.mtime, record: Some(record), copied_reference: None }
+        Self {
+            fid,
+            bytes,
+            mtime: record.mtime,
+            has_marked_mtime: true,
+            record: Some(record),
+            copied_reference: None,
+        }
     }
 }
 
@@ -98,6 +106,7 @@ impl Storage {
             },
             version: copy.record,
             retimed: false,
+            has_marked_mtime: self.kind == Kind::Directory && copy.has_marked_mtime,
             copied_reference: copy.copied_reference,
         })
     }

@@ -1,0 +1,85 @@
+//! Describes a copy without opening it, which could recall it from tape.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::io::Errno;
+
+use super::record::{self, Identity, Record, RecordError};
+use super::tree::{self, RECORD, if_exists, with_suffix};
+use crate::reference::References;
+use crate::{CopyInfo, Error, Fid, Result};
+
+/// What to do with a copy whose checksum record cannot be parsed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DamagedRecord {
+    Fail,
+    /// The copy counts as one without a record, because the file's reference can verify its data.
+    Ignore,
+}
+
+pub fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
+    let location = path.display();
+    let failed = |error| Error::destination(format_args!("inspect {location}"), error);
+    let Some(stat) = if_exists(path.symlink_metadata()).map_err(failed)? else { return Ok(None) };
+    if !stat.is_file() {
+        return Err(Error::Damaged(format!("the copy {location} is not a regular file")));
+    }
+
+    let bytes = tree::with_read_permission(path, || read_record(path)).map_err(failed)?;
+    let record = match bytes.as_deref().map(Record::parse).transpose() {
+        Ok(record) => record,
+        Err(RecordError::Malformed) if damaged_record == DamagedRecord::Ignore => None,
+        Err(RecordError::Malformed) => {
+            return Err(Error::Damaged(format!("the checksum record of {location} is damaged")));
+        }
+        Err(RecordError::NewerFormat) => {
+            let message = format!("the checksum record of {location} needs a newer coordinatool");
+            return Err(Error::other(Errno::PROTO, message));
+        }
+    };
+
+    let version = record
+        .filter(|record| record.identity.is_none_or(|identity| identity.describes(&Identity::of(&stat))))
+        .map(|record| record.version);
+    let retimed = stat.mtime_nsec() == 0 && version.is_some_and(|version| version.mtime != stat.mtime());
+
+    // Our own copies never have a reference, and one that cannot be read is no evidence.
+    let copied_reference = if version.is_none() || retimed {
+        References::read(path, fid).ok().and_then(|references| references.current())
+    } else {
+        None
+    };
+    Ok(Some(CopyInfo { version, retimed, copied_reference, ..without_record(fid, path, &stat) }))
+}
+
+pub fn without_record(fid: Fid, path: &Path, stat: &fs::Metadata) -> CopyInfo {
+    CopyInfo {
+        fid,
+        location: path.display().to_string(),
+        attributes: stat.into(),
+        version: None,
+        retimed: false,
+        has_marked_mtime: record::is_marked_fraction(stat.mtime_nsec()),
+        copied_reference: None,
+    }
+}
+
+fn read_record(copy: &Path) -> io::Result<Option<Vec<u8>>> {
+    let mut buffer = [0; record::MAX_BYTES];
+    match rustix::fs::lgetxattr(copy, record::XATTR, &mut buffer) {
+        Ok(length) => Ok(Some(buffer[..length].to_vec())),
+        Err(Errno::NODATA | Errno::OPNOTSUPP) => read_part(copy, RECORD, record::MAX_BYTES),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+/// Reads one of the small files beside a copy.
+pub fn read_part(copy: &Path, part: &str, max_bytes: usize) -> io::Result<Option<Vec<u8>>> {
+    let Some(file) = if_exists(File::open(with_suffix(copy, part)))? else { return Ok(None) };
+    let mut bytes = Vec::with_capacity(record::MAX_BYTES);
+    file.take(max_bytes as u64).read_to_end(&mut bytes)?;
+    Ok(Some(bytes))
+}
