@@ -87,11 +87,12 @@ impl<'a> Queue<'a> {
         Ok(Self { load, jobs: load.jobs(processors)?, waiting: tests.into(), running: Vec::new() })
     }
 
-    fn start_next(&mut self, congestion: &Congestion, light_tests_wait: bool) -> Option<&'a Test> {
-        // Light tests alone cannot keep the processors busy, so the other tests must not be finished before them.
+    /// `is_shared` means that both heavy and computing tests are waiting. Each kind then gets half of the processors.
+    /// Otherwise they would be finished long before the light tests, which cannot keep the processors busy.
+    fn start_next(&mut self, congestion: &Congestion, is_shared: bool) -> Option<&'a Test> {
         let jobs = if congestion.is_overloaded() {
             1
-        } else if light_tests_wait && self.load != Load::Light {
+        } else if is_shared && self.load != Load::Light {
             self.jobs.div_ceil(2)
         } else {
             self.jobs
@@ -125,10 +126,9 @@ pub fn run_all<'a>(runner: &Runner, tests: &'a [Test]) -> Result<Vec<Outcome<'a>
     std::thread::scope(|scope| {
         while outcomes.len() < tests.len() {
             congestion.update()?;
-            let light_tests_wait =
-                queues.iter().any(|queue| queue.load == Load::Light && !queue.waiting.is_empty());
+            let is_shared = queues.iter().all(|queue| queue.load == Load::Light || !queue.waiting.is_empty());
             for queue in &mut queues {
-                while let Some(test) = queue.start_next(&congestion, light_tests_wait) {
+                while let Some(test) = queue.start_next(&congestion, is_shared) {
                     let sender = sender.clone();
                     scope.spawn(move || sender.send(runner.run(test)).is_ok());
                 }
