@@ -86,7 +86,7 @@ impl Coordinator {
     pub(super) fn admit_and_queue(&mut self, item: ActionItem, marks: u16, effects: &mut Effects) -> bool {
         let Some(known) = self.cx.table.find(item.key()) else {
             let Some(new) = self.admit(item, marks, effects) else { return false };
-            self.claim_cookie(new);
+            self.claim_cookie(new, effects);
             self.enqueue_admitted(new, effects);
             return true;
         };

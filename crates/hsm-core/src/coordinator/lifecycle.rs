@@ -22,8 +22,8 @@ impl Coordinator {
         self.cx.counts.running[kind] += 1;
         self.assign(handle, effects);
 
-        // A mover that reconnects can claim such a request.
-        self.interrupt_if_cookie_is_taken(handle);
+        // A mover with the C library can claim such a request.
+        self.interrupt_if_cookie_is_taken(handle, effects);
     }
 
     /// Takes a running request from its mover, leaving it detached and counted as pending. The caller must

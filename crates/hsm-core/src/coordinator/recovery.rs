@@ -49,7 +49,7 @@ impl Coordinator {
             let handle = self.insert(&item, kind);
             self.cx.table.set(handle, STORED | RECOVERED, true);
             self.cx.table.set(handle, LISTED, listed);
-            self.claim_cookie(handle);
+            self.claim_cookie(handle, effects);
             if may_be_outdated {
                 self.mdt.distrust_cookie(&self.cx, handle);
             }

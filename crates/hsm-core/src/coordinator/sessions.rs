@@ -53,6 +53,13 @@ impl Coordinator {
                 );
                 return false;
             }
+            if self.mdt.taken_cookie(handle).is_some() && self.dispatch.movers.at(mover).features.lease {
+                tracing::warn!(
+                    %key, mover = %self.dispatch.movers.at(mover).id,
+                    "rejecting a mover's claim to a request: the MDT has given its cookie to a restore"
+                );
+                return false;
+            }
             if state == State::Bound && !self.mdt.may_be_claimed(handle) {
                 tracing::warn!(
                     %key, mover = %self.dispatch.movers.at(mover).id,

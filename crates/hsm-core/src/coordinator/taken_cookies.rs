@@ -1,12 +1,12 @@
 //! Stops an archive or remove request whose cookie a restarted MDT has given to a restore.
 //!
 //! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is resubmitted like any that
-//! the MDT has forgotten. A running one is cancelled first.
+//! the MDT has forgotten. A running one is first taken from its mover.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
 
 use super::Coordinator;
-use crate::effect::Effects;
+use crate::effect::{Effect, Effects};
 use crate::errno::ESTALE;
 use crate::ids::Handle;
 use crate::mdt::TakenCookie;
@@ -15,7 +15,7 @@ use crate::table::{CANCELLING, LISTED, State};
 
 impl Coordinator {
     /// Takes the cookie of a newly admitted request away from an earlier one.
-    pub(super) fn claim_cookie(&mut self, new: Handle) {
+    pub(super) fn claim_cookie(&mut self, new: Handle, effects: &mut Effects) {
         // A saved list can be older than the request that has the cookie now.
         let request = self.cx.table.at(new);
         if request.kind != Kind::Restore || request.has(LISTED) || !self.cx.config.ask_lustre {
@@ -30,17 +30,32 @@ impl Coordinator {
         );
         let is_interrupted = self.is_interrupted(old);
         self.mdt.set_taken_cookie(old, TakenCookie { restored_file, is_interrupted });
-        self.interrupt_if_cookie_is_taken(old);
+        self.interrupt_if_cookie_is_taken(old, effects);
     }
 
-    /// Cancels a request on its mover, before the mover can report a success under the cookie of the restore.
-    pub(super) fn interrupt_if_cookie_is_taken(&mut self, handle: Handle) {
+    /// Stops a request on its mover, before the mover can report a success under the cookie of the restore.
+    pub(super) fn interrupt_if_cookie_is_taken(&mut self, handle: Handle, effects: &mut Effects) {
         let Some(taken) = self.mdt.taken_cookie(handle) else { return };
         let request = self.cx.table.at(handle);
-        if request.state != State::Running || request.has(CANCELLING) {
+        if request.state != State::Running {
             return;
         }
 
+        // Only the reply to an `ehlo` can make a mover abandon a request without a word to the MDT.
+        let mover = self.dispatch.movers.at(request.owner);
+        if mover.features.lease {
+            if let Some(conn) = mover.conn {
+                effects
+                    .visible
+                    .push(Effect::Close { conn, reason: "an MDT has reused the cookie of its request" });
+            }
+            return;
+        }
+
+        // The C library knows only cancels. Its answer to the MDT ends the restore too, but swaps no data.
+        if request.has(CANCELLING) {
+            return;
+        }
         self.mdt.set_taken_cookie(handle, TakenCookie { is_interrupted: true, ..taken });
         let cancel = ActionItem {
             action: Action::Cancel,

@@ -160,7 +160,24 @@ fn an_operators_cancel_does_not_end_the_restore_that_has_taken_the_cookie() {
     assert_eq!((s.waiting(), completions(&s.visible)), (1, vec![]));
 }
 
-/// Returns a session in which the archive of file 1 runs, and its mover has just been told to cancel it.
+#[test]
+fn a_mover_with_our_library_abandons_a_request_whose_cookie_is_taken() {
+    let mut s = Session::new(with_lustre());
+    s.join(1, ours("m0", Some(vec![archive(1, ""), archive(3, "")])));
+
+    let effects = s.lustre(vec![restore_with_cookie_1()]);
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::Close { conn: ConnId(1), .. })));
+
+    s.disconnect(1);
+    let effects = s.join(2, ours("m0", Some(vec![archive(1, ""), archive(3, "")])));
+    assert_eq!(ehlo_reply(&effects, 2).unwrap().refused, [key(1)]);
+
+    s.recv(2, NO_RESTORES);
+    s.done(2, 3, 3, 0);
+    assert_resubmitted_without_its_cookie(&mut s, Action::Archive, 0);
+}
+
+/// Returns a session in which a mover with the C library has just been told to cancel the archive of file 1.
 fn interrupted_archive() -> Session {
     let mut s = Session::with_mover(with_lustre());
     s.lustre(vec![archive(1, "")]);

@@ -82,6 +82,13 @@ impl Mdt {
         }
     }
 
+    pub(super) fn lose_newest_record(&mut self) {
+        let newest = self.log.iter().next_back().map(|record| record.index);
+        if let Some(index) = newest {
+            self.log.remove(index);
+        }
+    }
+
     /// Starts the MDT again, with its configured parameters.
     pub(super) fn start(&mut self, now: Time, effects: &mut Vec<Effect>) {
         if self.up {

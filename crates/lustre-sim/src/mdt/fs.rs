@@ -48,6 +48,9 @@ pub enum FsEvent {
     },
     /// An MDT goes down.
     StopMdt(u32),
+    /// An MDT goes down before the newest record of its request log has reached the disk. Lustre does not wait for
+    /// that before it delivers the request (`mdt_agent_record_add`).
+    CrashMdt(u32),
     /// An MDT starts again. The clients' kernels renew their registrations and keep the pipes, so copytools
     /// notice nothing.
     StartMdt(u32),
@@ -179,6 +182,12 @@ impl FileSystem {
             FsEvent::StopMdt(mdt) => {
                 if let Some(index) = self.index(mdt) {
                     self.feed(&mut run, index, Event::Stop);
+                }
+            }
+            FsEvent::CrashMdt(mdt) => {
+                if let Some(index) = self.index(mdt) {
+                    self.feed(&mut run, index, Event::Stop);
+                    self.mdts[index].lose_newest_record();
                 }
             }
             FsEvent::StartMdt(mdt) => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordinatool_hsm_core::HsmConfig;
 use coordinatool_hsm_core::config::Limit;
-use lustre_sim::mdt::{Action, Call, LedgerEntry, NewFile, RecordStatus, UserRequest};
+use lustre_sim::mdt::{Action, Call, FsEvent, LedgerEntry, NewFile, RecordStatus, UserRequest};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HS_ARCHIVED;
 
@@ -269,6 +269,43 @@ fn a_reused_cookie_does_not_give_a_file_the_data_of_another() {
     world.lose_daemon_and_redis(Loss::Older);
 
     world.run().unwrap();
+}
+
+#[test]
+fn an_archive_whose_record_is_lost_in_a_crash_does_not_complete_the_restore_with_its_cookie() {
+    for is_running in [false, true] {
+        // The second mover needs 100 seconds for an archive, and sends the MDT nothing in that time.
+        let mut site = quiet_site();
+        let slow =
+            MoverPlan { archives: vec![2], progress: false, step: 100 * SECOND, ..site.movers[0].clone() };
+        site.movers.push(MoverPlan { id: "mover1".to_owned(), limits: [Some(1); 3], ..slow });
+        site.movers[0].archives = vec![1];
+        let mut world = World::started(site);
+        let released = world.create_archived_file();
+        world.user_call(Call::Release { fid: released }, Continuation::Ignore);
+
+        for _ in 0..if is_running { 1 } else { 2 } {
+            let fid = world.create_file();
+            world.request(UserRequest { archive_id: 2, ..UserRequest::new(Action::Archive, [fid], b"") });
+            world.wait(2 * SECOND);
+        }
+        let lost = key_of(world.last_request());
+
+        world.forgotten.extend(world.fs.mdts()[0].running().map(|request| (0, request.record.cookie)));
+        world.mdt_event(FsEvent::CrashMdt(0));
+        world.after(SECOND, Task::MdtStart { mdt: 0 });
+        world.wait(3 * SECOND);
+
+        // The restore waits, so it is not bound to a file when the archive would complete.
+        world.stop_mover(0, 300 * SECOND);
+        world.request(UserRequest::new(Action::Restore, [released], b""));
+        assert_eq!(world.last_request().cookie, lost.cookie);
+
+        world.wait(350 * SECOND);
+        assert!(world.fs.file(lost.fid).unwrap().has(HS_ARCHIVED), "{is_running}");
+        assert!(!world.fs.file(released).unwrap().released(), "{is_running}");
+        world.run().unwrap();
+    }
 }
 
 #[test]

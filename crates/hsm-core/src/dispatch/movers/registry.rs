@@ -27,7 +27,7 @@ pub struct Mover {
     pub serial: u64,
     /// The record's key in the map of connected or of disconnected movers.
     pub order: u64,
-    pub(super) conn: Option<ConnId>,
+    pub conn: Option<ConnId>,
     /// The mover's interned name, or `NONE` for an anonymous peer.
     pub host: HostId,
     pub(super) sent_ehlo: bool,
