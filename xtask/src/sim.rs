@@ -25,7 +25,7 @@ struct FullRun {
 }
 
 const FULL_RUNS: [FullRun; 6] = [
-    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0x4fbef783b5522254", new_seeds: 10_000 },
+    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0x4123f97c9bc3c9ab", new_seeds: 10_000 },
     FullRun {
         simulator: "failover",
         fixed_seeds: 10_000,
@@ -43,7 +43,7 @@ const FULL_RUNS: [FullRun; 6] = [
     FullRun {
         simulator: "archive",
         fixed_seeds: 20_000,
-        fingerprint: "0x2a2f507954e77e82",
+        fingerprint: "0xebdf01487ae01de5",
         new_seeds: 80_000,
     },
 ];
