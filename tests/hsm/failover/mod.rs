@@ -41,6 +41,14 @@ fn start_mover<'bed>(bed: &'bed Testbed, id: &str, gate: &Gate) -> Mover<'bed> {
     MoverSettings::new(bed, id, MOVER_MOUNT).behind(gate).start(bed)
 }
 
+/// Waits until redis lists a mover. The first term begins with an empty redis, and each of its successors waits
+/// `settle_ms` unless it has a list of the movers.
+fn wait_listed(bed: &Testbed, redis: &Redis<'_>, mover: &str) {
+    bed.wait(&format!("redis lists the mover {mover}"), || {
+        redis.hash("coordinatool_rs_notes").contains_key(&format!("mover/{mover}"))
+    });
+}
+
 /// Returns the FID of each action of this kind that the movers have received, sorted.
 fn received(movers: &[&Mover<'_>], action: &str) -> Vec<String> {
     let steps = movers.iter().flat_map(|mover| mover.journal());

@@ -7,6 +7,7 @@ use harness::{ASSIGNED, FailoverGroup, FileSet, Gate, REQUESTS, Redis, Request, 
 
 use super::{
     A, B, RUNNING_PER_MOVER, check_archived_once, received, settings, start_mover, start_pair, wait_archives,
+    wait_listed,
 };
 
 /// Waits until either daemon serves a term after `epoch`, and returns that daemon.
@@ -121,7 +122,7 @@ fn after_lost_writes_adopted_requests_are_held_only_until_the_movers_are_back() 
         files.entries().iter().all(|entry| entry.deliveries == 1)
     });
     let idle = start_mover(&bed, "idle", &gate);
-    bed.wait("B has a second mover", || redis.hash("coordinatool_rs_notes").contains_key("mover/idle"));
+    wait_listed(&bed, &redis, "idle");
     wait_archives(&bed, &group, B, files.len(), 0);
 
     slow.signal(Signal::CONT);

@@ -6,6 +6,7 @@ use harness::{
 
 use super::{
     A, B, RUNNING_PER_MOVER, check_archived_once, received, settings, start_mover, start_pair, wait_archives,
+    wait_listed,
 };
 
 /// Lets `end_term` end the term of A while two movers are copying and more requests are queued.
@@ -72,9 +73,7 @@ fn a_resumed_daemon_sends_nothing_and_deregisters() {
     let mut c_mover = Peer::connect(group.address(A)).unwrap();
     c_mover.ehlo("c_mover");
     c_mover.ask_for_work(10);
-    bed.wait("A has stored the idle mover", || {
-        redis.hash("coordinatool_rs_notes").contains_key("mover/c_mover")
-    });
+    wait_listed(&bed, &redis, "c_mover");
     group.process(A).freeze();
     let files = FileSet::create(&bed, 0..6);
     files.archive(&Request::default());
@@ -127,6 +126,7 @@ fn the_lock_and_drained_movers_survive_takeovers() {
     let gate = Gate::open_for_all(&bed, "copies");
     let drained = start_mover(&bed, "drained", &gate);
     let working = start_mover(&bed, "working", &gate);
+    wait_listed(&bed, &redis, "working");
     bed.wait("the mover is drained", || group.api(A, "POST", "movers/drained/drain", "").code == 200);
     assert_eq!(group.api(A, "POST", "lock", r#"{"lock": "locked"}"#).code, 200);
     let files = FileSet::create(&bed, 0..12);
@@ -187,6 +187,7 @@ fn threads_and_descriptors_do_not_grow_with_the_number_of_terms() {
     let usage =
         || ["task", "fd"].map(|kind| std::fs::read_dir(format!("/proc/{pid}/{kind}")).unwrap().count());
     let mover = start_mover(&bed, "m0", &Gate::open_for_all(&bed, "copies"));
+    wait_listed(&bed, &redis, "m0");
     let files = FileSet::create(&bed, 0..ROUNDS);
     let mut first = None;
     for round in 0..ROUNDS {
