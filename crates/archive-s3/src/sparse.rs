@@ -1,7 +1,7 @@
 //! Leaves the holes of a sparse file out of its object. Pure: no I/O.
 //!
 //! A packed object has a header, and then the data of the file's extents without gaps. The header consists of
-//! [`MAGIC`] and of 64-bit big-endian numbers: the copy's generation, the file's size, the number of extents,
+//! `MAGIC` and of 64-bit big-endian numbers: the copy's generation, the file's size, the number of extents,
 //! and the offset and length of each extent.
 
 use std::ops::Range;

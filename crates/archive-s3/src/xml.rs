@@ -4,7 +4,7 @@ use roxmltree::{Document, Node};
 
 /// The parser recurses into nested elements, so a document with many tags could overflow the stack.
 const MAX_TAGS: usize = 100;
-/// A listing of this many versions stays below [`MAX_TAGS`].
+/// A listing of this many versions stays below `MAX_TAGS`.
 pub const VERSIONS_PER_PAGE: usize = 2;
 
 /// Returns the text of a child of the document's root.
