@@ -52,6 +52,12 @@ pub trait Destination: Send + Sync {
     /// Checks that the destination is available.
     fn probe(&self, adopt: Adopt) -> Result<()>;
 
+    /// Makes a tiny write durable, so that the caller can see whether writes hang. A destination whose calls have time
+    /// limits need not do anything.
+    fn test_write(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Returns the file system whose copies the destination holds, if that is recorded.
     fn owner(&self) -> Result<Option<FileSystemId>>;
 

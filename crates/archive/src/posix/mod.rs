@@ -33,6 +33,8 @@ use crate::{
 /// The directory that marks a mounted archive. It holds the staging directories, so that no copy can be
 /// written without it.
 pub const MARKER: &str = ".coordinatool";
+/// A file in the marker whose content means nothing.
+const WRITE_TEST_FILE: &str = "write-test";
 /// The file in the marker that names the Lustre file system.
 const NAME_FILE: &str = "file-system";
 /// The file in the marker that holds the id of the Lustre file system.
@@ -407,6 +409,16 @@ impl Destination for Posix {
             }
             Err(error) => Err(Error::destination(format_args!("create {}", marker.display()), error)),
         }
+    }
+
+    fn test_write(&self) -> Result<()> {
+        let path = self.root.join(MARKER).join(WRITE_TEST_FILE);
+        let write = || {
+            let mut file = File::create(&path)?;
+            file.write_all(b"\n")?;
+            file.sync_all()
+        };
+        write().map_err(|error| Error::destination(format_args!("write {}", path.display()), error))
     }
 
     fn owner(&self) -> Result<Option<FileSystemId>> {

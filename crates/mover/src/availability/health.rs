@@ -1,6 +1,8 @@
 //! Decides when to probe a destination, and whether it may be called. Pure: no I/O and no clock.
 //!
 //! Only the probes decide. The duration of another call proves nothing: it may be a recall from tape.
+//!
+//! A probe only reads, unless a request has stalled while writing. A suspended disk still answers from the cache.
 
 use std::time::Duration;
 
@@ -9,12 +11,14 @@ use coordinatool_base::time::Mono;
 
 /// A destination hangs if one call of a probe takes this long.
 pub const HANG_TIMEOUT: Duration = Duration::from_secs(15);
+/// The limit for a probe's write, which can queue behind the data of other requests.
+const WRITE_HANG_TIMEOUT: Duration = Duration::from_secs(45);
 /// With [`HANG_TIMEOUT`], this must stay below the minute within which a hang raises an alert.
 const HEALTHY_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const UNAVAILABLE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL_AFTER_ERROR: Duration = Duration::from_secs(1);
 /// A call that takes this long makes a probe due, and so does each further period of this length.
-const SLOW_CALL: Duration = Duration::from_secs(3);
+pub const SLOW_CALL: Duration = Duration::from_secs(3);
 /// The daemon's permission to adopt an empty destination is outdated after this time.
 const PERMISSION_LIFETIME: Duration = Duration::from_secs(2);
 
@@ -55,6 +59,10 @@ pub struct Health<Thread> {
     was_available: bool,
     has_error_since_probe: bool,
     adoption_permitted_at: Option<Mono>,
+    /// Stays set until the write of a probe has returned.
+    has_stalled_write: bool,
+    /// The probes that have begun their write.
+    writing_probes: Vec<Thread>,
     /// The oldest comes first, as in `calls`.
     probes: Vec<Call<Thread>>,
     calls: Vec<Call<Thread>>,
@@ -68,6 +76,8 @@ impl<Thread: Copy + Eq> Health<Thread> {
             was_available: false,
             has_error_since_probe: false,
             adoption_permitted_at: None,
+            has_stalled_write: false,
+            writing_probes: Vec::new(),
             probes: Vec::new(),
             calls: Vec::new(),
         }
@@ -76,7 +86,9 @@ impl<Thread: Copy + Eq> Health<Thread> {
     pub fn problem(&self, now: Mono) -> Option<Problem> {
         // A probe also calls Lustre, and that time must not count against the destination.
         let mut overdue = self.calls.iter().take_while(|call| now.since(call.started_at) >= HANG_TIMEOUT);
-        if overdue.any(|call| self.is_probe(call.thread)) {
+        if overdue
+            .any(|call| self.is_probe(call.thread) && now.since(call.started_at) >= self.time_limit(call))
+        {
             return Some(Problem::Hung);
         }
         self.probe_result.clone().err()
@@ -84,6 +96,24 @@ impl<Thread: Copy + Eq> Health<Thread> {
 
     fn is_probe(&self, thread: Thread) -> bool {
         self.probes.iter().any(|probe| probe.thread == thread)
+    }
+
+    fn time_limit(&self, call: &Call<Thread>) -> Duration {
+        if self.writing_probes.contains(&call.thread) { WRITE_HANG_TIMEOUT } else { HANG_TIMEOUT }
+    }
+
+    /// Makes the probes write if one of these threads, whose writes have stalled, is inside a call.
+    pub fn note_stalled_writers(&mut self, threads: &[Thread]) {
+        self.has_stalled_write |= self.calls.iter().any(|call| threads.contains(&call.thread));
+    }
+
+    /// Returns whether the probe on `thread` must also write.
+    pub fn begin_write_test(&mut self, thread: Thread) -> bool {
+        if !self.has_stalled_write || !self.is_probe(thread) {
+            return false;
+        }
+        self.writing_probes.push(thread);
+        true
     }
 
     /// Allows one attempt to adopt the destination while it is empty.
@@ -136,9 +166,14 @@ impl<Thread: Copy + Eq> Health<Thread> {
     pub fn end_probe(&mut self, now: Mono, thread: Thread, result: Result<(), String>) {
         let Some(index) = self.probes.iter().position(|probe| probe.thread == thread) else { return };
 
+        if self.writing_probes.contains(&thread) {
+            self.has_stalled_write = false;
+        }
+
         // The earlier probes may never return. Their calls must not make further probes due.
         for probe in self.probes.drain(..=index) {
             self.calls.retain(|call| call.thread != probe.thread);
+            self.writing_probes.retain(|writer| *writer != probe.thread);
         }
         self.was_available |= result.is_ok();
         self.probe_result = result.map_err(Problem::Failed);
@@ -236,6 +271,26 @@ mod tests {
         assert!(health.endangered_threads(at(7220)).contains(&WORKER));
         health.end_call(WORKER);
         assert!(!health.endangered_threads(at(7220)).contains(&WORKER));
+    }
+
+    #[test]
+    fn a_destination_whose_writes_hang_is_unavailable_until_a_write_returns() {
+        let mut health = available();
+        health.begin_call(at(1), WORKER).unwrap();
+        health.note_stalled_writers(&[WORKER - 1]);
+        assert!(!health.has_stalled_write, "that thread uses another destination");
+
+        health.note_stalled_writers(&[WORKER]);
+        for second in 1..600 {
+            for probe in run(&mut health, second..second + 1, None) {
+                assert!(health.begin_write_test(probe));
+            }
+            assert_eq!(health.problem(at(second)).is_some(), second >= 49, "after {second} s");
+        }
+
+        let last = *health.writing_probes.last().unwrap();
+        health.end_probe(at(600), last, Ok(()));
+        assert_eq!((health.problem(at(600)), health.has_stalled_write), (None, false));
     }
 
     #[test]

@@ -18,8 +18,8 @@ use coordinatool_system::clock::Clock;
 use parking_lot::Mutex;
 
 use self::delays::Delays;
-pub use self::health::HANG_TIMEOUT;
 use self::health::Health;
+pub use self::health::{HANG_TIMEOUT, SLOW_CALL};
 use self::watched::Watched;
 use crate::destinations::ArchiveLocation;
 
@@ -89,7 +89,15 @@ impl ServedArchive {
     /// Runs a probe that [`Health::begin_probe`] has recorded for this thread.
     pub fn probe(&self, index: usize, adopt: Adopt) {
         let result = self.archive.probe_destination(index, adopt).map_err(|error| error.to_string());
-        self.health[index].lock().end_probe(self.now(), thread::current().id(), result);
+
+        // Only a hang counts. An archive that is full or read-only still serves restores.
+        let thread = thread::current().id();
+        let must_test_write = result.is_ok() && self.health[index].lock().begin_write_test(thread);
+        if must_test_write && let Err(error) = self.archive.destinations()[index].test_write() {
+            tracing::debug!("{error}");
+        }
+
+        self.health[index].lock().end_probe(self.now(), thread, result);
     }
 
     pub fn wait_until_available(&self, index: usize) {

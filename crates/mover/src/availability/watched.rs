@@ -48,6 +48,10 @@ impl Destination for Watched {
         self.call(|inner| inner.probe(adopt))
     }
 
+    fn test_write(&self) -> Result<()> {
+        self.call(|inner| inner.test_write())
+    }
+
     fn owner(&self) -> Result<Option<FileSystemId>> {
         self.call(|inner| inner.owner())
     }

@@ -117,10 +117,12 @@ impl<'a> MainLoop<'a> {
 
     /// Returns the requests that make no progress in an unavailable destination. Their threads stay behind.
     fn return_stuck_requests(&mut self, now: Mono) {
+        let stalled_writers = self.requests.stalled_writers(now);
         let mut stuck = Vec::new();
         for health in self.shared.archives.iter().flat_map(|served| &served.health) {
             // While this lock is held, no thread can leave the destination and report to the MDT.
-            let health = health.lock();
+            let mut health = health.lock();
+            health.note_stalled_writers(&stalled_writers);
             stuck.extend(self.requests.abandon_stalled(now, &health.endangered_threads(now)));
         }
 

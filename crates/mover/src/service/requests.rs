@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use coordinatool_archive::Fid;
 use coordinatool_base::time::Mono;
-use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 
 use super::statistics::CopiedBytes;
 use crate::attempt::{Attempt, Stop};
-use crate::availability::HANG_TIMEOUT;
+use crate::availability::{HANG_TIMEOUT, SLOW_CALL};
 
 #[derive(Debug)]
 struct Running {
@@ -78,6 +78,16 @@ impl Requests {
         }
     }
 
+    /// Returns the threads of the archives and removes that have stopped making progress.
+    pub fn stalled_writers(&self, now: Mono) -> Vec<ThreadId> {
+        self.running
+            .values()
+            .filter(|running| running.attempt.item.action != Action::Restore)
+            .filter(|running| now.since(running.advanced_at) >= SLOW_CALL)
+            .filter_map(|running| running.attempt.thread.get().copied())
+            .collect()
+    }
+
     /// Revokes and forgets the attempts on these threads that have stopped making progress. Returns the requests
     /// that must go back to the coordinator.
     pub fn abandon_stalled(&mut self, now: Mono, threads: &[ThreadId]) -> Vec<RequestKey> {
@@ -130,7 +140,6 @@ impl Requests {
 #[cfg(test)]
 mod tests {
     use coordinatool_archive::{Control, Limits};
-    use coordinatool_hsm_protocol::action::Action;
 
     use super::*;
 

@@ -36,6 +36,8 @@ pub fn next_step(action: Action, error: &Error, failing_for: Duration, available
         Error::Unavailable(_) => true,
         // The coordinator resubmits other requests, but a failed restore has already failed a user's read.
         Error::Lustre { errno, .. } => action == Action::Restore && TEMPORARY_LUSTRE_ERRNOS.contains(errno),
+        // The permissions of an archive can be wrong for a moment, for example while its keys are replaced.
+        Error::Other { errno, .. } => action == Action::Restore && *errno == libc::EACCES,
         _ => false,
     };
     if !is_temporary {
@@ -76,7 +78,8 @@ mod tests {
     fn a_temporary_error_never_fails_a_restore() {
         let unavailable = &Error::Unavailable(String::new());
         let evicted = &Error::Lustre { errno: libc::ESHUTDOWN, message: String::new() };
-        for error in [unavailable, evicted] {
+        let denied = &Error::Other { errno: libc::EACCES, message: String::new() };
+        for error in [unavailable, evicted, denied] {
             assert_eq!(outcome(Action::Restore, error, Available::All), (11, NextStep::Return));
             assert_eq!(outcome(Action::Restore, error, Available::Some), (11, NextStep::Return));
             assert_eq!(outcome(Action::Restore, error, Available::None), (0, NextStep::Return));
