@@ -32,7 +32,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use attempts::Attempt;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::shim::Level;
-use coordinatool_mover_link::completion::{LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, status_of};
+use coordinatool_mover_link::completion::{
+    LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
+};
 use engine::BlockingTask;
 use handle::Handle;
 use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm_progress, lu_fid};
@@ -472,7 +474,7 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
                 return rc;
             }
             let status = status_of(attempt.action, errval, rc);
-            let unheard = errval == 0 && status != 0 && !is_cancel;
+            let unheard = is_unheard(attempt.action, errval, rc) && !is_cancel;
             handle.send_record(&Record { unheard, ..record(&attempt, Kind::Ended, status) });
             rc
         };

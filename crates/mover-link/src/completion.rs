@@ -3,6 +3,7 @@
 use std::ffi::c_int;
 use std::time::Duration;
 
+use coordinatool_hsm_protocol::errno::NO_COPY;
 use lustreapi_sys::abi;
 
 /// How long begin and progress wait for an expired lease to be renewed before they abandon the action.
@@ -23,5 +24,15 @@ pub fn status_of(action: u32, errval: c_int, rc: c_int) -> c_int {
         0 => rc.saturating_neg(),
         error if refused && error != libc::ECANCELED => libc::ENOENT,
         error => error,
+    }
+}
+
+/// Returns whether the daemon must learn that the MDT rejected the completion. The arguments are as for [`status_of`].
+///
+/// A restore that the MDT has forgotten fails with ENOENT, which the daemon would take for a missing copy.
+pub fn is_unheard(action: u32, errval: c_int, rc: c_int) -> bool {
+    match errval.saturating_abs() {
+        0 => rc != 0,
+        error => action == abi::HSMA_RESTORE && NO_COPY.contains(&error) && rc == -libc::ENOENT,
     }
 }

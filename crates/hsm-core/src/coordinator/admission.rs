@@ -85,8 +85,9 @@ impl Coordinator {
     /// delivery of a known request.
     pub(super) fn admit_and_queue(&mut self, item: ActionItem, marks: u16, effects: &mut Effects) -> bool {
         let Some(known) = self.cx.table.find(item.key()) else {
+            let earlier = self.cx.table.find_by_cookie(item.key());
             let Some(new) = self.admit(item, marks, effects) else { return false };
-            self.claim_cookie(new, effects);
+            self.claim_cookie(new, earlier, effects);
             self.enqueue_admitted(new, effects);
             return true;
         };

@@ -52,8 +52,10 @@ impl Coordinator {
     /// Handles a restore for which the mover found no copy and withheld the error from the MDT. The request
     /// goes to another mover, or the coordinator reports the error to the MDT.
     pub(super) fn withheld(&mut self, peer: Peer, done: Done, effects: &mut Effects) {
-        let is_restore = |handle: &Handle| self.cx.table.at(*handle).kind == Kind::Restore;
-        let handle = self.cx.table.find_running(done.cookie, done.dfid, peer.mover).filter(is_restore);
+        let is_active_restore = |handle: &Handle| {
+            self.cx.table.at(*handle).kind == Kind::Restore && self.mdt.taken_cookie(*handle).is_none()
+        };
+        let handle = self.cx.table.find_running(done.cookie, done.dfid, peer.mover).filter(is_active_restore);
         let Some(handle) = handle.filter(|_| NO_COPY.contains(&done.status)) else {
             return self.done(peer, done, false, effects);
         };

@@ -1,11 +1,11 @@
 //! Handles `done`, with which a mover reports that it has finished a request.
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS};
+use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, NO_COPY};
 use coordinatool_hsm_protocol::message::{Done, Reply};
 
 use super::Coordinator;
-use crate::dispatch::movers::Peer;
+use crate::dispatch::movers::{Peer, is_archive_error};
 use crate::effect::Effects;
 use crate::errno::ESTALE;
 use crate::ids::Handle;
@@ -15,8 +15,8 @@ use crate::table::REDELIVERED;
 use crate::views::Line;
 
 impl Coordinator {
-    /// Handles a `done` message. `unacknowledged` means that the copytool succeeded but the MDT rejected the
-    /// completion.
+    /// Handles a `done` message. `unacknowledged` means that the MDT rejected the completion of a copytool that
+    /// succeeded, or of a restore that seemed to have no copy.
     pub(super) fn done(
         &mut self,
         Peer { conn, mover }: Peer,
@@ -106,11 +106,17 @@ impl Coordinator {
         self.report(handle, Line::Done(done.dfid, done.status), effects);
         self.dispatch.movers.record_done(&mut self.cx, handle, done.status == 0);
 
+        // A mover that could not be stopped may have written a copy after another mover removed the old one.
+        if kind == Kind::Archive {
+            self.mdt.forget_removed(key.fid, effects);
+        }
+
         if let Some(taken) = self.mdt.taken_cookie(handle) {
             if done.status == 0 {
                 return self.fail_as_maybe_swapped(handle, taken, effects);
             }
-            if taken.is_interrupted {
+            // The error of a restore says nothing about its copy, because the MDT no longer had the request.
+            if taken.is_interrupted || kind == Kind::Restore {
                 return self.investigate_completion(handle, LostRequest::forgotten(), effects);
             }
         }
@@ -119,6 +125,9 @@ impl Coordinator {
             self.archive_usage.mark_used(self.cx.table.archive_id(handle));
         }
         if cancelled.is_some() {
+            if is_archive_error(done.status) {
+                self.update_archive_health(handle, done.status, effects);
+            }
             self.mdt.clear_failure(self.cx.table.target(handle), effects);
         } else if !self.is_final(handle, done.status, unacknowledged, effects) {
             return;
@@ -138,7 +147,7 @@ impl Coordinator {
             let errno = self.mdt.cancel_error(&self.cx, handle, true);
             self.mdt.end(&self.cx, self.cx.table.item(handle, true), errno, effects);
         }
-        if cancelled.is_none() {
+        if cancelled.is_none() && !unacknowledged {
             let search = CopySearch { handle, tried: &tried, status: done.status };
             self.mdt.check_missing_copy(&mut self.cx, search, effects);
         }
@@ -179,7 +188,10 @@ impl Coordinator {
         let completion = Completion { handle, mover: &self.dispatch.movers.at(mover).id, status };
         match self.mdt.ended_by_mover(&mut self.cx, completion, blame, effects) {
             AfterEnd::Final => return true,
-            AfterEnd::Investigate(lost) => self.investigate_completion(handle, lost, effects),
+            AfterEnd::Investigate(mut lost) => {
+                lost.was_refused = unacknowledged && NO_COPY.contains(&status);
+                self.investigate_completion(handle, lost, effects);
+            }
             AfterEnd::Requeue => self.requeue(handle, effects),
             AfterEnd::Unbind => self.unbind(handle, effects),
         }

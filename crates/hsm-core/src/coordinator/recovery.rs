@@ -46,10 +46,11 @@ impl Coordinator {
             }
             self.cx.recovered_timestamp(item.timestamp);
             let listed = take_from_list(&mut item);
+            let earlier = self.cx.table.find_by_cookie(key);
             let handle = self.insert(&item, kind);
             self.cx.table.set(handle, STORED | RECOVERED, true);
             self.cx.table.set(handle, LISTED, listed);
-            self.claim_cookie(handle, effects);
+            self.claim_cookie(handle, earlier, effects);
             if may_be_outdated {
                 self.mdt.distrust_cookie(&self.cx, handle);
             }

@@ -103,11 +103,15 @@ impl Coordinator {
             );
             return true;
         }
+
+        // A mover that was frozen can claim a REMOVE that another mover completed long ago. A resubmission would then
+        // delete a newer copy, so the MDT must confirm the request first.
+        let marks = if item.action == Action::Remove && self.cx.config.ask_lustre { LISTED } else { 0 };
         if Kind::of(item.action).is_some_and(|kind| self.must_wait_for_file(mover, key, kind)) {
-            self.admit_and_queue(item, RECOVERED, effects);
+            self.admit_and_queue(item, marks | RECOVERED, effects);
             return false;
         }
-        if let Some(handle) = self.admit(item, 0, effects) {
+        if let Some(handle) = self.admit(item, marks, effects) {
             self.start_claimed(handle, mover, effects);
         }
         true
@@ -117,7 +121,10 @@ impl Coordinator {
         self.start(handle, mover, effects);
         self.cx.table.set(handle, CLAIMED, true);
         // A mover runs the request, which proves that it is real even if it also came from a saved list.
-        self.cx.table.set(handle, LISTED, false);
+        // A REMOVE also needs proof that it is not outdated.
+        if self.cx.table.at(handle).kind != Kind::Remove {
+            self.cx.table.set(handle, LISTED, false);
+        }
         self.views.request_changed(
             &self.cx,
             handle,
@@ -182,7 +189,7 @@ impl Coordinator {
             self.views.mover_changed(&self.cx, &self.dispatch.movers.at(mover).id, MoverChange::Gone);
             self.listed_movers.forget(&self.dispatch.movers.at(mover).id, effects);
         }
-        let has_worked = self.dispatch.movers.at(mover).recv.is_some();
+        let has_worked = self.dispatch.movers.at(mover).last_recv.is_some();
         self.dispatch.forget_mover(mover, effects);
         if has_worked {
             self.review_copy_searches(true, effects);
@@ -206,7 +213,9 @@ impl Coordinator {
     fn retire(&mut self, handle: Handle, effects: &mut Effects) {
         if self.cx.table.at(handle).has(CANCELLING) {
             self.end_cancelled(handle, effects);
-        } else if self.dispatch.movers.may_be_bound(&self.cx, handle) {
+        } else if self.dispatch.movers.may_be_bound(&self.cx, handle)
+            && self.mdt.taken_cookie(handle).is_none()
+        {
             self.unbind(handle, effects);
         } else {
             self.requeue(handle, effects);

@@ -1,6 +1,6 @@
-//! Stops an archive or remove request whose cookie a restarted MDT has given to a restore.
+//! Stops a request whose cookie a restarted MDT has given to a restore.
 //!
-//! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is resubmitted like any that
+//! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is treated like any that
 //! the MDT has forgotten. A running one is first taken from its mover.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
@@ -14,15 +14,15 @@ use crate::outcome::Outcome;
 use crate::table::{CANCELLING, LISTED, State};
 
 impl Coordinator {
-    /// Takes the cookie of a newly admitted request away from an earlier one.
-    pub(super) fn claim_cookie(&mut self, new: Handle, effects: &mut Effects) {
+    /// Takes the cookie of a newly admitted request away from `earlier`, the request that had it before.
+    pub(super) fn claim_cookie(&mut self, new: Handle, earlier: Option<Handle>, effects: &mut Effects) {
         // A saved list can be older than the request that has the cookie now.
         let request = self.cx.table.at(new);
         if request.kind != Kind::Restore || request.has(LISTED) || !self.cx.config.ask_lustre {
             return;
         }
         let restored_file = request.fid;
-        let Some(old) = self.cx.table.find_archive_or_remove_by_cookie(request.key()) else { return };
+        let Some(old) = earlier else { return };
 
         tracing::warn!(
             key = %self.cx.table.at(old).key(), %restored_file,

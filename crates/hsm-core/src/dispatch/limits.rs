@@ -83,11 +83,16 @@ impl Group {
     }
 }
 
+/// Users choose the extents of their requests. A longer one than this stands for the whole file.
+const MAX_EXTENT_BYTES: u64 = 1 << 48;
+
 impl Dispatch {
     /// Returns the number of bytes that the request transfers, if it is known.
     pub fn size_of(&self, cx: &Context, handle: Handle) -> Option<u64> {
         let length = cx.table.rare(handle).map(|rare| rare.extent_length);
-        length.filter(|&length| length != u64::MAX).or_else(|| self.file_info(handle).map(|file| file.size))
+        length
+            .filter(|&length| length <= MAX_EXTENT_BYTES)
+            .or_else(|| self.file_info(handle).map(|file| file.size))
     }
 
     /// Returns the hint and user limits that apply to a request.

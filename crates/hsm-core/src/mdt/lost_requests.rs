@@ -65,6 +65,8 @@ pub struct LostRequest {
     /// The MDT has rejected a completion of this request before. If the MDT still has the request, the
     /// coordinator fails it there.
     pub(super) last: bool,
+    /// The MDT did not know the restore when its mover completed it, so `status` says nothing about its copy.
+    pub was_refused: bool,
 }
 
 impl LostRequest {
@@ -74,7 +76,16 @@ impl LostRequest {
     }
 
     pub(super) fn new(stage: Stage) -> Self {
-        Self { stage, since: Mono(0), tries: 0, back: false, status: 0, mover: String::new(), last: false }
+        Self {
+            stage,
+            since: Mono(0),
+            tries: 0,
+            back: false,
+            status: 0,
+            mover: String::new(),
+            last: false,
+            was_refused: false,
+        }
     }
 }
 

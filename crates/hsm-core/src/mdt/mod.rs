@@ -45,6 +45,8 @@ use restart_checks::RestartChecks;
 use retries::Failures;
 use reused_cookies::ReusedCookies;
 pub(super) use reused_cookies::TakenCookie;
+#[cfg(test)]
+pub(crate) use superseded::RESUBMITTED_LENGTH;
 use superseded::ResubmittedRemoves;
 pub(super) use unacknowledged_ends::{Acknowledgement, AfterEnd, Completion};
 use undelivered::Undelivered;

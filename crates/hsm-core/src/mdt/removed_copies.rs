@@ -6,8 +6,8 @@
 //! the file's state would stay wrong. Movers with our library report that their copytool succeeded. The
 //! coordinator remembers this, and completes the resubmitted REMOVE successfully without a mover.
 //!
-//! The store keeps this fact until the MDT accepts a success, a week has passed, or an ARCHIVE of the file is
-//! dispatched. An ARCHIVE may create a new copy, which a mover must remove.
+//! The store keeps this fact until the MDT accepts a success, a week has passed, or an ARCHIVE of the file
+//! starts or ends. An ARCHIVE may create a new copy, which a mover must remove.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -96,7 +96,7 @@ impl Mdt {
     }
 
     /// Deletes the entry for a file, because the MDT now knows of the removal or a new copy may exist.
-    pub(super) fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
+    pub fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
         if self.removed.remove(fid) {
             effects.record(record_name(fid), None);
         }

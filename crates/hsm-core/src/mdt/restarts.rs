@@ -132,8 +132,8 @@ impl Mdt {
                 Stage::First | Stage::Wanted | Stage::CheckFile => LustreCall::State { key, number },
                 Stage::Logged | Stage::StillLogged => LustreCall::Logged { key, number },
                 Stage::Request | Stage::Renew => {
-                    let item = Box::new(cx.table.item(handle, true));
-                    self.remember_resubmission(cx, &item, effects);
+                    let mut item = Box::new(cx.table.item(handle, true));
+                    self.prepare_resubmission(cx, &mut item, effects);
                     LustreCall::Request { item, number }
                 }
             };
@@ -367,7 +367,7 @@ impl Mdt {
         Decision::Wait
     }
 
-    /// Handles the action that the MDT's log has for the file of a request from a saved list. A restarted MDT
+    /// Handles the action that the MDT's log has for the file of an unconfirmed request. A restarted MDT
     /// has forgotten the request but still logs it. An outdated request, or one from another file system, is
     /// not in the log.
     pub(super) fn log_answered(
@@ -390,7 +390,7 @@ impl Mdt {
             _ => {
                 tracing::warn!(
                     %key, %action,
-                    "dropping a request that was queued from a list: its MDT does not know it"
+                    "dropping a request that a list or a mover reported: its MDT does not know it"
                 );
                 cx.counts.late_deliveries += 1;
                 return Decision::Drop(handle);
@@ -437,9 +437,6 @@ impl Mdt {
         let Some(handle) = self.lost_answered(cx, key, number, Stage::Request) else { return Decision::Wait };
         let back = self.lost.of.get(&handle).is_some_and(|lost| lost.back);
         let later = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
-        if errno != 0 && !later {
-            self.forget_resubmission(key, effects);
-        }
         match errno {
             _ if back => {
                 tracing::info!(%key, "MDT still knows the original request; requeuing it");

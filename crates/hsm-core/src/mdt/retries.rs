@@ -357,8 +357,8 @@ impl Mdt {
                     key = %failure.item.key(), failures = failure.failures,
                     "resubmitting a failed request to the MDT"
                 );
-                let item = Box::new(failure.item.clone());
-                self.remember_resubmission(cx, &item, effects);
+                let mut item = Box::new(failure.item.clone());
+                self.prepare_resubmission(cx, &mut item, effects);
                 effects.ask(LustreCall::Request { item, number });
             }
         }
@@ -391,9 +391,6 @@ impl Mdt {
             }
             _ => Stage::Dead,
         };
-        if stage == Stage::Dead {
-            self.forget_resubmission(key, effects);
-        }
         if errno == ENOENT {
             tracing::info!(%key, "not retrying the failed request: its file no longer exists");
             self.clear_failure(target, effects);

@@ -1,4 +1,4 @@
-//! Keeps an archive or remove request away from its cookie, once that belongs to another request.
+//! Keeps a request away from its cookie, once that belongs to another request.
 //!
 //! A restarted MDT continues after the highest cookie in its log (Lustre `hsm_restore_cb`), so it repeats the cookies of
 //! requests that were purged, have expired, or were not yet on its disk. It finds a request by the cookie alone, and
@@ -116,8 +116,8 @@ impl ReusedCookies {
 }
 
 impl Mdt {
-    /// Marks a request from a store that may be outdated. A RESTORE needs no decoy: if its cookie belongs to another
-    /// restore, the MDT rejects the FID of its volatile file.
+    /// Marks a request from a store that may be outdated. A RESTORE needs no decoy: its own keepalive binds another
+    /// restore with that cookie to its file, so the MDT rejects the FID of its volatile file.
     pub fn distrust_cookie(&mut self, cx: &Context, handle: Handle) {
         if cx.config.ask_lustre && cx.table.at(handle).kind != Kind::Restore {
             self.reused_cookies.doubts.insert(handle, Doubt::Unverified);

@@ -4,7 +4,8 @@
 //! the file's MDT assigns in ascending order.
 //!
 //! A resubmitted REMOVE gets a new cookie, so it looks newer than an ARCHIVE that the MDT has accepted but not
-//! delivered yet. A store record therefore keeps its original cookie until it arrives.
+//! delivered yet. A store record therefore keeps its original cookie. The new request is marked, because it can
+//! arrive more than once, and before or after a REMOVE from a user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,12 +25,15 @@ pub(super) const RECORD: &str = "resubmitted";
 const VERSION: &str = "1";
 /// A resubmitted REMOVE must not follow a newer ARCHIVE to any archive, because its success clears the file's flags.
 pub(super) const ANY_ARCHIVE: u32 = 0;
+/// The extent length that marks a REMOVE as resubmitted. A REMOVE always concerns the whole file. The MDT delivers the extent
+/// unchanged (`mdt_hsm_request`), whereas it gives all requests of a list the flags of the first (`mdt_cdt_waiting_cb`).
+pub const RESUBMITTED_LENGTH: u64 = u64::MAX - 1;
 /// How long a record is valid. The new request can wait at the MDT for hours, behind `max_requests`.
 const RETENTION: Duration = Duration::from_secs(86_400);
 /// The maximum number of records; the oldest are evicted.
 const MAX_ENTRIES: usize = 65_536;
 
-/// A REMOVE that was resubmitted, and whose new request has not been decided yet.
+/// The newest REMOVE of a file that was resubmitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ResubmittedRemove {
     original_cookie: u64,
@@ -57,7 +61,6 @@ impl ResubmittedRemove {
         words.next().is_none().then_some(remove)
     }
 
-    /// The MDT can drop a resubmission silently. The record must then not be applied to a user's much later REMOVE.
     fn has_expired(self, cx: &Context) -> bool {
         let age_ns = i128::from(cx.now.wall.0) - i128::from(self.since);
         age_ns.unsigned_abs() > RETENTION.as_nanos()
@@ -84,7 +87,7 @@ impl ResubmittedRemoves {
         effects.record(format!("{RECORD}/{fid}"), Some(remove.to_record()));
     }
 
-    pub(super) fn forget(&mut self, fid: Fid, effects: &mut Effects) {
+    fn forget(&mut self, fid: Fid, effects: &mut Effects) {
         if let Some(remove) = self.of.remove(&fid) {
             self.by_age.remove(&(remove.since, fid));
             effects.record(format!("{RECORD}/{fid}"), None);
@@ -129,6 +132,16 @@ pub(super) fn has_newer_remove(cx: &Context, archive: RequestKey) -> bool {
     cx.table.newer_requests(archive, Kind::Remove).next().is_some()
 }
 
+/// Returns whether a request that arrived later has a lower cookie because its MDT has started to count again.
+///
+/// The other cause is that the MDT has passed over the request to make room for a restore (`mdt_cdt_waiting_cb`).
+/// That cookie is close to the earlier one. An MDT that starts with an empty log counts from the time in seconds
+/// instead (`cdt_last_cookie` in mdt_coordinator.c), which the cookies of a busy MDT have left far behind.
+fn have_cookies_restarted(cx: &Context, earlier_cookie: u64, later_cookie: u64) -> bool {
+    let seconds = Duration::from_nanos(cx.now.wall.0.max(0).unsigned_abs()).as_secs();
+    later_cookie.abs_diff(seconds) < earlier_cookie.saturating_sub(later_cookie)
+}
+
 impl Mdt {
     /// Returns whether the request is a REMOVE that must not run, because the file has a newer ARCHIVE.
     pub fn is_superseded(&self, cx: &Context, handle: Handle) -> bool {
@@ -136,14 +149,20 @@ impl Mdt {
         if request.kind != Kind::Remove {
             return false;
         }
-        let resubmitted = self.resubmitted.of.get(&request.fid);
+
         has_newer_archive(cx, request.key(), cx.table.archive_id(handle))
-            || resubmitted.is_some_and(|remove| remove.is_superseded && !remove.has_expired(cx))
+            || self.is_superseded_resubmission(cx, handle)
             || self.was_overtaken(cx, handle)
     }
 
+    fn is_superseded_resubmission(&self, cx: &Context, handle: Handle) -> bool {
+        let record = self.resubmitted.of.get(&cx.table.at(handle).fid);
+        record.is_some_and(|remove| remove.is_superseded && !remove.has_expired(cx))
+            && cx.table.item(handle, true).extent_length == RESUBMITTED_LENGTH
+    }
+
     /// Returns whether an ARCHIVE that is newer than this REMOVE has already been on a mover. This happens if the
-    /// daemon had lost the REMOVE, or if the ARCHIVE's mover claimed it.
+    /// MDT delivered the REMOVE late, if the daemon had lost it, or if the ARCHIVE's mover claimed it.
     pub fn was_overtaken(&self, cx: &Context, handle: Handle) -> bool {
         let remove = cx.table.at(handle);
         let mut newer = cx.table.newer_requests(remove.key(), Kind::Archive);
@@ -155,69 +174,60 @@ impl Mdt {
         }
         let Some(archive) = self.recent_changes.last_archive(remove.fid) else { return false };
 
-        // An MDT that restarts with an empty log can assign lower cookies than before. A REMOVE that it has just
-        // delivered is therefore newer than every finished ARCHIVE, whatever its cookie.
-        let may_be_older = remove.has(RECOVERED | CLAIMED | ENDED_BEFORE) || remove.queued <= archive.stopped;
+        let may_be_older = remove.has(RECOVERED | CLAIMED | ENDED_BEFORE)
+            || remove.queued <= archive.stopped
+            || !have_cookies_restarted(cx, archive.cookie, remove.cookie);
         may_be_older
             && remove.cookie < archive.cookie
             && is_same_copy(cx.table.archive_id(handle), archive.archive_id)
     }
 
-    /// Call this before a request is resubmitted.
-    pub(super) fn remember_resubmission(&mut self, cx: &Context, item: &ActionItem, effects: &mut Effects) {
+    /// Call this before a request is resubmitted. A REMOVE is marked, and keeps its place among its file's requests.
+    pub(super) fn prepare_resubmission(
+        &mut self,
+        cx: &Context,
+        item: &mut ActionItem,
+        effects: &mut Effects,
+    ) {
         if Kind::of(item.action) != Some(Kind::Remove) {
             return;
         }
         self.resubmitted.forget_oldest(cx, effects);
 
-        // An earlier attempt may have reached the MDT although it returned an error.
-        let earlier = self.resubmitted.of.get(&item.fid);
-        let was_superseded =
-            earlier.is_some_and(|earlier| earlier.original_cookie == item.cookie && earlier.is_superseded);
-        let remove = ResubmittedRemove {
-            original_cookie: item.cookie,
-            since: cx.now.wall.0,
-            is_superseded: was_superseded || has_newer_archive(cx, item.key(), ANY_ARCHIVE),
+        let was_resubmitted = item.extent_length == RESUBMITTED_LENGTH;
+        item.extent_length = RESUBMITTED_LENGTH;
+
+        // Only a newer REMOVE from a user gives the file's resubmissions a new place.
+        let (original_cookie, was_superseded) = match self.resubmitted.of.get(&item.fid) {
+            Some(earlier) if was_resubmitted || item.cookie <= earlier.original_cookie => {
+                (earlier.original_cookie, earlier.is_superseded)
+            }
+            _ => (item.cookie, false),
         };
+
+        let original = RequestKey { cookie: original_cookie, fid: item.fid };
+        let has_newer_copy = self.recent_changes.last_archive(item.fid).is_some_and(|archive| {
+            original_cookie < archive.cookie && !have_cookies_restarted(cx, archive.cookie, original_cookie)
+        });
+        let is_superseded = was_superseded || has_newer_copy || has_newer_archive(cx, original, ANY_ARCHIVE);
+
+        let remove = ResubmittedRemove { original_cookie, since: cx.now.wall.0, is_superseded };
         self.resubmitted.store(item.fid, remove, effects);
     }
 
-    /// Call this when the MDT has rejected a resubmission, so that no new request will arrive.
-    pub(super) fn forget_resubmission(&mut self, original: RequestKey, effects: &mut Effects) {
-        let resubmitted = self.resubmitted.of.get(&original.fid);
-        if resubmitted.is_some_and(|remove| remove.original_cookie == original.cookie) {
-            self.resubmitted.forget(original.fid, effects);
-        }
-    }
-
-    /// Updates the record of a resubmitted REMOVE when a request for its file arrives.
+    /// Supersedes the resubmitted removes of a file if the request that has arrived is a newer ARCHIVE.
     pub fn order_after_resubmission(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
         let request = cx.table.at(handle);
         let Some(&remove) = self.resubmitted.of.get(&request.fid) else { return };
-        if remove.is_superseded || request.cookie <= remove.original_cookie {
-            return;
-        }
-        match request.kind {
-            Kind::Archive => {
-                self.resubmitted.store(
-                    request.fid,
-                    ResubmittedRemove { is_superseded: true, ..remove },
-                    effects,
-                );
-            }
-            // No ARCHIVE came in between, so the new cookie gives the right order.
-            Kind::Remove => self.resubmitted.forget(request.fid, effects),
-            Kind::Restore => {}
+
+        if request.kind == Kind::Archive && request.cookie > remove.original_cookie && !remove.is_superseded {
+            self.resubmitted.store(request.fid, ResubmittedRemove { is_superseded: true, ..remove }, effects);
         }
     }
 
     /// Updates the state for a REMOVE that has left the table.
     pub fn remove_ended(&mut self, cx: &Context, key: RequestKey, effects: &mut Effects) {
         self.recent_changes.file_changed(key.fid, cx.now.mono);
-
-        let resubmitted = self.resubmitted.of.get(&key.fid);
-        if resubmitted.is_some_and(|remove| remove.original_cookie < key.cookie) {
-            self.resubmitted.forget(key.fid, effects);
-        }
+        self.resubmitted.forget_oldest(cx, effects);
     }
 }

@@ -174,6 +174,10 @@ impl Mdt {
         self.lost.of.get(&handle).map_or((None, ENOENT), |lost| (Some(lost.mover.clone()), lost.status))
     }
 
+    fn was_refused(&self, handle: Handle) -> bool {
+        self.lost.of.get(&handle).is_some_and(|lost| lost.was_refused)
+    }
+
     /// Handles a successful keepalive, which shows that the MDT knows the request.
     pub(super) fn alive_at_mdt(
         &mut self,
@@ -196,7 +200,9 @@ impl Mdt {
              directly"
         );
         let recorded = self.record_end(cx, &item, status, effects);
-        self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
+        if !self.was_refused(handle) {
+            self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
+        }
         self.end_at_lustre(item, status, recorded, effects);
         Decision::Failed(handle, status)
     }
@@ -216,6 +222,12 @@ impl Mdt {
             self.ask_later(cx, handle);
             return Decision::Wait;
         }
+        if self.was_refused(handle) {
+            // The MDT has forgotten the restore instead, and delivers it again if a restart was the cause.
+            self.ask_now(cx, handle, Stage::Wanted);
+            return Decision::Wait;
+        }
+
         let (mover, status) = self.reported_failure(handle);
         self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
         Decision::Failed(handle, status)

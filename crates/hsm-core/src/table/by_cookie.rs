@@ -1,4 +1,4 @@
-//! An index of the archive and remove requests by MDT and cookie.
+//! An index of the requests by MDT and cookie.
 //!
 //! A cookie is unique only on its MDT, and only until that MDT restarts. If two requests have the same one, the index
 //! keeps the later request.

@@ -30,8 +30,8 @@ impl Table {
         self.find(RequestKey { cookie, fid }).or_else(|| self.find_alias(cookie, fid))
     }
 
-    /// Returns the latest archive or remove request that has the cookie of `key` on the same MDT.
-    pub fn find_archive_or_remove_by_cookie(&self, key: RequestKey) -> Option<Handle> {
+    /// Returns the latest request that has the cookie of `key` on the same MDT.
+    pub fn find_by_cookie(&self, key: RequestKey) -> Option<Handle> {
         self.by_cookie.find(&self.slab, key)
     }
 
@@ -88,9 +88,7 @@ impl Table {
         };
         *self.headers.at_mut(class) = (item.archive_id, item.flags);
         self.by_file.insert(&self.slab, handle);
-        if kind != Kind::Restore {
-            self.by_cookie.insert(&self.slab, handle);
-        }
+        self.by_cookie.insert(&self.slab, handle);
         let usual = item.dfid == item.fid
             && item.extent_offset == 0
             && item.extent_length == u64::MAX

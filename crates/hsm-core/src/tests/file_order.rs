@@ -4,6 +4,7 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS};
 
 use super::*;
 use crate::config::{Limit, Limits};
+use crate::mdt::RESUBMITTED_LENGTH;
 
 const CLEAN: u32 = HS_EXISTS | HS_ARCHIVED;
 const DIRTY: u32 = CLEAN | HS_DIRTY;
@@ -35,6 +36,11 @@ fn removing(config: HsmConfig) -> Session {
 fn report_forgotten_remove(s: &mut Session) {
     s.message(1, Message::Unheard(Done { cookie: 10, dfid: fid(1), status: ENOENT }));
     s.pass_ms(1);
+}
+
+/// Returns the new request that the MDT delivers for a resubmitted REMOVE of file 1.
+fn resubmitted_as(cookie: u64) -> ActionItem {
+    ActionItem { extent_length: RESUBMITTED_LENGTH, ..remove_of_file(cookie) }
 }
 
 #[test]
@@ -135,11 +141,46 @@ fn a_resubmitted_remove_keeps_its_place_across_a_restart() {
     let mut s = Session::with_records(with_lustre(), records(&s));
     s.mover(1, "m0");
     s.recv(1, ANY);
-    s.lustre(vec![remove_of_file(12)]);
-    assert_eq!(completions(&answer(&mut s, 12, 0, CLEAN)), [(12, libc::ENOSYS)]);
 
-    s.lustre(vec![remove_of_file(13)]);
-    assert_eq!(cookies(&answer(&mut s, 13, 0, CLEAN), 1), [13], "the user's next REMOVE must run");
+    // A resubmission whose reply was lost is repeated, so it can arrive twice.
+    for cookie in [12, 13] {
+        s.lustre(vec![resubmitted_as(cookie)]);
+        assert_eq!(completions(&answer(&mut s, cookie, 0, CLEAN)), [(cookie, libc::ENOSYS)]);
+    }
+
+    s.lustre(vec![remove_of_file(14)]);
+    assert_eq!(cookies(&answer(&mut s, 14, 0, CLEAN), 1), [14], "the user's next REMOVE must run");
+}
+
+#[test]
+fn a_resubmitted_remove_is_superseded_by_an_archive_that_arrives_after_it() {
+    let mut s = removing(with_lustre());
+    report_forgotten_remove(&mut s);
+    answer(&mut s, 10, ENOENT, DIRTY);
+    s.answer_request(of_file(1, 10), 0);
+
+    s.lustre(vec![resubmitted_as(12), archive_of_file(11)]);
+    assert_eq!(completions(&answer(&mut s, 12, 0, DIRTY)), [(12, libc::ENOSYS)]);
+}
+
+#[test]
+fn a_remove_that_only_a_mover_reports_is_resubmitted_only_if_the_mdt_logs_it() {
+    for (logged, resubmissions) in [(None, vec![]), (Some(Action::Remove), vec![10])] {
+        let mut s = Session::new(with_lustre());
+        s.join(1, ours("frozen", Some(vec![remove_of_file(10)])));
+        s.disconnect(1);
+        s.join(2, ours("frozen", Some(Vec::new())));
+        s.recv(2, ANY);
+
+        // The MDT does not know the request, and the file has a copy.
+        let mut effects = Vec::new();
+        for _ in 0..4 {
+            effects.extend(answer(&mut s, 10, ENOENT, CLEAN));
+            s.mdt_reply(LustreAnswer::Logged { key: of_file(1, 10), number: u64::MAX, logged: Ok(logged) });
+            effects.extend(s.pass(30));
+        }
+        assert_eq!(resubmitted_cookies(&effects), resubmissions);
+    }
 }
 
 #[test]
@@ -153,7 +194,7 @@ fn the_record_of_a_resubmitted_remove_is_read_in_its_first_format() {
         (String::new(), false),
     ] {
         let mut s = Session::with_records(asking(), vec![(format!("resubmitted/{}", fid(1)), value.clone())]);
-        assert_eq!(!s.lustre(vec![remove_of_file(12)]).is_empty(), is_superseded, "{value}");
+        assert_eq!(!s.lustre(vec![resubmitted_as(12)]).is_empty(), is_superseded, "{value}");
     }
 }
 
@@ -182,15 +223,23 @@ fn a_remove_that_overlapped_a_newer_archive_leaves_the_copy_in_doubt() {
 }
 
 #[test]
-fn a_lower_cookie_after_an_mdt_restart_does_not_make_a_remove_old() {
-    let mut s = Session::with_mover(asking());
-    s.runs(archive_of_file(900));
-    s.done(1, 900, 1, 0);
-    s.pass(100);
+fn a_remove_with_a_lower_cookie_is_old_unless_the_mdt_has_restarted() {
+    let clock = Session::new(config()).now.wall.0.unsigned_abs() / SECOND;
+    for (archive, remove, is_old) in [
+        (clock - 5_000, clock - 5_010, true),
+        (clock + 90_000, clock + 89_990, true),
+        (clock + 90_000, clock + 50, false),
+    ] {
+        let mut s = Session::with_mover(asking());
+        s.runs(archive_of_file(archive));
+        s.done(1, archive, 1, 0);
+        s.pass(100);
 
-    s.lustre(vec![remove_of_file(10)]);
-    s.recv(1, ANY);
-    assert_eq!(cookies(&answer(&mut s, 10, 0, CLEAN), 1), [10]);
+        s.lustre(vec![remove_of_file(remove)]);
+        s.recv(1, ANY);
+        let effects = answer(&mut s, remove, 0, CLEAN);
+        assert_eq!((cookies(&effects, 1).is_empty(), completions(&effects).len()), (is_old, is_old.into()));
+    }
 }
 
 #[test]

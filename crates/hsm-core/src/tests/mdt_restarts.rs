@@ -3,6 +3,7 @@
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
 use super::*;
+use crate::mdt::RESUBMITTED_LENGTH;
 
 impl Session {
     /// Replies that the MDT does not know the request, and answers the following state query with `state`.
@@ -43,7 +44,8 @@ fn a_forgotten_request_is_resubmitted_with_all_its_data() {
         s.lustre(vec![old.clone()]);
         let again = requested(&s.forget(7));
         assert_eq!(again.len(), 1);
-        assert_eq!(again[0], ActionItem { timestamp: again[0].timestamp, ..old });
+        let extent_length = if action == Action::Remove { RESUBMITTED_LENGTH } else { old.extent_length };
+        assert_eq!(again[0], ActionItem { timestamp: again[0].timestamp, extent_length, ..old });
         // Until the MDT accepts the resubmission, the request stays in the store and is not dispatched.
         assert!(!s.store.contains(&StoreOp::Remove { key: key(7) }));
         assert_eq!(s.work(1, ANY), [0; 0]);

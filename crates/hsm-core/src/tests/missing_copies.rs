@@ -1,7 +1,7 @@
 //! Restores and removes whose copy a mover does not find.
 
 use libc::EBADMSG;
-use lustreapi_sys::abi::HS_ARCHIVED;
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_RELEASED};
 
 use super::*;
 
@@ -63,6 +63,36 @@ fn a_copy_is_lost_only_after_every_mover_has_tried() {
         assert_eq!(lost_and_unconfirmed(&s), (1, 0));
         assert_eq!(s.core.counters().quarantines, 0);
     }
+}
+
+#[test]
+fn a_restore_that_the_mdt_has_forgotten_says_nothing_about_its_copy() {
+    let mut s = site(1);
+    s.lustre(vec![restore(1, "")]);
+    s.message(1, Message::Unheard(Done { cookie: 1, dfid: fid(1), status: ENOENT }));
+    for _ in 0..10 {
+        s.pass(2);
+        s.alive(1, ENOENT);
+        s.state(1, HS_ARCHIVED | HS_RELEASED);
+    }
+    assert!(!calls(&s.visible).any(|call| matches!(call, LustreCall::Released { .. })));
+
+    // The MDT has finished its restart.
+    s.lustre(vec![restore(1, "")]);
+    assert_eq!((s.work(1, ANY), s.core.letter_counts()), (vec![1], (0, 0)));
+}
+
+#[test]
+fn a_mover_that_has_just_reconnected_is_tried_before_a_copy_is_lost() {
+    let mut s = site(2);
+    let effects = s.lustre(vec![restore(1, "")]);
+    let first = taker(&mut s, &effects);
+    let other = 3 - first;
+    s.disconnect(other);
+    s.join(5, ours(&format!("m{other}"), None));
+
+    assert_eq!(completions(&withhold(&mut s, first, 1, ENOENT)), [], "readers keep waiting");
+    assert_eq!(s.work(5, ANY), [1]);
 }
 
 /// The C library reports the error to the MDT, so the restore must be resubmitted.

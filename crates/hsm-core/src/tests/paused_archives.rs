@@ -90,6 +90,29 @@ fn a_full_archive_pauses_instead_of_failing_its_queue() {
     assert_eq!((done, s.core.dead_letters().len()), (50, 0), "every file must be archived once");
 }
 
+#[test]
+fn a_request_that_is_being_cancelled_can_show_that_the_archive_is_full() {
+    let mut s = Session::with_mover(config());
+    s.runs(archive(1, ""));
+    s.lustre(vec![cancel(1)]);
+    s.done(1, 1, 1, ENOSPC);
+    assert_eq!(paused(&s).errno, ENOSPC);
+}
+
+#[test]
+fn a_pause_lasts_from_the_latest_error() {
+    let mut s = Session::with_mover(config());
+    s.lustre((1..=3).map(|oid| archive(oid, "")).collect());
+    assert_eq!(s.work(1, limits(2, 1, 1)), [1, 2]);
+    s.done(1, 1, 1, ENOSPC);
+    s.pass(20);
+    s.done(1, 2, 2, ENOSPC);
+
+    s.recv(1, EACH);
+    assert_eq!(cookies(&s.pass(MINUTE - 1), 1), [0; 0]);
+    assert_eq!(cookies(&s.pass(1), 1), [3]);
+}
+
 /// A missing mount on one mover does not affect the other movers.
 #[test]
 fn a_mover_that_alone_cannot_write_leaves_the_archive_to_others() {

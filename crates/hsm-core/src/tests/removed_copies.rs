@@ -3,6 +3,7 @@
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
 use super::*;
+use crate::mdt::RESUBMITTED_LENGTH;
 
 const ARCHIVED: u32 = HS_EXISTS | HS_ARCHIVED;
 
@@ -82,6 +83,18 @@ fn a_remove_whose_copy_is_gone_completes_without_a_mover() {
     assert_eq!(cookies(&s.answer_check(101, 0, ARCHIVED), 2), [101]);
 }
 
+#[test]
+fn an_archive_that_ends_after_the_removal_may_have_written_a_new_copy() {
+    let mut s = removing();
+    // A mover without a lease cannot be stopped, so its claim is accepted.
+    s.mover_with(2, "m1", vec![item(Action::Archive, 1, 0, "")]);
+    s.report_rejected_success(1, ENOENT);
+    assert_eq!(removed_copies(&s), 1);
+
+    s.done(2, 0, 1, libc::EBUSY);
+    assert_eq!(removed_copies(&s), 0);
+}
+
 /// The daemon is killed before or after the resubmitted REMOVE arrives. In both cases it remembers that the
 /// copy is gone.
 #[test]
@@ -116,7 +129,7 @@ fn a_remove_after_a_new_archive_goes_to_a_mover() {
     s.recv(1, ANY);
     assert_eq!(cookies(&s.answer_check(50, 0, ARCHIVED), 1), [50]);
     assert_eq!(removed_copies(&s), 0);
-    s.lustre(vec![again(99)]);
+    s.lustre(vec![ActionItem { extent_length: RESUBMITTED_LENGTH, ..again(99) }]);
     assert_eq!(completions(&s.answer_check(99, 0, ARCHIVED)), [(99, libc::ENOSYS)], "the resubmitted REMOVE");
     s.lustre(vec![again(100)]);
     s.done(1, 50, 1, 0);

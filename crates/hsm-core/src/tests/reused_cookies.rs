@@ -177,6 +177,29 @@ fn a_mover_with_our_library_abandons_a_request_whose_cookie_is_taken() {
     assert_resubmitted_without_its_cookie(&mut s, Action::Archive, 0);
 }
 
+#[test]
+fn a_running_restore_is_stopped_when_another_restore_gets_its_cookie() {
+    let mut s = Session::new(with_lustre());
+    s.join(1, ours("m0", Some(vec![restore(1, "")])));
+
+    let effects = s.lustre(vec![restore_with_cookie_1()]);
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::Close { conn: ConnId(1), .. })));
+
+    s.disconnect(1);
+    let effects = s.join(2, ours("m0", Some(vec![restore(1, "")])));
+    assert_eq!(ehlo_reply(&effects, 2).unwrap().refused, [key(1)]);
+
+    s.recv(2, ANY);
+    let calls = answer_calls(&mut s, Action::Restore, 0);
+    let sent: Vec<Fid> = list(&s.visible, 2).unwrap().items.iter().map(|item| item.fid).collect();
+    assert_eq!((sent, completions(&s.visible)), (vec![fid(2)], vec![]));
+    assert!(
+        !calls
+            .iter()
+            .any(|call| matches!(call, LustreCall::KeepAlive { key: named, .. } if *named == key(1)))
+    );
+}
+
 /// Returns a session in which a mover with the C library has just been told to cancel the archive of file 1.
 fn interrupted_archive() -> Session {
     let mut s = Session::with_mover(with_lustre());

@@ -185,6 +185,11 @@ fn a_restore_with_a_rejected_completion_is_rerun_once_and_then_failed() {
                 s.alive(7, ENOENT);
                 s.pass(2);
                 assert_eq!(completions(&s.alive(7, ENOENT)), []);
+                if told {
+                    // The MDT did not receive the completion, so only the file tells whether the restore is needed.
+                    assert_eq!(state_queries(&s.pass_ms(1)), [7]);
+                    s.state(7, HS_EXISTS | HS_ARCHIVED);
+                }
             }
             assert!(s.store.contains(&StoreOp::Remove { key: key(7) }));
             assert_eq!(s.waiting(), 0);

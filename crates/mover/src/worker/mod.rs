@@ -16,7 +16,9 @@ use coordinatool_hsm_protocol::shim::{End, Event};
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::transfer::{self, errno_of};
-use coordinatool_mover_link::completion::{LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, status_of};
+use coordinatool_mover_link::completion::{
+    LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
+};
 use failure::{Circumstances, Verdict};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 use retry::{Available, NextStep};
@@ -229,7 +231,8 @@ impl<'a> Worker<'a> {
                     _ => tracing::error!("{action} of {fid} failed: {error}"),
                 }
                 let rejection = errno_of(transfer::end(self.mount, self.item, mdt_errno));
-                Event::Ended(self.end(status_of(action.hsma(), status, -rejection)))
+                let unheard = is_unheard(action.hsma(), status, -rejection);
+                Event::Ended(End { unheard, ..self.end(status_of(action.hsma(), status, -rejection)) })
             }
         }
     }

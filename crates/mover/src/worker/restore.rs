@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use coordinatool_archive::reference::References;
 use coordinatool_archive::{Error, Expected, Metadata, Restored, Result};
@@ -11,11 +12,22 @@ use coordinatool_lustre::transfer::{self, Volatile};
 use super::{MdtReply, Worker};
 use crate::file_properties::{self, LustreResult};
 
+/// No MDT restarts faster than this, so a quicker restore needs no second confirmation.
+const MIN_MDT_RESTART_TIME: Duration = Duration::from_secs(2);
+
 impl Worker<'_> {
     pub(super) fn restore(&self) -> Result<MdtReply> {
+        let started_at = self.shared.lease.clock.now().mono;
         let volatile = self.fill_volatile().inspect_err(|error| self.count_damage(error))?;
         volatile.finish().or_cannot("sync the restored data")?;
         self.prepare_success()?;
+
+        // A restarted MDT may have given the cookie to the restore of another file, which would get this data. A
+        // progress report binds that restore to our file's FID, so that the MDT rejects the completion
+        // (`mdt_hsm_update_request_state`). The report's own result does not matter.
+        if self.shared.lease.clock.now().mono.since(started_at) >= MIN_MDT_RESTART_TIME {
+            let _ = self.query_mdt();
+        }
         Ok(transfer::end_restore(self.mount, self.item, &volatile))
     }
 

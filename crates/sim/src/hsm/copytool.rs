@@ -1,6 +1,7 @@
 //! Drives the simulated movers: their connections and the steps of each copy.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::errno::NO_COPY;
 use coordinatool_hsm_protocol::shim::{Effect, End as EndOf, Event};
 use libc::{EALREADY, EBUSY, ECANCELED, EIO, ENOENT, ENOSYS};
 use lustre_sim::mdt::{self, Call, CopyEnd, CopyStart, Extent, NewFile, Progress};
@@ -167,6 +168,8 @@ impl World {
             }
             Effect::EndAtLustre { item, errno } => {
                 let client = state.client;
+                // The library has failed the request in place of its copytool.
+                self.excused_requests.insert(item.key());
                 let end = end_of(&item, item.fid, errno, 0);
                 self.call(client, Call::CopyEnd(end), Continuation::Ignore);
             }
@@ -349,7 +352,7 @@ impl World {
                 Some(content) => {
                     self.backend.insert(fid, content);
                     self.removed.remove(&fid);
-                    self.order.copy_written(attempt.item.key());
+                    self.record_copy_written(attempt.item.key());
                     0
                 }
                 None => EIO,
@@ -460,9 +463,7 @@ impl World {
             error => error,
         };
         self.note(format_args!("mover{mover}: completed {} with status {status}", attempt.item.key()));
-        // The daemon draws no conclusion about the archive from a cancelled request, even if the copytool
-        // continued with it.
-        self.archive_ended(mover, &attempt.item, if attempt.cancel_received { ECANCELED } else { status });
+        self.archive_ended(mover, &attempt.item, status);
         let key = attempt.item.key();
         let dfid = attempt.item.dfid;
         if self.end_is_lost(mover) {
@@ -475,7 +476,9 @@ impl World {
         }
         // C movers cannot report that the MDT rejected the completion.
         let refused = attempt.error == 0 && status != 0;
-        let unheard = refused && !c_library;
+        let is_forgotten_restore =
+            attempt.item.action == Action::Restore && NO_COPY.contains(&status) && errno == ENOENT;
+        let unheard = (refused || is_forgotten_restore) && !c_library;
         if refused && c_library {
             self.unreported_refusals.insert(key);
         }

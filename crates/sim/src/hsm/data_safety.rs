@@ -109,7 +109,13 @@ impl World {
         if item.action != Action::Remove {
             return Err(format!("the daemon itself reports {} {} as succeeded", item.action, item.key()));
         }
-        if self.backend.contains_key(&item.fid) {
+
+        // A frozen mover can report a removal after a newer copy was written. A daemon that has started since cannot tell
+        // which came first, and only this completion prevents the release of a file without a copy.
+        let is_reported =
+            self.daemon.as_ref().is_some_and(|daemon| daemon.holders.has_unheard_report(item.fid));
+        let is_order_unknown = is_reported && self.is_copy_older_than_daemon(item.fid);
+        if self.backend.contains_key(&item.fid) && !is_order_unknown {
             return Err(format!(
                 "the daemon reports REMOVE {} as succeeded, but the archive copy still exists",
                 item.key()

@@ -17,17 +17,29 @@ use super::world::World;
 pub(super) struct RequestOrder {
     /// For each file, the number of its requests in the ledger after a user's last REMOVE.
     requests_up_to_remove: BTreeMap<Fid, usize>,
-    /// The cookie of the ARCHIVE that wrote each file's copy.
-    copy_written_by: BTreeMap<Fid, u64>,
+    copy_written_by: BTreeMap<Fid, CopyWriter>,
 }
 
-impl RequestOrder {
-    pub(super) fn copy_written(&mut self, archive: RequestKey) {
-        self.copy_written_by.insert(archive.fid, archive.cookie);
-    }
+/// The ARCHIVE that wrote a file's copy.
+#[derive(Debug, Clone, Copy)]
+struct CopyWriter {
+    cookie: u64,
+    /// How often the daemon had been started by then.
+    boots: u64,
 }
 
 impl World {
+    pub(super) fn record_copy_written(&mut self, archive: RequestKey) {
+        self.order
+            .copy_written_by
+            .insert(archive.fid, CopyWriter { cookie: archive.cookie, boots: self.boots });
+    }
+
+    /// Returns whether the file's copy was written before the current daemon started.
+    pub(super) fn is_copy_older_than_daemon(&self, fid: Fid) -> bool {
+        self.order.copy_written_by.get(&fid).is_some_and(|writer| writer.boots < self.boots)
+    }
+
     fn requests_of(&self, fid: Fid) -> impl Iterator<Item = &LedgerEntry> {
         self.fs.ledger().filter(move |entry| entry.fid == fid)
     }
@@ -58,7 +70,7 @@ impl World {
         if item.action != action::Action::Remove || !self.has_kept_its_store() {
             return Ok(());
         }
-        let (Some(&older), Some(&cookie)) =
+        let (Some(&older), Some(&CopyWriter { cookie, .. })) =
             (self.order.requests_up_to_remove.get(&item.fid), self.order.copy_written_by.get(&item.fid))
         else {
             return Ok(());
@@ -75,10 +87,21 @@ impl World {
                 && entry.action == Action::Archive
                 && entry.status == RecordStatus::Succeed
         };
-        if self.requests_of(item.fid).skip(older).any(wrote_copy) {
-            return Err(format!("REMOVE {} is dispatched after the newer ARCHIVE {writer}", item.key()));
+        let Some(archive) = self.requests_of(item.fid).skip(older).find(|entry| wrote_copy(entry)) else {
+            return Ok(());
+        };
+
+        // The MDT can hold a REMOVE back until a newer ARCHIVE has ended. A daemon that starts in between never learns
+        // of that ARCHIVE.
+        let remove = self.requests_of(item.fid).take(older).find(|entry| key_of(entry) == item.key());
+        let first_sent = remove.and_then(|remove| remove.sent.first());
+        let was_held_back =
+            first_sent.zip(archive.end.as_ref()).is_some_and(|((sent, _), end)| sent.mono >= end.at.mono);
+        if was_held_back && self.is_copy_older_than_daemon(item.fid) {
+            return Ok(());
         }
-        Ok(())
+
+        Err(format!("REMOVE {} is dispatched after the newer ARCHIVE {writer}", item.key()))
     }
 
     /// Checks a file after the MDT has processed a completion.

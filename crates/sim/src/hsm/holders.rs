@@ -26,6 +26,7 @@ pub(super) struct Holders {
     held_on: BTreeMap<ShortKey, LinkId>,
     /// The requests that their holder has reported as done.
     done: BTreeSet<ShortKey>,
+    unheard: BTreeSet<Fid>,
 }
 
 impl Holders {
@@ -49,11 +50,20 @@ impl Holders {
                     self.done.insert(key_in(done));
                 }
             }
-            Message::Unheard(done) | Message::Withheld(done) => {
+            Message::Unheard(done) => {
+                self.release(link, key_in(done));
+                self.unheard.insert(done.dfid);
+            }
+            Message::Withheld(done) => {
                 self.release(link, key_in(done));
             }
             _ => {}
         }
+    }
+
+    /// Returns whether a mover has reported that the MDT rejected a completion for this file.
+    pub(super) fn has_unheard_report(&self, fid: Fid) -> bool {
+        self.unheard.contains(&fid)
     }
 
     /// Returns whether any request has been reported as done.

@@ -169,15 +169,16 @@ impl World {
             && self.fs.ledger().any(|other| {
                 other.fid == entry.fid && other.mdt == entry.mdt && other.action != entry.action
             });
-        // After a completion with ENOENT, the daemon investigates a file at most once a day. Otherwise a
-        // copytool that always returns ENOENT would cause endless resubmissions. Only C movers cannot report
+        // After a completion with ENOENT or EIO, the daemon investigates a file at most once a day. Otherwise a
+        // copytool that always returns the error would cause endless resubmissions. Only C movers cannot report
         // that the error came from the MDT.
         let twice = self.unreported_refusals.contains(&key)
             && self.fs.ledger().any(|other| {
-                let found_no_copy = other.end.as_ref().is_some_and(|end| end.errno == Some(Errno::NOENT));
+                let errno = other.end.as_ref().and_then(|end| end.errno);
+                let was_investigated = matches!(errno, Some(Errno::NOENT | Errno::IO));
                 same(other)
                     && other.cookie != entry.cookie
-                    && (found_no_copy || self.forgotten.contains(&(other.mdt, other.cookie)))
+                    && (was_investigated || self.forgotten.contains(&(other.mdt, other.cookie)))
             });
         // The user removed the archive copy later, and another archive would recreate it.
         let removed = self.fs.ledger().any(|other| {

@@ -27,7 +27,7 @@ impl Movers {
     /// never qualify: they have no queue of their own, so a request cannot be directed to them.
     fn is_untried(&self, mover: MoverId, (_, kind, archive_id): Target, tried: &[String]) -> bool {
         let entry = self.entries.at(mover);
-        let Some(recv) = entry.recv else { return false };
+        let Some(recv) = entry.last_recv else { return false };
         let max = [recv.max_restore, recv.max_remove, recv.max_archive][kind.at()];
         entry.host.is_some()
             && max != Some(0)

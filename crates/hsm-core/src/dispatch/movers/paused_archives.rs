@@ -45,6 +45,11 @@ const TRIAL_HEAD_START: Duration = Duration::from_secs(10);
 const RECONNECT_PERIOD: Duration = Duration::from_secs(60);
 const RECORD: &str = "paused/";
 
+/// Returns whether an error always points to the archive, even if its request was being cancelled.
+pub fn is_archive_error(errno: i32) -> bool {
+    ARCHIVE_ERRNOS.contains(&errno)
+}
+
 /// An archive to which movers cannot write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PausedArchive {
@@ -158,7 +163,7 @@ pub enum ArchiveHealth {
 }
 
 impl Movers {
-    /// Updates the pause state of an archive with the result of a request that was not cancelled.
+    /// Updates the pause state of an archive with the result of a request.
     pub fn update_archive_health(&mut self, cx: &mut Context, handle: Handle, errno: i32) -> ArchiveHealth {
         let quiet = self.pauses.of.is_empty() && self.pauses.suspects.is_empty();
         let request = cx.table.at(handle);
@@ -193,8 +198,15 @@ impl Movers {
             pause.errno = errno;
             pause.close(cx.now.mono, cx.config.archive_pause);
             self.pause_changed(archive_id);
+        } else if listed
+            && is_archive_error(errno)
+            && let Some(pause) = self.pauses.of.get_mut(&archive_id)
+        {
+            // The request is older than the pause, but its error is the latest evidence.
+            pause.close(cx.now.mono, cx.config.archive_pause);
+            self.pause_changed(archive_id);
         }
-        match (ARCHIVE_ERRNOS.contains(&errno), AMBIGUOUS_ERRNOS.contains(&errno)) {
+        match (is_archive_error(errno), AMBIGUOUS_ERRNOS.contains(&errno)) {
             (false, false) => return ArchiveHealth::Unchanged(Blame::No),
             _ if listed => return ArchiveHealth::Unchanged(Blame::Yes),
             (true, _) => {}

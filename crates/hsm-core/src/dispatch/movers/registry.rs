@@ -33,8 +33,10 @@ pub struct Mover {
     pub(super) sent_ehlo: bool,
     /// Whether the peer has sent an id or a `recv`. Other peers are only clients.
     pub is_mover: bool,
-    /// The limits from the mover's latest `recv`.
+    /// The limits from the latest `recv` on the mover's current connection.
     pub recv: Option<Recv>,
+    /// The same on any connection. It shows what a mover accepts that has reconnected, but not asked for work yet.
+    pub last_recv: Option<Recv>,
     /// The sequence number of the `recv` in which the mover is waiting, if any.
     pub waiting: Option<u64>,
     /// How many more requests the mover may be given across all kinds; `None` for no limit.

@@ -243,6 +243,7 @@ impl Dispatch {
         let since = cx.table.next_sequence();
         let entry = self.movers.entries.at_mut(mover);
         let is_first = entry.recv.replace(recv).is_none();
+        entry.last_recv = Some(recv);
         entry.waiting = Some(since);
         if !std::mem::replace(&mut entry.is_mover, true) {
             self.place_mover(cx, mover);
