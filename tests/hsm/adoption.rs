@@ -47,7 +47,7 @@ fn claim_path(bed: &Testbed) -> std::path::PathBuf {
     std::fs::read_dir(bed.mount(0).join(".coordinatool")).unwrap().next().unwrap().unwrap().path()
 }
 
-fn upload(bed: &Testbed, names: &[&str]) -> Value {
+pub(crate) fn upload(bed: &Testbed, names: &[&str]) -> Value {
     let lists: Vec<String> = names.iter().map(|name| bed.lustre().parameter_text(name)).collect();
     serde_json::from_slice(&bed.client(&["reconcile", "--json", "-"], &lists.join("\n")).stdout).unwrap()
 }

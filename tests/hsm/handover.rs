@@ -1,6 +1,6 @@
 //! A restart or upgrade interrupts nothing: the daemon passes its listening socket and copytool registration
 //! to the service manager, and the next daemon takes them over. The test acts as the service manager and
-//! stores the descriptors as systemd does (`FDSTORE=1`).
+//! stores the descriptors as systemd does (`FDSTORE=1`). Any other stop ends the registration.
 
 use std::io::IoSliceMut;
 use std::mem::MaybeUninit;
@@ -10,8 +10,19 @@ use std::process::Command;
 use std::time::Duration;
 
 use command_fds::{CommandFdExt, FdMapping};
-use harness::{FileSet, MoverSettings, Process, Request, Settings, TEST_VARIABLE, Testbed, TestbedSettings};
+use harness::ledger::Status;
+use harness::{
+    Daemon, FileSet, MoverSettings, Process, Request, Settings, Signal, TEST_VARIABLE, Testbed,
+    TestbedSettings,
+};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+
+use crate::adoption::{alerts, start_archives, upload};
+
+/// Starts a Lustre 2.15, where closing a copytool's descriptors does not end its registration.
+fn lustre_2_15(name: &str) -> Testbed {
+    TestbedSettings::new(name).lustre_2_15().start()
+}
 
 /// A mock service manager that stores descriptors and starts daemons.
 struct ServiceManager<'bed> {
@@ -95,9 +106,21 @@ impl<'bed> ServiceManager<'bed> {
         Process::spawn("coordinatool", command, &self.bed.log_path("coordinatool"))
     }
 
-    /// Stops the daemon cleanly, as a restart does.
-    fn stop(&mut self, mut process: Process) {
-        let status = process.terminate(harness::wait_limit());
+    /// Does the first half of `systemctl restart`.
+    fn begin_restart(&mut self, process: Process) {
+        assert!(include_str!("../../systemd/coordinatool@.service").contains("\nRestartKillSignal=SIGINT\n"));
+        self.end_process(process, Signal::INT);
+    }
+
+    /// Does what `systemctl stop` does, which closes the stored descriptors in reverse order.
+    fn stop(&mut self, process: Process) {
+        self.end_process(process, Signal::TERM);
+        while self.store.pop().is_some() {}
+    }
+
+    fn end_process(&mut self, mut process: Process, signal: Signal) {
+        process.signal(signal);
+        let status = self.bed.wait_for("the daemon has exited", || process.status());
         assert!(
             status.success(),
             "the daemon must stop cleanly, but exited with {status}: {}",
@@ -124,7 +147,7 @@ fn started(bed: &Testbed, files: &FileSet<'_>) -> bool {
 /// throughout.
 #[test]
 fn next_daemon_takes_over_the_socket_and_registration() {
-    let bed = Testbed::start("handover");
+    let bed = lustre_2_15("handover");
     let settings = Settings::three_at_a_time().line("client_grace_ms 60000");
     let mut manager = ServiceManager::new(&bed, &settings);
     let daemon = manager.start();
@@ -134,7 +157,7 @@ fn next_daemon_takes_over_the_socket_and_registration() {
     bed.wait("some requests have completed", || {
         bed.lustre().ledger().iter().filter(|entry| entry.has_ended()).count() > 5
     });
-    manager.stop(daemon);
+    manager.begin_restart(daemon);
     assert_eq!(manager.stored(), ["listener", "pipe", "root"]);
 
     let between = FileSet::create(&bed, 40..60);
@@ -156,7 +179,48 @@ fn next_daemon_takes_over_the_socket_and_registration() {
         files.wait_ended();
         files.check_each_done_once("ARCHIVE");
     }
+    assert_eq!(alerts(&bed, "takeover_unreconciled"), [""; 0]);
     manager.stop(daemon);
+    assert_eq!(bed.lustre().agents(), 0);
+}
+
+#[test]
+fn a_stop_ends_the_registration_and_later_requests_wait_at_the_mdts() {
+    let bed = lustre_2_15("handover-stop");
+    let mut manager = ServiceManager::new(&bed, &Settings::new());
+    let daemon = manager.start();
+    let before = FileSet::create(&bed, 0..4);
+    start_archives(&bed, &before, 1);
+    manager.stop(daemon);
+    assert_eq!(bed.lustre().agents(), 0);
+
+    let between = FileSet::create(&bed, 4..8);
+    between.archive(&Request::default());
+    assert!(between.entries().iter().all(|entry| entry.status == Status::Waiting));
+
+    let daemon = manager.start();
+    let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
+    for files in [&before, &between] {
+        files.wait_archived();
+        files.wait_ended();
+        files.check_each_done_once("ARCHIVE");
+    }
+    assert_eq!(alerts(&bed, "takeover_unreconciled"), [""; 0]);
+    manager.stop(daemon);
+}
+
+/// After an MDT restart, the kernel registers every pipe that it still has, even that of a dead process.
+#[test]
+fn an_mdt_restart_does_not_register_an_earlier_daemon_again() {
+    let bed = lustre_2_15("handover-earlier-pipe");
+    let mut daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
+    daemon.kill();
+    let mut manager = ServiceManager::new(&bed, &Settings::new());
+    let daemon = manager.start();
+    manager.stop(daemon);
+
+    bed.lustre().restart_mdt(0);
+    assert_eq!(bed.lustre().agents(), 0);
 }
 
 #[test]
@@ -172,20 +236,28 @@ fn a_socket_on_the_wildcard_address_does_not_block_a_new_address() {
     manager.stop(daemon);
 }
 
-/// The registration ends when the service manager closes the descriptors, as it does after `systemctl stop`
-/// or when a unit fails permanently.
+/// If a stop cancels the restart, the requests in the pipe are closed with it.
 #[test]
-fn registration_ends_if_no_daemon_takes_it_over() {
-    let bed = Testbed::start("handover-none");
-    let mut manager = ServiceManager::new(&bed, &Settings::new());
+fn a_cancelled_restart_is_an_alert_until_its_requests_are_recovered() {
+    let bed = lustre_2_15("handover-none");
+    let mut manager = ServiceManager::new(&bed, &Settings::new().line("settle_ms 0"));
     let daemon = manager.start();
-    manager.stop(daemon);
-    assert_eq!(bed.lustre().agents(), bed.mdts());
+    manager.begin_restart(daemon);
+    let lost = FileSet::create(&bed, 0..4);
+    start_archives(&bed, &lost, 1);
     while manager.store.pop().is_some() {}
-    bed.wait("no copytool is registered", || bed.lustre().agents() == 0);
+
     let daemon = manager.start();
-    bed.wait("the new daemon is registered", || bed.lustre().agents() == bed.mdts());
+    check_alert_lasts_until_recovery(&bed, &lost);
     manager.stop(daemon);
+}
+
+fn check_alert_lasts_until_recovery(bed: &Testbed, lost: &FileSet<'_>) {
+    bed.wait("the daemon raises an alert", || alerts(bed, "takeover_unreconciled").len() == 1);
+    upload(bed, &["hsm.active_requests"]);
+    assert_eq!(alerts(bed, "takeover_unreconciled"), [""; 0]);
+    let _mover = MoverSettings::new(bed, "agent_1", 1).start(bed);
+    lost.wait_archived();
 }
 
 /// Once a pipe without a reader is full, the kernel blocks and all copytools on the host stall. A daemon that
@@ -197,7 +269,7 @@ fn failed_start_ends_the_inherited_registration() {
     {
         let mut manager = ServiceManager::new(&bed, &Settings::new());
         let daemon = manager.start();
-        manager.stop(daemon);
+        manager.begin_restart(daemon);
         assert_eq!((bed.lustre().agents(), manager.stored().len()), (bed.mdts(), 3));
         bed.configure(&Settings::new().line(mistake));
         let mut daemon = manager.spawn();
@@ -210,15 +282,20 @@ fn failed_start_ends_the_inherited_registration() {
 
 /// A crashed daemon may have read half a frame, so the next daemon must register again.
 #[test]
-fn crash_hands_over_no_descriptors() {
-    let bed = Testbed::start("handover-crash");
-    let mut manager = ServiceManager::new(&bed, &Settings::new());
+fn a_crash_hands_over_nothing_and_is_an_alert_until_its_requests_are_recovered() {
+    let bed = lustre_2_15("handover-crash");
+    let mut manager = ServiceManager::new(&bed, &Settings::new().line("settle_ms 0"));
     let mut daemon = manager.start();
+    daemon.freeze();
+    let lost = FileSet::create(&bed, 0..4);
+    start_archives(&bed, &lost, 1);
     daemon.kill();
     manager.read_messages();
     assert_eq!(manager.stored(), [""; 0]);
+
     let daemon = manager.start();
     assert!(daemon.log().contains("Registered lustre copytool"), "{}", daemon.log());
+    check_alert_lasts_until_recovery(&bed, &lost);
     manager.stop(daemon);
 }
 
@@ -240,7 +317,7 @@ fn mismatched_registration_is_replaced_on_released_lustre() {
 fn check_mismatched_registration_is_replaced(bed: &Testbed) {
     let mut manager = ServiceManager::new(bed, &Settings::new());
     let daemon = manager.start();
-    manager.stop(daemon);
+    manager.begin_restart(daemon);
     bed.configure(&Settings::new().line("archive_id 2"));
     let daemon = manager.start();
     bed.wait("the daemon is registered for archive 2", || {
@@ -248,7 +325,7 @@ fn check_mismatched_registration_is_replaced(bed: &Testbed) {
         agents.matches("archive_id=2 ").count() == bed.mdts() && !agents.contains("ANY")
     });
     assert_eq!(manager.stored(), [""; 0]);
-    manager.stop(daemon);
+    manager.begin_restart(daemon);
 
     for (name, _) in &mut manager.store {
         *name = name.replace("coordinatool.1.", "coordinatool.9.");

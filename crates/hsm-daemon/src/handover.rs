@@ -3,7 +3,7 @@
 //! end of the kernel pipe, and the root of the mount that was used to register the copytool.
 //!
 //! Descriptor names include a version. Unknown descriptors are closed, and the daemon then starts normally.
-//! Descriptors are stored only at a clean stop, after all data read from the pipe has been processed. After a
+//! The pipe and the root are stored only at a restart, after all data read from the pipe has been processed. After a
 //! crash a frame may be partly read, so nothing is handed over and reconciliation finds the missed requests.
 
 use std::collections::VecDeque;
@@ -172,8 +172,9 @@ pub fn possible() -> bool {
 
 /// Stores descriptors with the service manager for the next run.
 ///
-/// If the daemon is not restarted, the service manager closes them in reverse order. The pipe is therefore
-/// stored last: closing it unblocks the kernel before the registration ends.
+/// Pass a registration only if a restart follows, because closing it does not end it in Lustre up to 2.17.0. If the
+/// restart is cancelled, the service manager closes the descriptors in reverse order. The pipe is therefore stored
+/// last: closing it unblocks the kernel before a later Lustre ends the registration.
 pub fn keep(
     listeners: &[BorrowedFd<'_>],
     registration: Option<&Registration>,

@@ -5,7 +5,9 @@
 //! separate thread while the reader continues.
 //!
 //! Lustre ties a registration to the client mount (`obd_uuid`), not to the process that made it. This has
-//! three consequences:
+//! four consequences:
+//! - Up to Lustre 2.17.0, neither closing the descriptors nor exiting ends a registration, and the lists that the
+//!   MDTs then send can be lost (obdclass/kernelcomm.c `libcfs_kkuc_group_put`). So unregister before exiting.
 //! - If an MDT already has a copytool for this mount, it keeps the old archive ids but reports success for
 //!   the new registration (mdt_hsm_cdt_agent.c `mdt_hsm_agent_register`, mdc_request.c `mdc_iocontrol`). So
 //!   always unregister first.
@@ -28,7 +30,7 @@ use super::link::{CurrentMount, FromLustre, Tell};
 use super::mount::{Mount, MountError};
 use super::pipe::{Pipe, ReadOutcome};
 use super::registration_check::RegistrationWatch;
-use crate::mount;
+use crate::{mount, sys};
 
 /// Initial and maximum delay between registration attempts.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
@@ -38,6 +40,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long dropping a running [`Copytool`] waits for it to unregister.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the pipe stays open after the MDTs have removed the registration.
+const LAST_LIST_WAIT: Duration = Duration::from_millis(200);
 
 const RUN: u8 = 0;
 /// Unregistration is in progress, so end-of-file on the pipe is expected.
@@ -207,7 +211,7 @@ impl Copytool {
         }
         let control = Arc::clone(&self.control);
         let unregister = move || {
-            if let Err(error) = mount.unregister() {
+            if let Err(error) = unregister_after_last_list(&mount) {
                 tracing::warn!("cannot unregister the Lustre copytool: {error}");
             }
             control.enter(DRAIN);
@@ -256,6 +260,17 @@ impl Drop for Copytool {
             std::thread::sleep(Duration::from_millis(2));
         }
     }
+}
+
+/// Ends the registration at the MDTs first, and closes the pipe a little later. Another thread must read the pipe.
+///
+/// An MDT that has already chosen this mount for a list still sends it (mdt_hsm_cdt_agent.c `mdt_hsm_agent_send`). If
+/// the pipe is gone by then and this host has any other copytool, the kernel discards the list and reports success
+/// (`libcfs_kkuc_group_put`).
+fn unregister_after_last_list(mount: &Mount) -> io::Result<()> {
+    sys::unregister_from_mdts(mount.root())?;
+    std::thread::sleep(LAST_LIST_WAIT);
+    mount.unregister()
 }
 
 /// The reader thread's starting point.
@@ -440,7 +455,7 @@ impl PipeReader {
         }
         if [UNREGISTER, DRAIN].contains(&self.control.state()) {
             // Shutdown began during the registration, so `stop` did not see it. Undo it here.
-            self.call_while_reading(vec![&mut pipe], || mount.unregister()).map_err(failed)?;
+            self.call_while_reading(vec![&mut pipe], || unregister_after_last_list(mount)).map_err(failed)?;
         }
         Ok(pipe)
     }

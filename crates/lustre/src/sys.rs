@@ -53,6 +53,13 @@ pub(super) fn client_uuid(root: BorrowedFd<'_>) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&uuid[..len]).into_owned())
 }
 
+/// The id under which the kernel stores the daemon's pipe (`lk_uid`). Other copytools use their process id. A fixed id,
+/// above all process ids, lets a daemon remove the pipe of an earlier daemon too. The kernel would otherwise use that
+/// pipe to register the mount again after each MDT restart (mdc_request.c `mdc_kuc_reregister`).
+const DAEMON_PIPE_ID: u32 = 0x636f_6f72;
+/// An id that no pipe has.
+const UNUSED_PIPE_ID: u32 = DAEMON_PIPE_ID + 1;
+
 /// Registers a copytool whose action lists the kernel writes to `write_end`. An empty `archive_ids` means all
 /// archives.
 pub(super) fn register(
@@ -60,21 +67,29 @@ pub(super) fn register(
     write_end: BorrowedFd<'_>,
     archive_ids: &[u32],
 ) -> io::Result<()> {
-    let mut words = kernelcomm(write_end.as_raw_fd() as u32, abi::LK_FLG_DATANR, archive_ids)?;
+    let mut words =
+        kernelcomm(write_end.as_raw_fd() as u32, DAEMON_PIPE_ID, abi::LK_FLG_DATANR, archive_ids)?;
     call(root, ioctl::HSM_CT_START, words.as_mut_ptr()).map(|_| ())
 }
 
-/// Removes this mount's registration, even if another process made it. Pipes of other processes stay open.
+/// Removes this mount's registration, even if another process made it. The kernel closes the pipes of this
+/// daemon and of earlier ones, but not those of other copytools.
 pub(super) fn unregister(root: BorrowedFd<'_>) -> io::Result<()> {
-    let mut words = kernelcomm(abi::LK_NOFD, abi::LK_FLG_STOP, &[])?;
+    let mut words = kernelcomm(abi::LK_NOFD, DAEMON_PIPE_ID, abi::LK_FLG_STOP, &[])?;
+    call(root, ioctl::HSM_CT_START, words.as_mut_ptr()).map(|_| ())
+}
+
+/// Removes this mount's registration from the MDTs, but closes no pipe (lmv_obd.c `lmv_hsm_ct_unregister`).
+pub(super) fn unregister_from_mdts(root: BorrowedFd<'_>) -> io::Result<()> {
+    let mut words = kernelcomm(abi::LK_NOFD, UNUSED_PIPE_ID, abi::LK_FLG_STOP, &[])?;
     call(root, ioctl::HSM_CT_START, words.as_mut_ptr()).map(|_| ())
 }
 
 /// Encodes `struct lustre_kernelcomm` and its archive ids, which are all 32-bit words. The kernel ignores the
 /// read descriptor.
-fn kernelcomm(write_end: u32, flags: u32, archive_ids: &[u32]) -> io::Result<Vec<u32>> {
+fn kernelcomm(write_end: u32, pipe_id: u32, flags: u32, archive_ids: &[u32]) -> io::Result<Vec<u32>> {
     let count = u32::try_from(archive_ids.len()).map_err(|_| io::Error::from_raw_os_error(libc::E2BIG))?;
-    let mut words = vec![write_end, abi::LK_NOFD, std::process::id(), abi::KUC_GRP_HSM, count, flags];
+    let mut words = vec![write_end, abi::LK_NOFD, pipe_id, abi::KUC_GRP_HSM, count, flags];
     words.extend_from_slice(archive_ids);
     Ok(words)
 }

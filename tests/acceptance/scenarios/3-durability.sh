@@ -19,12 +19,32 @@ scenario_daemon_restart() {
 	start_mover 1
 	queue_archives
 	systemctl restart "$daemon"
-	eventually prints 'took over the Lustre copytool registration' journal "$daemon"
+	# systemd before version 244 does not tell the daemon that a restart follows.
+	if [[ $(systemctl show --property RestartKillSignal "$daemon") ]]; then
+		eventually prints 'took over the Lustre copytool registration' journal "$daemon"
+	fi
 	# The inherited root would be detached if each run had a mount namespace of its own.
 	test "/proc/$(main_pid "$daemon")/ns/mnt" -ef /proc/1/ns/mnt
 	holds_requests ${#files[@]}
 	finish_archives
 	completed_once ARCHIVE "${files[@]}"
+	eventually is_healthy
+}
+
+scenario_daemon_stop() {
+	start_daemon
+	start_mover 1
+	queue_archives
+	systemctl stop "$daemon"
+	equal "$(agent_count)" 0
+	create while-stopped
+	lfs hsm_archive while-stopped
+	files+=(while-stopped)
+	prints 'ARCHIVE waiting' lfs hsm_action while-stopped
+	systemctl start "$daemon"
+	finish_archives
+	completed_once ARCHIVE "${files[@]}"
+	eventually is_healthy
 }
 
 scenario_daemon_crash() {
@@ -36,6 +56,10 @@ scenario_daemon_crash() {
 	never_prints 'not serving|is not responding' journal "$daemon"
 	finish_archives
 	completed_once ARCHIVE "${files[@]}"
+	# Only the MDTs' lists can show that the crash has lost no request.
+	prints 'did not stop cleanly' client hsm status
+	mdt_get hsm.active_requests | client hsm reconcile -
+	eventually is_healthy
 }
 
 scenario_daemon_crash_with_redis() {

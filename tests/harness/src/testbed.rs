@@ -71,6 +71,12 @@ impl TestbedSettings {
         self.argument("--released")
     }
 
+    /// Behaves like Lustre 2.15, which includes the behavior of [`Self::released`].
+    #[must_use]
+    pub fn lustre_2_15(self) -> Self {
+        self.argument("--old")
+    }
+
     /// Sets the number of mounts.
     #[must_use]
     pub fn mounts(mut self, count: usize) -> Self {

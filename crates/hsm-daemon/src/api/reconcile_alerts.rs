@@ -110,7 +110,7 @@ fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) 
              adopted. If that is the previous daemon, kill it and unmount {fsname} there. If it is another copytool, \
              restart this daemon to clear the alert"
         )),
-        Registration::Unknown | Registration::Ending | Registration::Gone => None,
+        Registration::Unknown | Registration::Ending | Registration::Gone | Registration::Replaced => None,
     }
 }
 

@@ -98,8 +98,8 @@ impl Daemon<'_> {
         Ok(Rc::new(files?))
     }
 
-    /// Passes the listening sockets and the registration to the service manager, if there is one, for the
-    /// next run. All requests read from the pipe must already be stored.
+    /// Passes the listening sockets, and the registration of `copytool`, to the service manager, if there is one,
+    /// for the next run. All requests read from the pipe must already be stored.
     pub(super) fn hand_over(&self, listeners: &[std::net::TcpListener], copytool: Option<Copytool>) {
         if !handover::possible() {
             return;
@@ -109,20 +109,23 @@ impl Daemon<'_> {
             .map(|(pipe, root)| Registration { pipe, root });
         let ids = &self.settings.hsm.archive_ids;
         let listeners: Vec<_> = listeners.iter().map(AsFd::as_fd).collect();
-        match handover::keep(&listeners, registration.as_ref(), ids) {
-            Ok(()) => tracing::info!(
-                "passed the listening sockets and the copytool registration to the service manager for \
-                 the next run"
-            ),
-            Err(error) => tracing::warn!(
-                "cannot pass the listening sockets and the copytool registration to the next run: {error}"
-            ),
+        let passed = match registration {
+            Some(_) => "the listening sockets and the copytool registration",
+            None => "the listening sockets",
+        };
+        let result = handover::keep(&listeners, registration.as_ref(), ids);
+        match &result {
+            Ok(()) => tracing::info!("passed {passed} to the service manager for the next run"),
+            Err(error) => tracing::warn!("cannot pass {passed} to the next run: {error}"),
         }
+
         // In case the service manager did not keep them, close the pipe first. That unblocks the kernel
         // before the registration ends.
         if let Some(Registration { pipe, root }) = registration {
             drop(pipe);
-            drop(root);
+            if result.is_err() {
+                end_registrations(vec![root]);
+            }
         }
     }
 }

@@ -268,8 +268,20 @@ impl Daemon<'_> {
             }
         }
         supervisor::stopping();
-        term.stop(handover::possible(), signals).await?;
-        self.hand_over(&listeners.listeners()?, term.copytool);
+
+        // Only a restart keeps the registration. After any other stop the service manager closes the descriptors,
+        // which does not end a registration in Lustre up to 2.17.0.
+        let keep_registration = handover::possible() && signals.stop.is_restart();
+        let stopped = term.stop(keep_registration, signals).await;
+        if let Some(sole) = sole
+            && (stopped.is_err() || !term.has_unregistered)
+        {
+            sole.leave_claim();
+        }
+        stopped?;
+
+        let copytool = if keep_registration { term.copytool } else { None };
+        self.hand_over(&listeners.listeners()?, copytool);
         Ok(())
     }
 

@@ -11,6 +11,10 @@ use tokio::time::Instant;
 /// may both signal the same stop.
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
+/// The signal with which the systemd units announce a restart (`RestartKillSignal=`). Earlier versions of the daemon
+/// also stop cleanly on it, which the restart after an upgrade needs.
+const RESTART_SIGNAL: SignalKind = SignalKind::interrupt();
+
 pub(super) struct Signals {
     pub(super) stop: StopSignals,
     pub(super) hangup: Signal,
@@ -22,6 +26,8 @@ pub(super) struct StopSignals {
     quit: Signal,
     /// Arrival time of the last stop signal that counted.
     last: Option<Instant>,
+    /// Whether that signal was [`RESTART_SIGNAL`].
+    is_restart: bool,
 }
 
 impl Signals {
@@ -31,6 +37,7 @@ impl Signals {
             int: signal(SignalKind::interrupt())?,
             quit: signal(SignalKind::quit())?,
             last: None,
+            is_restart: false,
         };
         Ok(Self { stop, hangup: signal(SignalKind::hangup())? })
     }
@@ -42,17 +49,23 @@ impl StopSignals {
         self.last.is_some()
     }
 
+    /// Returns whether the last signal announced a restart. It means that only if it came from the service manager.
+    pub(super) fn is_restart(&self) -> bool {
+        self.is_restart
+    }
+
     /// Waits for a stop signal and returns its name. Skips duplicates of the previous signal.
     pub(super) async fn next(&mut self) -> &'static str {
         loop {
-            let name = tokio::select! {
-                _ = self.term.recv() => "TERM",
-                _ = self.int.recv() => "INT",
-                _ = self.quit.recv() => "QUIT",
+            let (kind, name) = tokio::select! {
+                _ = self.term.recv() => (SignalKind::terminate(), "TERM"),
+                _ = self.int.recv() => (SignalKind::interrupt(), "INT"),
+                _ = self.quit.recv() => (SignalKind::quit(), "QUIT"),
             };
             let now = Instant::now();
             if is_new_request(self.last, now) {
                 self.last = Some(now);
+                self.is_restart = kind == RESTART_SIGNAL;
                 return name;
             }
             tracing::debug!("Got signal {name} right after another stop signal; ignoring it");

@@ -17,7 +17,7 @@ const SLOW_VERDICT: Duration = Duration::from_secs(10);
 
 /// The exclusive right to serve a file system.
 pub(super) struct SoleDaemon {
-    _guard: Guard,
+    guard: Guard,
     verdicts: UnboundedReceiver<Verdict>,
 }
 
@@ -45,7 +45,12 @@ impl SoleDaemon {
         loop {
             let reason = tokio::select! {
                 verdict = verdicts.recv() => match verdict {
-                    Some(Verdict::Granted) => return Ok(Some(Self { _guard: guard, verdicts })),
+                    Some(Verdict::Granted) => {
+                        if adopted.is_some() {
+                            forget_previous_run(mount);
+                        }
+                        return Ok(Some(Self { guard, verdicts }));
+                    }
                     Some(Verdict::Refused(other) | Verdict::Replaced(other)) => {
                         return Err(DaemonError::SecondDaemon { fsname, other });
                     }
@@ -77,6 +82,17 @@ impl SoleDaemon {
             }
         }
     }
+
+    /// Tells the next daemon that this one exits while it is still registered.
+    pub(super) fn leave_claim(&self) {
+        self.guard.leave_claim();
+    }
+}
+
+/// Removes the previous run from the predecessors. It has handed over its pipe, so none of its requests is lost.
+fn forget_previous_run(mount: &CurrentMount) {
+    let Ok(own_uuid) = mount.get().uuid() else { return };
+    mount.health().predecessors.retain(|claim| claim.client() != Some(&own_uuid));
 }
 
 /// Completes when another daemon has taken over. Without Lustre there is no guard, so it never completes.

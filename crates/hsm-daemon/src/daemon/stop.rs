@@ -54,10 +54,13 @@ impl Term {
         } else {
             copytool.stop();
         }
-        if tokio::time::timeout(LUSTRE_STOP_TIMEOUT, self.shell.lustre_stopped.notified()).await.is_err() {
-            tracing::warn!(
-                "Lustre is not responding; the copytool registration will end when it responds or when this process exits"
-            );
+
+        match tokio::time::timeout(LUSTRE_STOP_TIMEOUT, self.shell.lustre_stopped.notified()).await {
+            Ok(()) => self.has_unregistered = !keep_registration,
+            Err(_) => tracing::warn!(
+                "Lustre is not responding, so an MDT may keep the copytool registration and send requests that no \
+                 daemon reads; reconcile after the next start"
+            ),
         }
     }
 

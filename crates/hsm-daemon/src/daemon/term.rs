@@ -76,6 +76,8 @@ pub(super) struct Term {
     /// `None` once the term is stopping.
     pub listeners: Option<Open>,
     pub copytool: Option<Copytool>,
+    /// Whether [`Term::stop`] has ended the registration and read the pipe to its end.
+    pub has_unregistered: bool,
     /// Completes when the store has been closed.
     pub closed: JoinHandle<Closed>,
     /// Description of the store, or empty if there is none.
@@ -162,7 +164,15 @@ impl Daemon<'_> {
         tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
         let closed = tokio::task::spawn_local(feed(Rc::clone(&shell), fsname, ahead, received));
         tokio::task::spawn_local(resources.calls.clone().run(Rc::clone(&shell)));
-        Ok(Term { shell, listeners: Some(open), copytool, closed, store: description, suspect })
+        Ok(Term {
+            shell,
+            listeners: Some(open),
+            copytool,
+            has_unregistered: false,
+            closed,
+            store: description,
+            suspect,
+        })
     }
 
     /// Logs the addresses, the store and the access rule of a term that has started.

@@ -207,7 +207,7 @@ impl Intake {
             tracing::warn!(
                 "{claim} did not stop cleanly; reconciliation recovers the requests that the MDTs sent to it"
             );
-            self.predecessors.add_claim(&claim);
+            self.predecessors.add_claim(&claim, self.client_uuid().as_deref());
         }
     }
 

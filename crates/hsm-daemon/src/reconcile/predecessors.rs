@@ -55,6 +55,8 @@ pub(crate) enum Registration {
     Gone,
     /// The mount has registered again. That can be the hung daemon after an eviction, or another copytool.
     Returned,
+    /// It was on this daemon's mount, so this daemon's registration has replaced it.
+    Replaced,
 }
 
 /// How closely the listings must follow the predecessors.
@@ -87,18 +89,28 @@ impl Predecessors {
     ///
     /// `client_uuid` is that daemon's [`super::Intake::client_uuid`]. It may be this daemon's own.
     pub fn add(&self, client_uuid: &str, host: &str) {
-        self.insert(Some(client_uuid).filter(|uuid| !uuid.is_empty()), host, true);
+        let uuid = Some(client_uuid).filter(|uuid| !uuid.is_empty());
+        self.insert(uuid, host, true, Registration::Unknown);
+        self.0.added.notify_one();
     }
 
     /// Reports a daemon that left a claim file. Its store is unknown, unless it has also been reported with [`Self::add`].
-    pub(super) fn add_claim(&self, claim: &Claim) {
+    pub(super) fn add_claim(&self, claim: &Claim, own_uuid: Option<&str>) {
         let is_known = self.0.list.lock().iter().any(|known| known.is(claim.client(), claim.host()));
-        if !is_known {
-            self.insert(claim.client(), claim.host(), false);
+        if is_known {
+            return;
+        }
+
+        if own_uuid.is_some() && claim.client() == own_uuid {
+            // New requests reach this daemon, so the regular reconciliation after the start is early enough.
+            self.insert(claim.client(), claim.host(), false, Registration::Replaced);
+        } else {
+            self.insert(claim.client(), claim.host(), false, Registration::Unknown);
+            self.0.added.notify_one();
         }
     }
 
-    fn insert(&self, uuid: Option<&str>, host: &str, shares_store: bool) {
+    fn insert(&self, uuid: Option<&str>, host: &str, shares_store: bool, registration: Registration) {
         let mut list = self.0.list.lock();
         list.retain(|known| !known.is(uuid, host));
         if list.len() >= MAX_PREDECESSORS {
@@ -107,12 +119,11 @@ impl Predecessors {
         list.push(Predecessor {
             uuid: uuid.map(Into::into),
             host: host.to_owned(),
-            registration: Registration::Unknown,
+            registration,
             is_reconciled: false,
             shares_store,
             since: Instant::now(),
         });
-        self.0.added.notify_one();
     }
 
     /// Completes when a predecessor has been added since the previous call.
@@ -127,7 +138,9 @@ impl Predecessors {
     /// Returns the UUIDs whose requests may be adopted, each with whether that daemon shared this daemon's store.
     pub(super) fn adoptable(&self) -> BTreeMap<Box<str>, bool> {
         let list = self.0.list.lock();
-        let current = list.iter().filter(|known| !known.is_retired());
+        // The requests of this daemon's own mount are adopted in any case.
+        let current =
+            list.iter().filter(|known| !known.is_retired() && known.registration != Registration::Replaced);
         current.filter_map(|known| Some((known.uuid.clone()?, known.shares_store))).collect()
     }
 
@@ -139,7 +152,7 @@ impl Predecessors {
                 Watch::Fast
             }
             Registration::Unknown => Watch::Slow,
-            Registration::Gone | Registration::Returned => Watch::None,
+            Registration::Gone | Registration::Returned | Registration::Replaced => Watch::None,
         };
         self.0.list.lock().iter().map(watch).max().unwrap_or(Watch::None)
     }
@@ -179,7 +192,7 @@ impl Predecessor {
             return self.update_retired(evidence.copytools, now);
         }
         let Some(uuid) = self.uuid.as_deref() else { return !(self.is_reconciled && self.has_expired(now)) };
-        if evidence.own_uuid == Some(uuid) {
+        if self.registration == Registration::Replaced || evidence.own_uuid == Some(uuid) {
             // This daemon has replaced that registration.
             return !self.is_reconciled;
         }
@@ -257,7 +270,7 @@ mod tests {
         let predecessors = Predecessors::default();
         predecessors.add("a", "hsm1");
         for name in ["host=hsm1,pid=1,client=a", "host=hsm2,pid=1,client=b", "host=hsm3,pid=1"] {
-            predecessors.add_claim(&Claim::parse(name).unwrap());
+            predecessors.add_claim(&Claim::parse(name).unwrap(), Some("own"));
         }
         assert_eq!(predecessors.adoptable(), [("a".into(), true), ("b".into(), false)].into());
         assert_eq!(predecessors.list().len(), 3);

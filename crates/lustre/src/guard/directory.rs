@@ -67,9 +67,17 @@ impl Claims {
 
     /// Reports the daemon of a deleted claim, so that its requests can be adopted.
     fn note_predecessor(&self, claim: &Claim) {
-        if !self.is_serving && !claim.shares_mount_with(&self.own) {
-            self.mount.health().predecessors.push(claim.clone());
+        if self.is_serving {
+            return;
         }
+
+        // The election reports a failover peer on this mount. Without a UUID, a claim of this mount would be taken for
+        // that of another one.
+        let is_ignored_on_own_mount = claim.is_peer_of(&self.own) || claim.client().is_none();
+        if claim.shares_mount_with(&self.own) && is_ignored_on_own_mount {
+            return;
+        }
+        self.mount.health().predecessors.push(claim.clone());
     }
 
     /// Creates and locks this daemon's claim file.

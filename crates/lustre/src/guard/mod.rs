@@ -22,6 +22,8 @@ mod claim;
 mod directory;
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
@@ -63,6 +65,7 @@ pub struct Guard {
     stop: Sender<()>,
     /// Disconnects when the thread exits.
     ended: Receiver<()>,
+    leaves_claim: Arc<AtomicBool>,
 }
 
 impl Guard {
@@ -86,12 +89,20 @@ impl Guard {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let mut own = Claim::new(&host, rustix::process::getpid().as_raw_pid(), archive_ids, machine_id());
         own.group = group.map(str::to_owned);
-        let claim_holder = ClaimHolder { claims: Claims::new(mount.clone(), own), mount, stopped };
+        let claims = Claims::new(mount.clone(), own);
+        let leaves_claim = Arc::new(AtomicBool::new(false));
+        let claim_holder = ClaimHolder { claims, mount, stopped, leaves_claim: Arc::clone(&leaves_claim) };
         std::thread::Builder::new().name("guard".into()).spawn(move || {
             claim_holder.run(&report);
             drop(running);
         })?;
-        Ok(Self { stop, ended })
+        Ok(Self { stop, ended, leaves_claim })
+    }
+
+    /// Makes the guard only unlock the claim when it is dropped, as a crash does. The next daemon learns from that
+    /// claim that the MDTs may have sent requests that no daemon has read.
+    pub fn leave_claim(&self) {
+        self.leaves_claim.store(true, Ordering::Release);
     }
 }
 
@@ -127,6 +138,7 @@ struct ClaimHolder {
     claims: Claims,
     mount: CurrentMount,
     stopped: Receiver<()>,
+    leaves_claim: Arc<AtomicBool>,
 }
 
 impl ClaimHolder {
@@ -145,6 +157,10 @@ impl ClaimHolder {
             }
             Some(verdict) => report(verdict),
             None => {}
+        }
+
+        if self.leaves_claim.load(Ordering::Acquire) {
+            return;
         }
         if let Err(error) = self.claims.withdraw() {
             tracing::debug!("cannot delete this daemon's claim file: {error}");
