@@ -299,6 +299,20 @@ fn a_crash_hands_over_nothing_and_is_an_alert_until_its_requests_are_recovered()
     manager.stop(daemon);
 }
 
+/// For MDTs without active requests, the `lctl` of Lustre 2.15 prints only `hsm.agents`.
+#[test]
+fn a_listing_of_idle_mdts_clears_the_alert_after_a_crash() {
+    let bed = lustre_2_15("handover-crash-idle");
+    let mut manager = ServiceManager::new(&bed, &Settings::new().line("settle_ms 0"));
+    manager.start().kill();
+    let daemon = manager.start();
+    bed.wait("the daemon raises an alert", || alerts(&bed, "takeover_unreconciled").len() == 1);
+
+    upload(&bed, &["hsm.agents"]);
+    assert_eq!(alerts(&bed, "takeover_unreconciled"), [""; 0]);
+    manager.stop(daemon);
+}
+
 /// The daemon replaces an inherited registration that has the wrong archive ids, and one that a newer version
 /// stored.
 #[test]

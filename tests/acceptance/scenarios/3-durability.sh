@@ -58,7 +58,7 @@ scenario_daemon_crash() {
 	completed_once ARCHIVE "${files[@]}"
 	# Only the MDTs' lists can show that the crash has lost no request.
 	prints 'did not stop cleanly' client hsm status
-	mdt_get hsm.active_requests | client hsm reconcile -
+	mdt_get hsm.agents hsm.active_requests | client hsm reconcile -
 	eventually is_healthy
 }
 

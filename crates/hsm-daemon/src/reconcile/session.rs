@@ -103,10 +103,13 @@ impl Session {
     /// Records the core's report. Returns whether another listing is needed soon.
     pub(crate) fn conclude(self, report: &Reconciled) -> bool {
         let contents = self.feed.contents();
+        // The `lctl` of Lustre 2.15 prints nothing for an empty list, not even its name (utils/lustre_cfg.c
+        // `read_param`). Then only the copytools show that the MDTs were queried.
+        let has_request_list = contents.has_request_list || !contents.copytools.mdts().is_empty();
         let can_adopt =
             self.rule.whose != Whose::None && (self.rule.own_uuid.is_some() || self.rule.whose == Whose::All);
         let is_unfinished = report.undecided > 0 || (can_adopt && report.left > 0);
-        let is_conclusive = contents.has_request_list && self.rule.is_settled && !is_unfinished;
+        let is_conclusive = has_request_list && self.rule.is_settled && !is_unfinished;
         let evidence = Evidence {
             copytools: &contents.copytools,
             own_uuid: self.rule.own_uuid.as_deref(),
@@ -115,8 +118,8 @@ impl Session {
             began: self.began,
         };
         self.intake.predecessors.update(&evidence, Instant::now());
-        self.intake.state.lock().lacks_request_list = !contents.has_request_list;
-        if contents.has_request_list && self.rule.is_settled {
+        self.intake.state.lock().lacks_request_list = !has_request_list;
+        if has_request_list && self.rule.is_settled {
             let unadopted = self.unadopted(report, can_adopt);
             self.intake.state.lock().unadopted = unadopted;
         }
