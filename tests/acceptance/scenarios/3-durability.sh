@@ -121,7 +121,8 @@ scenario_mdt_restart() {
 	queue_archives
 	lfs hsm_restore restored
 	eventually holds_requests $((${#files[@]} + 1))
-	bash -c "$restart_mdt"
+	# In a directory on Lustre, `mount` would wait for the stopped MDT to look up a ZFS dataset's name as a path.
+	(cd / && bash -c "$restart_mdt")
 	set_coordinators enabled
 	mdt_set hsm.max_requests=1000 hsm.loop_period=1
 	finish_archives
