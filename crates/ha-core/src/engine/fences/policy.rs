@@ -104,7 +104,7 @@ impl Engine {
 
     /// Queries a host's power state if the last result is old enough. Returns a time by which the next query
     /// is due.
-    fn query_power_if_due(&mut self, now: Now, id: &HostId) -> Option<Mono> {
+    pub(in crate::engine) fn query_power_if_due(&mut self, now: Now, id: &HostId) -> Option<Mono> {
         let every = self.config.settings.detection_time;
         let host = self.hosts.get(id).filter(|host| host.can_be_fenced())?;
         let due = host.power_read.map_or(now.mono, |read| read + every);

@@ -222,10 +222,7 @@ impl Engine {
             if !host.can_be_fenced() && (host.has_left() || host.unanswered) {
                 return Ok(());
             }
-            let confirm =
-                format!("if you have verified that it is powered off, run `ctool ha confirm-off {id}`");
-            let waits = |_| Halt::Waits(format!("the host is not yet proven to be off; {confirm}"));
-            return self.prove_off(context.now, id, context.since).map_err(waits);
+            return self.await_power_off(context, id);
         }
         let is_in_progress =
             host.departure.is_some() || self.operations.changes().values().any(|change| change.host == *id);
@@ -246,6 +243,23 @@ impl Engine {
             _ => return self.order_step(context, id, &Change::PowerOff),
         }
         Err(Halt::Waits("waiting for the host to power off".to_owned()))
+    }
+
+    /// Waits until a fence device or an operator reports that a disconnected host has no power.
+    fn await_power_off(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {
+        if self.relies_on_watchdog(id) {
+            // A reset by the watchdog stops the host's resources, but the host boots again.
+            if !self.view().is_distrusted(id) {
+                self.query_power_if_due(context.now, id);
+            }
+        } else if self.prove_off(context.now, id, context.since).is_ok() {
+            return Ok(());
+        }
+
+        Err(Halt::Waits(format!(
+            "the host is not yet proven to be off; if you have verified that it is powered off, run \
+             `ctool ha confirm-off {id}`"
+        )))
     }
 
     fn switch_on(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_model::config::Host;
+use coordinatool_ha_model::fencing::DeviceAnswer;
+use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::protocol::FromAgent;
 use coordinatool_ha_model::status::{HostState, Phase};
 
@@ -109,4 +112,32 @@ fn the_agent_down_alert_announces_the_fencing() {
         "{alert:?}"
     );
     assert!(alert.text.contains("pool1"), "{alert:?}");
+}
+
+#[test]
+fn a_site_shutdown_does_not_take_a_watchdog_reset_for_a_power_off() {
+    let mut config = pair();
+    let h1 = Host { self_protection: Some(Duration::from_secs(10)), ..(*config.hosts["h1"]).clone() };
+    config.hosts.insert("h1".into(), h1.into());
+    let mut harness = Harness::at_home(config);
+    harness.host("h1").watchdog_ms = Some(15_000);
+    harness.cut("h1");
+    harness.runs_on("h0", "h1");
+    harness.run(Duration::from_secs(5));
+
+    // The host hangs and cannot be fenced, so its watchdog resets it. It then takes long to boot.
+    harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("no route to the BMC".to_owned()));
+    harness.host("h1").silent = true;
+    harness.host("h1").active.clear();
+    harness.until("the watchdog has fired", |it| it.engine.relies_on_watchdog(&"h1".into()));
+
+    let order = Box::new(JobOrder::ShutDownSite { except: vec!["h0".into()] });
+    let id = harness.submit(Command::Jobs { order, config: None }).unwrap().command.unwrap();
+    let progress = |it: &Harness| it.engine.command_status(id).unwrap().progress;
+    harness.run(Duration::from_secs(30));
+    assert!(matches!(progress(&harness), Progress::Running { .. }), "{:?}", progress(&harness));
+
+    harness.device_answers.clear();
+    harness.crash("h1");
+    harness.until("the site is shut down", |it| matches!(progress(it), Progress::Done { .. }));
 }
