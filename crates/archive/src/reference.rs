@@ -171,6 +171,14 @@ pub fn store_and_refer(
     Err(Error::Changed)
 }
 
+/// Returns the current reference among attributes that have already been read. Ignores the ones that it cannot parse.
+pub fn current_among(xattrs: &[(&str, Vec<u8>)], fid: Fid) -> Option<Version> {
+    let references = xattrs.iter().filter_map(|(name, value)| Some((number_of(name)?, decode(value).ok()?)));
+    let (_, (_, version)) =
+        references.filter(|(_, (owner, _))| *owner == fid).max_by_key(|(number, _)| *number)?;
+    Some(version)
+}
+
 fn xattr_name(number: u64) -> String {
     format!("{XATTR_PREFIX}{number}")
 }

@@ -133,6 +133,17 @@ pub struct Attributes {
     /// The target of a symbolic link. Empty for other types.
     pub link_target: Vec<u8>,
     pub saved_xattrs: SavedXattrs,
+    pub reference: Option<CopyReference>,
+}
+
+/// The version of a file that `coordinatool-mover` has archived last. The mover stores it in an xattr of the file,
+/// and a restore rejects a copy with other content.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CopyReference {
+    pub generation: u64,
+    pub size: u64,
+    pub checksum: u64,
+    pub mtime: Timestamp,
 }
 
 /// The ACLs and the other extended attributes that undelete restores.

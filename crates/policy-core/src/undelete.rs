@@ -22,7 +22,7 @@ pub fn is_hidden_name(name: &[u8]) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undeleted {
     Current,
-    /// The file had changed since it was archived.
+    /// The file had changed since it was archived, or the copy is not the one that was archived last.
     OlderVersion,
     /// The file comes back empty, as it was last read. It may have received data after that.
     Empty,
@@ -30,13 +30,17 @@ pub enum Undeleted {
 }
 
 impl Undeleted {
-    /// Returns the result of recreating a file from a copy of this size.
-    pub fn from_copy(file: &Deleted, copy_size: u64) -> Self {
+    /// Returns the result of recreating a file from this copy.
+    pub fn from_copy(file: &Deleted, copy: StoredCopy) -> Self {
         // A copy that Lustre did not know of may be left over from any earlier version. A file that was never read
         // may have been dirty.
         let is_doubtful = file.copy == CopyState::Absent || file.accuracy == Accuracy::NeverRead;
-        let has_changed = file.attributes.hsm.has(HS_DIRTY) || copy_size != file.attributes.size;
-        if is_doubtful || has_changed { Self::OlderVersion } else { Self::Current }
+        let has_changed = file.attributes.hsm.has(HS_DIRTY) || copy.size != file.attributes.size;
+        if is_doubtful || has_changed || contradicts_reference(copy, &file.attributes) {
+            Self::OlderVersion
+        } else {
+            Self::Current
+        }
     }
 
     /// Returns the result for a file that has no copy.
@@ -54,6 +58,20 @@ impl Undeleted {
             Self::Current
         }
     }
+}
+
+/// Returns whether a copy appears to hold another version than the file's reference names, for example because the
+/// archive was restored from a backup.
+fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
+    let Some(reference) = file.reference else { return false };
+    if let Some(checksum) = copy.checksum {
+        return checksum != reference.checksum;
+    }
+
+    // Reading the copy could recall it from tape. Compare only the mtime, and leave the checksum to the restore.
+    // Another copytool may have archived the file last, without updating the reference.
+    let has_mtime_of_file = copy.mtime == file.mtime && !file.hsm.has(HS_DIRTY);
+    copy.mtime != reference.mtime && !has_mtime_of_file
 }
 
 /// Returns the attributes for the new file. Where the last ones are unknown, it gets less access rather than more.
@@ -74,6 +92,12 @@ pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
     }
 
     if let Some(copy) = copy {
+        // The new file keeps the reference, so that a restore rejects a damaged copy. An older version, which undelete
+        // reports, must be readable.
+        if contradicts_reference(copy, &file.attributes) {
+            attributes.reference = None;
+        }
+
         attributes.size = copy.size;
         attributes.mtime = copy.mtime;
         attributes.hsm = Hsm { archive: copy.archive, ..attributes.hsm };
@@ -314,7 +338,7 @@ impl Undeleter<'_> {
         };
         add_to_index(entry, self.index)?;
         self.index.swap_copy_state(file.fid, CopyState::Undeleting(new), Some(CopyState::Undeleted(new)))?;
-        Ok(Undeleted::from_copy(file, copy.size))
+        Ok(Undeleted::from_copy(file, copy))
     }
 }
 

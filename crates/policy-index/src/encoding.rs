@@ -4,11 +4,14 @@
 //! optional values with 0 or 1. The fields of a structure follow each other without padding.
 //!
 //! Version 2 appends fields to rows and to the records of deleted files. A value that ends before them is of version 1.
+//! The last of these fields is the file's reference, which takes no space if there is none.
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use coordinatool_policy_core::documents::MdtIndex;
-use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Link, Row, SavedXattrs, Xattr};
+use coordinatool_policy_core::file::{
+    ArchiveId, Attributes, CopyReference, FileType, Link, Row, SavedXattrs, Xattr,
+};
 use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
 use coordinatool_policy_core::ports::{Change, Deferral, FormerName, LostName, NameLoss, Position};
 use coordinatool_policy_core::time::{RecordTime, Timestamp};
@@ -169,6 +172,7 @@ stored_fields!(Attributes: file_type, permissions, uid, gid, project, links, siz
     hsm.flags, hsm.archive, layout, link_target);
 stored_fields!(Xattr: 0, 1);
 stored_fields!(SavedXattrs: values, is_incomplete);
+stored_fields!(CopyReference: generation, size, checksum, mtime);
 stored_fields!(Position: index, time.0);
 // The other fields of the following types have columns of their own.
 stored_fields!(Deferral: until, attempts, reason);
@@ -182,10 +186,11 @@ impl Stored for Row {
         self.scan.0.write(output);
         self.lacks_copy_since.write(output);
 
-        // Most files have no xattrs, and their rows end here.
-        let xattrs = &self.entry.attributes.saved_xattrs;
-        if *xattrs != SavedXattrs::default() {
-            xattrs.write(output);
+        // Many files have no xattrs, and their rows end here.
+        let attributes = &self.entry.attributes;
+        if has_xattrs(attributes) {
+            attributes.saved_xattrs.write(output);
+            write_reference(attributes, output);
         }
     }
 
@@ -196,14 +201,36 @@ impl Stored for Row {
         self.scan.0.read(input)?;
         self.lacks_copy_since.read(input)?;
 
-        let xattrs = &mut self.entry.attributes.saved_xattrs;
+        let attributes = &mut self.entry.attributes;
         if input.is_empty() {
-            *xattrs = SavedXattrs::default();
+            attributes.saved_xattrs = SavedXattrs::default();
+            attributes.reference = None;
             return Ok(());
         }
-        xattrs.read(input)?;
-        if *xattrs == SavedXattrs::default() { Err(Damaged) } else { Ok(()) }
+        attributes.saved_xattrs.read(input)?;
+        attributes.reference = next_reference(input)?;
+        if has_xattrs(attributes) { Ok(()) } else { Err(Damaged) }
     }
+}
+
+#[inline]
+fn has_xattrs(attributes: &Attributes) -> bool {
+    attributes.reference.is_some() || attributes.saved_xattrs != SavedXattrs::default()
+}
+
+fn write_reference(attributes: &Attributes, output: &mut Vec<u8>) {
+    if attributes.reference.is_some() {
+        attributes.reference.write(output);
+    }
+}
+
+#[inline]
+fn next_reference(input: &mut &[u8]) -> Result<Option<CopyReference>> {
+    if input.is_empty() {
+        return Ok(None);
+    }
+    let reference: Option<CopyReference> = next(input)?;
+    if reference.is_some() { Ok(reference) } else { Err(Damaged) }
 }
 
 impl Stored for Deleted {
@@ -217,6 +244,7 @@ impl Stored for Deleted {
         self.logged.write(output);
         self.evidence.write(output);
         self.accuracy.write(output);
+        write_reference(&self.attributes, output);
     }
 
     fn read(&mut self, input: &mut &[u8]) -> Result {
@@ -232,7 +260,9 @@ impl Stored for Deleted {
         self.attributes.saved_xattrs.read(input)?;
         self.logged.read(input)?;
         self.evidence.read(input)?;
-        self.accuracy.read(input)
+        self.accuracy.read(input)?;
+        self.attributes.reference = next_reference(input)?;
+        Ok(())
     }
 }
 

@@ -13,7 +13,7 @@ use crate::client::{Lustre, Place};
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::file_info::FileInfo;
 use crate::formats::xattrs;
-use crate::saved_xattrs;
+use crate::{reference, saved_xattrs};
 
 pub(crate) const PROJECT_XATTR: &CStr = c"trusted.projid";
 
@@ -29,7 +29,9 @@ impl Lustre {
         if info.attributes.file_type == FileType::Symlink {
             info.attributes.link_target = place.link_target()?;
         } else {
-            info.attributes.saved_xattrs = saved_xattrs::read(place)?;
+            let names = place.xattr_names().none_on(Errno::OPNOTSUPP)?.unwrap_or_default();
+            info.attributes.saved_xattrs = saved_xattrs::read(place, &names)?;
+            info.attributes.reference = reference::read(place, info.fid, &names)?;
         }
         if let Some(acl) = saved_xattrs::access_acl(&info.attributes)? {
             info.attributes.permissions &= acl.mode_limit();

@@ -17,6 +17,7 @@ mod file_system;
 pub mod formats;
 mod names;
 mod rebuild;
+mod reference;
 mod relocate;
 mod saved_xattrs;
 pub mod walk;

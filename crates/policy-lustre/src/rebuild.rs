@@ -3,6 +3,7 @@
 //! This code runs as root in directories whose owners can replace any name at any time. It therefore changes
 //! attributes only through descriptors, after checking that they refer to an object that it has created.
 
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
@@ -20,7 +21,7 @@ use rustix::process::geteuid;
 use crate::attributes::timestamps;
 use crate::client::{DIRECTORY_FLAGS, Lustre, Place};
 use crate::errors::{IoResultExt, quoted};
-use crate::saved_xattrs;
+use crate::{reference, saved_xattrs};
 
 /// The sticky bit has no effect on a private object, so it can mark an unfinished one.
 const UNFINISHED: Mode = Mode::SVTX;
@@ -212,9 +213,14 @@ fn import(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> {
         // After a complete import the owner may have written to the file. A second one would discard that data.
         return if current.has_hsm_state { Ok(()) } else { Err(replaced()) };
     }
-    let file = place.open(OFlags::WRONLY | DELAY_LAYOUT)?;
+
+    let file = File::from(place.open(OFlags::WRONLY | DELAY_LAYOUT)?);
     set_project(&file, attributes)?;
     saved_xattrs::restore(&file, attributes)?;
+    if let Some(reference) = attributes.reference {
+        reference::restore(&file, current.fid, reference)?;
+    }
+
     let request = hsm_user_import {
         hui_size: attributes.size,
         hui_atime: attributes.atime.0.cast_unsigned(),

@@ -49,11 +49,11 @@ fn is_saved(name: &str) -> bool {
     }
 }
 
-pub(crate) fn read(place: &Place<'_>) -> io::Result<SavedXattrs> {
-    let list = place.xattr_names().none_on(Errno::OPNOTSUPP)?.unwrap_or_default();
+/// `xattr_names` is the file's list of names, separated by NULs.
+pub(crate) fn read(place: &Place<'_>, xattr_names: &[u8]) -> io::Result<SavedXattrs> {
     let mut saved = SavedXattrs::default();
     let mut names = Vec::new();
-    for name in list.split(|byte| *byte == 0) {
+    for name in xattr_names.split(|byte| *byte == 0) {
         match str::from_utf8(name) {
             Ok(name) if is_saved(name) => names.push(name),
             Ok(_) => {}

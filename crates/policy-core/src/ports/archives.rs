@@ -29,6 +29,8 @@ pub enum CopyCheck {
 pub struct StoredCopy {
     pub archive: ArchiveId,
     pub size: u64,
+    /// From the copy's checksum record. `None` if another tool wrote the copy, or if the record is lost.
+    pub checksum: Option<u64>,
     /// The file's mtime when it was archived.
     pub mtime: Timestamp,
     /// The file's owner and group when it was archived.

@@ -136,13 +136,7 @@ impl Archives for Destinations {
     }
 
     fn find(&self, fid: Fid, archive: ArchiveId) -> Result<Option<StoredCopy>> {
-        Ok(self.newest_copy(fid, archive)?.map(|(archive, copy)| StoredCopy {
-            archive,
-            size: copy.attributes.size,
-            mtime: Timestamp(copy.version.map_or(copy.attributes.mtime, |version| version.mtime)),
-            uid: copy.attributes.uid,
-            gid: copy.attributes.gid,
-        }))
+        Ok(self.newest_copy(fid, archive)?.map(|(archive, copy)| stored_copy(archive, &copy)))
     }
 
     fn rebind(&self, archive: ArchiveId, old: Fid, new: Fid) -> Result<()> {
@@ -151,6 +145,17 @@ impl Archives for Destinations {
             Err(error) if error.is_loss() && self.find(new, archive)?.is_some() => Ok(()),
             result => result.map_err(failure),
         }
+    }
+}
+
+pub fn stored_copy(archive: ArchiveId, copy: &CopyInfo) -> StoredCopy {
+    StoredCopy {
+        archive,
+        size: copy.attributes.size,
+        checksum: copy.version.map(|version| version.checksum.0),
+        mtime: Timestamp(copy.version.map_or(copy.attributes.mtime, |version| version.mtime)),
+        uid: copy.attributes.uid,
+        gid: copy.attributes.gid,
     }
 }
 

@@ -1,12 +1,16 @@
 //! The copies in the archives.
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{ArchiveId, Attributes, Details};
+use coordinatool_policy_core::deleted::Deleted;
+use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, Details};
 use coordinatool_policy_core::ports::{Archives, CopyCheck, Error, Result, StoredCopy};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST};
 
 use super::site::Site;
 use super::thread::Thread;
+
+/// Turns the number of a content into that of another version, which only a backup of the archive has.
+const FROM_BACKUP: u32 = 1 << 31;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ArchiveCopy {
@@ -14,16 +18,27 @@ pub struct ArchiveCopy {
     pub content: u32,
 }
 
+impl ArchiveCopy {
+    pub fn reference(&self) -> CopyReference {
+        let StoredCopy { size, mtime, .. } = self.stored;
+        CopyReference { generation: 0, size, checksum: self.content.into(), mtime }
+    }
+}
+
 impl Site {
     pub fn store_copy(&mut self, fid: Fid, archive: ArchiveId) {
         let inode = &self.namespace.inodes[&fid];
         let Attributes { size, mtime, uid, gid, .. } = inode.attributes;
-        let stored = StoredCopy { archive, size, mtime, uid, gid };
-        self.copies.insert(fid, ArchiveCopy { stored, content: inode.content });
+        let stored = StoredCopy { archive, size, checksum: Some(inode.content.into()), mtime, uid, gid };
+        let copy = ArchiveCopy { stored, content: inode.content };
+        self.copies.insert(fid, copy);
 
         // The mover stores a reference in an xattr. That changes the ctime, and must make no rule act again.
         let now = self.time();
-        self.update(fid, |inode| inode.attributes.ctime = now);
+        self.update(fid, |inode| {
+            inode.attributes.ctime = now;
+            inode.attributes.reference = Some(copy.reference());
+        });
 
         self.update(fid, |inode| {
             let hsm = &mut inode.attributes.hsm;
@@ -32,6 +47,25 @@ impl Site {
             inode.has_new_version = false;
             inode.archived_as = None;
         });
+    }
+
+    /// Gives some deleted files the copy of an earlier version with the same size and mtime.
+    pub fn revert_copy_to_backup(&mut self, record: &Deleted) {
+        let fid = record.fid;
+        let is_deleted = !self.namespace.inodes.contains_key(&fid) && !self.has_successor(fid);
+
+        // A file that had no reference when it was last read can have only one version, unless it was written since.
+        if is_deleted
+            && record.attributes.reference.is_some()
+            && fid.oid.is_multiple_of(3)
+            && let Some(copy) = self.copies.get_mut(&fid)
+            && copy.stored.size > 0
+        {
+            copy.content |= FROM_BACKUP;
+            copy.stored.checksum = Some(copy.content.into());
+            self.report.reverted_copies += 1;
+            self.note(format_args!("the copy of {fid} is replaced from a backup"));
+        }
     }
 
     pub fn lose_copy(&mut self, fid: Fid) {

@@ -117,8 +117,12 @@ impl Index for Thread<'_> {
     }
 
     fn deleted(&self, fids: &[Fid]) -> Result<Vec<Option<Deleted>>> {
-        self.call("deleted", Error::Index, |site, _| {
-            Ok(fids.iter().map(|fid| site.database.deleted.get(fid).cloned()).collect())
+        self.call("deleted", Error::Index, |site, watch| {
+            let records: Vec<_> = fids.iter().map(|fid| site.database.deleted.get(fid).cloned()).collect();
+            for record in records.iter().flatten() {
+                site.observe_record(watch, record);
+            }
+            Ok(records)
         })
     }
 

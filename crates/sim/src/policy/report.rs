@@ -27,6 +27,7 @@ report! {
     mdt_moves: "archived files moved to another MDT", true;
     user_removes: "remove requests from users", true;
     lost_copies: "copies lost", true;
+    reverted_copies: "copies of deleted files replaced from a backup", true;
     mover_failures: "requests failed by movers", true;
     paused_loads: "queries while an archive was paused", true;
     rule_changes: "changes of the rules", true;

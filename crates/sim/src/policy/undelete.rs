@@ -10,6 +10,7 @@ use coordinatool_policy_core::undelete::Undeleter;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
 use super::Check;
+use super::archives::ArchiveCopy;
 use super::checker::Watch;
 use super::namespace::Inode;
 use super::site::Site;
@@ -39,6 +40,8 @@ impl World {
         let unused_name = format!("undeleted-{process:?}");
         self.site().note(format_args!("undeleting {file:?}"));
         self.site().ledger.undeleted.insert(Fid { ver: 0, ..file.fid });
+        self.site().revert_copy_to_backup(file);
+
         let watch = &RefCell::<Watch>::default();
         let thread = &Thread {
             world: self,
@@ -56,14 +59,13 @@ impl World {
             archives: thread,
             migrate_hsm_allowed,
         };
-        let last_state = self.site().knowable_last_state(file);
-        watch.borrow_mut().step.last_state.clone_from(&last_state);
+        self.site().begin_undelete(&mut watch.borrow_mut(), file);
         let result = undeleter.undelete(file, path.unwrap_or(unused_name.as_bytes()));
         let mut site = self.site();
         site.processes.remove(&process);
         site.note(format_args!("undelete of {}: {result:?}", file.fid));
         if let Ok(result) = result {
-            site.check_undelete(file, result, last_state.as_ref());
+            site.check_undelete(&watch.borrow(), file, result);
         }
     }
 }
@@ -91,7 +93,8 @@ impl Rebuilder for Thread<'_> {
                 format_args!("undelete replaces data by an empty file"),
             );
             site.check_access(watch, attributes);
-            let attributes = Attributes { hsm: Hsm::default(), restored: None, ..attributes.clone() };
+            let attributes =
+                Attributes { hsm: Hsm::default(), restored: None, reference: None, ..attributes.clone() };
             site.create(link, Inode { attributes, ..Inode::default() });
             Ok(Creation::Created)
         })
@@ -143,9 +146,11 @@ impl Rebuilder for Thread<'_> {
             site.check_access(watch, attributes);
             site.ledger.history.record_first_data(placeholder);
             let content = site.copies.get(&placeholder).map_or(0, |copy| copy.content);
+            let reference =
+                attributes.reference.or(site.copies.get(&placeholder).map(ArchiveCopy::reference));
             let hsm = Hsm { flags: HS_EXISTS | HS_ARCHIVED | HS_RELEASED, ..attributes.hsm };
             site.update(placeholder, |inode| {
-                inode.attributes = Attributes { hsm, restored: None, ..attributes.clone() };
+                inode.attributes = Attributes { hsm, restored: None, reference, ..attributes.clone() };
                 inode.content = content;
                 inode.is_placeholder = false;
             });

@@ -151,6 +151,42 @@ fn a_truncated_copy_is_not_passed_off_as_the_file() {
 }
 
 #[test]
+fn an_outdated_or_damaged_copy_is_not_passed_off_as_the_file() {
+    let bed = Testbed::start("policy-bad-copies");
+    let site = Site::start(&bed, "");
+    let names = ["outdated", "damaged", "intact"];
+    site.write(&[("outdated", "first"), ("damaged", "whole"), ("intact", "whole")]);
+    site.archive();
+    let [outdated, damaged, intact] = names.map(|name| site.copy_path(1, &site.fid(name)));
+
+    // The archive returns to a version of the same size.
+    let backup = bed.directory().join("backup");
+    fs::hard_link(&outdated, &backup).unwrap();
+    site.write(&[("outdated", "later")]);
+    site.run("file archive --wait outdated", 0);
+    site.run("policy scan --wait --timeout 2m", 0);
+    fs::rename(&backup, &outdated).unwrap();
+
+    // A backup tool keeps the mtimes, but drops the checksum records.
+    for (copy, content) in [(damaged, "wh0le"), (intact, "whole")] {
+        let mtime = copy.metadata().unwrap().modified().unwrap();
+        fs::write(&backup, content).unwrap();
+        fs::File::open(&backup).unwrap().set_modified(mtime).unwrap();
+        fs::rename(&backup, copy).unwrap();
+    }
+
+    for name in names {
+        fs::remove_file(site.path(name)).unwrap();
+    }
+    assert!(site.run("undelete outdated", 1).contains("may differ from its last version"));
+    site.run("undelete --no-wait damaged", 0);
+    site.run("undelete --no-wait intact", 0);
+    assert_eq!(site.read("outdated"), "first");
+    assert_eq!(site.read("intact"), "whole");
+    assert!(bed.lustre().read(&site.path("damaged")).finish_text().is_err());
+}
+
+#[test]
 fn a_killed_undelete_is_completed_by_the_next() {
     let bed = Testbed::start("policy-resume");
     let site = Site::start(&bed, "");

@@ -3,12 +3,12 @@
 use coordinatool_cli_common::policy::UndeleteOptions;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted};
 use coordinatool_policy_core::file::{FileType, HsmState};
-use coordinatool_policy_core::ports::{FileSystem, Index, Lookup, Result};
+use coordinatool_policy_core::ports::{FileSystem, Index, Lookup, Result, StoredCopy};
 use coordinatool_policy_core::undelete::{LinkedFile, Refusal, Undeleted, Undeleter, safe_attributes};
 
 use super::Item;
 use super::report::{Outcome, Recreated, Shortcoming};
-use crate::archives::Destinations;
+use crate::archives::{Destinations, stored_copy};
 use crate::commands::site::Site;
 
 pub struct Files<'a> {
@@ -92,14 +92,12 @@ impl Files<'_> {
     fn with_data(&self, name: &Deleted, file: &Deleted, target: &[u8]) -> Result<Attempt> {
         let attributes = &file.attributes;
         let copy = match attributes.file_type {
-            FileType::File => {
-                self.archives.newest_copy(file.fid, attributes.hsm.archive)?.map(|(_, copy)| copy)
-            }
+            FileType::File => self.archives.newest_copy(file.fid, attributes.hsm.archive)?,
             _ => None,
         };
 
         // The new file takes the length of its copy, which would hide that the copy is truncated.
-        if let Some(copy) = &copy
+        if let Some((_, copy)) = &copy
             && copy.attributes.size != attributes.size
             && matches!(attributes.hsm.state(), HsmState::Archived | HsmState::Released | HsmState::Lost)
             && !self.options.ignore_length
@@ -110,10 +108,10 @@ impl Files<'_> {
             )));
         }
 
-        let copy_size = copy.map(|copy| copy.attributes.size);
-        let is_empty = copy_size.is_none() && !matches!(Undeleted::without_copy(file), Undeleted::Refused(_));
+        let copy = copy.map(|(archive, copy)| stored_copy(archive, &copy));
+        let is_empty = copy.is_none() && !matches!(Undeleted::without_copy(file), Undeleted::Refused(_));
         let result = if self.options.dry_run {
-            self.predict(file, target, copy_size)?
+            self.predict(file, target, copy)?
         } else if is_empty && self.site.lustre.complete_creation(target, &safe_attributes(file, None))? {
             self.undeleter().finish_creation(file, target)?
         } else {
@@ -127,10 +125,10 @@ impl Files<'_> {
             Undeleted::OlderVersion => shortcomings.extend([Shortcoming::OlderVersion]),
             Undeleted::Empty => shortcomings.extend([Shortcoming::Empty]),
         }
-        Ok(Attempt::Done(Recreated { size: copy_size.unwrap_or(attributes.size), shortcomings }))
+        Ok(Attempt::Done(Recreated { size: copy.map_or(attributes.size, |copy| copy.size), shortcomings }))
     }
 
-    fn predict(&self, file: &Deleted, target: &[u8], copy_size: Option<u64>) -> Result<Undeleted> {
+    fn predict(&self, file: &Deleted, target: &[u8], copy: Option<StoredCopy>) -> Result<Undeleted> {
         let existing = self.site.lustre.entry_at(target)?;
         Ok(match (file.copy, file.attributes.file_type) {
             (CopyState::Removing, _) => Undeleted::Refused(Refusal::Removing),
@@ -144,9 +142,9 @@ impl Files<'_> {
             _ if self.site.inspect(file.fid, &[])? != Lookup::Gone => {
                 Undeleted::Refused(Refusal::StillExists)
             }
-            _ => match copy_size {
+            _ => match copy {
                 None => Undeleted::without_copy(file),
-                Some(size) => Undeleted::from_copy(file, size),
+                Some(copy) => Undeleted::from_copy(file, copy),
             },
         })
     }

@@ -131,7 +131,7 @@ impl Site {
     }
 
     /// Returns whether a living file was archived as `fid` before it moved to another MDT.
-    pub(super) fn has_successor(&self, fid: Fid) -> bool {
+    pub fn has_successor(&self, fid: Fid) -> bool {
         self.namespace.named().any(|(_, inode)| inode.archived_as == Some(fid))
     }
 }

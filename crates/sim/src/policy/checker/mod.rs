@@ -22,8 +22,8 @@ use self::actions::Inspection;
 use self::deletions::History;
 use self::index::Purge;
 use self::runs::{ClockHold, Prohibition, RunWatch};
+use self::undelete::Recreated;
 use super::Check;
-use super::namespace::Inode;
 use super::scenario::Rules;
 use super::site::Site;
 use super::workers::Role;
@@ -100,8 +100,8 @@ pub struct StepWatch {
     pub inspected: BTreeMap<Fid, Inspection>,
     pub with_good_copy: Vec<Fid>,
     pub without_remove: Vec<Fid>,
-    /// The file that is being undeleted, if the engine has had every record about it.
-    pub last_state: Option<Inode>,
+    is_undelete: bool,
+    recreated: Option<Recreated>,
 }
 
 impl Watch {

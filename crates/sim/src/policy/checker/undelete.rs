@@ -10,10 +10,35 @@ use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::site::Site;
 
+/// The deleted file that an undelete recreates.
+#[derive(Debug)]
+pub(super) struct Recreated {
+    record: Deleted,
+    /// See [`Site::knowable_last_state`].
+    last_state: Option<Inode>,
+}
+
 impl Site {
+    pub fn begin_undelete(&self, watch: &mut Watch, record: &Deleted) {
+        watch.step.is_undelete = true;
+        self.observe_record(watch, record);
+    }
+
+    /// Takes note of a record that a worker has read from the index.
+    pub fn observe_record(&self, watch: &mut Watch, record: &Deleted) {
+        // The names of a file share its mode and data. An undelete of a hard link therefore brings back the file as it
+        // was last, which can be long after it lost this name, and under another FID.
+        let leads_to_other_record =
+            matches!(record.copy, CopyState::OtherName(_) | CopyState::Undeleted(_) | CopyState::Migrated(_));
+        if watch.step.is_undelete && watch.step.recreated.is_none() && !leads_to_other_record {
+            let last_state = self.knowable_last_state(record);
+            watch.step.recreated = Some(Recreated { record: record.clone(), last_state });
+        }
+    }
+
     /// Returns a deleted file as it was last, if its record could reflect that: the changelogs have lost nothing,
     /// and the indexer has applied all their records about the file.
-    pub fn knowable_last_state(&self, record: &Deleted) -> Option<Inode> {
+    fn knowable_last_state(&self, record: &Deleted) -> Option<Inode> {
         if self.scenario.scan_only || self.logs.iter().any(|log| log.was_disturbed) {
             return None;
         }
@@ -30,7 +55,7 @@ impl Site {
     }
 
     pub fn check_access(&mut self, watch: &Watch, attributes: &Attributes) {
-        let Some(last) = &watch.step.last_state else { return };
+        let Some(Recreated { last_state: Some(last), .. }) = &watch.step.recreated else { return };
         let gained = attributes.permissions & !last.attributes.permissions & 0o077;
         self.require(
             Check::UndeleteGivesNoAccess,
@@ -80,14 +105,14 @@ impl Site {
         self.ledger.imported.insert(fid);
     }
 
-    pub fn check_undelete(&mut self, file: &Deleted, result: Undeleted, last_state: Option<&Inode>) {
-        let fid = file.fid;
-        if matches!(file.copy, CopyState::OtherName(_)) {
+    pub fn check_undelete(&mut self, watch: &Watch, selected: &Deleted, result: Undeleted) {
+        if matches!(selected.copy, CopyState::OtherName(_)) {
             self.report.relinks += u64::from(!matches!(result, Undeleted::Refused(_)));
-            return;
         }
+        let Some(Recreated { record: file, last_state }) = &watch.step.recreated else { return };
+        let fid = file.fid;
 
-        if let Some(last) = last_state.filter(|last| last.is(FileType::File))
+        if let Some(last) = last_state.as_ref().filter(|last| last.is(FileType::File))
             && result == Undeleted::Current
         {
             let is_last_version = match self.ledger.rebound_contents.get(&fid) {

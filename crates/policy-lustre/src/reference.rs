@@ -1,0 +1,54 @@
+//! Reads the reference with which a file names its archived version, and passes it on to an undeleted file.
+
+use std::ffi::CString;
+use std::fs::File;
+use std::io;
+
+use coordinatool_archive::reference::{References, Replacement, XATTR_NAMESPACE, current_among};
+use coordinatool_archive::{Checksum, Generation, Version};
+use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::file::CopyReference;
+use coordinatool_policy_core::time::Timestamp;
+
+use crate::client::Place;
+
+/// `xattr_names` is the file's list of names, separated by NULs.
+pub(crate) fn read(place: &Place<'_>, fid: Fid, xattr_names: &[u8]) -> io::Result<Option<CopyReference>> {
+    let mut xattrs = Vec::new();
+    for name in xattr_names.split(|byte| *byte == 0) {
+        if let Ok(name) = str::from_utf8(name)
+            && name.starts_with(XATTR_NAMESPACE)
+            && let Some(value) = place.xattr(&CString::new(name)?)?
+        {
+            xattrs.push((name, value));
+        }
+    }
+
+    Ok(current_among(&xattrs, fid).map(|version| CopyReference {
+        generation: version.generation.0,
+        size: version.size,
+        checksum: version.checksum.0,
+        mtime: Timestamp(version.mtime),
+    }))
+}
+
+pub(crate) fn restore(file: &File, fid: Fid, reference: CopyReference) -> io::Result<()> {
+    let version = Version {
+        generation: Generation(reference.generation),
+        size: reference.size,
+        checksum: Checksum(reference.checksum),
+        mtime: reference.mtime.0,
+    };
+
+    // The rebind has already stored a reference, unless the copy has lost its checksum record.
+    let references = References::read(file, fid).map_err(io::Error::other)?;
+    if references.current().is_some_and(|current| current.checksum == version.checksum) {
+        return Ok(());
+    }
+
+    match references.replace(file, fid, version).map_err(io::Error::other)? {
+        Replacement::Done => Ok(()),
+        Replacement::Overtaken => Err(io::Error::other("another process has changed the file's reference")),
+        Replacement::NotPermitted => Err(io::ErrorKind::PermissionDenied.into()),
+    }
+}
