@@ -20,9 +20,15 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// Returns the copy with the version that it must hold, even if it has lost its record.
+    /// Returns the copy with the version that it must hold, even if its record is lost or damaged.
     pub fn described_copy(&self) -> CopyInfo {
-        CopyInfo { version: self.copy.version.or(self.version), ..self.copy.clone() }
+        let version = if self.has_matching_record() { self.copy.version } else { self.version };
+        CopyInfo { version, ..self.copy.clone() }
+    }
+
+    /// Returns whether the copy's record has the checksum that its data must have.
+    pub fn has_matching_record(&self) -> bool {
+        self.copy.version.zip(self.version).is_some_and(|(own, needed)| own.checksum == needed.checksum)
     }
 
     pub fn check(&self, actual: Checksum) -> Result<()> {
@@ -128,7 +134,15 @@ pub fn spares(chosen: &[Result<CopyInfo>], trashed: &[Trashed], expected: &Expec
 
 /// Returns whether only a read can show that `copy` does not have the content of `version`.
 pub fn may_hold(copy: &CopyInfo, version: Version) -> bool {
-    copy.attributes.size == version.size && copy.version.is_none_or(|own| own.checksum == version.checksum)
+    copy.attributes.size == version.size && copy.version.is_none_or(|own| may_describe(own, version))
+}
+
+/// Returns whether a copy's record may describe the content of `reference`.
+///
+/// Each archive has its own generation. A record with that generation and another checksum is therefore damaged, and
+/// only a read shows whether the data is too.
+pub fn may_describe(record: Version, reference: Version) -> bool {
+    record.checksum == reference.checksum || record.generation == reference.generation
 }
 
 /// Returns whether `copy` may hold a later version than `reference`, with or without evidence for that.
@@ -193,7 +207,7 @@ impl Rules<'_> {
 
     fn check_alone(&self, copy: &CopyInfo) -> Result<()> {
         if let Some(version) = copy.version {
-            if self.reference.is_some_and(|reference| reference.checksum != version.checksum) {
+            if self.reference.is_some_and(|reference| !may_describe(version, reference)) {
                 return Err(other_version(copy));
             }
             if self.reference.is_none() && self.is_known_to_be_old(version) {

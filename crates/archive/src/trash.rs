@@ -37,7 +37,7 @@ pub fn search<'a>(
     let Possible { copies, is_identified } = selection::possible_in_trash(trashed, expected);
     if let Some(best) = copies.first()
         && is_identified
-        && (copies.len() == 1 || have_same_content(destination, &copies)?)
+        && (copies.len() == 1 || have_same_content(destination, &copies, expected)?)
     {
         return Ok(InTrash::Copy(best));
     }
@@ -48,12 +48,17 @@ pub fn search<'a>(
 }
 
 /// Reads the copies that have no record.
-fn have_same_content(destination: &dyn Destination, copies: &[&CopyInfo]) -> Result<bool> {
+fn have_same_content(
+    destination: &dyn Destination,
+    copies: &[&CopyInfo],
+    expected: &Expected,
+) -> Result<bool> {
     let mut first_checksum = None;
     for copy in copies {
-        let checksum = match copy.version {
-            Some(version) => version.checksum,
-            None => destination.read(copy, None, &Control::default())?,
+        let checksum = match (copy.version, expected.reference) {
+            (Some(own), Some(reference)) if selection::may_describe(own, reference) => reference.checksum,
+            (Some(own), _) => own.checksum,
+            (None, _) => destination.read(copy, None, &Control::default())?,
         };
         if *first_checksum.get_or_insert(checksum) != checksum {
             return Ok(false);
@@ -163,8 +168,8 @@ impl Trash<'_> {
             return Ok(());
         }
 
-        // Only a read shows that the needed copy is as good as its duplicates, or that one without a record is right.
-        if needed.version.is_some() && (has_duplicates || needed.copy.version.is_none()) {
+        // Only a read shows that the needed copy is as good as its duplicates, or that it is right despite its record.
+        if needed.version.is_some() && (has_duplicates || !needed.has_matching_record()) {
             match needed.read(self.destination, None, &Control::default()) {
                 Err(error) if error.is_loss() => return Ok(()),
                 result => result?,

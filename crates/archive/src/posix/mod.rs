@@ -187,7 +187,11 @@ impl Posix {
             let next = self.list(Some(last), UPGRADE_BATCH_SIZE)?;
             for fid in std::mem::replace(&mut fids, next) {
                 let [new, old] = self.paths(fid);
-                if self.stat(fid)?.is_some_and(|copy| self.path_of(&copy) == old) {
+                // A damaged record moves with its copy, which the file's reference can still verify.
+                if self
+                    .current_copy(fid, DamagedRecord::Ignore)?
+                    .is_some_and(|copy| self.path_of(&copy) == old)
+                {
                     self.move_copy(&old, &new).map_err(self.failure("move the copy of", fid))?;
                     moved += 1;
                     for directory in tree::parents(&self.root, &old) {

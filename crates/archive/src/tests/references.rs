@@ -148,6 +148,37 @@ fn the_reference_verifies_a_copy_whose_record_is_damaged() {
 }
 
 #[test]
+fn the_reference_verifies_a_copy_whose_record_has_a_wrong_digit() {
+    for (data, is_removed_late) in [(b"one", false), (b"one", true), (b"bad", false), (b"bad", true)] {
+        let site = Site::new(1);
+        let expected = site.archive_file(b"one");
+        let right = expected.reference.unwrap();
+        let version = Version { checksum: Checksum(right.checksum.0 ^ 0x10), ..right };
+        let record = posix::record::Record { version, identity: None }.to_string();
+        replace_with_same_mtime(&site.copy(0), data);
+        site.copy(0).as_path().create(posix::record::XATTR, record.as_bytes()).unwrap();
+        if is_removed_late {
+            site.archive.remove(FID).unwrap();
+        }
+
+        let findings = site.archive.verify(FID, &expected, Depth::Checksum, &Control::default());
+        assert_eq!([findings[0].result.is_ok(), site.restore(expected).is_ok()], [data == b"one"; 2]);
+    }
+}
+
+#[test]
+fn an_upgrade_moves_a_copy_whose_record_is_damaged() {
+    let site = Site::new(1);
+    let expected = site.archive_file(b"one");
+    replace_with_same_mtime(&site.copy(0), b"one");
+    site.copy(0).as_path().create(posix::record::XATTR, b"garbage").unwrap();
+
+    let v2 = Posix::new(site.root(0), Options { format: Some(Format::V2), ..Options::default() });
+    assert_eq!(v2.upgrade(), Ok(1));
+    assert_eq!(site.restore(expected).unwrap(), b"one");
+}
+
+#[test]
 fn a_reference_that_another_tool_has_outdated_does_not_block_its_copy() {
     // The columns: their data, and the mtime that the file had then and has now.
     for (data, mtime) in [("two", MTIME + 1), ("two", MTIME - 1), ("longer", MTIME)] {
