@@ -43,7 +43,7 @@ const FULL_RUNS: [FullRun; 6] = [
     FullRun {
         simulator: "archive",
         fixed_seeds: 20_000,
-        fingerprint: "0xebdf01487ae01de5",
+        fingerprint: "0x95beac86e6a1c542",
         new_seeds: 80_000,
     },
 ];

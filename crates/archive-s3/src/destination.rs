@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::ops::RangeBounds;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use coordinatool_archive::{
@@ -16,7 +16,7 @@ use crate::download::{self, Download};
 use crate::keys::{self, COPIES, Key, MARKER, OWNER};
 use crate::metadata::{self, LAYOUT};
 use crate::settings::Settings;
-use crate::{multipart, trash, upload};
+use crate::{displaced, multipart, trash, upload};
 
 /// The format covers the keys, the metadata and the records of uploads.
 const MARKER_CONTENT: &str = "coordinatool S3 archive, format 1";
@@ -25,6 +25,13 @@ const PROBE_VALIDITY: Duration = Duration::from_secs(1);
 /// Prefetched objects use at most 4 MiB.
 const MAX_PREFETCHED_OBJECTS: usize = 128;
 const MAX_PREFETCHED_BYTES: u64 = 32 << 10;
+
+/// A copy outside the trash.
+struct ListedCopy {
+    key: Key,
+    size: u64,
+    is_displaced: bool,
+}
 
 pub struct S3 {
     name: String,
@@ -66,26 +73,38 @@ impl S3 {
         result
     }
 
-    /// Returns the keys and sizes of a file's copies outside the trash, the oldest first.
-    fn copies_of(&self, fid: Fid) -> Result<Vec<(Key, u64)>> {
+    /// Returns the objects of a file, the oldest first. An empty result is confirmed by a probe.
+    fn objects(&self, fid: Fid) -> Result<Vec<Listed>> {
         let objects = self.unless_down(|| objects_of(&self.client, fid))?;
         let probed_at = *self.probed_at.lock();
         if probed_at.is_none_or(|time| objects.is_empty() && time.elapsed() > PROBE_VALIDITY) {
             self.probe(Adopt::Never)?;
         }
+        Ok(objects)
+    }
+
+    /// Returns the copies of a file outside the trash, the oldest first.
+    fn copies_of(&self, fid: Fid) -> Result<Vec<ListedCopy>> {
+        let objects = self.objects(fid)?;
         if objects.is_empty() {
             return Ok(Vec::new());
         }
-
-        let trashed = trash::entries_of(&self.client, fid)?;
-        let copies = objects.iter().filter_map(|object| Some((Key::parse(&object.key)?, object.size)));
-        Ok(copies.filter(|(key, _)| trashed.iter().all(|entry| entry.key != *key)).collect())
+        Ok(outside_trash(&objects, &trash::entries_of(&self.client, fid)?))
     }
 
     /// Moves the copies of a file whose generations are in `generations` to the trash. Returns whether there was one.
-    fn move_to_trash(&self, fid: Fid, generations: impl RangeBounds<Generation>) -> Result<bool> {
+    fn move_to_trash(&self, fid: Fid, generations: Range<Generation>) -> Result<bool> {
+        // The trash is listed first. If it holds a first archive, the next listing shows the marks that this caused.
+        let trashed = self.unless_down(|| trash::entries_of(&self.client, fid))?;
+        let copies = outside_trash(&self.objects(fid)?, &trashed);
+        let keys: Vec<Key> = copies
+            .iter()
+            .filter(|copy| !copy.is_displaced && copy.key.generation < generations.end)
+            .map(|copy| copy.key)
+            .collect();
+
         let mut found = false;
-        for (key, _) in self.copies_of(fid)? {
+        for key in displaced::mark_earlier_copies(&self.client, &keys)? {
             if generations.contains(&key.generation) {
                 trash::add(&self.client, key)?;
                 found = true;
@@ -155,7 +174,7 @@ impl S3 {
     fn list_fids(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
         // `z` sorts after the name of every copy.
         let start = after.map(|fid| keys::directory(fid) + "z");
-        let mut objects = self.client.list(COPIES, start.clone());
+        let mut objects = self.client.list(COPIES, start.clone()).peekable();
         let mut trash = trash::entries_after(&self.client, start);
         let mut next_trashed = trash.next().transpose()?;
 
@@ -171,7 +190,11 @@ impl S3 {
                 next_trashed = trash.next().transpose()?;
             }
             let is_trashed = next_trashed.as_ref().is_some_and(|entry| entry.key == key);
-            if !is_trashed && Some(key.fid) != fids.last().copied().or(after) {
+
+            // The mark sorts before the other side objects.
+            let mark = displaced::mark_of(key);
+            let is_displaced = matches!(objects.peek(), Some(Ok(next)) if next.key == mark);
+            if !is_trashed && !is_displaced && Some(key.fid) != fids.last().copied().or(after) {
                 fids.push(key.fid);
             }
         }
@@ -245,11 +268,13 @@ impl Destination for S3 {
             return Ok(Some(copy));
         }
 
-        // A mover without references has written the copy, or it has another generation than in the other destination.
-        let copies = self.copies_of(fid)?;
-        let is_referenced = |key: &Key| reference.is_some_and(|reference| reference.checksum == key.checksum);
-        let referenced = copies.iter().rfind(|(key, _)| is_referenced(key));
-        let Some(&(key, size)) = referenced.or(copies.last()) else { return Ok(None) };
+        // A rebind or a mover without references has written the copy, or it has another generation than in the other
+        // destination. A displaced copy counts only if it has the referenced content.
+        let is_referenced = |key: Key| reference.is_some_and(|reference| reference.checksum == key.checksum);
+        let usable =
+            self.copies_of(fid)?.into_iter().filter(|copy| is_referenced(copy.key) || !copy.is_displaced);
+        let best = usable.max_by_key(|copy| (is_referenced(copy.key), !copy.is_displaced));
+        let Some(ListedCopy { key, size, .. }) = best else { return Ok(None) };
         match self.fetch(key, size, purpose)? {
             None => Err(Error::Unavailable(format!(
                 "{} is listed, but cannot be found",
@@ -257,6 +282,19 @@ impl Destination for S3 {
             ))),
             copy => Ok(copy),
         }
+    }
+
+    fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {
+        let mut listed = self.copies_of(fid)?;
+        if let Some(current) = listed.iter().rposition(|copy| !copy.is_displaced) {
+            listed.remove(current);
+        }
+
+        let mut copies = Vec::new();
+        for ListedCopy { key, size, .. } in listed {
+            copies.extend(self.fetch(key, size, Purpose::Inspect)?);
+        }
+        Ok(copies)
     }
 
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
@@ -287,7 +325,7 @@ impl Destination for S3 {
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {
-        self.move_to_trash(fid, ..)
+        self.move_to_trash(fid, Generation(0)..Generation(u64::MAX))
     }
 
     fn list(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
@@ -299,11 +337,7 @@ impl Destination for S3 {
         let source = self.key_of(copy)?;
         self.remove(new)?;
 
-        // The generation stays, because it orders this copy against the other destination's.
-        let key = Key::new(new, source.generation, source.checksum);
-        upload::duplicate(&self.client, source, key, control)?;
-        // The same key is in the trash if this call is repeated, or undoes an earlier rebind.
-        trash::remove(&self.client, key)
+        upload::duplicate(&self.client, source, source.for_duplicate(new), control)
     }
 
     fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
@@ -340,6 +374,19 @@ impl Destination for S3 {
     fn clean(&self, min_age: Duration) -> Result<u64> {
         multipart::abort_abandoned(&self.client, min_age)
     }
+}
+
+fn outside_trash(objects: &[Listed], trashed: &[trash::Entry]) -> Vec<ListedCopy> {
+    let mut copies = Vec::new();
+    for object in objects {
+        let Some(key) = Key::parse(&object.key) else { continue };
+        if trashed.iter().all(|entry| entry.key != key) {
+            let mark = displaced::mark_of(key);
+            let is_displaced = objects.iter().any(|other| other.key == mark);
+            copies.push(ListedCopy { key, size: object.size, is_displaced });
+        }
+    }
+    copies
 }
 
 /// Returns the objects of a file, the oldest first.

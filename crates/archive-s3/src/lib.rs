@@ -13,6 +13,7 @@ mod bucket_test;
 mod client;
 pub mod credentials;
 mod destination;
+mod displaced;
 mod download;
 mod evidence;
 mod failure;

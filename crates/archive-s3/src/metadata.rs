@@ -15,6 +15,8 @@ pub const LAYOUT: &str = "layout";
 const PATH: &str = "path";
 /// The size of the file, if its object is packed.
 const SPARSE_SIZE: &str = "sparse-size";
+/// Present if the file had never been archived, so that older objects of its FID belong to another file.
+const FIRST_ARCHIVE: &str = "first";
 /// S3 allows 2 KB of metadata. Two fields of this length leave 400 bytes for the others.
 const MAX_FIELD_BYTES: usize = 800;
 /// The value of a field that is stored in a side object. Neither encoding produces it.
@@ -47,6 +49,9 @@ pub fn encode(
     ];
     if packing.is_packed() {
         fields.push((SPARSE_SIZE, size.to_string()));
+    }
+    if metadata.is_first_archive() {
+        fields.push((FIRST_ARCHIVE, "1".to_owned()));
     }
 
     let path = metadata.path.as_ref().map(|path| path.as_os_str().as_bytes());
@@ -115,6 +120,10 @@ pub fn form(length: u64, headers: &Headers) -> Form {
         (Some(recorded), Some(file_size)) if recorded == length => Form::Packed { file_size },
         (Some(_), _) => Form::Plain,
     }
+}
+
+pub fn is_first_archive(headers: &Headers) -> bool {
+    field(headers, FIRST_ARCHIVE).is_some()
 }
 
 pub fn inline_layout(headers: &Headers) -> Option<Vec<u8>> {

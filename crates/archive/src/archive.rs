@@ -12,8 +12,8 @@ use crate::restore::Located;
 use crate::selection::{self, select};
 use crate::trash::{self, Emptied, InTrash, Trash};
 use crate::{
-    Adopt, Control, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, Generation, Metadata,
-    NewCopy, Purpose, Result, Version, rebind,
+    Adopt, Control, CopyInfo, Destination, Error, Expected, Fid, FileSystem, Generation, Metadata, NewCopy,
+    Purpose, Result, Version,
 };
 
 const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -74,6 +74,10 @@ impl Archive {
 
     pub(crate) fn now(&self) -> SystemTime {
         (self.clock)()
+    }
+
+    pub(crate) fn files(&self) -> &dyn FileSystem {
+        &*self.files
     }
 
     pub fn destinations(&self) -> &[Box<dyn Destination>] {
@@ -212,75 +216,6 @@ impl Archive {
         Ok(found)
     }
 
-    /// Gives the copies of `old` to `new`. They also stay with `old` if that is a living file which needs them.
-    /// Fails if `new` has data that would be lost. An interrupted call can be repeated.
-    pub fn rebind(&self, old: Fid, new: Fid, control: &Control) -> Result<()> {
-        self.check_writable()?;
-        let copies = self.check_rebind(old, new, control)?;
-        if old == new {
-            return Ok(());
-        }
-
-        // The reference comes first. No request is running, so nothing else protects the new copies in the trash.
-        let reference = rebind::new_reference(&copies, self.files.inspect(new)?.as_ref());
-        self.files.set_reference(new, reference)?;
-        for (index, copy) in &copies {
-            self.destinations[*index].duplicate(copy, new, control)?;
-        }
-
-        let is_still_needed = self.files.inspect(old)?.is_some_and(|file| {
-            let is_own_copy = |copy: &CopyInfo| {
-                file.expected.size.is_some() && select(vec![Ok(copy.clone())], &file.expected)[0].is_ok()
-            };
-            file.copy_state == CopyState::Current && copies.iter().any(|(_, copy)| is_own_copy(copy))
-        });
-        if !is_still_needed {
-            self.remove(old)?;
-        }
-        Ok(())
-    }
-
-    /// Returns the copies that [`Self::rebind`] would move, each with the index of its destination. Changes nothing.
-    pub fn check_rebind(&self, old: Fid, new: Fid, control: &Control) -> Result<Vec<(usize, CopyInfo)>> {
-        let candidates = select(self.stat_all(old), &Expected::default());
-        check_reachable(&candidates)?;
-        let mut copies = Vec::new();
-        for (index, candidate) in candidates.iter().enumerate() {
-            if let Ok(candidate) = candidate {
-                copies.push((index, candidate.copy.clone()));
-            }
-        }
-        let Some((source_index, source)) = copies.first() else { return Err(overall_error(&candidates)) };
-
-        let mut replaced = Vec::new();
-        for (index, copy) in self.stat_all(new).into_iter().enumerate() {
-            match copy {
-                Ok(copy) => replaced.push(self.with_checksum(index, copy, control)?),
-                Err(Error::Missing(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-
-        // Reading the source can recall it from tape, so do that only if there is something to compare it with.
-        let source = if replaced.iter().any(|copy| copy.attributes.size > 0) {
-            self.with_checksum(*source_index, source.clone(), control)?
-        } else {
-            source.clone()
-        };
-        rebind::check_target(&source, self.files.inspect(new)?.as_ref(), &replaced)?;
-        Ok(copies)
-    }
-
-    /// Reads a copy if it has no record.
-    fn with_checksum(&self, index: usize, mut copy: CopyInfo, control: &Control) -> Result<CopyInfo> {
-        if copy.version.is_none() {
-            let checksum = self.destinations[index].read(&copy, None, control)?;
-            let (size, mtime) = (copy.attributes.size, copy.attributes.mtime);
-            copy.version = Some(Version { generation: Generation(0), size, checksum, mtime });
-        }
-        Ok(copy)
-    }
-
     /// Deletes the copies that have been in the trash of a destination for `grace_period`, unless a living file
     /// needs them. Returns what was done, also after an error.
     pub fn empty_trash(&self, index: usize, grace_period: Duration) -> (Emptied, Result<()>) {
@@ -311,7 +246,7 @@ impl Archive {
     }
 
     /// A change must reach all destinations, so do not start one that cannot finish.
-    fn check_writable(&self) -> Result<()> {
+    pub(crate) fn check_writable(&self) -> Result<()> {
         self.require_owner(0, Claim::IfItsCopiesMatch)?;
         for index in self.indexes().skip(1) {
             self.destinations[index].probe(Adopt::Never)?;
@@ -328,7 +263,7 @@ impl Archive {
         0..self.destinations.len()
     }
 
-    fn stat_all(&self, fid: Fid) -> Vec<Result<CopyInfo>> {
+    pub(crate) fn stat_all(&self, fid: Fid) -> Vec<Result<CopyInfo>> {
         self.find_all(fid, &Expected::default(), Purpose::Inspect)
     }
 
@@ -386,7 +321,7 @@ fn undecided(fid: Fid, destination: &dyn Destination) -> Error {
 }
 
 /// Fails unless each destination has a copy, or is known to have no usable one.
-fn check_reachable<T>(results: &[Result<T>]) -> Result<()> {
+pub(crate) fn check_reachable<T>(results: &[Result<T>]) -> Result<()> {
     let is_unknown = |result: &Result<T>| result.as_ref().is_err_and(|error| !error.is_loss());
     if results.iter().any(is_unknown) { Err(overall_error(results)) } else { Ok(()) }
 }

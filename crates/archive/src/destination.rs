@@ -70,7 +70,8 @@ pub trait Destination: Send + Sync {
     /// Writes a durable copy, makes it the current one, and moves the file's earlier copy to the trash.
     ///
     /// A copy that exists before the file's first archive belongs to an earlier file with the same FID, as after
-    /// the restore of an MDT from a backup. It is kept outside the trash.
+    /// the restore of an MDT from a backup. It is *displaced*: it stays outside the trash, whatever later
+    /// happens to the FID.
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()>;
 
     /// Returns the current copy.
@@ -81,13 +82,16 @@ pub trait Destination: Send + Sync {
         self.stat(fid)
     }
 
+    /// Returns the copies outside the trash that are not current, such as the displaced ones.
+    fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>>;
+
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>>;
 
     /// Reads the whole copy and returns the checksum of the bytes read. `target` is empty, so zeros need not
     /// be written. The caller sets its length and compares the checksum.
     fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum>;
 
-    /// Moves all copies of a file to the trash. Returns whether there was one.
+    /// Moves all copies of a file to the trash, except for displaced ones. Returns whether there was one.
     fn remove(&self, fid: Fid) -> Result<bool>;
 
     /// Returns up to `limit` FIDs that follow `after` in a fixed order of the destination's choice. An empty

@@ -60,6 +60,9 @@ pub trait FileSystem: Send + Sync {
     /// Returns `None` if the file is deleted. Reads the flags before the reference.
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>>;
 
+    /// Returns whether a file exists, is not released and is not empty.
+    fn has_data_in_lustre(&self, fid: Fid) -> Result<bool>;
+
     /// Returns whether the MDT has a waiting or running request for a file. It searches its whole log for that.
     fn has_request(&self, fid: Fid) -> Result<bool>;
 

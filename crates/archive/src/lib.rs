@@ -33,5 +33,6 @@ pub use destination::{Adopt, Destination, NewCopy, Purpose, Trashed};
 pub use error::{Error, Result};
 pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile};
 pub use lustreapi_sys::Fid;
+pub use rebind::{Rebind, RebindMode};
 pub use restore::{Located, Restored};
 pub use trash::Emptied;

@@ -12,12 +12,18 @@ pub struct ModelFileSystem {
     id: FileSystemId,
     files: Mutex<BTreeMap<Fid, LivingFile>>,
     requests: Mutex<Vec<Fid>>,
+    with_data: Mutex<Vec<Fid>>,
 }
 
 impl ModelFileSystem {
     /// Returns a file system without files.
     pub fn new(id: FileSystemId) -> Arc<Self> {
-        Arc::new(Self { id, files: Mutex::default(), requests: Mutex::default() })
+        Arc::new(Self {
+            id,
+            files: Mutex::default(),
+            requests: Mutex::default(),
+            with_data: Mutex::default(),
+        })
     }
 
     /// Creates a file, or changes its state.
@@ -27,6 +33,11 @@ impl ModelFileSystem {
 
     pub fn delete(&self, fid: Fid) {
         self.files.lock().remove(&fid);
+    }
+
+    /// Sets the files that are neither released nor empty.
+    pub fn set_files_with_data(&self, fids: &[Fid]) {
+        *self.with_data.lock() = fids.to_vec();
     }
 
     /// Sets the files that have a request on the MDT.
@@ -42,6 +53,10 @@ impl FileSystem for ModelFileSystem {
 
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>> {
         Ok(self.files.lock().get(&fid).copied())
+    }
+
+    fn has_data_in_lustre(&self, fid: Fid) -> Result<bool> {
+        Ok(self.with_data.lock().contains(&fid))
     }
 
     fn has_request(&self, fid: Fid) -> Result<bool> {

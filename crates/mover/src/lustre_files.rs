@@ -111,6 +111,14 @@ impl FileSystem for LustreFiles {
         Ok(Some(LivingFile { copy_state, expected }))
     }
 
+    fn has_data_in_lustre(&self, fid: Fid) -> Result<bool> {
+        let Some(file) = self.open_file(fid)? else { return Ok(false) };
+        if attributes::state(&file).or_cannot("read the HSM state")?.is_released() {
+            return Ok(false);
+        }
+        Ok(file.metadata().or_cannot("read the file's size")?.len() > 0)
+    }
+
     fn has_request(&self, fid: Fid) -> Result<bool> {
         match self.mount.action_of(fid) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 
-use coordinatool_archive::{Attributes, CopyState, Emptied, Error};
+use coordinatool_archive::{Attributes, Checksum, CopyState, Emptied, Error, RebindMode};
 
 use super::*;
 
@@ -48,17 +48,63 @@ pub fn replaced_and_removed_copies_stay_until_no_file_needs_them(site: &Site) {
     files.put(FID, CopyState::Current, expected);
     let empty_trash = || archive.empty_trash(0, std::time::Duration::ZERO);
     assert_eq!(empty_trash(), (Emptied { deleted: 1, reinstated: 0 }, Ok(())));
-    assert_eq!(site.server.get(&site.copies()[0]).unwrap(), b"old");
 
     assert_eq!(archive.remove(FID), Ok(true));
     assert_eq!(site.destination().stat(FID), Ok(None));
     assert_eq!(site.restore_expecting(FID, &expected).unwrap(), b"two");
-    assert_eq!(empty_trash(), (Emptied { deleted: 1, reinstated: 1 }, Ok(())));
+    assert_eq!(empty_trash(), (Emptied { deleted: 0, reinstated: 1 }, Ok(())));
     assert_eq!(site.restore(FID).unwrap(), b"two");
+    assert_eq!(site.server.get(&site.copies()[0]).unwrap(), b"old");
 
     let foreign = S3::open(&site.server.url_through(site.proxy.address(), ""), "fs").unwrap();
     let foreign = Archive::new(Box::new(foreign), None, ModelFileSystem::new(FileSystemId(2)));
     assert!(matches!(foreign.remove(FID), Err(Error::Unavailable(_))));
+}
+
+pub fn the_copy_of_an_earlier_file_survives_a_remove_and_can_be_rebound(site: &Site) {
+    let files = ModelFileSystem::new(FileSystemId(1));
+    let archive = Archive::new(Box::new(S3::open(&site.url(""), "fs").unwrap()), None, files.clone());
+    let [other, third] = [2, 3].map(|oid| Fid { oid, ..FID });
+    let rebind = |old, new| archive.plan_rebind(old, new, RebindMode::Command, &control())?.run(&control());
+    for (fid, content) in [(FID, "one"), (other, "two"), (third, "three")] {
+        site.store(fid, content.as_bytes()).unwrap();
+    }
+
+    // A new file system gives the FIDs to placeholders.
+    for fid in [FID, other, third] {
+        let version = site.store(fid, b"").unwrap();
+        let expected =
+            Expected { mtime: Some(version.mtime), reference: Some(version), ..Expected::default() };
+        files.put(fid, CopyState::Current, expected);
+    }
+    rebind(FID, other).unwrap();
+    rebind(FID, FID).unwrap();
+
+    files.delete(third);
+    assert_eq!([(); 2].map(|()| archive.remove(third)), [Ok(true), Ok(false)]);
+    archive.empty_trash(0, std::time::Duration::ZERO).1.unwrap();
+
+    assert_eq!([FID, other].map(|fid| site.restore(fid).unwrap()), [b"one"; 2]);
+    assert_eq!(site.destination().list(None, 9).unwrap(), [FID, other]);
+    for (fid, content) in [(other, "two"), (third, "three")] {
+        let displaced = site.destination().other_copies(fid).unwrap();
+        assert_eq!(
+            site.destination().read(&displaced[0], None, &control()),
+            Ok(Checksum::of(content.as_bytes()))
+        );
+    }
+}
+
+pub fn a_rebind_never_uses_the_key_of_a_copy_in_the_trash(site: &Site) {
+    let other = Fid { oid: 2, ..FID };
+    site.store(FID, b"one").unwrap();
+    site.archive.rebind(FID, other, &control()).unwrap();
+    let trashed = site.destination().trashed(FID).unwrap();
+
+    // A mover has decided to delete the copy, and is delayed until after a rebind in the other direction.
+    site.archive.rebind(other, FID, &control()).unwrap();
+    site.destination().delete(&trashed[0]).unwrap();
+    assert_eq!(site.restore(FID).unwrap(), b"one");
 }
 
 pub fn a_listing_names_each_file_once_and_omits_the_trash(site: &Site) {
@@ -87,7 +133,7 @@ pub fn format_1_is_read_and_written(site: &Site) {
     assert_eq!((copy.attributes, layout.as_deref()), (attributes, Some(&b"lov"[..])));
 
     let path = Some(OsStr::from_bytes(b"run 7/\xff\n.h5").into());
-    let metadata = Metadata { attributes, path, layout, ..Metadata::default() };
+    let metadata = Metadata { attributes, path, layout, was_archived: true, ..Metadata::default() };
     site.archive.store(FID, &source(b"123456789").0, &metadata, &|| Ok(()), &control()).unwrap();
     let keys = site.copies();
     assert_eq!(site.server.metadata(&keys[1]), site.server.metadata(&keys[0]));

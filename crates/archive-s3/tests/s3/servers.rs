@@ -30,6 +30,8 @@ macro_rules! on_each_server {
 on_each_server! {
     objects::an_object_holds_the_unchanged_bytes_and_survives_a_rebind,
     objects::replaced_and_removed_copies_stay_until_no_file_needs_them,
+    objects::the_copy_of_an_earlier_file_survives_a_remove_and_can_be_rebound,
+    objects::a_rebind_never_uses_the_key_of_a_copy_in_the_trash,
     objects::a_listing_names_each_file_once_and_omits_the_trash,
     objects::format_1_is_read_and_written,
     objects::long_paths_wide_layouts_and_holes_are_kept,

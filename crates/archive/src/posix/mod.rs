@@ -476,6 +476,10 @@ impl Destination for Posix {
         Ok(current)
     }
 
+    fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {
+        Ok(self.entries(Bin::Displaced, fid)?.into_iter().map(|entry| entry.copy).collect())
+    }
+
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
         read_part(&self.path_of(copy), LAYOUT, MAX_LAYOUT_BYTES)
             // `lhsmtool_posix` does not sync this file, so a crash can leave it empty.

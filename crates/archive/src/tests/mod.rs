@@ -5,6 +5,7 @@ pub mod offline;
 mod one_copy;
 mod owners;
 pub mod power_loss;
+mod rebinds;
 mod references;
 mod trash;
 mod two_copies;

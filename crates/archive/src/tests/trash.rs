@@ -1,8 +1,6 @@
-//! Removed and replaced copies, and rebinds.
+//! Removed and replaced copies.
 
 use super::*;
-
-const OTHER: Fid = Fid::new(FID.seq, 7, 0);
 
 #[test]
 fn a_late_remove_is_harmless_and_is_undone() {
@@ -113,61 +111,6 @@ fn a_copy_that_a_frozen_first_archive_has_displaced_is_still_restored() {
     assert_eq!(site.restore(expected).unwrap(), b"new");
 }
 
-/// Stores a copy for [`OTHER`], and returns its version.
-fn store_other(site: &Site, data: &[u8]) -> Version {
-    let file = file_with(data);
-    site.archive.store(OTHER, &file, &metadata(&file), &|| Ok(()), &Control::default()).unwrap()
-}
-
-#[test]
-fn a_rebind_replaces_only_a_placeholder() {
-    // The columns: the content of the new FID's copy, whether a living file has archived it, and the result.
-    let cases: [(&[u8], bool, bool); 6] = [
-        (b"", true, true),
-        (&[0; 3], true, true),
-        (&[0; 4], true, false),
-        (b"one", true, true),
-        (b"own", true, false),
-        (b"old", false, false),
-    ];
-    for (data, is_living, is_accepted) in cases {
-        let site = Site::new(1);
-        site.store(b"one");
-        let reference = Some(store_other(&site, data));
-        if is_living {
-            let size = Some(data.len() as u64).filter(|size| *size > 0);
-            site.files.put(OTHER, CopyState::Current, Expected { size, reference, ..sized(0) });
-        }
-
-        let result = site.archive.rebind(FID, OTHER, &Control::default());
-        assert_eq!(result.is_ok(), is_accepted, "{data:?} {result:?}");
-        assert_eq!(fs::read(site.roots[0].path(OTHER)).unwrap(), if is_accepted { b"one" } else { data });
-        assert_eq!(site.copy(0).exists(), !is_accepted);
-        if is_accepted {
-            let reference = site.files.inspect(OTHER).unwrap().unwrap().expected.reference;
-            assert_eq!(reference.unwrap().checksum, Checksum::of(b"one"));
-        }
-    }
-}
-
-#[test]
-fn a_rebind_compares_the_content_of_other_tools_copies() {
-    for (data, is_accepted) in [(b"one", true), (b"own", false)] {
-        let site = Site::new(1);
-        replace(&site.copy(0), b"one", MTIME);
-        replace(&site.roots[0].path(OTHER), data, MTIME);
-        assert_eq!(site.archive.rebind(FID, OTHER, &Control::default()).is_ok(), is_accepted);
-    }
-}
-
-#[test]
-fn a_living_file_keeps_the_copy_that_is_rebound_to_another() {
-    let site = Site::new(1);
-    site.archive_file(b"one");
-    site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
-    assert_eq!([site.copy(0), site.roots[0].path(OTHER)].map(|path| fs::read(path).unwrap()), [b"one"; 2]);
-}
-
 #[test]
 fn a_duplicate_stays_until_the_current_copy_has_been_read_and_replaces_a_damaged_one() {
     let site = Site::new(1);
@@ -244,21 +187,4 @@ fn the_generation_of_a_mover_without_references_is_no_reason_to_delete_its_copy(
     store_without_reference(&site, b"two", Generation(1));
     site.archive.remove(FID).unwrap();
     assert_eq!(site.empty_trash(), Emptied::default());
-}
-
-#[test]
-fn a_placeholder_is_not_restored_after_a_rebind() {
-    let site = Site::new(1);
-    site.store(b"one");
-    replace(&site.roots[0].path(OTHER), &[0; 3], MTIME + 5);
-    site.files.put(OTHER, CopyState::Current, Expected { mtime: Some(MTIME + 5), ..sized(3) });
-    site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
-    site.archive.remove(OTHER).unwrap();
-
-    let expected = site.files.inspect(OTHER).unwrap().unwrap().expected;
-    let restored = site
-        .archive
-        .locate(OTHER, &expected)
-        .and_then(|located| located.restore(&file_with(b""), &Control::default()));
-    assert!(restored.is_err_and(|error| error.is_loss()));
 }

@@ -76,6 +76,10 @@ impl Destination for Watched {
         self.call(|inner| inner.find(fid, reference, purpose))
     }
 
+    fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {
+        self.call(|inner| inner.other_copies(fid))
+    }
+
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
         self.call(|inner| inner.layout(copy))
     }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use coordinatool_archive::{Adopt, Control, Fid};
+use coordinatool_archive::{Adopt, Control, Fid, RebindMode};
 use coordinatool_base::config::{LineKind, decode, lines};
 use coordinatool_system::files::read_whole;
 use coordinatool_system::service::Failure;
@@ -42,11 +42,13 @@ pub fn rebind(
     let control = Control::new(&options.limits());
     let mut tally = Tally::new(options);
     for (old, new) in pairs {
-        let result = if options.dry_run {
-            archive.check_rebind(old, new, &control).map(|_| println!("would rebind {old} to {new}"))
-        } else {
-            archive.rebind(old, new, &control)
-        };
+        let result = archive.plan_rebind(old, new, RebindMode::Command, &control).and_then(|rebind| {
+            if options.dry_run {
+                println!("would rebind {old} to {new}");
+                return Ok(());
+            }
+            rebind.run(&control)
+        });
         tally.add(result.map_err(|error| format!("cannot rebind {old} to {new}: {error}")))?;
     }
     tally.finish("rebound")

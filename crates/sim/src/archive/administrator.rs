@@ -1,13 +1,24 @@
 //! The administrator adopts destinations and rebinds copies. It follows `crates/mover/src/maintenance`.
 
-use coordinatool_archive::{Adopt, Fid};
+use coordinatool_archive::{Adopt, Checksum, Fid, RebindMode};
 
 use super::calls::Task;
 use super::lustre::{LustreFile, Tool};
-use super::storage::Kind;
 use super::world::{Site, World};
 
 const MAX_REBIND_ATTEMPTS: usize = 3;
+
+/// The file that the administrator wants back.
+#[derive(Debug, Clone)]
+pub struct Source {
+    pub fid: Fid,
+    pub bytes: Vec<u8>,
+    mtime: i64,
+    /// The destinations that have its copy.
+    pub destinations: Vec<usize>,
+    has_record: bool,
+    has_later_file: bool,
+}
 
 impl Site {
     pub fn administer(&self) {
@@ -17,13 +28,12 @@ impl Site {
 
         self.world().complete_late_calls();
         self.calmly(|| self.adopt());
-        let Some((old, bytes)) = self.world().pick_rebind_source() else { return };
+        let Some(source) = self.world().pick_rebind_source() else { return };
 
-        let victim = self.world().pick_wrong_rebind_target(&bytes);
+        let victim = self.world().pick_wrong_rebind_target(&source.bytes);
         match victim {
-            Some(new) if self.rebind(old, new) => {}
-            Some(_) => self.world().report.refused_rebinds += 1,
-            None => self.recover(old, bytes),
+            Some(new) => self.rebind_by_mistake(source.fid, new),
+            None => self.recover(source.fid, source.bytes),
         }
         self.world().rebinding.clear();
     }
@@ -48,61 +58,138 @@ impl Site {
         self.world().is_calm = false;
     }
 
-    /// Creates a released placeholder, and gives it the copies of `old`.
-    fn recover(&self, old: Fid, bytes: Vec<u8>) {
-        let mtime = self.world().new_mtime();
-        let placeholder = LustreFile { bytes: vec![0; bytes.len()], mtime, ..LustreFile::default() };
-        let new = self.world().lustre.create(placeholder);
+    fn rebind_by_mistake(&self, old: Fid, new: Fid) {
+        let is_released = self.world().lustre.files[&new].is_released;
+        let is_accepted = self.rebind(old, new);
 
-        // After a reformat, the placeholder can have the FID whose copy it is meant to get.
-        if new != old {
-            self.world().submit(new, Task::Archive);
-            self.calmly(|| self.run_request(new));
+        // The checker notices by itself if a released file has lost its copy.
+        let mut world = self.world();
+        world.report.refused_rebinds += u64::from(!is_accepted);
+        if !is_released {
+            world.check_rebind_to_file_with_data(new, is_accepted);
         }
-        let is_released = self.world().release(new);
-        let is_rebound = is_released && (0..MAX_REBIND_ATTEMPTS).any(|_| self.rebind(old, new));
+    }
+
+    /// Creates a released placeholder, and gives it the copies of `old` that hold `bytes`.
+    fn recover(&self, old: Fid, bytes: Vec<u8>) {
+        // After a reformat, the placeholder of this or another file can get the old FID.
+        while self.world().wants_another_placeholder(old) {
+            self.create_placeholder(old, &bytes);
+        }
+        let new = self.create_placeholder(old, &bytes);
+
+        // Another tool overwrites the copy that has the FID of its placeholder.
+        let source = self.world().find_source(old, &bytes);
+        let is_released = self.world().lustre.files[&new].is_released;
+        let is_rebound =
+            source.is_some() && is_released && (0..MAX_REBIND_ATTEMPTS).any(|_| self.rebind(old, new));
 
         let mut world = self.world();
-        if is_rebound {
-            world.report.rebinds += 1;
-            world.lustre.files.entry(new).and_modify(|file| file.bytes = bytes);
-        } else {
-            world.lustre.files.remove(&new);
+        match source {
+            Some(source) if is_rebound => world.finish_recovery(&source, new),
+            _ => drop(world.lustre.files.remove(&new)),
         }
+    }
+
+    /// The placeholder has the size of the lost file, and sometimes its mtime.
+    fn create_placeholder(&self, old: Fid, bytes: &[u8]) -> Fid {
+        let mut world = self.world();
+        let mtime = match world.find_source(old, bytes) {
+            Some(source) if world.rng.one_in(2) => source.mtime,
+            _ => world.new_mtime(),
+        };
+        let fid =
+            world.lustre.create(LustreFile { bytes: vec![0; bytes.len()], mtime, ..LustreFile::default() });
+        world.log("create a placeholder", format_args!("{}, mtime {mtime}", fid.oid));
+        let is_archived = world.archive_with_other_tool(fid);
+        drop(world);
+
+        if !is_archived {
+            self.world().submit(fid, Task::Archive);
+            self.calmly(|| self.run_request(fid));
+        }
+        self.world().release(fid);
+        fid
     }
 
     fn rebind(&self, old: Fid, new: Fid) -> bool {
         self.world().log("rebind", format_args!("{} to {}", old.oid, new.oid));
         self.world().rebinding = vec![old, new];
-        self.on_mover(Task::Administer, |mover| mover.archive.rebind(old, new, &mover.control)).is_ok()
+        let result = self.on_mover(Task::Administer, |mover| {
+            mover.archive.plan_rebind(old, new, RebindMode::Command, &mover.control)?.run(&mover.control)
+        });
+        result.is_ok()
     }
 }
 
 impl World {
-    /// Returns a lost or released file whose copies are in place. A rebind has no reference to tell which is right.
-    fn pick_rebind_source(&mut self) -> Option<(Fid, Vec<u8>)> {
+    /// Returns a lost or released file that has a copy outside the trash.
+    fn pick_rebind_source(&mut self) -> Option<Source> {
         let released = self.lustre.files.iter().filter(|(_, file)| file.is_released);
-        let mut sources: Vec<_> = released.map(|(fid, file)| (*fid, file.bytes.clone())).collect();
-        sources.extend(self.lustre.lost_files.iter().cloned());
+        let lost = self.lustre.lost_files.iter().map(|(fid, bytes)| (fid, bytes));
+        let files = released.map(|(fid, file)| (fid, &file.bytes)).chain(lost);
 
-        sources.retain(|(fid, bytes)| {
-            self.storages.iter().all(|storage| {
-                let copy = storage.newest_visible_copy(*fid);
-
-                // A later object could leave the trash of a bucket during the rebind.
-                let last = storage.copies_of(*fid).last().map(|(_, copy)| copy);
-                let stays_newest = storage.kind == Kind::Directory || copy == last;
-                stays_newest && copy.is_some_and(|copy| copy.bytes == *bytes && copy.record.is_some())
-            })
-        });
+        let with_data = files.filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0));
+        let sources: Vec<Source> =
+            with_data.filter_map(|(fid, bytes)| self.find_source(*fid, bytes)).collect();
         self.rng.pick(&sources).cloned()
     }
 
-    /// Sometimes returns a released file with other data, as a mistake in a list of FIDs would.
+    fn wants_another_placeholder(&mut self, old: Fid) -> bool {
+        self.lustre.next_fid() <= old && !self.rng.one_in(3)
+    }
+
+    fn find_source(&self, fid: Fid, bytes: &[u8]) -> Option<Source> {
+        let checksum = Checksum::of(bytes);
+        let mut destinations = Vec::new();
+        let mut intact = Vec::new();
+        for (index, storage) in self.storages.iter().enumerate() {
+            for (_, copy) in storage.copies_outside_trash(fid) {
+                // A rebind trusts the records, so it could prefer a damaged copy to an intact one.
+                let is_intact = copy.bytes == bytes;
+                if copy.has_damaged_record
+                    || (!is_intact && copy.record.is_some_and(|own| own.checksum == checksum))
+                {
+                    return None;
+                }
+                if is_intact {
+                    destinations.push(index);
+                    intact.push(copy);
+                }
+            }
+        }
+
+        let mut copies = self.storages.iter().flat_map(|storage| storage.visible_copies(fid));
+        Some(Source {
+            fid,
+            bytes: bytes.to_vec(),
+            mtime: intact.first()?.mtime,
+            destinations,
+            has_record: intact.iter().all(|copy| copy.record.is_some()),
+            has_later_file: copies.any(|(_, copy)| copy.is_first_archive && copy.bytes != bytes),
+        })
+    }
+
+    fn finish_recovery(&mut self, source: &Source, new: Fid) {
+        self.report.rebinds += 1;
+        self.report.rebinds_of_earlier_files += u64::from(source.has_later_file);
+        self.report.rebinds_without_record += u64::from(!source.has_record);
+        self.note_rebind(source, new);
+
+        if let Some(file) = self.lustre.files.get_mut(&new) {
+            file.bytes.clone_from(&source.bytes);
+            file.archiver = if source.has_record { Tool::Mover } else { Tool::LhsmtoolPosix };
+        }
+    }
+
+    /// Sometimes returns a file with other data, as a mistake in a list of FIDs would.
     fn pick_wrong_rebind_target(&mut self, bytes: &[u8]) -> Option<Fid> {
         let fid = self.pick_file()?;
         let file = &self.lustre.files[&fid];
-        let has_own_data = file.is_released && file.archiver == Tool::Mover && file.bytes != bytes;
-        if has_own_data && self.rng.one_in(2) { Some(fid) } else { None }
+
+        // A released file without a reference and without a copy in its place looks like a placeholder.
+        let is_known_to_have_data = !file.is_released || file.archiver == Tool::Mover;
+        let has_own_data = is_known_to_have_data && !file.holds_only_zeros() && file.bytes != bytes;
+        if has_own_data && self.rng.one_in(3) { Some(fid) } else { None }
     }
 }

@@ -1,6 +1,6 @@
-//! The requests to a bucket. It follows `crates/archive-s3/src/destination.rs`.
+//! The requests to a bucket. It follows `destination.rs` and `displaced.rs` in `crates/archive-s3/src`.
 
-use std::ops::RangeBounds;
+use std::ops::Range;
 
 use coordinatool_archive::{CopyInfo, Error, Fid, Generation, NewCopy, Result, Version};
 
@@ -13,7 +13,7 @@ pub fn key(fid: Fid, version: Version) -> String {
 }
 
 pub fn store(port: &Port, new: &NewCopy<'_>) -> Result<()> {
-    put(port, port.prepare_copy(new)?)?;
+    put(port, port.prepare_copy(new)?, "")?;
     if new.metadata.is_first_archive() {
         return Ok(());
     }
@@ -29,20 +29,36 @@ pub fn find(port: &Port, fid: Fid, reference: Option<Version>) -> Result<Option<
         return Ok(Some(copy));
     }
 
-    let copies = list(port, fid)?;
     let checksum = reference.map(|reference| reference.checksum);
-    let referenced = copies.iter().rfind(|copy| copy.version.map(|own| own.checksum) == checksum);
-    Ok(referenced.or(copies.last()).cloned())
+    let is_referenced = |copy: &StoredCopy| copy.record.map(|own| own.checksum) == checksum;
+    port.call("list a file's objects", |storage| {
+        let (key, _) = storage
+            .copies_outside_trash(fid)
+            .filter(|(key, copy)| is_referenced(copy) || !storage.is_displaced(key))
+            .max_by_key(|(key, copy)| (is_referenced(copy), !storage.is_displaced(key)))?;
+        storage.describe(key)
+    })
 }
 
-pub fn move_to_trash(port: &Port, fid: Fid, generations: impl RangeBounds<Generation>) -> Result<bool> {
+pub fn move_to_trash(port: &Port, fid: Fid, generations: Range<Generation>) -> Result<bool> {
+    let mut objects: Vec<(String, Version, bool)> = port.call("list a file's objects", |storage| {
+        let copies = storage.visible_copies(fid);
+        copies.filter_map(|(key, copy)| Some((key.clone(), copy.record?, copy.is_first_archive))).collect()
+    })?;
+    objects.retain(|(_, own, _)| own.generation < generations.end);
+    let first_archive = objects.iter().rfind(|(.., is_first)| *is_first).map(|(_, own, _)| *own);
+
     let mut found = false;
-    for copy in list(port, fid)? {
-        if copy.version.is_some_and(|own| generations.contains(&own.generation)) {
-            let time = port.site.world().clock();
-            port.change("mark an object as removed", move |storage| {
-                storage.add_to_trash(copy.location, fid, time)
+    for (key, own, _) in objects {
+        if first_archive
+            .is_some_and(|first| own.generation < first.generation && own.checksum != first.checksum)
+        {
+            port.change("mark an object as displaced", move |storage| {
+                storage.contents.displaced.insert(key)
             })?;
+        } else if generations.contains(&own.generation) {
+            let time = port.site.world().clock();
+            port.change("mark an object as removed", move |storage| storage.add_to_trash(key, fid, time))?;
             found = true;
         }
     }
@@ -60,21 +76,12 @@ pub fn duplicate(port: &Port, copy: &CopyInfo, new: Fid) -> Result<()> {
         port.call("read an object", |storage| storage.contents.copies.get(&copy.location).cloned())?;
     let source = source.ok_or_else(|| Error::Unavailable(format!("{} has vanished", copy.location)))?;
 
-    let key = put(port, StoredCopy { fid: new, ..source })?;
-    take_from_trash(port, key)
+    let nonce = port.site.world().unique_number();
+    put(port, StoredCopy { fid: new, ..source }, &format!("-{nonce}"))
 }
 
-/// Returns the key.
-fn put(port: &Port, copy: StoredCopy) -> Result<String> {
-    let key = key(copy.fid, copy.record.ok_or(Error::Changed)?);
-    port.change("put an object", move |storage| {
-        storage.contents.copies.insert(key.clone(), copy);
-        key
-    })
-}
-
-fn list(port: &Port, fid: Fid) -> Result<Vec<CopyInfo>> {
-    port.call("list a file's objects", |storage| {
-        storage.visible_copies(fid).filter_map(|(key, _)| storage.describe(key)).collect()
-    })
+/// `nonce` ends the key.
+fn put(port: &Port, copy: StoredCopy, nonce: &str) -> Result<()> {
+    let key = key(copy.fid, copy.record.ok_or(Error::Changed)?) + nonce;
+    port.change("put an object", move |storage| drop(storage.contents.copies.insert(key, copy)))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use coordinatool_archive::{Error, Fid};
 
 use super::Check;
+use super::administrator::Source;
 use super::calls::Condition;
 use super::lustre::{LustreFile, Tool};
 use super::storage::{Contents, Kind};
@@ -97,7 +98,7 @@ impl World {
     fn find_missing_copy(&self) -> Option<String> {
         for (fid, file) in &self.lustre.files {
             let is_identifiable = file.archiver == Tool::Mover || !self.checker.tampered.contains(fid);
-            let is_placeholder = self.rebinding.contains(fid) && file.bytes.iter().all(|byte| *byte == 0);
+            let is_placeholder = self.rebinding.contains(fid) && file.holds_only_zeros();
             if !file.is_or_can_be_released() || !is_identifiable || is_placeholder {
                 continue;
             }
@@ -120,6 +121,27 @@ impl World {
             }
         }
         None
+    }
+
+    pub fn check_rebind_to_file_with_data(&mut self, fid: Fid, is_accepted: bool) {
+        Check::RebindNeedsPlaceholder.reached();
+        if is_accepted {
+            self.fail(format!("file {} is not released, but has got the copy of another file", fid.oid));
+        }
+    }
+
+    /// The new file inherits what the simulator has done to the copies of the old one.
+    pub fn note_rebind(&mut self, source: &Source, new: Fid) {
+        let Checker { destroyed, tampered, without_records, archived_by_other_tools, .. } = &mut self.checker;
+        for files in [tampered, without_records, archived_by_other_tools] {
+            if files.contains(&source.fid) {
+                files.insert(new);
+            }
+        }
+
+        for index in (0..self.storages.len()).filter(|index| !source.destinations.contains(index)) {
+            destroyed.insert((index, new, source.bytes.clone()));
+        }
     }
 
     pub fn check_trash_is_emptied(&mut self) {
@@ -149,6 +171,7 @@ impl World {
         // A restore reads only one of the objects that are outside the trash of a bucket.
         let storage = &self.storages[index];
         self.intact_copies(index, fid, bytes)
+            .filter(|name| !storage.contents.copies[*name].has_damaged_record)
             .any(|name| storage.kind == Kind::Directory || storage.is_in_trash(name))
     }
 
@@ -175,7 +198,7 @@ impl World {
         let mut foreign = Vec::new();
         for (index, storage) in self.storages.iter().enumerate() {
             // Without an owner, only the copies outside the trash show that a destination is in use.
-            let is_in_use = storage.contents.copies.keys().any(|name| !storage.is_in_trash(name));
+            let is_in_use = storage.contents.copies.keys().any(|name| storage.is_visible(name));
             if storage.owner.is_some() || is_in_use {
                 foreign.push((index, storage.contents.clone()));
             }
@@ -184,6 +207,11 @@ impl World {
     }
 
     fn intact_copies(&self, index: usize, fid: Fid, bytes: &[u8]) -> impl Iterator<Item = &String> {
-        self.storages[index].copies_of(fid).filter(move |(_, copy)| copy.bytes == bytes).map(|(name, _)| name)
+        // A restore finds a displaced object by the checksum in its key.
+        let storage = &self.storages[index];
+        let intact = storage.copies_of(fid).filter(move |(_, copy)| copy.bytes == bytes);
+        intact
+            .map(|(name, _)| name)
+            .filter(|name| storage.kind == Kind::Bucket || !storage.is_displaced(name))
     }
 }

@@ -9,6 +9,8 @@ crate::coverage::checks! {
     RestoreSucceeds: Common,
     /// Each destination has an intact copy of a file that is released or can be, unless the simulator has destroyed it.
     NeededCopyExists: Common,
+    /// A rebind to a file whose data is in Lustre fails, because the next archive would replace the copy.
+    RebindNeedsPlaceholder: Common,
     /// The movers of a new file system do not change the copies of the old one.
     ForeignArchiveIsUnchanged: Common,
     /// After the faults have stopped, no copy of a deleted file stays in the trash.

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use coordinatool_archive::{
-    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, NewCopy, Purpose, Result,
-    Trashed, Version,
+    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation, NewCopy, Purpose,
+    Result, Trashed, Version,
 };
 
 use super::calls::{Condition, Task};
@@ -56,7 +56,8 @@ impl Port {
         (new.approve)(checksum)?;
         let record =
             Version { generation: new.generation, size, checksum, mtime: new.metadata.attributes.mtime };
-        Ok(StoredCopy::new(new.fid, bytes, record))
+        let is_first_archive = new.metadata.is_first_archive();
+        Ok(StoredCopy { is_first_archive, ..StoredCopy::new(new.fid, bytes, record) })
     }
 
     /// Only the restored data is in a real file. An archive reads the model, so that users can change it meanwhile.
@@ -108,6 +109,14 @@ impl Destination for Port {
         }
     }
 
+    fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {
+        self.call("list the other copies", |storage| {
+            let current = storage.visible_copies(fid).last().map(|(name, _)| name);
+            let others = storage.copies_outside_trash(fid).filter(|(name, _)| Some(*name) != current);
+            others.filter_map(|(name, _)| storage.describe(name)).collect()
+        })
+    }
+
     fn layout(&self, _copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }
@@ -128,13 +137,13 @@ impl Destination for Port {
     fn remove(&self, fid: Fid) -> Result<bool> {
         match self.kind {
             Kind::Directory => directory::remove(self, fid),
-            Kind::Bucket => bucket::move_to_trash(self, fid, ..),
+            Kind::Bucket => bucket::move_to_trash(self, fid, Generation(0)..Generation(u64::MAX)),
         }
     }
 
     fn list(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
         self.call("list the copies", |storage| {
-            let visible = storage.contents.copies.iter().filter(|(name, _)| !storage.is_in_trash(name));
+            let visible = storage.contents.copies.iter().filter(|(name, _)| storage.is_visible(name));
             let fids: BTreeSet<Fid> = visible.map(|(_, copy)| copy.fid).collect();
             fids.into_iter().filter(|fid| Some(*fid) > after).take(limit).collect()
         })

@@ -18,12 +18,13 @@ pub fn store(port: &Port, new: &NewCopy<'_>) -> Result<()> {
     })?;
     let copy = port.prepare_copy(new)?;
 
-    // Nothing reads a displaced copy, so the model drops it.
     let earlier = port.call("inspect the earlier copy", |storage| storage.describe(&path(fid)))?;
     if let Some(earlier) = earlier {
         let has_same_content = earlier.version.map(|own| own.checksum) == copy.record.map(|own| own.checksum);
         if has_same_content || !new.metadata.is_first_archive() {
             add_to_trash(port, fid, Transfer::Link)?;
+        } else {
+            displace(port, fid)?;
         }
     }
 
@@ -35,6 +36,17 @@ pub fn store(port: &Port, new: &NewCopy<'_>) -> Result<()> {
         storage.contents.copies.insert(path(fid), copy);
         Ok(())
     })?
+}
+
+/// Only a rebind reads a displaced copy in this model.
+fn displace(port: &Port, fid: Fid) -> Result<()> {
+    let entry = format!("{}/displaced-{}", path(fid), port.site.world().unique_number());
+    port.change("displace a copy", move |storage| {
+        if let Some(copy) = storage.contents.copies.get(&path(fid)).cloned() {
+            storage.contents.copies.insert(entry.clone(), copy);
+            storage.contents.displaced.insert(entry);
+        }
+    })
 }
 
 pub fn remove(port: &Port, fid: Fid) -> Result<bool> {

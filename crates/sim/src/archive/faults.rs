@@ -1,5 +1,8 @@
 //! The faults of the destinations and of Lustre that happen between calls.
 
+use coordinatool_archive::{Checksum, Version, reference};
+
+use super::directory;
 use super::lustre::Lustre;
 use super::mover::MAX_CLOCK_LEAD;
 use super::storage::{Contents, Kind};
@@ -22,6 +25,7 @@ impl World {
             12 => self.storages[index].is_full ^= true,
             13 => self.lose_power(index),
             14 => self.restart_mdt(),
+            15 if self.scenario.damages_copies => self.damage_record(index),
             _ => self.storages[index].is_full = false,
         }
     }
@@ -57,6 +61,27 @@ impl World {
         self.log("damage a copy", format_args!(""));
         self.log_storage(index);
         self.note_destroyed_copy(index, original.fid, original.bytes);
+    }
+
+    /// Changes a digit of the checksum in the record of a referenced copy. The data stays restorable.
+    fn damage_record(&mut self, index: usize) {
+        let Some(fid) = self.pick_file() else { return };
+        let xattrs = &self.lustre.files[&fid].xattrs;
+        let references: Vec<_> = xattrs.values().filter_map(|value| reference::decode(value).ok()).collect();
+        let [(owner, reference)] = references[..] else { return };
+
+        // A running archive may be about to replace the reference, and an MDT from a backup brings back another one.
+        let may_lose_reference =
+            !self.is_idle() || self.scenario.restores_mdt || self.scenario.has_other_tools();
+        let Some(copy) = self.storages[index].contents.copies.get_mut(&directory::path(fid)) else { return };
+        if may_lose_reference || owner != fid || copy.record != Some(reference) {
+            return;
+        }
+
+        copy.record = Some(Version { checksum: Checksum(reference.checksum.0 ^ 1), ..reference });
+        copy.has_damaged_record = true;
+        self.report.damaged_records += 1;
+        self.log("damage the record", format_args!("of {} in {index}", fid.oid));
     }
 
     fn back_up_or_restore_destination(&mut self, index: usize) {
@@ -104,7 +129,7 @@ impl World {
             return;
         }
 
-        let Contents { copies, trash } = std::mem::take(&mut storage.last_deleted);
+        let Contents { copies, trash, .. } = std::mem::take(&mut storage.last_deleted);
         self.report.power_losses += copies.len() as u64;
         storage.contents.copies.extend(copies);
         storage.contents.trash.extend(trash);

@@ -72,6 +72,10 @@ impl LustreFile {
         self.bytes.len() as u64
     }
 
+    pub fn holds_only_zeros(&self) -> bool {
+        self.bytes.iter().all(|byte| *byte == 0)
+    }
+
     fn copy_state(&self) -> CopyState {
         match self.archived_version {
             _ if self.is_released => CopyState::Current,
@@ -97,9 +101,13 @@ impl Lustre {
         Self { id, files: BTreeMap::new(), lost_files: Vec::new(), last_object_id: 0 }
     }
 
+    pub fn next_fid(&self) -> Fid {
+        Fid::new(SEQUENCE, self.last_object_id + 1, 0)
+    }
+
     pub fn create(&mut self, file: LustreFile) -> Fid {
+        let fid = self.next_fid();
         self.last_object_id += 1;
-        let fid = Fid::new(SEQUENCE, self.last_object_id, 0);
         self.files.insert(fid, file);
         fid
     }
@@ -179,6 +187,12 @@ impl FileSystem for Site {
         let size = if copy_state == CopyState::Current { Some(size) } else { None };
         let reference = References::read(&file, fid)?.current();
         Ok(Some(LivingFile { copy_state, expected: Expected { size, mtime: Some(mtime), stamp, reference } }))
+    }
+
+    fn has_data_in_lustre(&self, fid: Fid) -> Result<bool> {
+        self.call("read the size", |world| {
+            world.lustre.files.get(&fid).is_some_and(|file| !file.is_released && file.size() > 0)
+        })
     }
 
     fn has_request(&self, fid: Fid) -> Result<bool> {

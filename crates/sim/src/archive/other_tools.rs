@@ -48,6 +48,8 @@ impl World {
             has_marked_mtime: false,
             record: None,
             copied_reference: None,
+            is_first_archive: false,
+            has_damaged_record: false,
         };
         if self.scenario.has_trusted_xattrs {
             let mut xattrs: Vec<_> = file.xattrs.iter().collect();
@@ -69,7 +71,7 @@ impl World {
     fn archive_with_previous_mover(&mut self, fid: Fid, file: &mut LustreFile) {
         let mut earlier = Vec::new();
         for storage in &self.storages {
-            let is_seen = |name: &str| storage.kind == Kind::Bucket || !storage.is_in_trash(name);
+            let is_seen = |name: &str| storage.kind == Kind::Bucket || storage.is_visible(name);
             earlier.extend(
                 storage.copies_of(fid).filter(|(name, _)| is_seen(name)).map(|(_, copy)| copy.record),
             );

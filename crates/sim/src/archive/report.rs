@@ -27,8 +27,11 @@ report! {
     deleted: "copies deleted from the trash", true;
     reinstated: "copies reinstated", true;
     rebinds: "rebinds", true;
+    rebinds_of_earlier_files: "  of a FID that a later file has archived", true;
+    rebinds_without_record: "  of a copy without a record", true;
     refused_rebinds: "rebinds refused", true;
     damaged_copies: "copies damaged or lost", true;
+    damaged_records: "records with a wrong digit", true;
     full_destinations: "copies that a full destination refused", true;
     power_losses: "deletions undone by a power loss", true;
     lost_xattrs: "destinations that lost their xattrs", true;

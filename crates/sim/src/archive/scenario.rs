@@ -85,10 +85,10 @@ impl Scenario {
             loses_xattrs,
             restores_destinations: rng.one_in(4),
             restores_mdt: rng.one_in(4),
-            reformats: rng.one_in(8),
+            reformats: rng.one_in(4),
         };
 
-        let mtimes = if loses_xattrs && (has_lhsmtool_posix || scenario.has_previous_mover) {
+        let mtimes = if loses_xattrs && scenario.has_other_tools() {
             Mtimes::OfReleasedFiles
         } else if has_lhsmtool_posix {
             Mtimes::OfAllFiles
@@ -102,6 +102,10 @@ impl Scenario {
             mtimes,
             ..scenario
         }
+    }
+
+    pub fn has_other_tools(&self) -> bool {
+        self.has_lhsmtool_posix || self.has_previous_mover
     }
 
     /// Returns whether two versions of a file can have the same mtime.

@@ -1,6 +1,6 @@
 //! The true content of a destination.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
@@ -20,6 +20,9 @@ pub struct StoredCopy {
     pub has_marked_mtime: bool,
     pub record: Option<Version>,
     pub copied_reference: Option<Version>,
+    /// Only a bucket stores this.
+    pub is_first_archive: bool,
+    pub has_damaged_record: bool,
 }
 
 impl StoredCopy {
@@ -31,6 +34,8 @@ impl StoredCopy {
             has_marked_mtime: true,
             record: Some(record),
             copied_reference: None,
+            is_first_archive: false,
+            has_damaged_record: false,
         }
     }
 }
@@ -42,6 +47,8 @@ pub struct Contents {
     pub copies: BTreeMap<String, StoredCopy>,
     /// The names that are in the trash. In a bucket, such an entry can outlive its copy.
     pub trash: BTreeMap<String, (Fid, SystemTime)>,
+    /// The names of the copies that a first archive has displaced.
+    pub displaced: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -75,9 +82,9 @@ impl Storage {
         self.contents.copies.iter().filter(move |(_, copy)| copy.fid == fid)
     }
 
-    /// Returns the copies of a file that are outside the trash, the oldest first.
+    /// Returns the copies of a file that are neither in the trash nor displaced, the oldest first.
     pub fn visible_copies(&self, fid: Fid) -> impl Iterator<Item = (&String, &StoredCopy)> {
-        self.copies_of(fid).filter(|(name, _)| !self.is_in_trash(name))
+        self.copies_of(fid).filter(|(name, _)| self.is_visible(name))
     }
 
     pub fn newest_visible_copy(&self, fid: Fid) -> Option<&StoredCopy> {
@@ -86,6 +93,19 @@ impl Storage {
 
     pub fn is_in_trash(&self, name: &str) -> bool {
         self.contents.trash.contains_key(name)
+    }
+
+    pub fn is_displaced(&self, name: &str) -> bool {
+        self.contents.displaced.contains(name)
+    }
+
+    pub fn is_visible(&self, name: &str) -> bool {
+        !self.is_in_trash(name) && !self.is_displaced(name)
+    }
+
+    /// Returns the copies of a file that a rebind can find.
+    pub fn copies_outside_trash(&self, fid: Fid) -> impl Iterator<Item = (&String, &StoredCopy)> {
+        self.copies_of(fid).filter(|(name, _)| !self.is_in_trash(name))
     }
 
     pub fn add_to_trash(&mut self, name: String, fid: Fid, time: SystemTime) {
@@ -114,9 +134,13 @@ impl Storage {
     pub fn delete(&mut self, name: &str) {
         let copy = self.contents.copies.remove_entry(name);
         let entry = self.contents.trash.remove_entry(name);
+        self.contents.displaced.remove(name);
         self.is_full &= copy.is_none();
-        self.last_deleted =
-            Contents { copies: copy.into_iter().collect(), trash: entry.into_iter().collect() };
+        self.last_deleted = Contents {
+            copies: copy.into_iter().collect(),
+            trash: entry.into_iter().collect(),
+            ..Contents::default()
+        };
     }
 }
 
@@ -124,8 +148,14 @@ impl fmt::Display for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, copy) in &self.copies {
             let place = if self.trash.contains_key(name) { ", in the trash" } else { "" };
+            let displaced = if self.displaced.contains(name) { ", displaced" } else { "" };
             let record = if copy.record.is_some() { "" } else { ", no record" };
-            write!(f, " {name} ({}, mtime {}{record}{place})", copy.bytes.escape_ascii(), copy.mtime)?;
+            write!(
+                f,
+                " {name} ({}, mtime {}{record}{place}{displaced})",
+                copy.bytes.escape_ascii(),
+                copy.mtime
+            )?;
         }
         Ok(())
     }

@@ -80,6 +80,11 @@ impl World {
         self.rng.pick(&fids).copied()
     }
 
+    /// Returns whether a new file system is still empty, so that placeholders would get the first FIDs.
+    fn awaits_recovery(&self) -> bool {
+        self.lustre.files.is_empty() && self.checker.foreign_contents.is_some()
+    }
+
     /// Returns whether no mover is working, and no call can take effect later.
     pub fn is_idle(&self) -> bool {
         self.callers.is_empty() && self.late_calls.is_empty()
@@ -145,7 +150,9 @@ impl Site {
         };
 
         match choice {
-            0..54 => self.use_file(),
+            0..30 if self.world().awaits_recovery() => self.administer(),
+            0..52 => self.use_file(),
+            52..54 => self.administer(),
             54..68 => self.empty_a_trash(),
             68..75 => self.remove_without_request(),
             75..80 => self.world().complete_a_late_call(),

@@ -16,7 +16,7 @@ const JOBS_FINGERPRINT: u64 = 0xfce889ffae5c6341;
 
 const POLICY_FINGERPRINT: u64 = 0xe6aef63e2a32cbe4;
 
-const ARCHIVE_FINGERPRINT: u64 = 0xd76c8280fffb81de;
+const ARCHIVE_FINGERPRINT: u64 = 0xde472daaa3391998;
 
 /// Runs seeds 1 to `count`, which must all pass and together reach each common check. Returns their report.
 fn short_run<R: Counters>(simulator: &Simulator<R>, count: u64, fingerprint: u64) -> R {

@@ -1,0 +1,157 @@
+//! Gives the copy of one file to another file.
+//!
+//! A FID does not identify a file, because a new file system repeats the FIDs of the old one. A rebind therefore works
+//! on one version: it finds out which one is meant, checks that the new file has no data, and makes that file refer to
+//! the version. Copies with other data stay outside the trash.
+
+mod rules;
+
+use self::rules::{FoundCopy, Target};
+use crate::archive::check_reachable;
+use crate::error::overall_error;
+use crate::selection::select;
+use crate::{Archive, Control, CopyInfo, CopyState, Error, Expected, Fid, Generation, Result, Version};
+
+/// What the caller of a rebind knows about the two files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RebindMode {
+    /// The old file was the last one with its FID. The new file is empty, and the caller will turn it into a released
+    /// one with the mtime of the copy.
+    Undelete,
+    /// An administrator has named the FIDs. Any file that has had the old one can be meant.
+    Command,
+}
+
+/// A rebind that has passed all checks, and has not changed anything yet.
+pub struct Rebind<'a> {
+    archive: &'a Archive,
+    old: Fid,
+    new: Fid,
+    /// The copies to bind, at most one per destination.
+    sources: Vec<FoundCopy>,
+    /// The destinations that have only the copy of the placeholder.
+    to_clear: Vec<usize>,
+    reference: Option<Version>,
+    /// The old FID has no copies with other content.
+    is_only_version: bool,
+}
+
+impl Archive {
+    /// Plans and runs a rebind in [`RebindMode::Undelete`].
+    pub fn rebind(&self, old: Fid, new: Fid, control: &Control) -> Result<()> {
+        self.plan_rebind(old, new, RebindMode::Undelete, control)?.run(control)
+    }
+
+    /// Fails if it is unclear which copy of `old` is meant, or if `new` has data.
+    pub fn plan_rebind(&self, old: Fid, new: Fid, mode: RebindMode, control: &Control) -> Result<Rebind<'_>> {
+        let mut copies = self.copies_to_choose_from(old, mode)?;
+        let target = self.inspect_target(new, control)?;
+
+        // A read can recall a copy from tape, so it happens only if that copy has to be told from another one.
+        if copies.len() > 1 || target.has_own_version() {
+            copies.iter_mut().try_for_each(|found| self.add_checksum(found, control))?;
+        }
+
+        let chosen = rules::choose_version(&copies, self.files().inspect(old)?.as_ref(), &target)?;
+        let sources = rules::one_per_destination(&chosen)?;
+        rules::check_target(&sources, &target, mode)?;
+
+        Ok(Rebind {
+            archive: self,
+            old,
+            new,
+            to_clear: rules::destinations_to_clear(&sources, &target),
+            reference: rules::new_reference(&sources, &target, self.now()),
+            is_only_version: chosen.len() == copies.len(),
+            sources,
+        })
+    }
+
+    /// Returns at least one copy. The current ones come first.
+    fn copies_to_choose_from(&self, old: Fid, mode: RebindMode) -> Result<Vec<FoundCopy>> {
+        let mut current = self.stat_all(old);
+        if mode == RebindMode::Undelete {
+            // All current copies belong to one file, so the rules of a restore can rule out an outdated one.
+            let candidates = select(current, &Expected::default());
+            current = candidates.into_iter().map(|candidate| Ok(candidate?.copy)).collect();
+        }
+        check_reachable(&current)?;
+
+        let mut copies = Vec::new();
+        for (index, copy) in current.iter().enumerate() {
+            if let Ok(copy) = copy {
+                copies.push(FoundCopy::current(index, copy.clone()));
+            }
+        }
+
+        if mode == RebindMode::Command {
+            for (index, destination) in self.destinations().iter().enumerate() {
+                let others = destination.other_copies(old)?;
+                copies.extend(others.into_iter().map(|copy| FoundCopy::other(index, copy)));
+            }
+        }
+        if copies.is_empty() { Err(overall_error(&current)) } else { Ok(copies) }
+    }
+
+    fn inspect_target(&self, new: Fid, control: &Control) -> Result<Target> {
+        let mut copies = Vec::new();
+        for (index, copy) in self.stat_all(new).into_iter().enumerate() {
+            match copy {
+                Ok(copy) => copies.push(FoundCopy::current(index, copy)),
+                Err(Error::Missing(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        copies.iter_mut().try_for_each(|found| self.add_checksum(found, control))?;
+
+        let files = self.files();
+        Ok(Target { file: files.inspect(new)?, has_data_in_lustre: files.has_data_in_lustre(new)?, copies })
+    }
+
+    /// Reads a copy if it has no record.
+    fn add_checksum(&self, found: &mut FoundCopy, control: &Control) -> Result<()> {
+        if found.version.is_none() {
+            let checksum = self.destinations()[found.index].read(&found.copy, None, control)?;
+            let (size, mtime) = (found.copy.attributes.size, found.copy.attributes.mtime);
+            found.version = Some(Version { generation: Generation(0), size, checksum, mtime });
+        }
+        Ok(())
+    }
+}
+
+impl Rebind<'_> {
+    /// An interrupted rebind can be planned and run again.
+    pub fn run(self, control: &Control) -> Result<()> {
+        let Self { archive, old, new, .. } = self;
+        let destinations = archive.destinations();
+        archive.check_writable()?;
+
+        // The reference comes first. No request is running, so nothing else protects the new copies in the trash.
+        archive.files().set_reference(new, self.reference)?;
+        for source in &self.sources {
+            let is_in_place = old == new && source.is_current;
+            if !is_in_place {
+                destinations[source.index].duplicate(&source.copy, new, control)?;
+            }
+        }
+        for index in &self.to_clear {
+            destinations[*index].remove(new)?;
+        }
+
+        // A remove names only the FID, so it could hit the copy of another file.
+        if old != new && self.is_only_version && !self.is_needed_by_old_fid()? {
+            archive.remove(old)?;
+        }
+        Ok(())
+    }
+
+    fn is_needed_by_old_fid(&self) -> Result<bool> {
+        let Some(file) = self.archive.files().inspect(self.old)? else { return Ok(false) };
+        if file.copy_state != CopyState::Current || file.expected.size.is_none() {
+            return Ok(false);
+        }
+
+        let is_own_copy = |copy: &CopyInfo| select(vec![Ok(copy.clone())], &file.expected)[0].is_ok();
+        Ok(self.sources.iter().any(|source| is_own_copy(&source.copy)))
+    }
+}

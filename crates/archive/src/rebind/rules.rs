@@ -1,0 +1,217 @@
+//! Decides which version a rebind means, and whether the new file may get it. Pure: no I/O.
+
+use std::time::SystemTime;
+
+use rustix::io::Errno;
+
+use super::RebindMode;
+use crate::error::overall_error;
+use crate::selection::select;
+use crate::{CopyInfo, CopyState, Error, Expected, Generation, LivingFile, RangeHasher, Result, Version};
+
+/// A copy outside the trash.
+#[derive(Debug, Clone)]
+pub struct FoundCopy {
+    /// Of the destination.
+    pub index: usize,
+    pub copy: CopyInfo,
+    pub is_current: bool,
+    /// From the record, or from a read. It is unknown only if there is nothing to compare it with.
+    pub version: Option<Version>,
+}
+
+impl FoundCopy {
+    pub fn current(index: usize, copy: CopyInfo) -> Self {
+        Self { index, version: copy.version, copy, is_current: true }
+    }
+
+    pub fn other(index: usize, copy: CopyInfo) -> Self {
+        Self { is_current: false, ..Self::current(index, copy) }
+    }
+
+    fn holds(&self, version: Version) -> bool {
+        self.version.is_some_and(|own| (own.size, own.checksum) == (version.size, version.checksum))
+    }
+
+    fn holds_only_zeros(&self) -> bool {
+        self.version.is_some_and(is_only_zeros)
+    }
+
+    fn size_and_mtime(&self) -> (u64, i64) {
+        let attributes = self.copy.attributes;
+        self.version.map_or((attributes.size, attributes.mtime), |own| (own.size, own.mtime))
+    }
+}
+
+/// The state of the new FID.
+#[derive(Debug)]
+pub struct Target {
+    pub file: Option<LivingFile>,
+    pub has_data_in_lustre: bool,
+    /// The current copies, each with its `version`.
+    pub copies: Vec<FoundCopy>,
+}
+
+impl Target {
+    /// Returns whether a restore could find a copy of the placeholder, now or later in the trash.
+    pub fn has_own_version(&self) -> bool {
+        !self.copies.is_empty() || self.expected().reference.is_some()
+    }
+
+    fn expected(&self) -> Expected {
+        self.file.map(|file| file.expected).unwrap_or_default()
+    }
+}
+
+/// Returns the copies of the version that is meant. `copies` are those of the old FID, and `old_file` has it now.
+pub fn choose_version<'a>(
+    copies: &'a [FoundCopy],
+    old_file: Option<&LivingFile>,
+    target: &Target,
+) -> Result<Vec<&'a FoundCopy>> {
+    let (of_placeholder, candidates): (Vec<_>, Vec<_>) =
+        copies.iter().partition(|found| old_file.is_some_and(|file| belongs_to_placeholder(found, file)));
+    if candidates.is_empty() {
+        return Err(refusal("the old FID has only the copy of a living file that holds no data".to_owned()));
+    }
+
+    // A displaced copy can be all that is left after the copy that is meant was removed.
+    let is_latest_data = !of_placeholder.is_empty() || candidates.iter().any(|found| found.is_current);
+    if is_latest_data && have_same_content(&candidates) {
+        return Ok(candidates);
+    }
+
+    // Only the new file can show which one is meant.
+    let expected = target.expected();
+    let matching: Vec<_> =
+        candidates.iter().copied().filter(|found| matches_file(found, &expected)).collect();
+    match matching.first() {
+        Some(first) if have_same_content(&matching) && !first.holds_only_zeros() => {
+            let is_chosen = |found: &&FoundCopy| first.version.is_none_or(|version| found.holds(version));
+            Ok(candidates.iter().copied().filter(is_chosen).collect())
+        }
+        _ => Err(ambiguous(&candidates)),
+    }
+}
+
+/// Returns whether `file` is a placeholder, and `found` its copy.
+fn belongs_to_placeholder(found: &FoundCopy, file: &LivingFile) -> bool {
+    let is_own_copy = file.expected.reference.map_or(found.is_current, |reference| found.holds(reference));
+    file.copy_state != CopyState::None && is_own_copy && found.holds_only_zeros()
+}
+
+fn matches_file(found: &FoundCopy, expected: &Expected) -> bool {
+    match expected.reference {
+        // An interrupted rebind has made the choice.
+        Some(reference) if !is_only_zeros(reference) => found.holds(reference),
+        _ => expected.size.zip(expected.mtime) == Some(found.size_and_mtime()),
+    }
+}
+
+fn have_same_content(copies: &[&FoundCopy]) -> bool {
+    copies.windows(2).all(|pair| pair[0].version.is_some_and(|version| pair[1].holds(version)))
+}
+
+/// Returns the first copy of each destination that has the recorded length. Fails if there is none.
+pub fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy>> {
+    let mut sources: Vec<FoundCopy> = Vec::new();
+    let mut judgements = Vec::new();
+    for found in chosen {
+        let judgement = select(vec![Ok(found.copy.clone())], &Expected::default()).remove(0);
+        if judgement.is_ok() && sources.iter().all(|source| source.index != found.index) {
+            sources.push((*found).clone());
+        }
+        judgements.push(judgement);
+    }
+    if sources.is_empty() { Err(overall_error(&judgements)) } else { Ok(sources) }
+}
+
+/// Fails if the rebind, or the new file's next archive, would discard data.
+pub fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindMode) -> Result<()> {
+    let is_harmless =
+        |version: Version| is_only_zeros(version) || sources.iter().any(|source| source.holds(version));
+
+    if let Some(LivingFile { copy_state, expected }) = target.file {
+        // No restore would read the copy, and the file's next archive would replace it.
+        let will_be_released = copy_state == CopyState::Current || mode == RebindMode::Undelete;
+        if target.has_data_in_lustre || !will_be_released {
+            return Err(refusal("the new file is not released; name a released placeholder".to_owned()));
+        }
+
+        let mut sizes = sources.iter().map(|source| source.copy.attributes.size);
+        if let Some(file_size) = expected.size
+            && let Some(size) = sizes.find(|size| *size != file_size)
+        {
+            return Err(refusal(format!("the new file has {file_size} bytes, but the copy has {size}")));
+        }
+        if copy_state != CopyState::None && !expected.reference.is_none_or(is_harmless) {
+            return Err(refusal("the new file has other content, which would be lost".to_owned()));
+        }
+    }
+
+    match target.copies.iter().find(|found| !found.version.is_some_and(is_harmless)) {
+        Some(FoundCopy { copy, .. }) => Err(refusal(format!(
+            "the copy {} would be lost; rebind it to another FID first, or delete it",
+            copy.location
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the destinations in which nothing would replace the copy of the placeholder.
+pub fn destinations_to_clear(sources: &[FoundCopy], target: &Target) -> Vec<usize> {
+    let mut indexes = Vec::new();
+    for found in &target.copies {
+        let is_replaced = sources.iter().any(|source| source.index == found.index);
+        // An interrupted rebind has written it.
+        let is_bound = sources.iter().any(|source| source.version.is_some_and(|own| found.holds(own)));
+        if !is_replaced && !is_bound {
+            indexes.push(found.index);
+        }
+    }
+    indexes
+}
+
+/// Returns the reference for the new file. Another tool's copy that was not read gives none.
+pub fn new_reference(sources: &[FoundCopy], target: &Target, now: SystemTime) -> Option<Version> {
+    let recorded = sources.iter().filter_map(|source| source.copy.version).max_by_key(|own| own.generation);
+    let version = match recorded {
+        Some(version) => version,
+        // Like an archive, the rebind outdates the versions of the placeholder.
+        None => {
+            let own =
+                target.copies.iter().filter_map(|found| found.version).chain(target.expected().reference);
+            let newest = own.map(|version| version.generation).max();
+            Version { generation: Generation::of_archive(newest, now), ..sources.first()?.version? }
+        }
+    };
+
+    // A reference needs the mtime that the released file has. With any other one, a copy that has the file's mtime
+    // and no record would pass for a later archive by another tool, and be restored unchecked.
+    let mtime = match target.file {
+        Some(file) if file.copy_state == CopyState::Current => file.expected.mtime.unwrap_or(version.mtime),
+        _ => version.mtime,
+    };
+    Some(Version { mtime, ..version })
+}
+
+/// Returns whether a file held only zeros, as after `touch` or `truncate`.
+fn is_only_zeros(version: Version) -> bool {
+    version.checksum == RangeHasher::new(version.size).finish()
+}
+
+fn ambiguous(candidates: &[&FoundCopy]) -> Error {
+    let describe = |found: &&FoundCopy| {
+        let (size, mtime) = found.size_and_mtime();
+        format!("{} ({size} bytes, mtime {mtime})", found.copy.location)
+    };
+    refusal(format!(
+        "the old FID has copies that may belong to different files or versions: {}; name a placeholder with the size \
+         and the mtime of the right one, or delete the others",
+        candidates.iter().map(describe).collect::<Vec<_>>().join(", ")
+    ))
+}
+
+fn refusal(message: String) -> Error {
+    Error::other(Errno::EXIST, message)
+}
