@@ -234,6 +234,8 @@ run_scenario() {
 	trap '((BASH_SUBSHELL > depth)) || echo "FAILED: $BASH_COMMAND (${BASH_SOURCE[*]##*/}: lines $LINENO ${BASH_LINENO[*]})"' ERR
 	set_coordinators enabled
 	mdt_set hsm.max_requests=1000 hsm.loop_period=1 hsm.active_request_timeout=3600
+	# The claim file of a daemon that an interrupted run has killed would raise an alert in this scenario.
+	rm -f "$mount"/.coordinatool/host=*
 	lfs mkdir -i 0 "$directory"
 	chmod 755 "$directory"
 	cd "$directory" || exit
