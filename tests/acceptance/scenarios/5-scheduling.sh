@@ -41,11 +41,14 @@ scenario_fair_share() {
 	start_daemon "fair_share uid" "max_archive 1"
 	create root1 root2 root3 user1
 	chown "$USER_ID" user1
-	for file in root1 root2 root3 user1; do enqueue hsm_archive $file; done
+	lfs hsm_archive root1 root2 root3 user1
 	eventually prints '^user root +3' client hsm top
 	eventually prints '^user (nobody|65534) +1' client hsm top
 	start_mover 1
-	eventually completed_in_order ARCHIVE user1 root3
+	eventually completed_once ARCHIVE root1 root2 root3 user1
+	# The user waits for at most one of root's requests. That can be any of them, because requests that have been
+	# queued for 10 seconds are dispatched in the order in which the MDT confirms them.
+	prints '^(root. )?user1' completed ARCHIVE root1 root2 root3 user1
 }
 
 scenario_tape_order() {
