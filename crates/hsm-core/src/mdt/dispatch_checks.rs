@@ -191,13 +191,10 @@ impl Mdt {
     ///
     /// Failing an ARCHIVE marks the file dirty even if it has been archived in the meantime. If the file is
     /// also released, it can never be restored (Lustre `hsm_cdt_request_completed`, since LU-19829). Another
-    /// ARCHIVE of the file that is still listed as running counts too, because its mover may have completed
-    /// it already.
+    /// ARCHIVE of the file counts too, because a mover may complete it before the error reaches the MDT.
     pub(super) fn harmless_error(&self, cx: &Context, handle: Handle, errno: i32) -> i32 {
         let request_facts = self.request_facts(cx, handle);
-        let mut running = cx.table.running_for(cx.table.at(handle).fid);
-        let with_mover =
-            request_facts.kind == Kind::Archive && running.any(|other| other.kind == Kind::Archive);
+        let with_mover = request_facts.kind == Kind::Archive && cx.table.may_have_running_archive(handle);
         if cx.config.ask_lustre && (request_facts.may_be_archived || with_mover) { EALREADY } else { errno }
     }
 

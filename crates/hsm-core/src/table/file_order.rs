@@ -58,6 +58,14 @@ impl Table {
         newer.filter(|&handle| !self.at(handle).has(LISTED))
     }
 
+    /// Returns whether an ARCHIVE of the request's file may be on a mover. A waiting one counts if it is not the request
+    /// itself, because a mover that has not reconnected yet may be running it.
+    pub fn may_have_running_archive(&self, handle: Handle) -> bool {
+        let fid = self.at(handle).fid;
+        self.running_for(fid).any(|request| request.kind == Kind::Archive)
+            || self.requests_of(fid, Kind::Archive, 0..=u64::MAX).any(|archive| archive != handle)
+    }
+
     /// Returns the running archives of a file that also has a RESTORE. They block when they read the released file.
     pub fn archives_awaiting_restore(&self, fid: Fid) -> Vec<Handle> {
         if !self.by_file.has_several(fid)

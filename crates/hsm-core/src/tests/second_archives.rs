@@ -118,6 +118,16 @@ fn the_cancel_of_an_archive_is_harmless_while_a_mover_has_another_one() {
     }
 }
 
+/// The first ARCHIVE seems to wait, but a mover that has not reconnected yet may be running it.
+#[test]
+fn the_cancel_of_an_archive_is_harmless_while_its_file_has_another_one() {
+    let mut s = Session::new(asking());
+    s.connect(1);
+    s.queue(1, vec![item(Action::Archive, 1, 1, "")]);
+    s.lustre(vec![item(Action::Archive, 1, 2, "")]);
+    assert_eq!(completions(&s.lustre(vec![item(Action::Cancel, 1, 2, "")])), [(2, EALREADY)]);
+}
+
 /// A check becomes stale when an ARCHIVE of the same file stops.
 #[test]
 fn a_stopped_archive_invalidates_earlier_checks() {

@@ -463,7 +463,9 @@ impl World {
             error => error,
         };
         self.note(format_args!("mover{mover}: completed {} with status {status}", attempt.item.key()));
-        self.archive_ended(mover, &attempt.item, status);
+        // An acknowledged cancel has ended the request in the daemon, and `done` does not name the archive.
+        let has_ended = attempt.cancel_received && self.movers[mover].plan.cancels == OnCancel::Acknowledge;
+        self.archive_ended(mover, &attempt.item, if has_ended { ECANCELED } else { status });
         let key = attempt.item.key();
         let dfid = attempt.item.dfid;
         if self.end_is_lost(mover) {
