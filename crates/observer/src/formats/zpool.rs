@@ -5,6 +5,9 @@ use std::collections::HashSet;
 
 use crate::component::{Component, Health};
 
+/// The names of the columns READ, WRITE and CKSUM.
+const ERROR_COUNTERS: [&str; 3] = ["read_errors", "write_errors", "checksum_errors"];
+
 /// Returns the pools and their vdevs. `block_device` maps a path under `/dev` to the component id of its
 /// block device.
 pub fn components(text: &str, block_device: impl Fn(&str) -> Option<String>) -> Vec<Component> {
@@ -31,6 +34,14 @@ pub fn components(text: &str, block_device: impl Fn(&str) -> Option<String>) -> 
             (["state:", state], Some((_, pool))) => found[pool].set_state(health(state), *state),
             (["NAME", "STATE", ..], Some(_)) => (above[0].0, in_tree) = (indentation, true),
             ([], _) => in_tree = false,
+            // Data that ZFS could not repair leaves every state at ONLINE.
+            (["errors:", count, "data", "errors,", ..], Some((_, pool))) => {
+                found[pool].count("data_errors", number(count));
+                degrade(
+                    &mut found[pool],
+                    format!("{count} permanent data errors; run `zpool status -v` to list them"),
+                );
+            }
             ([name], Some(_)) if in_tree => class = Some(*name),
             ([_, _, counters @ ..], Some((top, pool))) if in_tree && indentation <= top => {
                 count_errors(&mut found[pool], counters);
@@ -67,7 +78,30 @@ fn vdev(pool: &str, class: Option<&str>, path: &str, state: &str, rest: &[&str])
         health => health,
     };
     vdev.set_state(health, [&[state], remark].concat().join(" "));
+
+    // ZFS reports such a device as failing (`ZPOOL_STATUS_FAILING_DEV`), although it stays ONLINE.
+    if let Some(errors) = describe_errors(&vdev) {
+        degrade(&mut vdev, format!("{errors}; replace the device, or run `zpool clear`"));
+    }
     vdev
+}
+
+/// Marks a component as degraded, unless its state already shows a problem.
+fn degrade(component: &mut Component, problem: String) {
+    if component.state == Some(Health::Ok) {
+        component.set_state(Health::Degraded, problem);
+    }
+}
+
+/// Lists the error counters that are not zero.
+fn describe_errors(vdev: &Component) -> Option<String> {
+    let mut errors = Vec::new();
+    for counter in ERROR_COUNTERS {
+        if let Some(count @ 1..) = vdev.statistics.get(counter).and_then(|count| count.as_u64()) {
+            errors.push(format!("{count} {}", counter.replace('_', " ")));
+        }
+    }
+    if errors.is_empty() { None } else { Some(errors.join(", ")) }
 }
 
 /// Maps a ZFS state to a health. The names are those of `zpool_state_to_name` (lib/libzfs/libzfs_pool.c),
@@ -84,8 +118,7 @@ fn health(state: &str) -> Health {
 /// none.
 fn count_errors(component: &mut Component, words: &[&str]) -> usize {
     let counters = words.iter().map_while(|word| number(word));
-    let named: Vec<_> =
-        ["read_errors", "write_errors", "checksum_errors"].into_iter().zip(counters).collect();
+    let named: Vec<_> = ERROR_COUNTERS.into_iter().zip(counters).collect();
     named.iter().for_each(|(name, count)| component.count(name, Some(*count)));
     named.len()
 }
@@ -141,6 +174,14 @@ errors: 2 data errors, use '-v' for a list
 ";
 
     #[test]
+    fn an_online_pool_with_data_errors_is_degraded() {
+        let status = STATUS.replace("SUSPENDED", "ONLINE");
+        let found = components(&status, |_| None);
+        let pool = found.iter().find(|component| component.id == "zfs:ost1").unwrap();
+        assert_eq!((pool.state, pool.statistics["data_errors"].as_u64()), (Some(Health::Degraded), Some(2)));
+    }
+
+    #[test]
     fn parses_pools_with_spares_logs_and_missing_disks() {
         let found = components(STATUS, |path| path.ends_with("e0s1").then(|| "sdb".to_owned()));
         let line = |one: &Component| {
@@ -155,7 +196,7 @@ errors: 2 data errors, use '-v' for a list
             [
                 "ost0: Degraded, DEGRADED [raidz2-0 nvme0n1p1 e0s9]",
                 "raidz2-0: Degraded, DEGRADED [e0s0 spare-1 14807975228228307538]",
-                "e0s0: Ok, - []",
+                "e0s0: Degraded, 1536 checksum errors; replace the device, or run `zpool clear` []",
                 "spare-1: Degraded, DEGRADED [e0s1 e0s8]",
                 "e0s1: Failed, FAULTED too many errors [sdb]",
                 "e0s8: Ok, - []",
