@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use coordinatool_ha_core::agent::{Event, IntentRecord};
@@ -25,7 +25,9 @@ const MAX_FILE_BYTES: u64 = 1 << 28;
 /// The open intent file, and the lock on its directory.
 #[derive(Debug)]
 pub struct Intents {
-    file: RecordsFile,
+    path: PathBuf,
+    /// `None` until the file has been rewritten, which a full disk can prevent.
+    file: Option<RecordsFile>,
     boot: BootId,
     /// The records that the next compaction starts from.
     live: Vec<IntentRecord>,
@@ -38,7 +40,7 @@ impl Intents {
     /// relevant.
     ///
     /// # Errors
-    /// Fails if another agent uses the directory, or if the file cannot be read or written.
+    /// Fails if another agent uses the directory, or if the file cannot be read.
     pub fn open(directory: &Path, boot: &BootId) -> io::Result<(Self, Vec<IntentRecord>)> {
         let at = |path: &Path, error: io::Error| {
             io::Error::new(error.kind(), format!("{}: {error}", path.display()))
@@ -54,24 +56,47 @@ impl Intents {
         for place in &read.damaged {
             tracing::error!("{} is damaged at {place}; the record on that line is lost", path.display());
         }
+
         let live = compact(read.records, boot);
-        let file = lines(&live).and_then(|bytes| RecordsFile::create(&path, &bytes));
-        let file = file.map_err(|error| at(&path, error))?;
-        let compact_at = MIN_COMPACTION_BYTES.max(2 * file.length());
-        let intents = Self { file, boot: boot.clone(), live: live.clone(), compact_at, _lock: lock };
+        let mut intents =
+            Self { path, file: None, boot: boot.clone(), live: live.clone(), compact_at: 0, _lock: lock };
+
+        // An agent that exits gets its healthy host fenced. One that cannot store records only refuses new work.
+        if let Err(error) = intents.writable_file() {
+            tracing::error!(
+                "cannot write {}: {error}; no operation can start until that is fixed",
+                intents.path.display()
+            );
+        }
         Ok((intents, live))
     }
 
-    /// Appends the records and syncs them. On error, the file is unchanged.
-    fn append(&mut self, batch: &[IntentRecord]) -> io::Result<()> {
-        self.file.append(&lines(batch)?)?;
-        self.live.extend_from_slice(batch);
-        if self.file.length() > self.compact_at {
-            self.live = compact(std::mem::take(&mut self.live), &self.boot);
-            if let Err(error) = lines(&self.live).and_then(|bytes| self.file.replace(&bytes)) {
-                tracing::warn!("cannot compact {}: {error}", self.file.path().display());
+    /// Rewrites the file before its first use, because it may end with a torn record.
+    fn writable_file(&mut self) -> io::Result<&mut RecordsFile> {
+        let file = match self.file.take() {
+            Some(file) => file,
+            None => {
+                let file = RecordsFile::create(&self.path, &lines(&self.live)?)?;
+                self.compact_at = compaction_threshold(&file);
+                file
             }
-            self.compact_at = MIN_COMPACTION_BYTES.max(2 * self.file.length());
+        };
+        Ok(self.file.insert(file))
+    }
+
+    /// Appends the records and syncs them. On error, the file keeps its records.
+    fn append(&mut self, batch: &[IntentRecord]) -> io::Result<()> {
+        self.writable_file()?.append(&lines(batch)?)?;
+        self.live.extend_from_slice(batch);
+
+        if let Some(file) = &mut self.file
+            && file.length() > self.compact_at
+        {
+            self.live = compact(std::mem::take(&mut self.live), &self.boot);
+            if let Err(error) = lines(&self.live).and_then(|bytes| file.replace(&bytes)) {
+                tracing::warn!("cannot compact {}: {error}", self.path.display());
+            }
+            self.compact_at = compaction_threshold(file);
         }
         Ok(())
     }
@@ -84,7 +109,7 @@ impl Intents {
         let (sender, receiver) = mpsc::channel::<IntentRecord>();
         std::thread::Builder::new().name("intents".to_owned()).spawn(move || {
             let mut count = 0;
-            let path = self.file.path().to_owned();
+            let path = self.path.clone();
             let mut report = |more: usize, result: io::Result<()>| {
                 count += more as u64;
                 let error = result.err().map(|error| format!("{}: {error}", path.display()));
@@ -109,6 +134,10 @@ impl Intents {
         })?;
         Ok(sender)
     }
+}
+
+fn compaction_threshold(compacted: &RecordsFile) -> u64 {
+    MIN_COMPACTION_BYTES.max(2 * compacted.length())
 }
 
 /// Keeps the highest registered epoch (`Sealed`), and the operations of this boot whose results the manager

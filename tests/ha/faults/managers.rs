@@ -297,10 +297,10 @@ fn the_state_directory_is_full() {
 }
 
 /// A mounted tmpfs of 1 MiB, unmounted on drop.
-struct SmallFileSystem(std::path::PathBuf);
+pub(super) struct SmallFileSystem(std::path::PathBuf);
 
 impl SmallFileSystem {
-    fn mount(at: &std::path::Path) -> Option<Self> {
+    pub(super) fn mount(at: &std::path::Path) -> Option<Self> {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=1m,mode=0700", "none"]).arg(at);
         mount.output().is_ok_and(|output| output.status.success()).then(|| Self(at.to_owned()))

@@ -188,3 +188,28 @@ fn a_host_is_off_when_the_manager_starts_for_the_first_time() {
     cluster.wait_connected();
     assert!(cluster.status().runs_on("g1", "h0"));
 }
+
+#[test]
+fn an_agent_that_restarts_with_a_full_disk_keeps_its_host_running() {
+    let mut cluster = Cluster::new(Shape::pair().set("agent_grace", "60s"));
+    let state = cluster.directory().join("state/h1");
+    std::fs::create_dir_all(&state).unwrap();
+    let Some(_mount) = super::managers::SmallFileSystem::mount(&state) else {
+        return harness::skip("needs root, to mount a small file system");
+    };
+    cluster.start_agents();
+    cluster.start_manager();
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+
+    let filler = state.join("filler");
+    cluster.stop_agent("h1");
+    assert!(std::fs::write(&filler, vec![0; 2 << 20]).is_err(), "the disk must be full");
+    cluster.start_agent("h1");
+    cluster.wait("an alert names the full disk", |status| status.has_alert("h1", "No space left"));
+
+    std::fs::remove_file(filler).unwrap();
+    cluster.wait_connected();
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+    assert_eq!(cluster.fenced(), NO_HOSTS);
+    assert_eq!(cluster.count("start", "g1", "h1"), 1);
+}

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::fd::OwnedFd;
 
 use coordinatool_ha_model::ids::OrderId;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
 use super::{AGENT, ORDER};
 
@@ -34,12 +35,23 @@ impl Scan {
     /// Kills these processes if they still belong to the operation.
     pub(super) fn kill_each(&self, order: OrderId, processes: Vec<Pid>) {
         for pid in processes {
-            let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) else { continue };
-            // Check again, because the pid may have been reused before the pidfd was opened.
-            if self.order_of(pid) == Some(order) {
-                let _ = pidfd_send_signal(&process, Signal::KILL);
-            }
+            self.kill_one(order, pid, pidfd_open(pid, PidfdFlags::empty()).ok());
         }
+    }
+
+    /// Without a pidfd, the pid could be reused between the check and the signal. That is far less likely than the
+    /// lack of `pidfd_open`, which RHEL 8.9 does not have, and which also fails if no descriptor is free.
+    fn kill_one(&self, order: OrderId, pid: Pid, pidfd: Option<OwnedFd>) {
+        // Check again, because the pid may have been reused since the scan.
+        if self.order_of(pid) != Some(order) {
+            return;
+        }
+
+        // The caller scans until no process is left, so a failure is noticed.
+        let _ = match pidfd {
+            Some(pidfd) => pidfd_send_signal(&pidfd, Signal::KILL),
+            None => kill_process(pid, Signal::KILL),
+        };
     }
 
     /// Returns all operations that have processes.
@@ -75,7 +87,31 @@ fn order_in(environment: &[u8], agent: &str) -> Option<OrderId> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt;
+    use std::process::{Command, Stdio};
+
     use super::*;
+
+    #[test]
+    fn without_a_pidfd_only_a_process_of_the_operation_is_killed() {
+        let [own, other] = ["7-00000000000000ff-3", "7-00000000000000ff-4"];
+        let scan = Scan { agent: format!("test-{}", std::process::id()) };
+
+        for (order, signal) in [(own, Some(libc::SIGKILL)), (other, None)] {
+            let mut command = Command::new("cat");
+            let mut child =
+                command.env(AGENT, &scan.agent).env(ORDER, order).stdin(Stdio::piped()).spawn().unwrap();
+            let pid = Pid::from_child(&child);
+            while scan.order_of(pid).is_none() {
+                std::thread::yield_now();
+            }
+
+            scan.kill_one(own.parse().unwrap(), pid, None);
+
+            // `wait` closes the pipe, so a process that was not killed exits by itself.
+            assert_eq!(child.wait().unwrap().signal(), signal);
+        }
+    }
 
     #[test]
     fn operation_id_is_read_from_the_environment() {
