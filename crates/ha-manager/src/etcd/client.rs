@@ -8,7 +8,7 @@ use std::time::Duration;
 use coordinatool_ha_core::election::etcd::{Answer, Error, Request, patience};
 use coordinatool_ha_core::election::{authentication, gateway};
 use coordinatool_ha_model::config::{Etcd, EtcdUser};
-use coordinatool_http_client::{Connection, connect_tcp, connect_tls};
+use coordinatool_http_client::{Connection, Error as HttpError, connect_tcp, connect_tls};
 use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 use hyper::body::Bytes;
 use hyper::http::request::Builder;
@@ -22,6 +22,8 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const QUOTA_WARNING_FRACTION: f64 = 0.5;
 /// The shortest timeout of an authentication. etcd's bcrypt hash can take seconds on a busy machine.
 const MIN_LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The kind of error that [`fetch_error`] gives to a request whose connection ended before any response.
+const CLOSED_WITHOUT_RESPONSE: io::ErrorKind = io::ErrorKind::ConnectionAborted;
 
 #[derive(Debug)]
 pub struct Client {
@@ -85,24 +87,46 @@ impl Client {
     /// Sends a request, and repeats it once with a new token if etcd requires one. Authenticating only on
     /// demand lets an operator enable and disable authentication while the managers are running.
     async fn ask_authenticated(&mut self, request: &Request) -> Result<Answer, Error> {
-        let answer = self.ask_once(request).await;
-        let needs_token = matches!(&answer, Err(Error::Unavailable(why)) if authentication::needs_token(why));
-        let Some(login) = self.login.clone().filter(|_| needs_token) else { return answer };
+        let response = self.post(request).await;
+        let was_closed = response.as_ref().is_err_and(|error| error.kind() == CLOSED_WITHOUT_RESPONSE);
+        let answer = self.decode(response);
+        let Some(login) = self.login.clone() else { return answer };
+
+        // Some releases close the connection instead of asking for a token (etcd issues 15256 and 20332). The member
+        // may also have executed the request and then died. So the request is not repeated, and the token is kept
+        // unless a new one arrives.
+        if was_closed {
+            return self.log_in(&login).await.and(answer);
+        }
+
+        if !matches!(&answer, Err(Error::Unavailable(why)) if authentication::needs_token(why)) {
+            return answer;
+        }
+        login.discard_token();
+        self.log_in(&login).await?;
+        let response = self.post(request).await;
+        self.decode(response)
+    }
+
+    async fn log_in(&mut self, login: &Login) -> Result<(), Error> {
         let timeout = self.patience.max(MIN_LOGIN_TIMEOUT);
         let unreadable = |_| Error::Unavailable("reading `cluster.etcd_password_file` timed out".to_owned());
         let (path, body) = tokio::time::timeout(timeout, login.request()).await.map_err(unreadable)??;
+
         let response = self.exchange(hyper::Request::post(path), body.into(), timeout).await;
-        login.answered(&response.map_err(|error| Error::Unavailable(error.to_string()))?)?;
-        self.ask_once(request).await
+        login.answered(&response.map_err(|error| Error::Unavailable(error.to_string()))?)
     }
 
-    async fn ask_once(&mut self, request: &Request) -> Result<Answer, Error> {
+    async fn post(&mut self, request: &Request) -> io::Result<Bytes> {
         let (path, body) = gateway::encode(&self.prefix, request);
         let mut post = hyper::Request::post(path);
         if let Some(token) = self.login.as_ref().and_then(|login| login.token()) {
             post = post.header(hyper::header::AUTHORIZATION, token);
         }
-        let response = self.exchange(post, body.into(), self.patience).await;
+        self.exchange(post, body.into(), self.patience).await
+    }
+
+    fn decode(&self, response: io::Result<Bytes>) -> Result<Answer, Error> {
         gateway::decode(&self.prefix, &response.map_err(|error| Error::Unavailable(error.to_string()))?)
     }
 
@@ -154,11 +178,18 @@ impl Client {
             };
             let request = request.header("host", host).body(body).map_err(io::Error::other)?;
             // etcd's gateway reports errors in the body, so the status is not needed.
-            let (_, bytes) = connection.fetch(request, MAX_RESPONSE_BYTES).await?;
+            let (_, bytes) = connection.fetch(request, MAX_RESPONSE_BYTES).await.map_err(fetch_error)?;
             self.connection = Some(connection);
             Ok(bytes)
         };
         tokio::time::timeout(timeout, exchange).await?
+    }
+}
+
+fn fetch_error(error: HttpError) -> io::Error {
+    match error {
+        HttpError::Request(_) => io::Error::new(CLOSED_WITHOUT_RESPONSE, io::Error::from(error)),
+        _ => error.into(),
     }
 }
 
@@ -171,4 +202,58 @@ async fn connect(host: &str, port: u16, tls: Option<&Endpoint>) -> io::Result<Co
     let Some(config) = config else { return Ok(Connection::start(stream).await?) };
     let name = host.to_owned().try_into().map_err(io::Error::other)?;
     Ok(Connection::start(connect_tls(stream, name, config).await?).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Read, Write};
+    use std::net::{TcpListener, TcpStream};
+
+    use coordinatool_ha_core::election;
+    use coordinatool_ha_model::ids::ManagerRun;
+
+    use super::*;
+
+    /// Reads one request, and returns its header.
+    fn read_request(stream: &TcpStream) -> String {
+        let mut reader = BufReader::new(stream);
+        let mut header = String::new();
+        while reader.read_line(&mut header).unwrap() > "\r\n".len() {}
+
+        let length = header.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
+        reader.read_exact(&mut vec![0; length.parse().unwrap()]).unwrap();
+        header
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_closes_without_a_response_causes_a_login() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let members = vec![("127.0.0.1".to_owned(), listener.local_addr().unwrap().port())];
+        let member = std::thread::spawn(move || {
+            [None, Some(r#"{"token":"abc.1"}"#), None].map(|response| {
+                let (mut stream, _) = listener.accept().unwrap();
+                let header = read_request(&stream);
+                if let Some(body) = response {
+                    write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+                        .unwrap();
+                }
+                header
+            })
+        });
+
+        let mut password = tempfile::NamedTempFile::new().unwrap();
+        password.write_all(b"pw\n").unwrap();
+        let user = EtcdUser { name: "ha".to_owned(), password_file: password.path().display().to_string() };
+        let etcd = Etcd { members, certificate: None, lease: Duration::from_secs(600) };
+        let mut client = Client::new("site", &etcd).unwrap().with_user(Some(user)).unwrap();
+        for _ in 0..2 {
+            assert!(client.ask(&election::resign(ManagerRun(1))).await.is_err());
+        }
+
+        let [first, login, second] = member.join().unwrap();
+        assert!(!first.contains("authorization"), "{first}");
+        assert!(login.starts_with("POST /v3/auth/authenticate "), "{login}");
+        assert!(second.contains("authorization: abc.1"), "{second}");
+        assert!(client.login.unwrap().token().is_some(), "a failed login must keep the token");
+    }
 }

@@ -33,10 +33,13 @@ impl Login {
         self.token.lock().clone()
     }
 
-    /// Discards the token, and returns the URL path and the body of the request for a new one. The password
-    /// file is read each time, so that a changed password needs no restart.
-    pub async fn request(&self) -> Result<(&'static str, String), Error> {
+    pub fn discard_token(&self) {
         *self.token.lock() = None;
+    }
+
+    /// Returns the URL path and the body of the request for a new token. The password file is read each time, so
+    /// that a changed password needs no restart.
+    pub async fn request(&self) -> Result<(&'static str, String), Error> {
         let recent_failure = self.last_failure.lock().clone().filter(|(at, _)| at.elapsed() < RETRY_DELAY);
         if let Some((_, error)) = recent_failure {
             return Err(error);
@@ -50,7 +53,7 @@ impl Login {
     /// Handles etcd's response to [`Self::request`].
     pub fn answered(&self, response: &[u8]) -> Result<(), Error> {
         if authentication::is_disabled(response) {
-            // The request is repeated without a token.
+            self.discard_token();
             return Ok(());
         }
         let token = authentication::decode(response).and_then(|token| {
