@@ -183,6 +183,7 @@ pub struct ResourceStatus {
     pub id: ResourceId,
     /// The resource agent, as `provider/type`.
     pub kind: String,
+    /// A value that may be a secret is replaced by `(secret)`.
     pub parameters: BTreeMap<String, String>,
     /// The resource that this one depends on.
     pub parent: Option<ResourceId>,

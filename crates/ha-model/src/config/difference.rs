@@ -5,11 +5,11 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::fencing::is_secret;
 use super::model::{
     Config, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Parameter, Resource, Settings,
 };
 use super::read::format_duration;
+use super::secrets::{PLACEHOLDER, may_be_secret};
 use crate::file_system::{FileSystem, Target};
 
 /// Returns one line per change, such as `+ host oss3` or `~ group pool1: failover_hosts oss2 -> oss2, oss3`.
@@ -183,14 +183,21 @@ fn host(old: &Host, new: &Host) -> Vec<String> {
         change(&mut all, &name("timeout"), format_duration(old.timeout), format_duration(new.timeout));
         change(&mut all, &name("delay"), format_duration(old.delay), format_duration(new.delay));
         change(&mut all, &name("attempts"), old.attempts, new.attempts);
-        let shown = |parameter: &Parameter| match parameter {
-            Parameter::Plain(text) => format!("{text:?}"),
-            Parameter::Secret(_) => "(secret)".to_owned(),
-            Parameter::File(file) => format!("(secret in {file})"),
-        };
-        values(&mut all, &new.name, &old.parameters, &new.parameters, |_, parameter| shown(parameter));
+        values(&mut all, &new.name, &old.parameters, &new.parameters, shown_fence_parameter);
     }
     all
+}
+
+fn shown_fence_parameter(name: &str, parameter: &Parameter) -> String {
+    match parameter {
+        Parameter::Plain(text) => shown_text(name, text),
+        Parameter::Secret(_) => PLACEHOLDER.to_owned(),
+        Parameter::File(file) => format!("(secret in {file})"),
+    }
+}
+
+fn shown_text(name: &str, text: &str) -> String {
+    if may_be_secret(name, text) { PLACEHOLDER.to_owned() } else { format!("{text:?}") }
 }
 
 /// Appends the changes between two maps. Values that differ but are displayed the same are secrets, and are
@@ -222,7 +229,7 @@ fn resource(old: &Resource, new: &Resource) -> Vec<String> {
     let mut all = Vec::new();
     change(&mut all, "kind", &old.spec.kind, &new.spec.kind);
     values(&mut all, "parameter", &old.spec.parameters, &new.spec.parameters, |name, text| {
-        if is_secret(name) { "(secret)".to_owned() } else { format!("{text:?}") }
+        shown_text(name, text)
     });
     change(&mut all, "group", &old.group, &new.group);
     let parent = |resource: &Resource| resource.parent.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -345,6 +352,11 @@ resource_groups: [{root: r, home_host: a, failover_hosts: [b]}]
             ("resources:", "- {hostname: c}\nresources:", "+ host c (c:8000, no fencing)"),
             ("hostname: b", "hostname: b, address: '::1'", "~ host b: address b:8000 -> [::1]:8000"),
             ("password: old", "password: new", "~ host a: fence_ipmilan(a-bmc) password changed"),
+            (
+                "password: old",
+                "password: old, hexadecimal_kg: ff",
+                "~ host a: fence_ipmilan(a-bmc) hexadecimal_kg (nothing) -> (secret)",
+            ),
             ("ip: a-bmc", "ip: x", "~ host a: fencing fence_ipmilan(a-bmc) -> fence_ipmilan(x)"),
             ("passwd: old", "passwd: new", "~ resource r: parameter passwd changed"),
             ("n: 1", "n: 3", "~ resource r: parameter n \"1\" -> \"3\""),

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::check::Locations;
-use super::fencing::is_secret;
 use super::model::{Config, Etcd, EtcdUser};
 use super::read::{Field, Location, Reader, format_duration};
+use super::secrets::is_secret;
 use super::yaml::{Key, Node, Value};
 
 const DEFAULT_PORT: u16 = 2379;

@@ -9,6 +9,7 @@ use super::keys;
 use super::model::{FenceDevice, FenceLevel, Parameter, Secret};
 use super::problem::sanitized;
 use super::read::{Field, Location, Reader};
+use super::secrets::is_secret;
 use super::yaml::Node;
 
 /// The same default as in Pacemaker.
@@ -17,21 +18,6 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const DEFAULT_ATTEMPTS: u32 = 2;
 const MAX_LEVELS: usize = 8;
 const MAX_DEVICES: usize = 16;
-
-/// Parameters of the fence-agents API and its agents whose values are secrets. `-` and `_` are equivalent in
-/// names.
-const SECRET_PARAMETERS: &[&str] = &[
-    "password",
-    "passwd",
-    "snmp_priv_passwd",
-    "community",
-    "secret_key",
-    "api_key",
-    "apikey",
-    "apitoken",
-    "token",
-    "client_secret",
-];
 
 /// Agents of the fence-agents project that are relevant for servers. Other names only cause a warning,
 /// because a site may have its own agents.
@@ -262,11 +248,6 @@ fn add_parameter(
     } else {
         all.insert(name, Parameter::Plain(text));
     }
-}
-
-/// Returns whether a parameter with this name holds a secret.
-pub fn is_secret(name: &str) -> bool {
-    SECRET_PARAMETERS.contains(&name.to_ascii_lowercase().replace('-', "_").as_str())
 }
 
 fn is_parameter(name: &str) -> bool {

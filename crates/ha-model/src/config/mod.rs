@@ -22,16 +22,17 @@ mod read;
 pub mod replication;
 mod resource;
 mod rules;
+mod secrets;
 mod settings;
 mod storage_names;
 
 use coordinatool_yaml as yaml;
 
 pub use difference::difference;
-pub use fencing::is_secret;
 pub use host::DEFAULT_PORT;
 pub use load::{File, Loaded, load, load_with};
 pub use model::*;
 pub use notify::load_receivers;
 pub use on_server::{HostFiles, Installed, check_host, check_installed, check_mode, check_unique};
 pub use problem::Problem;
+pub use secrets::{displayed_value, is_secret, may_be_secret};

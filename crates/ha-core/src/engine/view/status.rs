@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::config::displayed_value;
 use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::status::{
@@ -153,7 +154,7 @@ impl View<'_> {
             resources.push(ResourceStatus {
                 id: member.clone(),
                 kind: resource.spec.kind.clone(),
-                parameters: resource.spec.parameters.clone(),
+                parameters: without_secrets(&resource.spec.parameters),
                 parent: resource.parent.clone(),
                 depth,
                 on: on.unwrap_or_default(),
@@ -211,4 +212,9 @@ impl View<'_> {
         };
         Seen { state, comment, since: known.since.0 }
     }
+}
+
+/// The role `viewer` may read the status.
+fn without_secrets(parameters: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    parameters.iter().map(|(name, value)| (name.clone(), displayed_value(name, value).to_owned())).collect()
 }

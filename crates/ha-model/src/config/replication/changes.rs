@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::document::Document;
-use super::{render, secrets, tree};
+use super::{masking, render, tree};
 use crate::config::problem::sanitized;
 use crate::config::yaml::{Node, Value};
 
@@ -98,9 +98,9 @@ fn line(path: &[Step], old: Option<&Node>, new: Option<&Node>) -> String {
 
 fn shown(path: &[Step], node: &Node) -> String {
     let text = match path {
-        [.., Step::Key(parent), Step::Key(_)] if parent == secrets::SECRET_FILES => render::inline(node),
-        [.., Step::Key(key)] => render::inline(&secrets::mask(key, node)),
-        _ => render::inline(&secrets::mask("", node)),
+        [.., Step::Key(parent), Step::Key(_)] if parent == masking::SECRET_FILES => render::inline(node),
+        [.., Step::Key(key)] => render::inline(&masking::mask(key, node)),
+        _ => render::inline(&masking::mask("", node)),
     };
     match text.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) => format!("{}...", &text[..end]),

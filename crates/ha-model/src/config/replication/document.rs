@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::tree::{self, Entry};
-use super::{render, secrets};
+use super::{masking, render};
 use crate::config::read::Reader;
 use crate::config::yaml::{self, Node, Value};
 use crate::config::{etcd, halo_pairs};
@@ -92,8 +92,8 @@ impl Document {
     /// Returns a copy in which a placeholder replaces each value that may be a secret.
     #[must_use]
     pub fn masked(&self) -> Self {
-        let main = self.main.iter().map(|(key, node)| (key.clone(), secrets::mask(&key.text, node)));
-        let systems = self.systems.iter().map(|(name, node)| (name.clone(), secrets::mask("", node)));
+        let main = self.main.iter().map(|(key, node)| (key.clone(), masking::mask(&key.text, node)));
+        let systems = self.systems.iter().map(|(name, node)| (name.clone(), masking::mask("", node)));
         Self { main: main.collect(), systems: systems.collect() }
     }
 

@@ -8,9 +8,9 @@ mod base;
 mod changes;
 mod document;
 mod history;
+mod masking;
 mod render;
 mod rewrite;
-mod secrets;
 mod tree;
 mod update;
 

@@ -1,7 +1,7 @@
 //! Formats a tree as YAML.
 
-use super::secrets::PLACEHOLDER;
 use super::tree;
+use crate::config::secrets::PLACEHOLDER;
 use crate::config::yaml::{Node, Value};
 
 /// A list item is written on one line if it fits in this many columns.
