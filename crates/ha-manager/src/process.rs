@@ -243,7 +243,7 @@ impl Process<'_> {
     }
 
     fn load(&self) -> Result<Config, Failure> {
-        let loaded = reload::load(&self.file).map_err(Failure::User)?;
+        let loaded = self.files.load().map_err(Failure::User)?;
         loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(loaded.config)
     }

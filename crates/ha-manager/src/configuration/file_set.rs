@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use coordinatool_ha_io::config_files;
@@ -45,6 +45,10 @@ impl FileSet {
         let further = further.into_iter().map(|file| (id_in_directory(Path::new(&file.name)), file.text));
         let texts = further.chain([(FileId::Main, main)]).collect();
         Ok(Self { path: path.to_owned(), metadata, texts, stamps })
+    }
+
+    pub(super) fn is_from_pipe(&self) -> bool {
+        self.metadata.file_type().is_fifo()
     }
 
     /// Returns the set with one more file, which is not written. Fails if the file exists.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use coordinatool_ha_model::config::Loaded;
@@ -40,6 +40,8 @@ pub(crate) struct WorkingCopy {
     pub(super) state_directory: PathBuf,
     /// The lock also keeps the files and their base consistent with each other.
     memory: Mutex<Memory>,
+    /// The files, if the main one is a pipe, which can be read only once.
+    piped: OnceLock<FileSet>,
 }
 
 #[derive(Debug, Default)]
@@ -72,19 +74,42 @@ pub(crate) struct NewFile {
 
 impl WorkingCopy {
     pub fn new(path: PathBuf, state_directory: &Path, host: String) -> Self {
-        Self { path, host, state_directory: state_directory.to_owned(), memory: Mutex::default() }
+        Self {
+            path,
+            host,
+            state_directory: state_directory.to_owned(),
+            memory: Mutex::default(),
+            piped: OnceLock::new(),
+        }
+    }
+
+    /// Validates the files and returns their configuration.
+    pub fn load(&self) -> Result<Loaded, Vec<String>> {
+        self.read_files()?.load()
+    }
+
+    fn read_files(&self) -> Result<FileSet, Vec<String>> {
+        if let Some(set) = self.piped.get() {
+            return Ok(set.clone());
+        }
+
+        let set = FileSet::read(&self.path)?;
+        if set.is_from_pipe() {
+            self.piped.get_or_init(|| set.clone());
+        }
+        Ok(set)
     }
 
     pub(super) fn read(&self) -> Result<Reading, Vec<String>> {
         let _lock = self.memory.lock();
-        self.reading(&FileSet::read(&self.path)?)
+        self.reading(&self.read_files()?)
     }
 
     /// Adds a file if the configuration is valid with it, and returns the resulting content.
     pub(super) fn add(&self, file: NewFile, dry_run: bool) -> Result<Reading, Vec<String>> {
         let _lock = self.memory.lock();
         let id = FileId::FileSystem(file.file_system);
-        let set = FileSet::read(&self.path)?;
+        let set = self.read_files()?;
         let preview = self.reading(&set.with_file(id.clone(), file.text.clone())?)?;
         if dry_run {
             return Ok(preview);
@@ -92,7 +117,7 @@ impl WorkingCopy {
         set.write(&[(id, Some(file.text))].into(), AUTOMATIC_BACKUP_SUFFIX)
             .map_err(|error| vec![format!("cannot write the new file: {error}")])?;
         // Read again for the stamp of the new file.
-        self.reading(&FileSet::read(&self.path)?)
+        self.reading(&self.read_files()?)
     }
 
     fn reading(&self, set: &FileSet) -> Result<Reading, Vec<String>> {
@@ -124,7 +149,7 @@ impl WorkingCopy {
     pub fn follow(self: &Arc<Self>) {
         // Record the files before the API is served, so that a later edit is recognized as one.
         if !self.base_path().exists()
-            && let Ok(files) = FileSet::read(&self.path).and_then(|set| set.parse())
+            && let Ok(files) = self.read_files().and_then(|set| set.parse())
         {
             saved::write(&self.base_path(), &Base::unconfirmed(&files));
         }
@@ -213,7 +238,7 @@ impl WorkingCopy {
             [vec![first], causes].concat()
         };
         let plan = |base: Option<&Base>, mode| -> Result<(FileSet, Files, Update), Vec<String>> {
-            let set = FileSet::read(&self.path)?;
+            let set = self.read_files()?;
             let files = set.parse()?;
             let base = base.cloned().unwrap_or_else(|| self.base(&files));
             let update = plan_update(&files, &base, (version, &stored.document), mode);
