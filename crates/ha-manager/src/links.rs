@@ -1,9 +1,11 @@
 //! Connections to agents.
 
+use std::cell::RefCell;
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use coordinatool_ha_core::engine::{ConnectError, Event};
 use coordinatool_ha_io::framed;
@@ -11,7 +13,8 @@ use coordinatool_ha_io::framed::Stream;
 use coordinatool_ha_model::ids::{HostId, LinkId};
 use coordinatool_ha_model::protocol::FromAgent;
 use coordinatool_tls::pki;
-use coordinatool_tls::pki::Endpoint;
+use coordinatool_tls::pki::{Endpoint, Expiry};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -25,6 +28,9 @@ const MAX_QUEUED_FRAMES: usize = 4096;
 /// The delay between connection attempts to the different addresses of one host. Earlier attempts continue in
 /// parallel.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+
+/// How often an agent whose certificate is about to expire is asked for its current one.
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The agent to connect to.
 #[derive(Debug, Clone)]
@@ -45,6 +51,16 @@ pub struct Call {
 pub struct Link {
     frames: mpsc::Sender<Vec<u8>>,
     closed: Rc<Notify>,
+    host: HostId,
+    /// The expiry of the certificate that the agent has presented last.
+    expiry: Rc<RefCell<Option<Expiry>>>,
+}
+
+/// An authenticated connection.
+struct Connection {
+    stream: Box<dyn Stream>,
+    /// The expiry of the agent's certificate. `None` without TLS.
+    expiry: Option<Expiry>,
 }
 
 impl Link {
@@ -54,12 +70,15 @@ impl Link {
         let (frames, outgoing) = mpsc::channel(MAX_QUEUED_FRAMES);
         let closed = Rc::new(Notify::new());
         let stop = Rc::clone(&closed);
+        let expiry = Rc::new(RefCell::new(None));
+        let handle = Self { frames, closed, host: call.host.clone(), expiry: Rc::clone(&expiry) };
+
         tokio::task::spawn_local(async move {
             let link = call.link;
-            let stream = tokio::select! {
+            let connection = tokio::select! {
                 () = stop.notified() => return,
-                connected = connect(&call, endpoint) => match connected {
-                    Ok(stream) => stream,
+                connected = connect(&call, endpoint.clone()) => match connected {
+                    Ok(connection) => connection,
                     Err(error) => {
                         tracing::debug!(host = %call.host, ?error, "cannot connect to the agent");
                         let _ = events.send(Event::ConnectFailed { link, error }).await;
@@ -67,15 +86,27 @@ impl Link {
                     }
                 },
             };
+            expiry.replace(connection.expiry);
             if events.send(Event::Connected { link }).await.is_err() {
                 return;
             }
-            if let Some(error) = transfer_messages(stream, link, outgoing, &events, &stop).await {
+
+            let error = tokio::select! {
+                error = transfer_messages(connection.stream, link, outgoing, &events, &stop) => error,
+                never = follow_renewal(&call, endpoint, &expiry) => match never {},
+            };
+            if let Some(error) = error {
                 tracing::debug!(host = %call.host, ?error, "disconnected");
                 let _ = events.send(Event::Disconnected { link, error }).await;
             }
         });
-        Self { frames, closed }
+        handle
+    }
+
+    /// Returns the host and a warning if the agent's certificate expires soon.
+    pub fn certificate_warning(&self, now: SystemTime) -> Option<(&HostId, String)> {
+        let warning = self.expiry.borrow().as_ref()?.warning("the agent's certificate", now)?;
+        Some((&self.host, warning))
     }
 
     /// Queues a frame. Returns false if the queue is full or closed, which means that the agent is not
@@ -88,6 +119,23 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.closed.notify_one();
+    }
+}
+
+/// Notices when an expiring certificate is renewed. That takes another handshake, because a connection can last for months.
+async fn follow_renewal(
+    call: &Call,
+    endpoint: Option<Endpoint>,
+    expiry: &RefCell<Option<Expiry>>,
+) -> Infallible {
+    loop {
+        tokio::time::sleep(RENEWAL_CHECK_INTERVAL).await;
+
+        let is_near = expiry.borrow().as_ref().is_some_and(|expiry| expiry.is_near(SystemTime::now()));
+        if is_near && let Ok(mut connection) = connect(call, endpoint.clone()).await {
+            expiry.replace(connection.expiry);
+            let _ = tokio::time::timeout(call.timeout, connection.stream.shutdown()).await;
+        }
     }
 }
 
@@ -125,7 +173,7 @@ async fn transfer_messages(
 
 /// Tries all addresses of the host with staggered starts, so that an unresponsive address does not block the
 /// others.
-async fn connect(call: &Call, endpoint: Option<Endpoint>) -> Result<Box<dyn Stream>, ConnectError> {
+async fn connect(call: &Call, endpoint: Option<Endpoint>) -> Result<Connection, ConnectError> {
     let until = Instant::now() + call.timeout;
     let found = tokio::time::timeout_at(until, names::addresses(&call.address, call.port)).await;
     let addresses = found.map_err(|_| {
@@ -147,7 +195,7 @@ async fn connect(call: &Call, endpoint: Option<Endpoint>) -> Result<Box<dyn Stre
     let mut first = true;
     while let Some(ended) = attempts.join_next().await {
         match ended.unwrap_or_else(|error| Err(ConnectError::Local(error.to_string()))) {
-            Ok(stream) => return Ok(stream),
+            Ok(connection) => return Ok(connection),
             Err(error) if std::mem::take(&mut first) || error_rank(&error) > error_rank(&failed) => {
                 failed = error
             }
@@ -173,18 +221,20 @@ async fn connect_to(
     address: SocketAddr,
     call: &Call,
     endpoint: Option<Endpoint>,
-) -> Result<Box<dyn Stream>, ConnectError> {
+) -> Result<Connection, ConnectError> {
     if endpoint.is_none() && !address.ip().is_loopback() {
         let error = format!("{address} is not a loopback address, which --insecure-loopback requires");
         return Err(ConnectError::Local(error));
     }
     let stream = TcpStream::connect(address).await.map_err(|error| connect_error(&error))?;
     let _ = stream.set_nodelay(true);
-    let Some(endpoint) = &endpoint else { return Ok(Box::new(stream)) };
-    match endpoint.connect(&[call.host.as_str(), &call.address], stream).await {
-        Ok(stream) => Ok(Box::new(stream)),
-        Err(error) => Err(connect_error(&error)),
-    }
+    let Some(endpoint) = &endpoint else { return Ok(Connection { stream: Box::new(stream), expiry: None }) };
+
+    let names = [call.host.as_str(), &call.address];
+    let stream = endpoint.connect(&names, stream).await.map_err(|error| connect_error(&error))?;
+    let (_, session) = stream.get_ref();
+    let expiry = session.peer_certificates().and_then(|chain| Expiry::of(chain.first()?));
+    Ok(Connection { stream: Box::new(stream), expiry })
 }
 
 /// Classifies a connection error. The main distinction is whether the remote kernel is still alive.

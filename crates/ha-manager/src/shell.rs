@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::{Arc, mpsc as threads};
+use std::time::SystemTime;
 
 use coordinatool_base::time::Mono;
 use coordinatool_ha_core::engine::{
@@ -401,11 +402,26 @@ impl Shell {
                 stalled.map(|alert| Alert { command: Some("ctool ha etcd detach".to_owned()), ..alert });
         }
         status.alerts.splice(..0, stalled);
-        for warning in self.endpoint.iter().flat_map(Endpoint::warnings) {
-            let text = format!("certificate: {warning}");
-            status.alerts.push(Alert::new(AlertKind::Certificate, "cluster", text, self.clock.now().wall.0));
-        }
+        status.alerts.extend(self.certificate_alerts());
         status
+    }
+
+    fn certificate_alerts(&self) -> Vec<Alert> {
+        let since = self.clock.now().wall.0;
+        let alert = |object: &str, warning| {
+            Alert::new(AlertKind::Certificate, object, format!("certificate: {warning}"), since)
+        };
+        let own = self.endpoint.iter().flat_map(Endpoint::warnings);
+        let mut alerts: Vec<Alert> = own.map(|warning| alert("cluster", warning)).collect();
+
+        let now = SystemTime::now();
+        let agents: BTreeMap<_, _> =
+            self.links.values().filter_map(|link| link.certificate_warning(now)).collect();
+        for (host, warning) in agents {
+            let command = Some(format!("ctool cert issue --renew {host}"));
+            alerts.push(Alert { command, ..alert(host.as_str(), warning) });
+        }
+        alerts
     }
 
     fn select(&self, filter: &EventFilter) -> Vec<HistoryEvent> {

@@ -114,3 +114,54 @@ fn a_paused_manager_does_not_act_on_stale_state() {
     cluster.wait("g0 is found on h1", |status| status.runs_on("g0", "h1"));
     assert!(cluster.doubles().is_empty());
 }
+
+#[test]
+fn the_configuration_can_come_from_a_pipe() {
+    let mut cluster = Cluster::new(Shape::pair());
+    let path = cluster.configuration();
+    let text = fs::read_to_string(&path).unwrap();
+    fs::remove_file(&path).unwrap();
+    assert!(std::process::Command::new("mkfifo").args(["-m", "600"]).arg(&path).status().unwrap().success());
+    let generator = std::thread::spawn(move || fs::write(path, text).unwrap());
+
+    cluster.start_agents();
+    cluster.start_manager();
+    generator.join().unwrap();
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+}
+
+#[test]
+fn the_status_hides_the_secrets_of_a_resource() {
+    let mut shape = Shape::pair();
+    shape.groups[0].parameters.insert("db_password".to_owned(), "hunter2".to_owned());
+    let mut cluster = Cluster::new(shape);
+    cluster.start_manager();
+
+    let status = cluster.ask("GET", "/api/v1/ha/status", "").json().to_string();
+    assert!(status.contains(r#""db_password":"(secret)""#) && !status.contains("hunter2"), "{status}");
+}
+
+#[test]
+fn an_agents_certificate_raises_an_alert_until_it_is_renewed() {
+    let mut cluster = match Cluster::isolated(Shape::pair()) {
+        Ok(cluster) => cluster,
+        Err(reason) => return harness::skip(&reason),
+    };
+    let renew = |cluster: &Cluster, days: &str| {
+        let mut command = std::process::Command::new(cluster.program("ctool"));
+        command.args(["cert", "issue", "--renew", "h1", "--days", days, "--dir"]).arg(cluster.certificates());
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+
+    renew(&cluster, "10");
+    cluster.start_agents();
+    cluster.start_manager();
+    cluster.wait_connected();
+    let status = cluster.wait("h1 has an alert", |status| status.has_alert("h1", "certificate"));
+    assert!(!status.has_alert("h0", "certificate"));
+
+    renew(&cluster, "365");
+    cluster.wait("the alert has cleared", |status| !status.has_alert("h1", "certificate"));
+    assert!(cluster.fenced().is_empty());
+}

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
@@ -14,12 +14,9 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::peer::{Facts, Peer, Trust};
 use super::verify::SignedClients;
-use super::{Error, Paths};
+use super::{Error, Expiry, Paths};
 use crate::mover::files::{certificates, read_key};
 use crate::mover::handshake::{SignedServers, refused};
-
-/// A warning is raised when a certificate expires within this time.
-const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 86_400);
 
 /// Disables session resumption and early data, so that every connection is fully authenticated.
 pub fn no_resumption(mut config: ServerConfig) -> ServerConfig {
@@ -36,8 +33,8 @@ pub struct Identity {
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,
     peer: Peer,
-    /// The file name, expiry time and expiry date of each certificate.
-    expiries: Vec<(String, SystemTime, String)>,
+    /// The file name and the expiry of each certificate.
+    expiries: Vec<(String, Expiry)>,
 }
 
 impl fmt::Debug for Identity {
@@ -61,13 +58,13 @@ impl Identity {
         for authority in &authorities {
             roots.add(authority.clone()).map_err(|error| Error::file(&paths.authority, error))?;
             let facts = Facts::of(authority).map_err(|error| Error::file(&paths.authority, error))?;
-            expiries.push((paths.authority.display().to_string(), facts.until, facts.until_text));
+            expiries.push((paths.authority.display().to_string(), Expiry::from(&facts)));
         }
         let [own, ..] = chain.as_slice() else {
             return Err(Error::file(&paths.certificate, "the file contains no certificate"));
         };
         let facts = Facts::of(own).map_err(|error| Error::file(&paths.certificate, error))?;
-        expiries.push((paths.certificate.display().to_string(), facts.until, facts.until_text));
+        expiries.push((paths.certificate.display().to_string(), Expiry::from(&facts)));
         let key = CertifiedKey::from_der(chain, key, &provider).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => Error::file(
                 &paths.key,
@@ -86,22 +83,12 @@ impl Identity {
 
     /// Returns a warning for each certificate that has expired or expires within 30 days.
     pub fn warnings(&self, now: SystemTime) -> Vec<String> {
-        let mut warnings = Vec::new();
-        for (file, until, date) in &self.expiries {
-            match until.duration_since(now) {
-                Err(_) => warnings.push(format!("{file} expired on {date}")),
-                Ok(left) if left < EXPIRY_WARNING_PERIOD => {
-                    warnings.push(format!("{file} expires on {date}, in {} days", left.as_secs() / 86_400));
-                }
-                Ok(_) => {}
-            }
-        }
-        warnings
+        self.expiries.iter().filter_map(|(file, expiry)| expiry.warning(file, now)).collect()
     }
 
     /// Returns the earliest expiry time of this certificate and the authorities' certificates.
     pub fn expires(&self) -> Option<SystemTime> {
-        self.expiries.iter().map(|(_, until, _)| *until).min()
+        self.expiries.iter().map(|(_, expiry)| expiry.time).min()
     }
 
     /// Returns the server configuration of an agent, which accepts only managers.

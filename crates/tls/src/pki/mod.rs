@@ -18,6 +18,7 @@
 #[cfg(feature = "certificates")]
 pub mod authority;
 mod endpoint;
+mod expiry;
 mod identity;
 pub mod peer;
 #[cfg(test)]
@@ -31,6 +32,7 @@ use std::path::{Path, PathBuf};
 #[cfg(feature = "certificates")]
 pub use authority::Authority;
 pub use endpoint::Endpoint;
+pub use expiry::Expiry;
 pub use identity::{Identity, no_resumption};
 pub use peer::{Peer, Trust};
 
