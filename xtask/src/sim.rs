@@ -25,11 +25,11 @@ struct FullRun {
 }
 
 const FULL_RUNS: [FullRun; 6] = [
-    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0x4123f97c9bc3c9ab", new_seeds: 10_000 },
+    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0x3fe9d8fea66cf75d", new_seeds: 10_000 },
     FullRun {
         simulator: "failover",
         fixed_seeds: 10_000,
-        fingerprint: "0x5e071b48767e3943",
+        fingerprint: "0x290549df606e475d",
         new_seeds: 20_000,
     },
     FullRun { simulator: "ha", fixed_seeds: 1_000, fingerprint: "0xbf32611c8f1eee9f", new_seeds: 6_000 },

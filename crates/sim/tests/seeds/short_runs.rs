@@ -6,7 +6,7 @@
 use coordinatool_sim::seeds::Seeds;
 use coordinatool_sim::simulator::{ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator};
 
-const HSM_FINGERPRINT: u64 = 0xe7c8e00503c40923;
+const HSM_FINGERPRINT: u64 = 0xafdab90f649b09c9;
 
 const FAILOVER_FINGERPRINT: u64 = 0x8855ccb029fa370b;
 
