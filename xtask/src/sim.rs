@@ -33,7 +33,7 @@ const FULL_RUNS: [FullRun; 6] = [
         new_seeds: 20_000,
     },
     FullRun { simulator: "ha", fixed_seeds: 1_000, fingerprint: "0xbf32611c8f1eee9f", new_seeds: 6_000 },
-    FullRun { simulator: "jobs", fixed_seeds: 3_000, fingerprint: "0x113cbd82f0eb13fc", new_seeds: 5_000 },
+    FullRun { simulator: "jobs", fixed_seeds: 3_000, fingerprint: "0x7cabc096d0e9f4a0", new_seeds: 5_000 },
     FullRun {
         simulator: "policy",
         fixed_seeds: 10_000,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinatool_ha_model::file_system::Target;
 use coordinatool_ha_model::file_system::names::is_same_nid;
 use coordinatool_ha_model::file_system::parameters::was_removed_already;
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::jobs::job::{JobGoal, Place};
 use coordinatool_ha_model::jobs::task::Change;
 use coordinatool_ha_model::ocf::Outcome;
@@ -17,6 +17,7 @@ use super::JobContext;
 use crate::engine::machine::Engine;
 use crate::engine::parts::answers::Fresh;
 use crate::engine::parts::fencing::{PowerKind, PowerRequest};
+use crate::engine::parts::hosts::OffEvidence;
 use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::resources::StateOnHost;
 
@@ -253,6 +254,10 @@ impl Engine {
                 self.query_power_if_due(context.now, id);
             }
         } else if self.prove_off(context.now, id, context.since).is_ok() {
+            // An operator's confirmation can be old, and the host may be booting. So it is accepted last.
+            if self.is_confirmed_off(id) && self.awaits_other_power_off(context.command) {
+                return Err(Halt::Waits("confirmed off; waiting for the other hosts".to_owned()));
+            }
             return Ok(());
         }
 
@@ -260,6 +265,18 @@ impl Engine {
             "the host is not yet proven to be off; if you have verified that it is powered off, run \
              `ctool ha confirm-off {id}`"
         )))
+    }
+
+    fn is_confirmed_off(&self, id: &HostId) -> bool {
+        let proof = self.hosts.get(id).and_then(|host| host.off.as_ref());
+        proof.is_some_and(|proof| proof.evidence == OffEvidence::Operator)
+    }
+
+    /// Returns whether the command is still shutting down a host that no operator has confirmed as off.
+    fn awaits_other_power_off(&self, command: CommandId) -> bool {
+        let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| &all.jobs);
+        jobs.filter(|job| job.goal == JobGoal::Off && job.end.is_none())
+            .any(|job| !self.is_confirmed_off(&job.object.as_str().into()))
     }
 
     fn switch_on(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {

@@ -141,3 +141,28 @@ fn a_site_shutdown_does_not_take_a_watchdog_reset_for_a_power_off() {
     harness.crash("h1");
     harness.until("the site is shut down", |it| matches!(progress(it), Progress::Done { .. }));
 }
+
+#[test]
+fn a_site_shutdown_accepts_an_operators_confirmation_last() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("no route to the BMC".to_owned()));
+    harness.crash("h1");
+    harness.until("h1 is lost", |it| it.host_status("h1").state == HostState::Lost);
+    harness.run(Duration::from_secs(30));
+    harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    harness.runs_on("h0", "h0");
+
+    let order = Box::new(JobOrder::ShutDownSite { except: Vec::new() });
+    let id = harness.submit(Command::Jobs { order, config: None }).unwrap().command.unwrap();
+    let open_jobs = |it: &Harness| -> Vec<String> {
+        let jobs = it.engine.state().jobs[&id].jobs.iter();
+        jobs.filter(|job| job.end.is_none()).map(|job| job.object.clone()).collect()
+    };
+    harness.run(Duration::from_secs(20));
+    assert_eq!(open_jobs(&harness), ["h0", "h1"], "h1 must still be shut down if it returns now");
+
+    harness.crash("h0");
+    harness.until("the site is shut down", |it| {
+        matches!(it.engine.command_status(id).unwrap().progress, Progress::Done { .. })
+    });
+}
