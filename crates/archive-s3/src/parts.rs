@@ -57,7 +57,7 @@ pub fn in_parallel<T: Send + Sync>(
     thread::scope(|scope| {
         let mut streams: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
         loop {
-            streams.retain(|stream| !stream.is_finished());
+            streams.extract_if(.., |stream| stream.is_finished()).for_each(join);
             let remaining = parts.len().saturating_sub(next.load(Ordering::Relaxed));
             for _ in streams.len() + 1..MAX_STREAMS.min(remaining) {
                 streams.extend(thread::Builder::new().spawn_scoped(scope, additional_stream));
@@ -66,11 +66,17 @@ pub fn in_parallel<T: Send + Sync>(
                 break;
             }
         }
+        streams.into_iter().for_each(join);
     });
     match first_error.into_inner() {
         Some(error) => Err(error),
         None => Ok(results.into_iter().filter_map(OnceLock::into_inner).collect()),
     }
+}
+
+/// Dropping the handle of a thread that is just ending can crash the process (glibc bug 19951).
+fn join(stream: thread::ScopedJoinHandle<'_, ()>) {
+    stream.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
 }
 
 #[cfg(test)]

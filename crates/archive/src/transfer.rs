@@ -254,17 +254,23 @@ fn in_parallel(
     };
 
     let memory = control.reserve(buffer_bytes)?;
-    let mut started_streams = 1;
     thread::scope(|scope| {
         // Other requests can free memory at any time, so try to add streams before every chunk.
+        let mut added_streams = Vec::new();
         run_stream(memory, &mut || {
-            while started_streams < streams
+            while (added_streams.len() as u64) + 1 < streams
                 && let Some(memory) = control.try_reserve(buffer_bytes)
-                && thread::Builder::new().spawn_scoped(scope, || run_stream(memory, &mut || ())).is_ok()
+                && let Ok(stream) =
+                    thread::Builder::new().spawn_scoped(scope, || run_stream(memory, &mut || ()))
             {
-                started_streams += 1;
+                added_streams.push(stream);
             }
         });
+
+        // Dropping the handle of a thread that is just ending can crash the process (glibc bug 19951).
+        for stream in added_streams {
+            stream.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        }
     });
     failure.into_inner().map_or(Ok(()), Err)
 }

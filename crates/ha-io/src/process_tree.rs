@@ -122,8 +122,9 @@ impl Drop for ProcessTree {
         if let Some(call) = self.call.take() {
             // Use a thread, because scanning `/proc` is slow on a machine with many processes.
             let marked = call.clone();
-            let thread = std::thread::Builder::new().name("fence-kill".to_owned());
-            if thread.spawn(move || kill_marked(&marked)).is_err() {
+            if coordinatool_system::threads::spawn_detached("fence-kill", move || kill_marked(&marked))
+                .is_err()
+            {
                 kill_marked(&call);
             }
         }

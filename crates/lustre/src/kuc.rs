@@ -216,7 +216,7 @@ impl Copytool {
             }
             control.enter(DRAIN);
         };
-        if let Err(error) = std::thread::Builder::new().name("unregister".into()).spawn(unregister) {
+        if let Err(error) = coordinatool_system::threads::spawn_detached("unregister", unregister) {
             tracing::warn!("cannot unregister the Lustre copytool: {error}");
             self.control.enter(DRAIN);
         }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
 
 use coordinatool_archive::posix::{self, Format, Posix};
@@ -14,6 +13,7 @@ use coordinatool_lustre::mount::Mount;
 use coordinatool_mover_link::Config;
 pub use coordinatool_mover_link::Setting;
 use coordinatool_system::files::read_whole;
+use coordinatool_system::threads::spawn_detached;
 use lustreapi_sys::abi::LL_HSM_MAX_ARCHIVES_PER_AGENT;
 
 use crate::lustre_files::LustreFiles;
@@ -173,7 +173,7 @@ pub fn is_same_location(one: &str, other: &str) -> bool {
 fn identity(path: &str) -> Option<(u64, u64)> {
     let (sender, receiver) = mpsc::channel();
     let path = path.to_owned();
-    thread::Builder::new().spawn(move || drop(sender.send(std::fs::metadata(path)))).ok()?;
+    spawn_detached("identity", move || drop(sender.send(std::fs::metadata(path)))).ok()?;
 
     let stat = receiver.recv_timeout(IDENTITY_TIMEOUT).ok()?.ok()?;
     Some((stat.dev(), stat.ino()))

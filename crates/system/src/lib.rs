@@ -18,6 +18,7 @@ pub mod rate_limited_log;
 pub mod records_file;
 pub mod service;
 pub mod supervisor;
+pub mod threads;
 
 /// Returns the host name, as `hostname` prints it.
 pub fn hostname() -> String {

@@ -142,7 +142,7 @@ pub fn end_registrations(roots: Vec<OwnedFd>) {
         // The receiver may already have timed out.
         let _ = ended.send(());
     };
-    if std::thread::Builder::new().name("unregister".into()).spawn(end).is_ok() {
+    if coordinatool_system::threads::spawn_detached("unregister", end).is_ok() {
         // On an error or timeout, the roots are closed when the process exits.
         let _ = wait.recv_timeout(UNREGISTER_TIMEOUT);
     }

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
+use coordinatool_system::threads::spawn_detached;
 use redis::Connection;
 
 use super::address::Address;
@@ -82,7 +83,7 @@ impl Sentinels {
             let sentinels = Arc::clone(self);
             let sender = sender.clone();
             let query = move || drop(sender.send((index, sentinels.refresh(index, timeout))));
-            std::thread::Builder::new().name("redis-sentinel".into()).spawn(query)?;
+            spawn_detached("redis-sentinel", query)?;
         }
         drop(sender);
 

@@ -245,7 +245,13 @@ fn listen(root: &Path) -> io::Result<UnixListener> {
 }
 
 fn accept(listener: &UnixListener, shared: &Arc<Shared>, stopping: &Arc<AtomicBool>) {
+    let mut threads: Vec<std::thread::JoinHandle<()>> = Vec::new();
     for stream in listener.incoming() {
+        // Dropping the handle of a thread that is just ending can crash the process (glibc bug 19951).
+        for thread in threads.extract_if(.., |thread| thread.is_finished()) {
+            let _ = thread.join();
+        }
+
         if stopping.load(Ordering::Acquire) {
             return;
         }
@@ -265,8 +271,9 @@ fn accept(listener: &UnixListener, shared: &Arc<Shared>, stopping: &Arc<AtomicBo
                 tracing::debug!(%error, "connection closed with an error");
             }
         });
-        if let Err(error) = started {
-            tracing::warn!(%error, "cannot start a thread for a connection");
+        match started {
+            Ok(thread) => threads.push(thread),
+            Err(error) => tracing::warn!(%error, "cannot start a thread for a connection"),
         }
     }
 }

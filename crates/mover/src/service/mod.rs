@@ -12,7 +12,7 @@ mod trash;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::{self, ThreadId};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use coordinatool_archive::Adopt;
@@ -22,6 +22,7 @@ use coordinatool_mover_link::{Config, Servers};
 use coordinatool_system::file_limit::raise_file_limit;
 use coordinatool_system::logging::NOTICE;
 use coordinatool_system::service::Failure;
+use coordinatool_system::threads::spawn_detached;
 use link::Link;
 use main_loop::MainLoop;
 
@@ -111,6 +112,5 @@ fn check_destinations(locations: &Locations, mount: &Mount) -> Result<(), Failur
 
 /// Starts a thread that is never joined, because it can hang in a file system.
 fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<ThreadId> {
-    let handle = thread::Builder::new().name(name.to_owned()).spawn(body)?;
-    Ok(handle.thread().id())
+    spawn_detached(name, body)
 }
