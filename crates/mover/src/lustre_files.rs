@@ -29,6 +29,12 @@ impl LustreFiles {
         Ok(Arc::new(Self { mount: Mount::open(root.unwrap_or(directory), None)?, id: OnceLock::new() }))
     }
 
+    /// Returns whether the file exists and is not released.
+    pub fn is_resident(&self, fid: Fid) -> Result<bool> {
+        let Some(file) = self.open_file(fid)? else { return Ok(false) };
+        Ok(!attributes::state(&file).or_cannot("read the HSM state")?.is_released())
+    }
+
     /// Returns `None` if the file is deleted.
     fn open_file(&self, fid: Fid) -> Result<Option<File>> {
         match self.mount.open_file(fid) {

@@ -40,11 +40,13 @@ fn a_rebound_and_converted_copy_is_restored() {
     // The second file is an empty placeholder, whose reference the rebind must replace.
     fs::write(files.path(1), "").unwrap();
     archive(&files);
+    let fids = files.fids();
+    let rebind = || run(&bed, &settings, &["--rebind", &fids[0], &fids[1]]);
+    assert!(rebind().unwrap_err().contains("is not released"), "no restore would ever read the copy");
+
     files.release();
     mover.stop();
-    let fids = files.fids();
     fs::remove_file(files.path(0)).unwrap();
-    let rebind = || run(&bed, &settings, &["--rebind", &fids[0], &fids[1]]);
     rebind().unwrap();
     assert!(rebind().unwrap_err().contains("has no copy"));
     let old_path = copy_path(mover.archive(), &fids[1]);

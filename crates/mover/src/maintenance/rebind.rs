@@ -3,13 +3,14 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use coordinatool_archive::{Adopt, Control, Fid, RebindMode};
+use coordinatool_archive::{Adopt, Archive, Control, Error, Fid, FileSystem, Rebind, RebindMode};
 use coordinatool_base::config::{LineKind, decode, lines};
 use coordinatool_system::files::read_whole;
 use coordinatool_system::service::Failure;
 
 use super::{Tally, failure, only_archive};
 use crate::destinations::Locations;
+use crate::lustre_files::LustreFiles;
 use crate::options::Options;
 
 /// About 20 million lines.
@@ -39,10 +40,11 @@ pub fn rebind(
         }
     }
 
+    let files = LustreFiles::open(mount).map_err(|error| error.to_string())?;
     let control = Control::new(&options.limits());
     let mut tally = Tally::new(options);
     for (old, new) in pairs {
-        let result = archive.plan_rebind(old, new, RebindMode::Command, &control).and_then(|rebind| {
+        let result = plan(&archive, &files, old, new, &control).and_then(|rebind| {
             if options.dry_run {
                 println!("would rebind {old} to {new}");
                 return Ok(());
@@ -52,6 +54,31 @@ pub fn rebind(
         tally.add(result.map_err(|error| format!("cannot rebind {old} to {new}: {error}")))?;
     }
     tally.finish("rebound")
+}
+
+/// Plans a rebind to a file that is released, and unchanged, until the plan is complete.
+///
+/// Planning can recall a copy from tape, and users can read or write the file meanwhile. No restore would then fetch
+/// the rebound copy, and the file's next archive would replace it.
+fn plan<'a>(
+    archive: &'a Archive,
+    files: &LustreFiles,
+    old: Fid,
+    new: Fid,
+    control: &Control,
+) -> Result<Rebind<'a>, Error> {
+    let refusal = |message: &str| Error::Other { errno: libc::EEXIST, message: message.to_owned() };
+
+    let placeholder = files.inspect(new)?;
+    let rebind = archive.plan_rebind(old, new, RebindMode::Command, control)?;
+
+    if files.is_resident(new)? {
+        return Err(refusal("the new file is not released; name a released placeholder"));
+    }
+    if files.inspect(new)? != placeholder {
+        return Err(refusal("the new file has changed during the rebind"));
+    }
+    Ok(rebind)
 }
 
 /// Rejects a list in which a line would use the copy that an earlier line has bound to a FID. Old and new FIDs
