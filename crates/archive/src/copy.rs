@@ -8,7 +8,7 @@ use std::str::FromStr;
 use std::time::SystemTime;
 
 use crate::checksum::parse_hex;
-use crate::{Checksum, Fid};
+use crate::{Checksum, Fid, RangeHasher};
 
 /// Orders the copies of one file: nanoseconds since 1970 at the start of the archive, raised above every
 /// known generation. Written as 16 hexadecimal digits, which sort like the number.
@@ -83,6 +83,13 @@ pub struct Version {
     pub checksum: Checksum,
     /// Of the Lustre file, in seconds since 1970.
     pub mtime: i64,
+}
+
+impl Version {
+    /// Returns whether the file held only zeros, like a placeholder that was made with `touch` or `truncate`.
+    pub fn is_only_zeros(self) -> bool {
+        self.checksum == RangeHasher::new(self.size).finish()
+    }
 }
 
 /// Times are whole seconds since 1970, as in Lustre.

@@ -53,6 +53,13 @@ pub struct LivingFile {
     pub expected: Expected,
 }
 
+/// Where the data of a living file is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Residence {
+    pub is_released: bool,
+    pub is_empty: bool,
+}
+
 pub trait FileSystem: Send + Sync {
     /// Returns the id, after creating it if necessary. `None` means that the caller is not permitted to read it.
     fn ensure_id(&self) -> Result<Option<FileSystemId>>;
@@ -60,8 +67,8 @@ pub trait FileSystem: Send + Sync {
     /// Returns `None` if the file is deleted. Reads the flags before the reference.
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>>;
 
-    /// Returns whether a file exists, is not released and is not empty.
-    fn has_data_in_lustre(&self, fid: Fid) -> Result<bool>;
+    /// Returns `None` if the file is deleted.
+    fn residence(&self, fid: Fid) -> Result<Option<Residence>>;
 
     /// Returns whether the MDT has a waiting or running request for a file. It searches its whole log for that.
     fn has_request(&self, fid: Fid) -> Result<bool>;

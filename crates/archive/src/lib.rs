@@ -31,7 +31,7 @@ pub use control::{Control, Limits, Reservation};
 pub use copy::{Attributes, CopyInfo, Expected, Generation, Metadata, Stamp, Version};
 pub use destination::{Adopt, Destination, NewCopy, Purpose, Trashed};
 pub use error::{Error, Result};
-pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile};
+pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile, Residence};
 pub use lustreapi_sys::Fid;
 pub use rebind::{Rebind, RebindMode};
 pub use restore::{Located, Restored};

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::{CopyState, Expected, Fid, FileSystem, FileSystemId, LivingFile, Result, Version};
+use crate::{CopyState, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Version};
 
 #[derive(Debug)]
 pub struct ModelFileSystem {
     id: FileSystemId,
     files: Mutex<BTreeMap<Fid, LivingFile>>,
     requests: Mutex<Vec<Fid>>,
-    with_data: Mutex<Vec<Fid>>,
+    residences: Mutex<BTreeMap<Fid, Residence>>,
 }
 
 impl ModelFileSystem {
@@ -22,7 +22,7 @@ impl ModelFileSystem {
             id,
             files: Mutex::default(),
             requests: Mutex::default(),
-            with_data: Mutex::default(),
+            residences: Mutex::default(),
         })
     }
 
@@ -35,9 +35,9 @@ impl ModelFileSystem {
         self.files.lock().remove(&fid);
     }
 
-    /// Sets the files that are neither released nor empty.
-    pub fn set_files_with_data(&self, fids: &[Fid]) {
-        *self.with_data.lock() = fids.to_vec();
+    /// Without this call, a file is released if it has a current copy, and empty if it expects no size.
+    pub fn set_residence(&self, fid: Fid, residence: Residence) {
+        self.residences.lock().insert(fid, residence);
     }
 
     /// Sets the files that have a request on the MDT.
@@ -55,8 +55,13 @@ impl FileSystem for ModelFileSystem {
         Ok(self.files.lock().get(&fid).copied())
     }
 
-    fn has_data_in_lustre(&self, fid: Fid) -> Result<bool> {
-        Ok(self.with_data.lock().contains(&fid))
+    fn residence(&self, fid: Fid) -> Result<Option<Residence>> {
+        let Some(file) = self.inspect(fid)? else { return Ok(None) };
+        let usual = Residence {
+            is_released: file.copy_state == CopyState::Current,
+            is_empty: file.expected.size.is_none(),
+        };
+        Ok(Some(self.residences.lock().get(&fid).copied().unwrap_or(usual)))
     }
 
     fn has_request(&self, fid: Fid) -> Result<bool> {

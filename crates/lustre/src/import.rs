@@ -1,5 +1,6 @@
 //! Creates released files for data that already exists in an archive.
 
+use std::ffi::CStr;
 use std::fs::Metadata;
 use std::io;
 use std::os::fd::AsFd;
@@ -8,13 +9,37 @@ use std::path::Path;
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::hsm_user_import;
+use rustix::fs::{XattrFlags, fsetxattr};
+use rustix::io::Errno;
 
 use super::sys;
 use super::transfer::{DELAY_LAYOUT, create_new};
 
+/// Holds the size of an imported file, in decimal. Lustre cannot tell that size from one that `truncate` has set.
+const SIZE_XATTR: &CStr = c"trusted.coordinatool.import-size";
+
+/// Returns the size that a file had when [`import`] or [`import_into`] created it.
+pub fn size_at_import(file: impl AsFd) -> io::Result<Option<u64>> {
+    let Some(value) = sys::get_attribute(file.as_fd(), SIZE_XATTR)? else { return Ok(None) };
+    match String::from_utf8_lossy(&value).parse() {
+        Ok(size) => Ok(Some(size)),
+        Err(_) => {
+            let message = format!("{} is not a number; delete it", SIZE_XATTR.to_string_lossy());
+            Err(io::Error::new(io::ErrorKind::InvalidData, message))
+        }
+    }
+}
+
 /// Turns an empty file that was created with [`DELAY_LAYOUT`] into a released one. The last step sets the size,
 /// owner, mode and times together. Until then, an interrupted call can be repeated.
 pub fn import_into(file: impl AsFd, mut attributes: hsm_user_import) -> io::Result<()> {
+    let size = attributes.hui_size.to_string();
+    match fsetxattr(&file, SIZE_XATTR, size.as_bytes(), XattrFlags::empty()) {
+        // Without the permission, the restore works as after an import by another tool.
+        Ok(()) | Err(Errno::PERM) => {}
+        Err(errno) => return Err(errno.into()),
+    }
+
     sys::import(file.as_fd(), &mut attributes)
 }
 
@@ -27,7 +52,7 @@ pub fn import(
     archive_id: u32,
     bind: impl FnOnce(Fid) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut attributes = hsm_user_import {
+    let attributes = hsm_user_import {
         hui_size: copy.len(),
         hui_atime: copy.atime().cast_unsigned(),
         hui_mtime: copy.mtime().cast_unsigned(),
@@ -39,8 +64,7 @@ pub fn import(
         hui_archive_id: archive_id,
     };
     let file = create_new(&directory, name, DELAY_LAYOUT)?;
-    let result =
-        sys::fid_of(file.as_fd()).and_then(bind).and_then(|()| sys::import(file.as_fd(), &mut attributes));
+    let result = sys::fid_of(file.as_fd()).and_then(bind).and_then(|()| import_into(&file, attributes));
     if result.is_err() {
         let _ = rustix::fs::unlinkat(&directory, name, rustix::fs::AtFlags::empty());
     }

@@ -6,7 +6,7 @@ use std::io;
 
 use coordinatool_archive::reference::{References, XATTR_NAMESPACE, Xattrs};
 use coordinatool_archive::{Attributes, Error, Expected, Fid, Result, Stamp};
-use coordinatool_lustre::attributes;
+use coordinatool_lustre::{attributes, import};
 use rustix::fs::{SeekFrom, seek};
 
 /// Turns the error of a Lustre call into an [`Error`].
@@ -53,6 +53,21 @@ pub fn expected_copy(file: &File, fid: Fid, size: u64) -> Result<Expected> {
         stamp: stamp(file, fid)?,
         reference: References::read(file, fid)?.current(),
     })
+}
+
+/// Returns the length that the copy of a released file must have, if that is known.
+pub fn size_of_copy(released: &File, fid: Fid) -> Result<Option<u64>> {
+    if let Some(size) = attributes::size_at_release(released).or_cannot("read the size at release")? {
+        return Ok(Some(size));
+    }
+
+    // The file was imported, or is being truncated.
+    let Some(size) = import::size_at_import(released).or_cannot("read the size at import")? else {
+        return Ok(None);
+    };
+    let was_archived_since =
+        References::read(released, fid)?.current().is_some() || stamp(released, fid)?.is_some();
+    if was_archived_since || cached_attributes(released)?.size != size { Ok(None) } else { Ok(Some(size)) }
 }
 
 /// Returns the extended attributes, except for our own and the layout, which has its own place in a copy.

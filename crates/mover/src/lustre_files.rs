@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use coordinatool_archive::reference::{References, Replacement, Xattrs};
 use coordinatool_archive::{
-    CopyState, Error, Fid, FileSystem, FileSystemId, LivingFile, Result, Stamp, Version,
+    CopyState, Error, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Stamp, Version,
 };
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::{Mount, MountError};
@@ -27,12 +27,6 @@ impl LustreFiles {
         // The id is stored on the root, which is the only directory with this entry.
         let root = directory.ancestors().find(|ancestor| ancestor.join(".lustre/fid").exists());
         Ok(Arc::new(Self { mount: Mount::open(root.unwrap_or(directory), None)?, id: OnceLock::new() }))
-    }
-
-    /// Returns whether the file exists and is not released.
-    pub fn is_resident(&self, fid: Fid) -> Result<bool> {
-        let Some(file) = self.open_file(fid)? else { return Ok(false) };
-        Ok(!attributes::state(&file).or_cannot("read the HSM state")?.is_released())
     }
 
     /// Returns `None` if the file is deleted.
@@ -107,9 +101,7 @@ impl FileSystem for LustreFiles {
 
         // The size of a changed file says nothing about its copy.
         let size = match copy_state {
-            CopyState::Current if state.is_released() => {
-                attributes::size_at_release(&file).or_cannot("read the size at release")?
-            }
+            CopyState::Current if state.is_released() => file_properties::size_of_copy(&file, fid)?,
             CopyState::Current => Some(file_properties::current_attributes(&file)?.size),
             CopyState::Outdated | CopyState::None => None,
         };
@@ -117,12 +109,16 @@ impl FileSystem for LustreFiles {
         Ok(Some(LivingFile { copy_state, expected }))
     }
 
-    fn has_data_in_lustre(&self, fid: Fid) -> Result<bool> {
-        let Some(file) = self.open_file(fid)? else { return Ok(false) };
-        if attributes::state(&file).or_cannot("read the HSM state")?.is_released() {
-            return Ok(false);
-        }
-        Ok(file.metadata().or_cannot("read the file's size")?.len() > 0)
+    fn residence(&self, fid: Fid) -> Result<Option<Residence>> {
+        let Some(file) = self.open_file(fid)? else { return Ok(None) };
+        let is_released = attributes::state(&file).or_cannot("read the HSM state")?.is_released();
+
+        let size = if is_released {
+            file_properties::cached_attributes(&file)?.size
+        } else {
+            file.metadata().or_cannot("read the file's size")?.len()
+        };
+        Ok(Some(Residence { is_released, is_empty: size == 0 }))
     }
 
     fn has_request(&self, fid: Fid) -> Result<bool> {

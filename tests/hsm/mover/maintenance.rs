@@ -29,6 +29,30 @@ fn an_imported_tree_can_be_read_and_existing_files_are_not_replaced() {
 }
 
 #[test]
+fn an_imported_copy_must_keep_its_length_but_the_file_can_be_truncated() {
+    let bed = Testbed::start("native-import-length");
+    let _daemon = Daemon::start(&bed, &Settings::new());
+    let settings = native(&bed, "a").archives(&[1]);
+    let mover = settings.start(&bed);
+    let source = mover.archive().join("old");
+    fs::create_dir(&source).unwrap();
+    for name in ["shortened", "extended", "intact"] {
+        fs::write(source.join(name), "0123").unwrap();
+    }
+    run(&bed, &settings, &["--import", "old", bed.mount(0).to_str().unwrap()]).unwrap();
+    let target = bed.mount(0).join("old");
+
+    for (name, content) in [("shortened", "01"), ("extended", "012345")] {
+        fs::write(source.join(name), content).unwrap();
+        assert!(bed.lustre().read(&target.join(name)).finish_text().is_err(), "{name}");
+    }
+
+    // `truncate` sets the size on the MDT before it starts the restore.
+    File::options().write(true).open(target.join("intact")).unwrap().set_len(3).unwrap();
+    assert!(bed.lustre().read(&target.join("intact")).finish_text().unwrap().starts_with("012"));
+}
+
+#[test]
 fn a_rebound_and_converted_copy_is_restored() {
     let bed = Testbed::start("native-rebind");
     let _daemon = Daemon::start(&bed, &Settings::new());

@@ -9,7 +9,7 @@ mod rules;
 use self::rules::{FoundCopy, Target};
 use crate::archive::check_reachable;
 use crate::error::overall_error;
-use crate::selection::select;
+use crate::selection::{Candidate, select};
 use crate::{Archive, Control, CopyInfo, CopyState, Error, Expected, Fid, Generation, Result, Version};
 
 /// What the caller of a rebind knows about the two files.
@@ -44,7 +44,8 @@ impl Archive {
 
     /// Fails if it is unclear which copy of `old` is meant, or if `new` has data.
     pub fn plan_rebind(&self, old: Fid, new: Fid, mode: RebindMode, control: &Control) -> Result<Rebind<'_>> {
-        let mut copies = self.copies_to_choose_from(old, mode)?;
+        let copies = self.copies_to_choose_from(old, mode)?;
+        let mut copies = self.without_damaged_records(copies, control)?;
         let target = self.inspect_target(new, control)?;
 
         // A read can recall a copy from tape, so it happens only if that copy has to be told from another one.
@@ -93,6 +94,35 @@ impl Archive {
         if copies.is_empty() { Err(overall_error(&current)) } else { Ok(copies) }
     }
 
+    /// Each archive has its own generation. If two records of one generation differ, a read shows which one is damaged.
+    fn without_damaged_records(&self, copies: Vec<FoundCopy>, control: &Control) -> Result<Vec<FoundCopy>> {
+        let mut intact = Vec::new();
+        let mut damage = None;
+        for found in &copies {
+            if copies.iter().any(|other| found.has_record_in_conflict_with(other)) {
+                let candidate =
+                    Candidate { copy: found.copy.clone(), version: found.version, must_equal: None };
+                match candidate.read(&*self.destinations()[found.index], None, control) {
+                    Ok(_) => {}
+                    Err(error @ Error::Damaged(_)) => {
+                        damage = Some(error);
+                        continue;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            intact.push(found.clone());
+        }
+
+        // A copy of another generation must not take the place of a version whose copies are all damaged.
+        let has_intact_copy =
+            |found: &FoundCopy| intact.iter().any(|kept| kept.generation() == found.generation());
+        match damage {
+            Some(error) if !copies.iter().all(has_intact_copy) => Err(error),
+            _ => Ok(intact),
+        }
+    }
+
     fn inspect_target(&self, new: Fid, control: &Control) -> Result<Target> {
         let mut copies = Vec::new();
         for (index, copy) in self.stat_all(new).into_iter().enumerate() {
@@ -105,7 +135,7 @@ impl Archive {
         copies.iter_mut().try_for_each(|found| self.add_checksum(found, control))?;
 
         let files = self.files();
-        Ok(Target { file: files.inspect(new)?, has_data_in_lustre: files.has_data_in_lustre(new)?, copies })
+        Ok(Target { file: files.inspect(new)?, residence: files.residence(new)?, copies })
     }
 
     /// Reads a copy if it has no record.
@@ -146,8 +176,16 @@ impl Rebind<'_> {
     }
 
     fn is_needed_by_old_fid(&self) -> Result<bool> {
-        let Some(file) = self.archive.files().inspect(self.old)? else { return Ok(false) };
-        if file.copy_state != CopyState::Current || file.expected.size.is_none() {
+        let files = self.archive.files();
+        let Some(file) = files.inspect(self.old)? else { return Ok(false) };
+        if file.copy_state != CopyState::Current {
+            return Ok(false);
+        }
+
+        // Any copy suits a file that expects nothing. An imported file needs its copy, but an empty placeholder has
+        // only inherited that of an earlier file.
+        let expects_nothing = file.expected.size.is_none() && file.expected.reference.is_none();
+        if expects_nothing && files.residence(self.old)?.is_none_or(|residence| residence.is_empty) {
             return Ok(false);
         }
 

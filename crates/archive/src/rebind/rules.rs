@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use super::RebindMode;
 use crate::error::overall_error;
 use crate::selection::select;
-use crate::{CopyInfo, CopyState, Error, Expected, Generation, LivingFile, RangeHasher, Result, Version};
+use crate::{CopyInfo, CopyState, Error, Expected, Generation, LivingFile, Residence, Result, Version};
 
 /// A copy outside the trash.
 #[derive(Debug, Clone)]
@@ -29,12 +29,25 @@ impl FoundCopy {
         Self { is_current: false, ..Self::current(index, copy) }
     }
 
+    /// From the record.
+    pub fn generation(&self) -> Option<Generation> {
+        self.copy.version.map(|version| version.generation)
+    }
+
     fn holds(&self, version: Version) -> bool {
         self.version.is_some_and(|own| (own.size, own.checksum) == (version.size, version.checksum))
     }
 
+    /// Returns whether both copies come from one archive, and yet their records have different checksums.
+    pub fn has_record_in_conflict_with(&self, other: &Self) -> bool {
+        let records = self.copy.version.zip(other.copy.version);
+        records.is_some_and(|(own, theirs)| {
+            own.generation == theirs.generation && own.checksum != theirs.checksum
+        })
+    }
+
     fn holds_only_zeros(&self) -> bool {
-        self.version.is_some_and(is_only_zeros)
+        self.version.is_some_and(Version::is_only_zeros)
     }
 
     fn size_and_mtime(&self) -> (u64, i64) {
@@ -47,7 +60,7 @@ impl FoundCopy {
 #[derive(Debug)]
 pub struct Target {
     pub file: Option<LivingFile>,
-    pub has_data_in_lustre: bool,
+    pub residence: Option<Residence>,
     /// The current copies, each with its `version`.
     pub copies: Vec<FoundCopy>,
 }
@@ -103,7 +116,7 @@ fn belongs_to_placeholder(found: &FoundCopy, file: &LivingFile) -> bool {
 fn matches_file(found: &FoundCopy, expected: &Expected) -> bool {
     match expected.reference {
         // An interrupted rebind has made the choice.
-        Some(reference) if !is_only_zeros(reference) => found.holds(reference),
+        Some(reference) if !reference.is_only_zeros() => found.holds(reference),
         _ => expected.size.zip(expected.mtime) == Some(found.size_and_mtime()),
     }
 }
@@ -129,12 +142,14 @@ pub fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy>> {
 /// Fails if the rebind, or the new file's next archive, would discard data.
 pub fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindMode) -> Result<()> {
     let is_harmless =
-        |version: Version| is_only_zeros(version) || sources.iter().any(|source| source.holds(version));
+        |version: Version| version.is_only_zeros() || sources.iter().any(|source| source.holds(version));
 
     if let Some(LivingFile { copy_state, expected }) = target.file {
         // No restore would read the copy, and the file's next archive would replace it.
-        let will_be_released = copy_state == CopyState::Current || mode == RebindMode::Undelete;
-        if target.has_data_in_lustre || !will_be_released {
+        let will_be_released = target.residence.is_some_and(|residence| {
+            residence.is_released || (residence.is_empty && mode == RebindMode::Undelete)
+        });
+        if !will_be_released {
             return Err(refusal("the new file is not released; name a released placeholder".to_owned()));
         }
 
@@ -193,11 +208,6 @@ pub fn new_reference(sources: &[FoundCopy], target: &Target, now: SystemTime) ->
         _ => version.mtime,
     };
     Some(Version { mtime, ..version })
-}
-
-/// Returns whether a file held only zeros, as after `touch` or `truncate`.
-fn is_only_zeros(version: Version) -> bool {
-    version.checksum == RangeHasher::new(version.size).finish()
 }
 
 fn ambiguous(candidates: &[&FoundCopy]) -> Error {

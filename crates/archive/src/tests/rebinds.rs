@@ -1,6 +1,10 @@
 //! Rebinds: which copy they take, and which files may get it.
 
+use rustix::fs::{XattrFlags, setxattr};
+
 use super::*;
+use crate::Residence;
+use crate::posix::record::{self, Record};
 
 const OTHER: Fid = Fid::new(FID.seq, 7, 0);
 const PLACEHOLDER_MTIME: i64 = MTIME + 5;
@@ -84,6 +88,39 @@ fn a_living_file_keeps_the_copy_that_is_rebound_to_another() {
     site.archive_file(b"one");
     site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
     assert_eq!([site.copy(0), site.roots[0].path(OTHER)].map(|path| fs::read(path).unwrap()), [b"one"; 2]);
+}
+
+#[test]
+fn an_imported_file_keeps_its_copy_but_an_empty_placeholder_gives_it_up() {
+    for is_empty in [false, true] {
+        let site = Site::new(1);
+        replace(&site.copy(0), b"one", MTIME);
+        site.files.put(FID, CopyState::Current, Expected { mtime: Some(MTIME + 1), ..Expected::default() });
+        site.files.set_residence(FID, Residence { is_released: true, is_empty });
+        site.release_new_file(OTHER, b"", PLACEHOLDER_MTIME);
+
+        site.rebind_by_command(FID, OTHER).unwrap();
+        assert_eq!(site.copy(0).exists(), !is_empty);
+        assert_eq!(site.read_living_file(OTHER).unwrap(), "one");
+    }
+}
+
+#[test]
+fn a_read_decides_between_two_records_of_one_archive() {
+    for (damaged, mode) in [(0, RebindMode::Undelete), (1, RebindMode::Undelete), (1, RebindMode::Command)] {
+        let site = Site::new(2);
+        site.store(b"one");
+        let version = site.roots[0].stat(FID).unwrap().unwrap().version.unwrap();
+        let record =
+            Record { version: Version { checksum: Checksum::of(b"two"), ..version }, identity: None };
+        setxattr(site.copy(damaged), record::XATTR, record.to_string().as_bytes(), XattrFlags::empty())
+            .unwrap();
+        site.release_new_file(OTHER, b"", PLACEHOLDER_MTIME);
+
+        let control = Control::default();
+        site.archive.plan_rebind(FID, OTHER, mode, &control).unwrap().run(&control).unwrap();
+        assert_eq!(site.read_living_file(OTHER).unwrap(), "one");
+    }
 }
 
 #[test]
@@ -171,12 +208,13 @@ fn a_file_that_is_not_released_gets_no_copy() {
         (CopyState::Outdated, true),
         (CopyState::Outdated, false),
         (CopyState::Current, true),
+        (CopyState::Current, false),
     ];
     for (state, has_data) in cases {
         let site = Site::new(1);
         site.store(b"one");
         site.files.put(OTHER, state, Expected::default());
-        site.files.set_files_with_data(if has_data { &[OTHER] } else { &[] });
+        site.files.set_residence(OTHER, Residence { is_released: false, is_empty: !has_data });
 
         assert!(site.rebind_by_command(FID, OTHER).is_err(), "{state:?} {has_data}");
         assert!(site.copy(0).exists());

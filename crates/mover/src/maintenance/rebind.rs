@@ -56,7 +56,7 @@ pub fn rebind(
     tally.finish("rebound")
 }
 
-/// Plans a rebind to a file that is released, and unchanged, until the plan is complete.
+/// Plans a rebind to a file that stays released and unchanged until the plan is complete.
 ///
 /// Planning can recall a copy from tape, and users can read or write the file meanwhile. No restore would then fetch
 /// the rebound copy, and the file's next archive would replace it.
@@ -67,16 +67,12 @@ fn plan<'a>(
     new: Fid,
     control: &Control,
 ) -> Result<Rebind<'a>, Error> {
-    let refusal = |message: &str| Error::Other { errno: libc::EEXIST, message: message.to_owned() };
-
-    let placeholder = files.inspect(new)?;
+    let placeholder = (files.inspect(new)?, files.residence(new)?);
     let rebind = archive.plan_rebind(old, new, RebindMode::Command, control)?;
 
-    if files.is_resident(new)? {
-        return Err(refusal("the new file is not released; name a released placeholder"));
-    }
-    if files.inspect(new)? != placeholder {
-        return Err(refusal("the new file has changed during the rebind"));
+    if (files.inspect(new)?, files.residence(new)?) != placeholder {
+        let message = "the new file was read or changed during the rebind".to_owned();
+        return Err(Error::Other { errno: libc::EEXIST, message });
     }
     Ok(rebind)
 }
@@ -88,7 +84,8 @@ fn check_order(pairs: &[(Fid, Fid)]) -> Result<(), String> {
     for (old, new) in pairs {
         if new_fids.contains(old) {
             return Err(format!(
-                "{old} is a new FID, and in a later line an old one; move the line `{old} {new}` before the other"
+                "{old} is a new FID, and in a later line an old one; move the line `{old} {new}` before the other, \
+                 or rebind through a spare placeholder if the FIDs form a cycle"
             ));
         }
         if !new_fids.insert(new) {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use coordinatool_archive::reference::References;
 use coordinatool_archive::{Error, Expected, Metadata, Restored, Result};
-use coordinatool_lustre::attributes;
 use coordinatool_lustre::transfer::{self, Volatile};
 
 use super::{MdtReply, Worker};
@@ -45,10 +44,9 @@ impl Worker<'_> {
             reference: references.current(),
             ..Metadata::default()
         };
-        let size_at_release = attributes::size_at_release(&released).or_cannot("read the size at release")?;
         let expected = Expected {
             // An empty file can be a placeholder for `--rebind` (test 14 of Lustre's sanity-hsm.sh).
-            size: size_at_release.filter(|size| *size > 0),
+            size: file_properties::size_of_copy(&released, fid)?.filter(|size| *size > 0),
             mtime: Some(metadata.attributes.mtime),
             stamp: metadata.stamp,
             reference: metadata.reference,

@@ -6,7 +6,7 @@ use std::io;
 
 use coordinatool_archive::reference::{References, Replacement, Xattrs};
 use coordinatool_archive::{
-    CopyState, Error, Expected, Fid, FileSystem, FileSystemId, LivingFile, Result, Stamp, Version,
+    CopyState, Error, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Stamp, Version,
 };
 
 use super::calls::Task;
@@ -189,9 +189,10 @@ impl FileSystem for Site {
         Ok(Some(LivingFile { copy_state, expected: Expected { size, mtime: Some(mtime), stamp, reference } }))
     }
 
-    fn has_data_in_lustre(&self, fid: Fid) -> Result<bool> {
+    fn residence(&self, fid: Fid) -> Result<Option<Residence>> {
         self.call("read the size", |world| {
-            world.lustre.files.get(&fid).is_some_and(|file| !file.is_released && file.size() > 0)
+            let file = world.lustre.files.get(&fid)?;
+            Some(Residence { is_released: file.is_released, is_empty: file.size() == 0 })
         })
     }
 
