@@ -7,7 +7,9 @@ use lustreapi_sys::abi::HS_DIRTY;
 
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use crate::file::{Attributes, Entry, FileType, Hsm, Row};
-use crate::ports::{Archives, Creation, FileSystem, Index, Lookup, Rebuilder, Result, StoredCopy};
+use crate::ports::{
+    Archives, CopyOrigin, Creation, FileSystem, Index, Lookup, Rebuilder, Result, StoredCopy,
+};
 use crate::{Fid, paths};
 
 const HIDDEN_PREFIX: &str = ".coordinatool-undelete.";
@@ -64,8 +66,18 @@ impl Undeleted {
 /// archive was restored from a backup.
 fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
     let Some(reference) = file.reference else { return false };
-    if let Some(checksum) = copy.checksum {
-        return checksum != reference.checksum;
+    match copy.origin {
+        // Each archive has its own generation. With that of the reference, another checksum is a damaged record.
+        CopyOrigin::Mover { generation, checksum } => {
+            return checksum != reference.checksum && generation != reference.generation;
+        }
+        // The file was a placeholder when it was last read. `--rebind` can have given it this copy since.
+        CopyOrigin::OtherTool { checksum_of_zeros }
+            if reference.size == 0 || reference.checksum == checksum_of_zeros =>
+        {
+            return true;
+        }
+        CopyOrigin::OtherTool { .. } | CopyOrigin::MoverWithoutRecord => {}
     }
 
     // Reading the copy could recall it from tape. Compare only the mtime, and leave the checksum to the restore.

@@ -40,7 +40,7 @@ pub(crate) fn restore(file: &File, fid: Fid, reference: CopyReference) -> io::Re
         mtime: reference.mtime.0,
     };
 
-    // The rebind has already stored a reference, unless the copy has lost its checksum record.
+    // The rebind has already stored a reference, unless the copy's checksum record is lost or damaged.
     let references = References::read(file, fid).map_err(io::Error::other)?;
     if references.current().is_some_and(|current| current.checksum == version.checksum) {
         return Ok(());

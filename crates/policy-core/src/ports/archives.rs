@@ -25,12 +25,24 @@ pub enum CopyCheck {
     NotSupported,
 }
 
+/// Who has written a copy, as far as that is known without reading it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyOrigin {
+    /// `coordinatool-mover`. The fields come from the copy's checksum record.
+    Mover { generation: u64, checksum: u64 },
+    /// `coordinatool-mover`, but the record is lost.
+    MoverWithoutRecord,
+    OtherTool {
+        /// The checksum of a file that has the length of the copy, and holds only zeros.
+        checksum_of_zeros: u64,
+    },
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredCopy {
     pub archive: ArchiveId,
     pub size: u64,
-    /// From the copy's checksum record. `None` if another tool wrote the copy, or if the record is lost.
-    pub checksum: Option<u64>,
+    pub origin: CopyOrigin,
     /// The file's mtime when it was archived.
     pub mtime: Timestamp,
     /// The file's owner and group when it was archived.

@@ -5,13 +5,13 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use coordinatool_archive::{self as archive, Archive, Control, CopyInfo, Depth, Expected};
+use coordinatool_archive::{self as archive, Archive, Control, CopyInfo, Depth, Expected, RangeHasher};
 use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::transfer;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Details};
-use coordinatool_policy_core::ports::{Archives, CopyCheck, Error, Result, StoredCopy};
+use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyOrigin, Error, Result, StoredCopy};
 use coordinatool_policy_core::time::Timestamp;
 
 use self::settings::Settings;
@@ -149,10 +149,18 @@ impl Archives for Destinations {
 }
 
 pub fn stored_copy(archive: ArchiveId, copy: &CopyInfo) -> StoredCopy {
+    let origin = match copy.version {
+        Some(version) => CopyOrigin::Mover { generation: version.generation.0, checksum: version.checksum.0 },
+        None if copy.has_marked_mtime => CopyOrigin::MoverWithoutRecord,
+        None => {
+            CopyOrigin::OtherTool { checksum_of_zeros: RangeHasher::new(copy.attributes.size).finish().0 }
+        }
+    };
+
     StoredCopy {
         archive,
         size: copy.attributes.size,
-        checksum: copy.version.map(|version| version.checksum.0),
+        origin,
         mtime: Timestamp(copy.version.map_or(copy.attributes.mtime, |version| version.mtime)),
         uid: copy.attributes.uid,
         gid: copy.attributes.gid,

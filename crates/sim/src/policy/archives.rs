@@ -3,7 +3,7 @@
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, Details};
-use coordinatool_policy_core::ports::{Archives, CopyCheck, Error, Result, StoredCopy};
+use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyOrigin, Error, Result, StoredCopy};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST};
 
 use super::site::Site;
@@ -21,15 +21,20 @@ pub struct ArchiveCopy {
 impl ArchiveCopy {
     pub fn reference(&self) -> CopyReference {
         let StoredCopy { size, mtime, .. } = self.stored;
-        CopyReference { generation: 0, size, checksum: self.content.into(), mtime }
+        CopyReference { generation: self.content.into(), size, checksum: self.content.into(), mtime }
     }
+}
+
+/// Each content stands for its own checksum and generation.
+fn origin_of(content: u32) -> CopyOrigin {
+    CopyOrigin::Mover { generation: content.into(), checksum: content.into() }
 }
 
 impl Site {
     pub fn store_copy(&mut self, fid: Fid, archive: ArchiveId) {
         let inode = &self.namespace.inodes[&fid];
         let Attributes { size, mtime, uid, gid, .. } = inode.attributes;
-        let stored = StoredCopy { archive, size, checksum: Some(inode.content.into()), mtime, uid, gid };
+        let stored = StoredCopy { archive, size, origin: origin_of(inode.content), mtime, uid, gid };
         let copy = ArchiveCopy { stored, content: inode.content };
         self.copies.insert(fid, copy);
 
@@ -62,7 +67,7 @@ impl Site {
             && copy.stored.size > 0
         {
             copy.content |= FROM_BACKUP;
-            copy.stored.checksum = Some(copy.content.into());
+            copy.stored.origin = origin_of(copy.content);
             self.report.reverted_copies += 1;
             self.note(format_args!("the copy of {fid} is replaced from a backup"));
         }

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use harness::Testbed;
 use lustreapi_sys::abi::HS_DIRTY;
+use rustix::fs::{XattrFlags, getxattr, setxattr};
 use rustix::process::Signal;
 
 use super::Site;
@@ -154,10 +155,12 @@ fn a_truncated_copy_is_not_passed_off_as_the_file() {
 fn an_outdated_or_damaged_copy_is_not_passed_off_as_the_file() {
     let bed = Testbed::start("policy-bad-copies");
     let site = Site::start(&bed, "");
-    let names = ["outdated", "damaged", "intact"];
+    let names = ["outdated", "damaged", "intact", "misrecorded", "rebound"];
     site.write(&[("outdated", "first"), ("damaged", "whole"), ("intact", "whole")]);
+    site.write(&[("misrecorded", "whole"), ("rebound", "\0\0\0\0\0")]);
     site.archive();
-    let [outdated, damaged, intact] = names.map(|name| site.copy_path(1, &site.fid(name)));
+    let [outdated, damaged, intact, misrecorded, rebound] =
+        names.map(|name| site.copy_path(1, &site.fid(name)));
 
     // The archive returns to a version of the same size.
     let backup = bed.directory().join("backup");
@@ -175,6 +178,22 @@ fn an_outdated_or_damaged_copy_is_not_passed_off_as_the_file() {
         fs::rename(&backup, copy).unwrap();
     }
 
+    // One digit of a recorded checksum changes.
+    let mut record = [0; 128];
+    let length = getxattr(&misrecorded, "user.ctool", &mut record).unwrap();
+    let digit = record.iter().position(|byte| *byte == b':').unwrap() + 1;
+    record[digit] = if record[digit] == b'0' { b'1' } else { b'0' };
+    setxattr(&misrecorded, "user.ctool", &record[..length], XattrFlags::empty()).unwrap();
+
+    // A rebind gives another tool's copy to a placeholder, and the index does not learn of that.
+    let mtime = rebound.metadata().unwrap().mtime().cast_unsigned();
+    fs::write(&backup, "other").unwrap();
+    fs::File::open(&backup)
+        .unwrap()
+        .set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(mtime))
+        .unwrap();
+    fs::rename(&backup, rebound).unwrap();
+
     for name in names {
         fs::remove_file(site.path(name)).unwrap();
     }
@@ -184,6 +203,11 @@ fn an_outdated_or_damaged_copy_is_not_passed_off_as_the_file() {
     assert_eq!(site.read("outdated"), "first");
     assert_eq!(site.read("intact"), "whole");
     assert!(bed.lustre().read(&site.path("damaged")).finish_text().is_err());
+
+    site.run("undelete --no-wait misrecorded", 0);
+    assert_eq!(site.read("misrecorded"), "whole");
+    assert!(site.run("undelete --no-wait rebound", 1).contains("may differ from its last version"));
+    assert_eq!(site.read("rebound"), "other");
 }
 
 #[test]
