@@ -14,6 +14,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
 #include <sys/xattr.h>
 #include <unistd.h>
 
@@ -24,6 +26,7 @@
 typedef struct fuse_file_info *Handle;
 
 static atomic_ulong calls, syncs;
+static _Thread_local int is_answering_init;
 
 static const char *relative(const char *path)
 {
@@ -109,13 +112,25 @@ static void *slow_init(struct fuse_conn_info *connection, struct fuse_config *co
 	return NULL;
 }
 
+/* An NFS client looks up the names in one directory in parallel. FUSE does that only if the reply to its first request
+ * has a flag, which libfuse 3.14 never sets. This function replaces the one with which libfuse sends its replies. */
+ssize_t writev(int descriptor, const struct iovec *parts, int count)
+{
+	if (is_answering_init && count == 2)
+		((struct fuse_init_out *)parts[1].iov_base)->flags |= FUSE_PARALLEL_DIROPS;
+	return syscall(SYS_writev, descriptor, parts, count);
+}
+
 /* Delays the kernel's requests, and not the operations above: libfuse makes several of those for one request. */
 static void *serve(void *session)
 {
 	struct fuse_buf buffer = { 0 };
 
 	while (fuse_session_receive_buf(session, &buffer) > 0) {
-		switch (((struct fuse_in_header *)buffer.mem)->opcode) {
+		uint32_t opcode = ((struct fuse_in_header *)buffer.mem)->opcode;
+
+		is_answering_init = opcode == FUSE_INIT;
+		switch (opcode) {
 		/* A network file system handles these locally, or without making the caller wait. */
 		case FUSE_BATCH_FORGET:
 		case FUSE_FORGET:
