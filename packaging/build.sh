@@ -1,19 +1,23 @@
 #!/bin/bash
 # Builds packages from the source tree, or only the programs (for packaging/install.sh).
 #
-#     packaging/build.sh deb|rpm|programs [--profile dist|release|dev] [--out DIR]
+#     packaging/build.sh deb|rpm|programs [--for-rhel8] [--profile dist|release|dev] [--out DIR]
 #
 # Requires Rust 1.88 or later (from rustup; not every distribution has it) and a C compiler. `deb` also
 # requires debhelper and dpkg-dev, and `rpm` requires rpm-build (on Debian: rpm). The packages are written to
 # DIR (default: target/packages).
+#
+# Programs need at least the glibc of the host that built them. With --for-rhel8 they run on RHEL 8 and all later
+# distributions. That option downloads glibc 2.28 from conda-forge, and builds in target/rhel8.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 kind=${1:-}
 case $kind in deb | rpm | programs) shift ;; *) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "$0"; exit 2 ;; esac
-profile=dist out=
+profile=dist out='' for_rhel8=
 while (($#)); do
 	case $1 in
+	--for-rhel8) for_rhel8=1; shift ;;
 	--profile) profile=${2:?--profile needs a name}; shift 2 ;;
 	--out) out=${2:?--out needs a directory}; shift 2 ;;
 	*) echo "$0: unknown argument \`$1\`" >&2; exit 2 ;;
@@ -40,6 +44,14 @@ fi
 command -v cargo >/dev/null || { echo "$0: cargo was not found; install Rust 1.88 or later (https://rustup.rs)" >&2; exit 1; }
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+out=${out:-$target/packages}
+if [[ $for_rhel8 ]]; then
+	xtask/run sysroot
+	target=$target/rhel8
+	host=$(rustc -vV | sed -n 's/^host: //p' | tr a-z- A-Z_)
+	export CARGO_TARGET_DIR=$target COORDINATOOL_SYSROOT=$target/sysroot CC=$PWD/packaging/rhel8-gcc
+	export "CARGO_TARGET_${host}_LINKER=$CC"
+fi
 built=$target/$profile
 [[ $profile != dev ]] || built=$target/debug
 # Build in the source tree, so that the next build is incremental.
@@ -54,7 +66,6 @@ else
 fi
 [[ $kind != programs ]] || exit 0
 
-out=${out:-$target/packages}
 mkdir -p "$out"
 out=$(cd "$out" && pwd)
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)

@@ -1,10 +1,11 @@
 #!/bin/bash
-# Checks two properties of the systemd units:
+# Checks three properties of the systemd units:
 #
 # 1. They cause no ordering cycle on a server with OpenZFS and Lustre. systemd breaks a cycle by dropping one
 #    of its units, which could be the import of the pools.
 # 2. Their sandboxing lets fence agents reach ssh keys under /root, serial ports and /dev/ipmi0, and lets the
 #    policy engine reach /dev/changelog-* and a Lustre that is mounted on /home.
+# 3. They use no setting that is newer than systemd 239 of RHEL 8, unless they work without it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -27,4 +28,26 @@ for unit in coordinatool-ha coordinatool@ coordinatool-policy coordinatool-polic
 		exit 1
 	fi
 done
-echo "units: no ordering cycle with OpenZFS and Lustre, and the services can reach their files and devices"
+
+# These are in src/core/load-fragment-gperf.gperf.m4 of RHEL 8's systemd. Look there before you add one.
+in_systemd_239=(
+	After AmbientCapabilities Before CapabilityBoundingSet Conflicts DefaultDependencies Delegate Description
+	Documentation Environment EnvironmentFile ExecReload ExecStart ExecStartPre FileDescriptorStoreMax KillMode
+	LimitMEMLOCK LimitNOFILE LockPersonality MemoryDenyWriteExecute MemoryMax Nice NoNewPrivileges NotifyAccess
+	OOMScoreAdjust PrivateDevices PrivateTmp ProtectControlGroups ProtectHome ProtectKernelModules
+	ProtectKernelTunables ProtectSystem Requires Restart RestartPreventExitStatus RestartSec RestrictAddressFamilies
+	RestrictNamespaces RestrictRealtime RestrictSUIDSGID RuntimeDirectory RuntimeDirectoryMode
+	RuntimeDirectoryPreserve StartLimitIntervalSec StateDirectory StateDirectoryMode SuccessExitStatus
+	SyslogIdentifier SystemCallArchitectures SystemCallErrorNumber SystemCallFilter TasksMax TimeoutStartSec
+	TimeoutStopSec Type User WantedBy Wants WatchdogSec
+)
+# systemd 239 ignores these with a warning. docs/reference/supported-systems.md gives the effects.
+optional=(OOMPolicy ProtectClock ProtectHostname RestartKillSignal)
+while read -r setting; do
+	if [[ " ${in_systemd_239[*]} ${optional[*]} " != *" $setting "* ]]; then
+		echo "a unit uses $setting=, which systemd 239 may not have" >&2
+		exit 1
+	fi
+done < <(sed -n 's/^\([A-Za-z]*\)=.*/\1/p' systemd/*.service | sort -u)
+
+echo "units: no ordering cycle with OpenZFS and Lustre, a sandbox that hides nothing needed, and settings for systemd 239"

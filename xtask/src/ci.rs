@@ -96,6 +96,7 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
             Step::new("packages", Foreground, "tests/packages.sh"),
             // Runs the README's `sh host` blocks and the acceptance suite, with the packages of the previous step.
             Step::new("fresh-host", Foreground, "tests/fresh_host.sh target/packages-dev"),
+            Step::new("rhel8", Foreground, "tests/rhel8.sh"),
             Step::new("doc", Background, doc),
             Step::new("features", Background, "CARGO_TARGET_DIR=target/lints cargo xtask features"),
             Step::new("sim-full", Background, "CARGO_TARGET_DIR=target/lints cargo xtask sim --full"),

@@ -32,14 +32,8 @@ impl Tool {
         tools_directory().join("bin").join(self.program)
     }
 
-    /// Returns the package's directory, relative to the tools directory. Packages do not share one, because
-    /// the installers remove other packages from the directory that they create.
-    fn prefix(&self) -> PathBuf {
-        Path::new("packages").join(format!("{}-{}", self.package, self.version))
-    }
-
     fn link_target(&self) -> PathBuf {
-        Path::new("..").join(self.prefix()).join("bin").join(self.program)
+        Path::new("..").join(prefix_of(self.package, self.version)).join("bin").join(self.program)
     }
 
     fn is_available(&self) -> bool {
@@ -72,13 +66,35 @@ fn tools_directory() -> PathBuf {
     workspace::target_directory().join("tools")
 }
 
-fn install_package(tool: &Tool) -> Result {
+/// Installs a package that provides libraries, unless it is installed already, and returns its directory.
+pub fn install_libraries(package: &str, version: &str) -> Result<PathBuf> {
+    let directory = tools_directory().join(prefix_of(package, version));
+    let completion_mark = directory.join(".complete");
+    if !completion_mark.exists() {
+        unpack(package, version)
+            .map_err(|error| format!("cannot install {package} {version} from {CHANNEL}: {error}"))?;
+        fs::write(completion_mark, "")?;
+    }
+    Ok(directory)
+}
+
+/// Returns a package's directory, relative to the tools directory. Packages do not share one, because the installers
+/// remove other packages from the directory that they create.
+fn prefix_of(package: &str, version: &str) -> PathBuf {
+    Path::new("packages").join(format!("{package}-{version}"))
+}
+
+fn unpack(package: &str, version: &str) -> Result {
     // An interrupted installation may have left an incomplete directory.
-    let prefix = tools_directory().join(tool.prefix());
+    let prefix = tools_directory().join(prefix_of(package, version));
     if prefix.exists() {
         fs::remove_dir_all(&prefix)?;
     }
-    installer_command()?.arg(&prefix).arg(format!("{}=={}", tool.package, tool.version)).read()?;
+    installer_command()?.arg(&prefix).arg(format!("{package}=={version}")).read().map(drop)
+}
+
+fn install_package(tool: &Tool) -> Result {
+    unpack(tool.package, tool.version)?;
 
     // Create the link last, because it marks the installation as complete.
     let link = tool.link();

@@ -15,6 +15,7 @@ mod process;
 mod shellcheck;
 mod sim;
 mod supervisor;
+mod sysroot;
 mod test;
 mod workspace;
 
@@ -58,6 +59,7 @@ Usage: cargo xtask COMMAND
   features                   Check that each feature builds alone
   man                        Regenerate the commands and options in the man pages
   shellcheck                 Check all shell scripts
+  sysroot                    Install the C library of RHEL 8 as target/rhel8/sysroot
 ";
 
 fn main() -> ExitCode {
@@ -93,6 +95,7 @@ fn run() -> Result {
         "mutate" => mutate::run(args),
         "shellcheck" => args.finish().and_then(|()| shellcheck::run()),
         "sim" => sim::run(args),
+        "sysroot" => args.finish().and_then(|()| sysroot::run()),
         "test" => test::run(args),
         _ => Err(format!("unknown command `{command}`; see `cargo xtask help`").into()),
     }
