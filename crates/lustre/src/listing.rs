@@ -34,6 +34,17 @@ pub struct Contents {
     pub has_request_list: bool,
 }
 
+impl Contents {
+    /// Returns whether the listing shows which requests the MDTs have, if any.
+    ///
+    /// Up to Lustre 2.16, `lctl get_param` prints nothing for an empty list, not even its name (utils/lustre_cfg.c
+    /// `read_param`). Then only the copytools show that the MDTs were queried.
+    #[doc(hidden)]
+    pub fn shows_requests(&self) -> bool {
+        self.has_request_list || !self.copytools.mdts().is_empty()
+    }
+}
+
 /// Statistics about a parsed listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Summary {
@@ -188,6 +199,22 @@ mod tests {
         );
         let (records, summary, whole) = read(&text, 4096);
         assert_eq!((records.len(), summary.elsewhere, summary.bad, whole), (2, 2, 0, true));
+    }
+
+    /// The input is that of `lctl get_param NAMES && lctl list_param NAMES` on Lustre 2.15, where MDT 1 has no copytool.
+    #[test]
+    fn names_without_values_show_which_lists_are_empty() {
+        let text = "mdt.lus-MDT0000.hsm.agents=\nuuid=a archive_id=ANY requests=[current:0 ok:0 errors:0]\n\
+            mdt.lus-MDT0000.hsm.agents\nmdt.lus-MDT0001.hsm.agents\n\
+            mdt.lus-MDT0000.hsm.actions\nmdt.lus-MDT0001.hsm.actions\n";
+        let mut listing = Reader::new("lus");
+        listing.push(text.as_bytes(), &mut Vec::new());
+        let (summary, whole) = listing.end(&mut Vec::new());
+
+        let agents: Vec<_> = summary.tunables.mdts().values().map(|mdt| mdt.agents).collect();
+        assert_eq!((agents, summary.bad, whole), (vec![Some(1), Some(0)], 0, true));
+        let Contents { copytools, has_request_list } = listing.contents();
+        assert_eq!((copytools.mdts(), copytools.is_absent("a"), *has_request_list), (&[0, 1].into(), false, true));
     }
 
     #[test]

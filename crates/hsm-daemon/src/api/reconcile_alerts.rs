@@ -32,7 +32,7 @@ pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<Alert
         let host = &predecessor.host;
         if !predecessor.is_reconciled && !is_source_working {
             let fix = if condition.has_source {
-                "The configured source has not provided hsm.active_requests; fix it, or reconcile manually"
+                "The configured source has not provided hsm.active_requests and hsm.agents; fix it, or reconcile manually"
             } else {
                 "Reconcile with every MDS, or set `observers` in coordinatool.conf and reload the daemon"
             };

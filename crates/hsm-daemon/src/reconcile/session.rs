@@ -79,7 +79,7 @@ impl Session {
             if let Err(reason) = self.rule.verify(&contents.copytools) {
                 *last = Reconcile::Abort(reason);
             }
-            if contents.has_request_list {
+            if contents.shows_requests() {
                 let departures = &mut self.intake.state.lock().departures;
                 self.departing = departures.update(&self.rule, &contents.copytools, Instant::now());
             }
@@ -103,9 +103,7 @@ impl Session {
     /// Records the core's report. Returns whether another listing is needed soon.
     pub(crate) fn conclude(self, report: &Reconciled) -> bool {
         let contents = self.feed.contents();
-        // The `lctl` of Lustre 2.15 prints nothing for an empty list, not even its name (utils/lustre_cfg.c
-        // `read_param`). Then only the copytools show that the MDTs were queried.
-        let has_request_list = contents.has_request_list || !contents.copytools.mdts().is_empty();
+        let has_request_list = contents.shows_requests();
         let can_adopt =
             self.rule.whose != Whose::None && (self.rule.own_uuid.is_some() || self.rule.whose == Whose::All);
         let is_unfinished = report.undecided > 0 || (can_adopt && report.left > 0);

@@ -69,6 +69,10 @@ pub struct Behaviour {
     /// An eviction or unmount removes the client's agent (mdt_handler.c, `mdt_export_cleanup`; LU-18238, after 2.17.0).
     /// Earlier MDTs list the agent until they next try to send it a list (`mdt_hsm_agent_send`).
     pub disconnect_deregisters: bool,
+    /// `lctl get_param` prints `NAME=` for an empty parameter, and a long line directly after the `=` (since 2.17).
+    /// Earlier versions print nothing for the first, and start a new line for the second (`read_param`,
+    /// utils/lustre_cfg.c).
+    pub prints_every_name: bool,
 }
 
 impl Behaviour {
@@ -81,6 +85,7 @@ impl Behaviour {
         blocking_flag: true,
         list_flags_of_last: true,
         failed_archive_dirties: true,
+        prints_every_name: true,
         close_deregisters: false,
         disconnect_deregisters: false,
     };
@@ -90,6 +95,7 @@ impl Behaviour {
         blocking_flag: false,
         list_flags_of_last: false,
         failed_archive_dirties: false,
+        prints_every_name: false,
         close_deregisters: false,
         disconnect_deregisters: false,
     };

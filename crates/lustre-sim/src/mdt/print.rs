@@ -6,10 +6,12 @@ use lustreapi_sys::abi::{
     HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED,
 };
 
-use super::{Action, Agent, CurrentAction, HsmState, Record, Running};
+use super::{Action, Agent, Behaviour, CurrentAction, HsmState, Record, Running};
 
 /// The number of data bytes that are printed (`hai_dump_data_field` with a 12-byte buffer).
 const PRINTED_DATA_BYTES: usize = 5;
+/// The length of a name and its value from which an older `lctl` prints them on separate lines.
+const LONG_PARAMETER_BYTES: usize = 80;
 
 fn hex(data: &[u8]) -> String {
     data.iter().take(PRINTED_DATA_BYTES).fold(String::new(), |mut text, byte| {
@@ -67,11 +69,16 @@ pub(super) fn agent_line(agent: &Agent) -> String {
     format!("uuid={uuid} archive_id={archives} requests=[current:{current} ok:{ok} errors:{errors}]\n")
 }
 
-/// Formats a value from [`super::Mdt::param`] like `lctl get_param`. A one-line value follows `name=`
-/// directly, and a longer one starts on the next line. The result ends with a newline.
-pub fn lctl_get_param(name: &str, value: &str) -> String {
+/// Formats a value from [`super::Mdt::param`] like `lctl get_param`. A short value follows `name=` directly,
+/// and a longer one starts on the next line. The result is empty or ends with a newline.
+pub fn lctl_get_param(name: &str, value: &str, behaviour: Behaviour) -> String {
+    if value.is_empty() && !behaviour.prints_every_name {
+        return String::new();
+    }
+
     let value = value.strip_suffix('\n').unwrap_or(value);
-    if value.contains('\n') { format!("{name}=\n{value}\n") } else { format!("{name}={value}\n") }
+    let is_long = !behaviour.prints_every_name && name.len() + value.len() + 1 >= LONG_PARAMETER_BYTES;
+    if is_long || value.contains('\n') { format!("{name}=\n{value}\n") } else { format!("{name}={value}\n") }
 }
 
 /// Formats a file's state like `lfs hsm_state`, without the newline.

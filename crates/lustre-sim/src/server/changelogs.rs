@@ -73,7 +73,8 @@ impl State {
         let mut text = String::new();
         for (file, changelog) in self.changelog_param_files().iter().zip(&self.changelogs) {
             if param_matches(pattern, &file.name()) {
-                text += &lctl_get_param(&file.name(), &changelog.users_param(self.clock.since_epoch()));
+                let users = changelog.users_param(self.clock.since_epoch());
+                text += &lctl_get_param(&file.name(), &users, self.fs.behaviour());
             }
         }
         if text.is_empty() { Err(Errno::NOENT) } else { Ok(text) }

@@ -143,7 +143,17 @@ impl Lctl {
         let mut arguments = vec!["get_param"];
         arguments.extend(patterns.iter().map(String::as_str));
         // Only root may read `hsm.agents`, so partial output is normal.
-        Ok(parse_parameters(&self.run(&arguments).await?.stdout))
+        let mut mdts = parse_parameters(&self.run(&arguments).await?.stdout);
+
+        // Up to Lustre 2.16, `lctl` prints nothing for an empty parameter (`read_param`, utils/lustre_cfg.c). Only the
+        // exit code of a separate call tells an empty list from an unreadable one.
+        for (name, mdt) in mdts.iter_mut().filter(|(_, mdt)| mdt.copytools.is_none()) {
+            let output = self.run(&["get_param", "-n", &format!("mdt.{name}.hsm.agents")]).await?;
+            if let Ok(list) = output.complete() {
+                mdt.copytools = Some(list.lines().filter_map(parse_copytool).collect());
+            }
+        }
+        Ok(mdts)
     }
 
     /// Reads the logs that apply to a file system's MDTs.

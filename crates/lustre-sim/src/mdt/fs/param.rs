@@ -47,15 +47,15 @@ impl FileSystem {
     /// Returns the output of `lctl get_param PATTERN`. `*` matches any characters except a dot. Fails with
     /// ENOENT if nothing matches.
     pub fn get_param(&self, pattern: &str) -> Result<String, Errno> {
-        let mut text = String::new();
+        let mut found = Vec::new();
         for (index, path, name) in
             self.param_names().into_iter().filter(|(_, path, _)| matches(pattern, path))
         {
             if let Some(value) = self.mdts[index].param(name) {
-                text.push_str(&lctl_get_param(&path, &value));
+                found.push(lctl_get_param(&path, &value, self.behaviour()));
             }
         }
-        if text.is_empty() { Err(Errno::NOENT) } else { Ok(text) }
+        if found.is_empty() { Err(Errno::NOENT) } else { Ok(found.concat()) }
     }
 
     /// Sets parameters like `lctl set_param PATTERN=VALUE`. Returns the first error, or ENOENT if nothing
