@@ -214,7 +214,10 @@ mod tests {
         let agents: Vec<_> = summary.tunables.mdts().values().map(|mdt| mdt.agents).collect();
         assert_eq!((agents, summary.bad, whole), (vec![Some(1), Some(0)], 0, true));
         let Contents { copytools, has_request_list } = listing.contents();
-        assert_eq!((copytools.mdts(), copytools.is_absent("a"), *has_request_list), (&[0, 1].into(), false, true));
+        assert_eq!(
+            (copytools.mdts(), copytools.is_absent("a"), *has_request_list),
+            (&[0, 1].into(), false, true)
+        );
     }
 
     #[test]

@@ -6,6 +6,8 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
+
 /// Directories that contain parameters. The location of a parameter depends on the Lustre version
 /// (`cfs_get_param_paths`, libcfs/libcfs/util/param.c).
 const ROOTS: [&str; 4] =
@@ -47,26 +49,33 @@ impl Parameters {
 
     /// Opens a parameter for streaming. Returns `None` if it does not exist or cannot be opened.
     pub fn open(&self, parameter: &str) -> Option<File> {
-        for root in &self.roots {
-            let path = root.join(parameter);
-            match File::open(&path) {
-                Ok(file) => return Some(file),
-                Err(error) => self.note_read_error(&path, &error),
-            }
-        }
-        None
+        self.files(parameter).next().map(|(_, file)| file)
     }
 
     /// Reads a whole parameter. Returns `None` if it does not exist or cannot be read.
     pub fn text(&self, parameter: &str) -> Option<String> {
+        let (path, file) = self.files(parameter).next()?;
+        self.read(&path, file)
+    }
+
+    /// Reads a parameter that has a file in more than one of the directories.
+    pub fn texts(&self, parameter: &str) -> Vec<String> {
+        self.files(parameter).filter_map(|(path, file)| self.read(&path, file)).collect()
+    }
+
+    fn files(&self, parameter: &str) -> impl Iterator<Item = (PathBuf, File)> {
+        self.roots.iter().filter_map(move |root| {
+            let path = root.join(parameter);
+            let file = File::open(&path).inspect_err(|error| self.note_read_error(&path, error)).ok()?;
+            Some((path, file))
+        })
+    }
+
+    fn read(&self, path: &Path, file: File) -> Option<String> {
         let mut bytes = Vec::new();
-        match self.open(parameter)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes) {
-            Ok(_) => Some(String::from_utf8_lossy(&bytes).into_owned()),
-            Err(error) => {
-                self.note_read_error(Path::new(parameter), &error);
-                None
-            }
-        }
+        let result = file.take(MAX_FILE_BYTES).read_to_end(&mut bytes);
+        result.inspect_err(|error| self.note_read_error(path, error)).ok()?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// Reads a numeric parameter. Returns `None` unless the value is an unsigned integer.
@@ -93,22 +102,37 @@ impl Parameters {
     }
 
     fn note_read_error(&self, path: &Path, error: &io::Error) {
-        // A target can be unmounted at any time. Its files then disappear or have no device, which is not an
-        // error.
-        let gone = [errno::NOENT, errno::NOTDIR, errno::NODEV, errno::NXIO];
-        if error.raw_os_error().is_some_and(|errno| gone.contains(&errno)) {
-            return;
-        }
-        self.note_problem(format!("cannot read {}: {error}", path.display()));
+        let cause = match Errno::from_io_error(error) {
+            // An example is `acct_project` of a ZFS target without project accounting (`osd_it_acct_init`,
+            // lustre/osd-zfs/osd_quota.c).
+            Some(Errno::NOENT) if path.is_file() => {
+                "the file exists, but the target does not provide its data".to_owned()
+            }
+            // A target can be unmounted at any time. Its files then disappear or have no device.
+            Some(Errno::NOENT | Errno::NOTDIR | Errno::NODEV | Errno::NXIO) => return,
+            _ => error.to_string(),
+        };
+        self.note_problem(format!("cannot read {}: {cause}", path.display()));
     }
 }
 
-/// The errno values that mean that a parameter no longer exists.
-mod errno {
-    use rustix::io::Errno;
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    pub const NOENT: i32 = Errno::NOENT.raw_os_error();
-    pub const NOTDIR: i32 = Errno::NOTDIR.raw_os_error();
-    pub const NODEV: i32 = Errno::NODEV.raw_os_error();
-    pub const NXIO: i32 = Errno::NXIO.raw_os_error();
+    /// Only Lustre returns ENOENT for a file that exists, so the test injects the error.
+    #[test]
+    fn enoent_is_a_problem_only_if_the_file_exists() {
+        let root = tempfile::tempdir().unwrap();
+        let parameters = Parameters::below(root.path());
+        let path = root.path().join("acct_project");
+
+        parameters.note_read_error(&path, &Errno::NOENT.into());
+        fs::write(&path, "").unwrap();
+        parameters.note_read_error(&path, &Errno::NODEV.into());
+        assert_eq!(parameters.problems(), [""; 0]);
+
+        parameters.note_read_error(&path, &Errno::NOENT.into());
+        assert_eq!(parameters.problems().len(), 1);
+    }
 }

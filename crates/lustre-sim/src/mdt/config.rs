@@ -69,9 +69,8 @@ pub struct Behaviour {
     /// An eviction or unmount removes the client's agent (mdt_handler.c, `mdt_export_cleanup`; LU-18238, after 2.17.0).
     /// Earlier MDTs list the agent until they next try to send it a list (`mdt_hsm_agent_send`).
     pub disconnect_deregisters: bool,
-    /// `lctl get_param` prints `NAME=` for an empty parameter, and a long line directly after the `=` (since 2.17).
-    /// Earlier versions print nothing for the first, and start a new line for the second (`read_param`,
-    /// utils/lustre_cfg.c).
+    /// `lctl get_param` prints `NAME=` for an empty parameter (since 2.17), and a long value on the line of its name
+    /// (since 2.16). See `read_param` in utils/lustre_cfg.c of 2.15.
     pub prints_every_name: bool,
 }
 

@@ -96,7 +96,7 @@ pub fn entries(mut file: impl BufRead) -> impl Iterator<Item = io::Result<Entry>
             }
             let text = String::from_utf8_lossy(&line);
             if let Some(id) = text.strip_prefix("- job_id:") {
-                let next = Entry { id: id.trim().trim_matches('"').to_owned(), ..Entry::default() };
+                let next = Entry { id: job_id(id), ..Entry::default() };
                 if let Some(complete) = current.replace(next) {
                     return Some(Ok(complete));
                 }
@@ -108,6 +108,14 @@ pub fn entries(mut file: impl BufRead) -> impl Iterator<Item = io::Result<Entry>
             }
         }
     })
+}
+
+/// Returns a job id as Lustre 2.16 prints it, without quotes.
+///
+/// Lustre 2.15.2 and later 2.15 releases also escape `:` and `/`, which sites use to separate the fields of an id.
+fn job_id(printed: &str) -> String {
+    let id = printed.trim().trim_matches('"');
+    if id.contains('\\') { id.replace(r"\x3A", ":").replace(r"\x2F", "/") } else { id.to_owned() }
 }
 
 /// Parses an operation line. Returns `None` if it has no samples.
@@ -156,6 +164,12 @@ mod tests {
             ("write_bytes", 2, Values { min: 1, max: 7, sum: 9 })
         );
         assert_eq!(jobs[0].operations.len(), 2, "operations without samples must be omitted");
+    }
+
+    #[test]
+    fn separators_that_lustre_2_15_escapes_are_decoded() {
+        let text = file(&[(r#""4711\x3A1041\x3Aa\x2Fb\x20c""#, 9)]);
+        assert_eq!(entries(text.as_bytes()).next().unwrap().unwrap().id, r"4711:1041:a/b\x20c");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The `host` source: the server's Lustre version, health, memory use and RPC service statistics.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -100,10 +101,7 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
             metrics.add(family, &[("operation", operation.name)], operation.samples);
         }
     }
-    let health = parameters
-        .text("health_check")
-        .filter(|text| !text.trim().is_empty())
-        .map(|text| health(&text, metrics));
+    let health = health(parameters, metrics);
     let version = parameters.text("version").map(|text| version(&text).to_owned());
     let proc = |name| fs::read_to_string(root.join("proc").join(name)).unwrap_or_default();
     json!({
@@ -136,18 +134,27 @@ fn version(text: &str) -> &str {
     first.strip_prefix("lustre:").unwrap_or(first).trim()
 }
 
-/// Parses `health_check`. The last line is `healthy`, `LBUG` or `NOT HEALTHY`, which follows one line per
-/// unhealthy target.
-fn health(text: &str, metrics: &mut Metrics) -> Value {
-    let state = text.lines().last().unwrap_or_default().trim();
-    let device =
-        |line: &'_ str| line.strip_prefix("device ")?.strip_suffix(" reported unhealthy").map(str::to_owned);
-    let unhealthy: Vec<String> = text.lines().filter_map(device).collect();
+/// Reads `health_check`, whose last line is `healthy`, `LBUG` or `NOT HEALTHY`.
+fn health(parameters: &Parameters, metrics: &mut Metrics) -> Option<Value> {
+    let text = parameters.text("health_check")?;
+    let state = text.trim().lines().last()?.trim();
     metrics.add(&HEALTHY, &[], u64::from(state == "healthy"));
+
+    // In Lustre 2.15 and 2.16, a second file in debugfs names the devices (`health_check_seq_show`,
+    // lustre/obdclass/obd_sysfs.c). Reading it repeats the check.
+    let details = if state == "healthy" { Vec::new() } else { parameters.texts("health_check") };
+    let unhealthy: BTreeSet<&str> =
+        details.iter().flat_map(|text| text.lines()).filter_map(unhealthy_target).collect();
     for target in &unhealthy {
         metrics.add(&HEALTHY, &[("target", target)], 0);
     }
-    json!({ "state": state, "unhealthy_targets": unhealthy })
+    Some(json!({ "state": state, "unhealthy_targets": unhealthy }))
+}
+
+/// Returns the target in a line such as `device testfs0-OST0001-osd reported unhealthy`.
+fn unhealthy_target(line: &str) -> Option<&str> {
+    let device = line.strip_prefix("device ")?.strip_suffix(" reported unhealthy")?;
+    Some(device.strip_suffix("-osd").unwrap_or(device))
 }
 
 #[cfg(test)]
@@ -156,19 +163,36 @@ mod tests {
 
     #[test]
     fn parses_health_check() {
-        for (text, state, unhealthy, series) in [
-            ("healthy\n", "healthy", vec![], "lustre_health_healthy 1\n"),
-            ("LBUG\n", "LBUG", vec![], "lustre_health_healthy 0\n"),
+        let named = "lustre_health_healthy 0\nlustre_health_healthy{target=\"testfs0-OST0001\"} 0\n";
+        // Columns: the file in sysfs, the file in debugfs, and the expected state, targets and series.
+        for (sysfs, debugfs, state, unhealthy, series) in [
+            ("healthy\n", "", "healthy", vec![], "lustre_health_healthy 1\n"),
+            ("LBUG\n", "", "LBUG", vec![], "lustre_health_healthy 0\n"),
             (
                 "device testfs0-OST0001 reported unhealthy\nNOT HEALTHY\n",
+                "",
                 "NOT HEALTHY",
                 vec!["testfs0-OST0001"],
-                "lustre_health_healthy 0\nlustre_health_healthy{target=\"testfs0-OST0001\"} 0\n",
+                named,
+            ),
+            (
+                "NOT HEALTHY\n",
+                "device testfs0-OST0001-osd reported unhealthy\ndevice testfs0-OST0001 reported unhealthy\n",
+                "NOT HEALTHY",
+                vec!["testfs0-OST0001"],
+                named,
             ),
         ] {
+            let root = tempfile::tempdir().unwrap();
+            for (directory, text) in [("sys/fs/lustre", sysfs), ("sys/kernel/debug/lustre", debugfs)] {
+                fs::create_dir_all(root.path().join(directory)).unwrap();
+                fs::write(root.path().join(directory).join("health_check"), text).unwrap();
+            }
+
             let mut metrics = Metrics::default();
-            assert_eq!(health(text, &mut metrics), json!({ "state": state, "unhealthy_targets": unhealthy }));
-            assert!(metrics.text().ends_with(series), "{text}");
+            let found = health(&Parameters::below(root.path()), &mut metrics);
+            assert_eq!(found, Some(json!({ "state": state, "unhealthy_targets": unhealthy })));
+            assert!(metrics.text().ends_with(series), "{sysfs}");
         }
     }
 
