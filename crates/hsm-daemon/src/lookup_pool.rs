@@ -124,7 +124,7 @@ impl<O: Resolver> Pool<O> {
         });
         let spawn = |task: fn(&Shared<O>)| {
             let shared = Arc::clone(&shared);
-            std::thread::Builder::new().name(config.name.into()).spawn(move || task(&shared))
+            coordinatool_system::threads::spawn(config.name, move || task(&shared))
         };
         for _ in 0..config.threads {
             spawn(work)?;

@@ -29,7 +29,7 @@ pub(crate) fn watch_while(
             std::thread::sleep(POLL_INTERVAL);
         }
     };
-    std::thread::Builder::new().name("space".into()).spawn(run)?;
+    coordinatool_system::threads::spawn("space", run)?;
     Ok(())
 }
 

@@ -195,7 +195,7 @@ impl Copytool {
         control.registered.store(matches!(startup, Startup::Resume(_)), Ordering::Release);
         let watch = RegistrationWatch::start(mount.clone(), Arc::clone(&control)).map_err(failed)?;
         let reader = PipeReader { mount: mount.clone(), archive_ids, control: Arc::clone(&control), notify };
-        let thread = std::thread::Builder::new().name("kuc".into()).spawn(move || reader.run(startup));
+        let thread = coordinatool_system::threads::spawn("kuc", move || reader.run(startup));
         let thread = thread.map_err(failed)?;
         Ok(Self { mount, control, thread: Some(thread), _watch: watch })
     }
@@ -474,7 +474,7 @@ impl PipeReader {
                 self.control.wake();
                 result
             };
-            let thread = std::thread::Builder::new().name("register".into()).spawn_scoped(scope, call)?;
+            let thread = std::thread::Builder::new().spawn_scoped(scope, call)?;
             while !done.load(Ordering::Acquire) && !thread.is_finished() {
                 let mut is_idle = true;
                 pipes.retain_mut(|pipe| {

@@ -76,7 +76,7 @@ impl MdtQueue {
                 let shared = Arc::clone(&mdt_queue.0);
                 let execute = Arc::clone(execute);
                 // If a spawn fails, dropping the queue stops the threads that have already started.
-                std::thread::Builder::new().name(name.into()).spawn(move || shared.serve(kind, &execute))?;
+                coordinatool_system::threads::spawn(name, move || shared.serve(kind, &execute))?;
             }
         }
         Ok(mdt_queue)

@@ -62,7 +62,7 @@ impl Router {
         for _ in 0..LOOKUP_THREADS {
             let shared = Arc::clone(&router.0);
             // If a spawn fails, dropping the router stops the threads that have already started.
-            std::thread::Builder::new().name("mdt-find".into()).spawn(move || shared.serve())?;
+            coordinatool_system::threads::spawn("mdt-find", move || shared.serve())?;
         }
         Ok(router)
     }

@@ -81,7 +81,7 @@ impl RegistrationWatch {
                 }
             }
         };
-        std::thread::Builder::new().name("mdt-watch".into()).spawn(run)?;
+        coordinatool_system::threads::spawn("mdt-watch", run)?;
         Ok(Self(watch))
     }
 }

@@ -77,5 +77,6 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 pub fn runtime_builder() -> tokio::runtime::Builder {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().max_blocking_threads(128).thread_stack_size(512 * 1024);
+    builder.on_thread_start(threads::use_process_name);
     builder
 }

@@ -1,8 +1,33 @@
-//! Starts threads that nobody joins.
+//! Starts threads that may access Lustre, and threads that nobody joins.
 
 use std::io;
 use std::sync::mpsc;
-use std::thread::{Builder, ThreadId};
+use std::thread::{Builder, JoinHandle, ThreadId};
+
+/// Starts a thread whose `name` appears only in panic messages; see [`use_process_name`].
+///
+/// # Errors
+/// Fails if the thread cannot be created.
+pub fn spawn<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    Builder::new().name(name.to_owned()).spawn(move || {
+        use_process_name();
+        work()
+    })
+}
+
+/// Makes the kernel list the current thread under the name of its process.
+///
+/// A Lustre client builds job ids from the calling thread's name (`jobid_interpret_string`, obdclass/jobid.c). With
+/// their own names, our threads would appear in the servers' statistics as many unknown programs.
+pub fn use_process_name() {
+    // A failure, for example without /proc, affects only those statistics.
+    if let Ok(name) = std::fs::read("/proc/self/comm") {
+        let _ = std::fs::write("/proc/thread-self/comm", name.trim_ascii_end());
+    }
+}
 
 /// Starts a thread that may end at any time, and detaches it.
 ///
@@ -14,7 +39,7 @@ use std::thread::{Builder, ThreadId};
 /// Fails if the thread cannot be created.
 pub fn spawn_detached(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<ThreadId> {
     let (detaching, detached) = mpsc::channel::<()>();
-    let handle = Builder::new().name(name.to_owned()).spawn(move || {
+    let handle = spawn(name, move || {
         work();
         let _ = detached.recv();
     })?;
@@ -23,4 +48,19 @@ pub fn spawn_detached(name: &str, work: impl FnOnce() + Send + 'static) -> io::R
     drop(handle);
     drop(detaching);
     Ok(id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_have_the_name_of_the_process() {
+        let kernel_name = || std::fs::read_to_string("/proc/thread-self/comm").unwrap();
+        let process = std::fs::read_to_string("/proc/self/comm").unwrap();
+        assert_eq!(spawn("worker", kernel_name).unwrap().join().unwrap(), process);
+
+        let runtime = crate::runtime().unwrap();
+        assert_eq!(runtime.block_on(runtime.spawn_blocking(kernel_name)).unwrap(), process);
+    }
 }

@@ -146,8 +146,11 @@ impl Api {
             started: started.0,
             follow: Arc::default(),
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        std::thread::Builder::new().name("api".to_owned()).spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .on_thread_start(coordinatool_system::threads::use_process_name)
+            .build()?;
+        coordinatool_system::threads::spawn("api", move || {
             let local = tokio::task::LocalSet::new();
             if let Some((listener, credentials)) = remote {
                 let rules = DaemonRules { credentials, fsname: context.fsname.clone() };

@@ -141,7 +141,10 @@ pub fn run(
         (None, None) => String::new(),
     };
     let old_roots = inherited.old_roots();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .on_thread_start(coordinatool_system::threads::use_process_name)
+        .build()?;
     let local = tokio::task::LocalSet::new();
     let daemon = Daemon {
         options,

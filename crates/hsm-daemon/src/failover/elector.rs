@@ -191,7 +191,7 @@ fn worker<Job: Send + 'static>(
 ) -> io::Result<Sender<Job>> {
     let (jobs, queue) = channel();
     let run = move || queue.into_iter().try_for_each(|job| report.send(work(job)).ok());
-    std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+    coordinatool_system::threads::spawn(name, run)?;
     Ok(jobs)
 }
 

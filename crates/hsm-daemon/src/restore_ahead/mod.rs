@@ -53,9 +53,7 @@ impl RestoreAhead {
         let sets = Sets::open(grouping, mount.get().fsname())?;
         let worker = Worker { sets, plan: Plan::new(settings.pace), clock: Clock::new(), rounds: 0 };
         let (seen, received) = sync_channel(QUEUE_CAPACITY);
-        std::thread::Builder::new()
-            .name("restore-ahead".into())
-            .spawn(move || worker.run(&mount, &received))?;
+        coordinatool_system::threads::spawn("restore-ahead", move || worker.run(&mount, &received))?;
         let hint = if let Grouping::Hint { prefix, .. } = grouping { Some(prefix.clone()) } else { None };
         Ok(Some(Self { seen, hint }))
     }

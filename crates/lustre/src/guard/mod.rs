@@ -92,7 +92,7 @@ impl Guard {
         let claims = Claims::new(mount.clone(), own);
         let leaves_claim = Arc::new(AtomicBool::new(false));
         let claim_holder = ClaimHolder { claims, mount, stopped, leaves_claim: Arc::clone(&leaves_claim) };
-        std::thread::Builder::new().name("guard".into()).spawn(move || {
+        coordinatool_system::threads::spawn("guard", move || {
             claim_holder.run(&report);
             drop(running);
         })?;

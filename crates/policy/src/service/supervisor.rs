@@ -38,7 +38,7 @@ struct Supervisor {
 
 /// The thread stops all workers and ends when the sender of `reloads` is dropped.
 pub fn spawn(engine: Arc<Engine>, reloads: Receiver<Reload>) -> io::Result<JoinHandle<()>> {
-    std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
+    coordinatool_system::threads::spawn("supervisor", move || {
         let mut supervisor = Supervisor {
             engine: Arc::clone(&engine),
             active: None,

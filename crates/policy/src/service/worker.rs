@@ -54,7 +54,7 @@ impl Workers {
             let (sender, keep_running) = mpsc::channel();
             let worker =
                 Worker { job: job.clone(), engine: Arc::clone(engine), term: Arc::clone(term), keep_running };
-            let thread = std::thread::Builder::new().name(job.name()).spawn(move || worker.run())?;
+            let thread = coordinatool_system::threads::spawn(&job.name(), move || worker.run())?;
             entry.insert(Handle { job, keep_running: Some(sender), thread });
         }
         Ok(())
