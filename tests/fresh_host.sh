@@ -57,7 +57,7 @@ rm -f "$root/etc/resolv.conf"
 echo fresh-host >"$root/etc/hostname"
 # apt runs unattended, and recommended packages are not available in the container.
 printf '%s;\n' 'APT::Get::Assume-Yes "true"' 'APT::Install-Recommends "false"' 'quiet "2"' >"$root/etc/apt/apt.conf.d/90unattended"
-echo "127.0.0.1 localhost fresh-host coordinatool" >"$root/etc/hosts"
+echo "127.0.0.1 localhost fresh-host" >"$root/etc/hosts"
 mkdir "$root/root/tree" "$root/archive"
 cp -r "$packages" "$root/root/packages"
 
