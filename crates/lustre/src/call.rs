@@ -112,11 +112,20 @@ pub fn errno_of(result: io::Result<()>) -> i32 {
     }
 }
 
+/// Returns the error number to report to an MDT.
+///
+/// Up to Lustre 2.15, the MDT completes a request with a higher number than a changelog record can hold, but returns
+/// EINVAL as if it had rejected the completion (mdt_coordinator.c `hsm_cdt_request_completed`).
+fn reported_errno(errno: i32) -> u16 {
+    const CLF_HSM_MAXERROR: u16 = 126;
+    u16::try_from(errno).ok().filter(|errno| *errno <= CLF_HSM_MAXERROR).unwrap_or(libc::EIO as u16)
+}
+
 pub(super) fn end_of(item: &ActionItem, errno: i32) -> hsm_copy {
     hsm_copy {
         hc_data_version: 0,
         hc_flags: HP_FLAG_COMPLETED,
-        hc_errval: u16::try_from(errno).unwrap_or(libc::EIO as u16),
+        hc_errval: reported_errno(errno),
         padding: 0,
         hc_hai: hsm_action_item {
             hai_len: size_of::<hsm_action_item>() as u32,
@@ -211,6 +220,8 @@ mod tests {
     #[test]
     fn errors_that_do_not_fit_become_eio() {
         assert_eq!({ end_of(&item(b""), libc::ECANCELED).hc_errval }, libc::ECANCELED as u16);
+        assert_eq!({ end_of(&item(b""), libc::ENOKEY).hc_errval }, libc::ENOKEY as u16);
+        assert_eq!({ end_of(&item(b""), libc::EKEYEXPIRED).hc_errval }, libc::EIO as u16);
         assert_eq!({ end_of(&item(b""), 70_000).hc_errval }, libc::EIO as u16);
         assert_eq!(errno_of(Err(io::ErrorKind::Other.into())), libc::EIO);
     }
