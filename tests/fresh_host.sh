@@ -76,7 +76,7 @@ cat >"$root/etc/systemd/system/lustre-sim.service" <<'END'
 [Unit]
 RequiresMountsFor=/mnt/lustre
 [Service]
-ExecStart=/usr/sbin/lustre-sim serve --root /mnt/lustre --mount /mnt/lustre2
+ExecStart=/usr/sbin/lustre-sim serve --next --root /mnt/lustre --mount /mnt/lustre2
 END
 start() { # runs as process 1 of the container
 	mount --bind "$root" "$root"

@@ -102,7 +102,7 @@ fn without_a_source_a_takeover_is_an_alert_until_a_listing_is_reconciled() {
 /// The claim of an earlier version has no UUID, so only `hsm.agents` shows that the copytool is gone.
 #[test]
 fn requests_of_a_copytool_that_is_no_longer_registered_are_adopted() {
-    let bed = Testbed::start("takeover-old-claim");
+    let bed = TestbedSettings::new("takeover-old-claim").development_version().start();
     let mut predecessor = start_predecessor(&bed);
     let lost = FileSet::create(&bed, 0..4);
     start_archives(&bed, &lost, 1);
@@ -124,7 +124,8 @@ fn requests_of_a_copytool_that_is_no_longer_registered_are_adopted() {
 /// The MDTs prefer the idle registration of the hung daemon, so it gets every new request.
 #[test]
 fn new_requests_that_go_to_a_hung_daemon_are_adopted() {
-    let bed = Testbed::start("takeover-hung");
+    // Only in this version does the registration end as soon as the predecessor is killed.
+    let bed = TestbedSettings::new("takeover-hung").development_version().start();
     let mut predecessor = start_predecessor(&bed);
     predecessor.freeze();
     // Replacing the claim file frees its lock, as an eviction does.

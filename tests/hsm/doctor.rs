@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
 use harness::s3::S3Server;
-use harness::{Daemon, MoverSettings, Settings, Signal, TEST_VARIABLE, Testbed, TestbedSettings, send};
+use harness::{Daemon, MoverSettings, Settings, Signal, TEST_VARIABLE, Testbed, send};
 use rustix::process::{Pid, kill_process, kill_process_group};
 use serde_json::Value;
 
@@ -132,7 +132,7 @@ fn each_fault_of_a_site_is_reported() {
 /// The `lctl` of Lustre 2.15 prints nothing for the empty list of copytools.
 #[test]
 fn an_mdt_without_a_copytool_is_a_failure() {
-    let bed = TestbedSettings::new("doctor-no-copytool").lustre_2_15().start();
+    let bed = Testbed::start("doctor-no-copytool");
     bed.configure(&Settings::new());
     assert_eq!(bed.lustre().parameter_text("hsm.agents"), "");
     doctor(&bed, &["."]).assert_code(1).assert_line("failed", "other copytools", "no copytool is registered");

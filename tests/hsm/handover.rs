@@ -19,11 +19,6 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 
 use crate::adoption::{alerts, start_archives, upload};
 
-/// Starts a Lustre 2.15, where closing a copytool's descriptors does not end its registration.
-fn lustre_2_15(name: &str) -> Testbed {
-    TestbedSettings::new(name).lustre_2_15().start()
-}
-
 /// A mock service manager that stores descriptors and starts daemons.
 struct ServiceManager<'bed> {
     bed: &'bed Testbed,
@@ -147,7 +142,7 @@ fn started(bed: &Testbed, files: &FileSet<'_>) -> bool {
 /// throughout.
 #[test]
 fn next_daemon_takes_over_the_socket_and_registration() {
-    let bed = lustre_2_15("handover");
+    let bed = Testbed::start("handover");
     let settings = Settings::three_at_a_time().line("client_grace_ms 60000");
     let mut manager = ServiceManager::new(&bed, &settings);
     let daemon = manager.start();
@@ -186,7 +181,7 @@ fn next_daemon_takes_over_the_socket_and_registration() {
 
 #[test]
 fn a_stop_ends_the_registration_and_later_requests_wait_at_the_mdts() {
-    let bed = lustre_2_15("handover-stop");
+    let bed = Testbed::start("handover-stop");
     let mut manager = ServiceManager::new(&bed, &Settings::new());
     let daemon = manager.start();
     let before = FileSet::create(&bed, 0..4);
@@ -212,7 +207,7 @@ fn a_stop_ends_the_registration_and_later_requests_wait_at_the_mdts() {
 /// After an MDT restart, the kernel registers every pipe that it still has, even that of a dead process.
 #[test]
 fn an_mdt_restart_does_not_register_an_earlier_daemon_again() {
-    let bed = lustre_2_15("handover-earlier-pipe");
+    let bed = Testbed::start("handover-earlier-pipe");
     let mut daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     daemon.kill();
     let mut manager = ServiceManager::new(&bed, &Settings::new());
@@ -239,7 +234,7 @@ fn a_socket_on_the_wildcard_address_does_not_block_a_new_address() {
 /// If a stop cancels the restart, the requests in the pipe are closed with it.
 #[test]
 fn a_cancelled_restart_is_an_alert_until_its_requests_are_recovered() {
-    let bed = lustre_2_15("handover-none");
+    let bed = Testbed::start("handover-none");
     let mut manager = ServiceManager::new(&bed, &Settings::new().line("settle_ms 0"));
     let daemon = manager.start();
     manager.begin_restart(daemon);
@@ -283,7 +278,7 @@ fn failed_start_ends_the_inherited_registration() {
 /// A crashed daemon may have read half a frame, so the next daemon must register again.
 #[test]
 fn a_crash_hands_over_nothing_and_is_an_alert_until_its_requests_are_recovered() {
-    let bed = lustre_2_15("handover-crash");
+    let bed = Testbed::start("handover-crash");
     let mut manager = ServiceManager::new(&bed, &Settings::new().line("settle_ms 0"));
     let mut daemon = manager.start();
     daemon.freeze();
@@ -302,7 +297,7 @@ fn a_crash_hands_over_nothing_and_is_an_alert_until_its_requests_are_recovered()
 /// For MDTs without active requests, the `lctl` of Lustre 2.15 prints only `hsm.agents`.
 #[test]
 fn a_listing_of_idle_mdts_clears_the_alert_after_a_crash() {
-    let bed = lustre_2_15("handover-crash-idle");
+    let bed = Testbed::start("handover-crash-idle");
     let mut manager = ServiceManager::new(&bed, &Settings::new().line("settle_ms 0"));
     manager.start().kill();
     let daemon = manager.start();

@@ -82,7 +82,7 @@ fn daemon_waits_for_a_stopped_mdt_coordinator() {
 fn daemon_registers_again_once_after_another_copytool_exits() {
     for released in [true, false] {
         let settings = TestbedSettings::new(&format!("registration-stray-{released}"));
-        let bed = if released { settings.released() } else { settings }.start();
+        let bed = if released { settings.released() } else { settings.development_version() }.start();
         let daemon = Daemon::start(&bed, &Settings::new());
         let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
         let mut stray = MoverSettings::new(&bed, "stray", 0).without_library().archives(&[9]).start(&bed);
@@ -135,7 +135,9 @@ fn a_listing_without_a_copytool_raises_an_alert_until_the_registration_is_renewe
     for value in ["shutdown", "enabled"] {
         bed.lustre().set_parameter("hsm_control", value);
     }
-    bed.client(&["reconcile", "-"], &bed.lustre().parameter_text("hsm.agents"));
+    // `lctl get_param` prints nothing for the empty lists, so only the output of `lctl list_param` remains.
+    let names = "mdt.testfs0-MDT0000.hsm.agents\nmdt.testfs0-MDT0001.hsm.agents\n";
+    bed.client(&["reconcile", "-"], names);
     let status = status_text(&bed);
     assert!(status.contains("no copytool is registered with") || bed.lustre().agents() == 2, "{status}");
     bed.wait("the registration is renewed", || bed.lustre().agents() == 2);

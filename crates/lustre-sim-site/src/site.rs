@@ -14,7 +14,7 @@ use crate::disk::Disk;
 pub const STATE: &str = "state.json";
 /// The file, relative to a host's root, that overrides [`DEFAULT_VERSION`].
 pub const VERSION_FILE: &str = "sys/fs/lustre/version";
-const DEFAULT_VERSION: &str = "2.17.57";
+const DEFAULT_VERSION: &str = "2.15.8";
 
 /// A site whose lock this process holds.
 #[derive(Debug)]

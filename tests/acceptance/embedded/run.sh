@@ -10,6 +10,7 @@ export PATH=$here/bin:$PATH
 
 for number in 1 2; do
 	lustre-sim-site $SITE host s$number 10.0.0.$number@tcp
+	lustre-sim-site $SITE version s$number 2.17.57
 	lustre-sim-site $SITE disk 5000c5000000000$number --size 4096 s$number:sdb
 	mkdir -p $SITE/hosts/s$number/mnt/target
 done

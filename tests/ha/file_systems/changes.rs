@@ -133,6 +133,10 @@ fn an_ost_is_emptied_and_removed() {
     let (cluster, [mdt, old, other]) =
         created(slow_detection(), [("MDT0000", ON_H0), ("OST0000", ON_H1), ("OST0001", ON_H1)]);
     let site = cluster.site();
+    // Lustre 2.15 cannot delete an OST from the configuration logs.
+    for host in ["h0", "h1"] {
+        site.set_version(host, "2.17.0");
+    }
     cluster.mount_client("fs");
     site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/old");
     let printed = refused(&cluster, "fs retire-ost fs-OST0001 --remove --yes --mount /");

@@ -17,6 +17,9 @@ fn real_site() -> (Site, TestDirectory) {
     let site = Site::new(directory.join("site"));
     site.set_host("a", &["192.168.77.1@tcp"]);
     site.set_host("b", &["192.168.77.2@tcp"]);
+    for host in ["a", "b"] {
+        site.set_version(host, "2.17.57");
+    }
     site.add_disk("loop", 500, &["a:loop0"]);
     site.add_disk("spare", 500, &["a:sdx", "b:sdy"]);
     for (host, disk, mkfs) in [

@@ -64,17 +64,16 @@ impl TestbedSettings {
         self.argument("--wall").argument(&(cookie - 1).to_string())
     }
 
-    /// Behaves like released Lustre versions: a dead copytool stays registered until a write to its pipe
-    /// fails.
+    /// Behaves like Lustre 2.17.0 instead of 2.15.
     #[must_use]
     pub fn released(self) -> Self {
         self.argument("--released")
     }
 
-    /// Behaves like Lustre 2.15, which includes the behavior of [`Self::released`].
+    /// Behaves like Lustre 2.17.57, where a copytool's registration ends with its process.
     #[must_use]
-    pub fn lustre_2_15(self) -> Self {
-        self.argument("--old")
+    pub fn development_version(self) -> Self {
+        self.argument("--next")
     }
 
     /// Sets the number of mounts.

@@ -62,7 +62,9 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
         "llog_print" => lctl.print_log(&options("start|s= end|e= raw|r")?)?,
         "llog_cancel" => lctl.cancel_record(&options("log_idx|i=")?)?,
         "replace_nids" => lctl.replace_nids(rest)?,
-        "del_ost" => lctl.del_ost(&options("dryrun|n target|t=")?)?,
+        "del_ost" if lctl.site.version_numbers(lctl.host) >= [2, 16, 0] => {
+            lctl.del_ost(&options("dryrun|n target|t=")?)?
+        }
         _ => return Err(Exit::unsupported(format_args!("lctl {command}"))),
     }
     Ok(())
@@ -129,6 +131,7 @@ impl Lctl<'_> {
         let directories =
             tree.parameters.keys().flat_map(|path| path.match_indices('/').map(|(at, _)| &path[..at]));
         let paths: BTreeSet<&str> = directories.chain(tree.parameters.keys().map(String::as_str)).collect();
+        let omits_empty_values = self.site.version_numbers(self.host) < [2, 17, 0];
         each(&options.operands, |pattern| {
             let matches = matcher(pattern);
             let is_below = |path: &str| path.match_indices('/').any(|(at, _)| matches(&path[..at]));
@@ -142,6 +145,7 @@ impl Lctl<'_> {
                     Some(it) if options.has("classify") && it.is_writable => println!("{name}="),
                     _ if command == "list_param" || options.has("only-name") => println!("{name}"),
                     None => {}
+                    Some(it) if it.value.is_empty() && omits_empty_values => {}
                     Some(it) if options.has("no-name") => println!("{}", it.value),
                     Some(it) if it.value.contains('\n') => println!("{name}=\n{}", it.value),
                     Some(it) => println!("{name}={}", it.value),

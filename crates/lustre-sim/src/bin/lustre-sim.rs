@@ -87,13 +87,15 @@ enum Verb {
         /// `mdt.testfs0-MDT0000.hsm.loop_period=1`.
         #[arg(long, value_name = "NAME=VALUE")]
         param: Vec<String>,
-        /// Behave like Lustre 2.12 to 2.16.
-        #[arg(long)]
+        /// Behave like Lustre 2.15. This is the default.
+        #[arg(long, group = "lustre_version")]
         old: bool,
-        /// Behave like Lustre 2.17.0, which differs from the default (2.17.57) only in how it handles a
-        /// copytool that dies.
-        #[arg(long, conflicts_with = "old")]
+        /// Behave like Lustre 2.17.0.
+        #[arg(long, group = "lustre_version")]
         released: bool,
+        /// Behave like the development version 2.17.57.
+        #[arg(long, group = "lustre_version")]
+        next: bool,
         /// Initial wall clock time in seconds since 1970. The first cookie is this value plus 1.
         #[arg(long)]
         wall: Option<i64>,
@@ -354,6 +356,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
             param,
             old,
             released,
+            next,
             wall,
             time_scale,
             ready_file,
@@ -367,10 +370,13 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
             options.wall = wall;
             options.rate = time_scale;
             if old {
-                options.behaviour = Behaviour::V2_16;
+                options.behaviour = Behaviour::V2_15;
             }
             if released {
                 options.behaviour = Behaviour::V2_17;
+            }
+            if next {
+                options.behaviour = Behaviour::NEXT;
             }
             for setting in &param {
                 options.params.push(split_setting(setting)?);

@@ -11,18 +11,13 @@ pub struct MdtConfig {
     pub index: u32,
     /// The parameters with which the MDT starts.
     pub params: Params,
-    /// The Lustre version to imitate.
+    /// The Lustre version to imitate. The default is that of the recordings, [`Behaviour::NEXT`].
     pub behaviour: Behaviour,
 }
 
 impl Default for MdtConfig {
     fn default() -> Self {
-        Self {
-            fsname: "testfs0".to_owned(),
-            index: 0,
-            params: Params::default(),
-            behaviour: Behaviour::default(),
-        }
+        Self { fsname: "testfs0".to_owned(), index: 0, params: Params::default(), behaviour: Behaviour::NEXT }
     }
 }
 
@@ -35,18 +30,13 @@ pub struct FsConfig {
     pub mdts: u32,
     /// The parameters with which every MDT starts.
     pub params: Params,
-    /// The Lustre version to imitate.
+    /// The Lustre version to imitate. The default is that of the recordings, [`Behaviour::NEXT`].
     pub behaviour: Behaviour,
 }
 
 impl Default for FsConfig {
     fn default() -> Self {
-        Self {
-            fsname: "testfs0".to_owned(),
-            mdts: 2,
-            params: Params::default(),
-            behaviour: Behaviour::default(),
-        }
+        Self { fsname: "testfs0".to_owned(), mdts: 2, params: Params::default(), behaviour: Behaviour::NEXT }
     }
 }
 
@@ -60,7 +50,7 @@ pub struct Behaviour {
     pub blocking_flag: bool,
     /// An action list carries the flags of its last item (since 2.17) instead of its first item.
     pub list_flags_of_last: bool,
-    /// A failed ARCHIVE marks an archived, clean file DIRTY (since 2.17).
+    /// A failed ARCHIVE marks an archived, clean file DIRTY (LU-19829, since 2.17.51).
     pub failed_archive_dirties: bool,
     /// Closing the mount root through which a copytool registered removes all registrations of that mount
     /// (llite/file.c, `ll_hsm_agent_deregister`; LU-18238, after 2.17.0). Earlier MDTs detect a dead copytool
@@ -76,20 +66,24 @@ pub struct Behaviour {
 
 impl Behaviour {
     /// Lustre 2.17.57, the development version of 2.18, against which the model was validated.
-    pub const NEXT: Behaviour =
-        Behaviour { close_deregisters: true, disconnect_deregisters: true, ..Behaviour::V2_17 };
+    pub const NEXT: Behaviour = Behaviour {
+        failed_archive_dirties: true,
+        close_deregisters: true,
+        disconnect_deregisters: true,
+        ..Behaviour::V2_17
+    };
     /// Lustre 2.17.
     pub const V2_17: Behaviour = Behaviour {
         cancel_marks_waiting: false,
         blocking_flag: true,
         list_flags_of_last: true,
-        failed_archive_dirties: true,
+        failed_archive_dirties: false,
         prints_every_name: true,
         close_deregisters: false,
         disconnect_deregisters: false,
     };
-    /// Lustre 2.12 to 2.16.
-    pub const V2_16: Behaviour = Behaviour {
+    /// Lustre 2.15, the long-term release. The MDTs of 2.12 and 2.16 behave in the same way.
+    pub const V2_15: Behaviour = Behaviour {
         cancel_marks_waiting: true,
         blocking_flag: false,
         list_flags_of_last: false,
@@ -98,10 +92,4 @@ impl Behaviour {
         close_deregisters: false,
         disconnect_deregisters: false,
     };
-}
-
-impl Default for Behaviour {
-    fn default() -> Self {
-        Behaviour::NEXT
-    }
 }

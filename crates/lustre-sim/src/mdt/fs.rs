@@ -505,7 +505,7 @@ impl FileSystem {
 
     /// Returns the behavior of the imitated Lustre version.
     pub fn behaviour(&self) -> Behaviour {
-        self.mdts.first().map_or_else(Behaviour::default, |mdt| mdt.config().behaviour)
+        self.mdts.first().map_or(Behaviour::NEXT, |mdt| mdt.config().behaviour)
     }
 
     pub fn mdts(&self) -> &[Mdt] {

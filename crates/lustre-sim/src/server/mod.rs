@@ -77,7 +77,7 @@ impl Options {
             ost_bytes: DEFAULT_OST_BYTES,
             mounts: Vec::new(),
             params: Vec::new(),
-            behaviour: Behaviour::default(),
+            behaviour: Behaviour::V2_15,
             wall: None,
             rate: 1.0,
         }

@@ -126,6 +126,7 @@ fn parameters() {
         "lctl: the embedded Lustre has only mdt.*.hsm.*, mdt.*.hsm_control and mdd.*.changelog_users\n";
     check_commands(&[
         ("lctl get_param mdt.*.hsm_control", 0, "mdt.testfs0-MDT0000.hsm_control=enabled\n"),
+        ("lctl get_param mdt.*.hsm.agents", 0, ""),
         ("lctl get_param -n mdt/*/hsm/agents mdt.*.hsm.max_requests", 0, "3\n"),
         (
             "lctl get_param -N mdt.*.hsm.a*s",

@@ -123,10 +123,11 @@ fn a_file_that_changed_while_it_was_archived_is_busy() {
 #[test]
 fn a_failed_duplicate_archive_makes_the_file_dirty() {
     let cases = [
-        (Behaviour::V2_17, Errno::IO, COPY | HS_DIRTY),
-        (Behaviour::V2_17, Errno::CANCELED, COPY | HS_DIRTY),
-        (Behaviour::V2_17, Errno::ALREADY, COPY),
-        (Behaviour::V2_16, Errno::IO, COPY),
+        (Behaviour::NEXT, Errno::IO, COPY | HS_DIRTY),
+        (Behaviour::NEXT, Errno::CANCELED, COPY | HS_DIRTY),
+        (Behaviour::NEXT, Errno::ALREADY, COPY),
+        (Behaviour::V2_17, Errno::IO, COPY),
+        (Behaviour::V2_15, Errno::IO, COPY),
     ];
     for (behaviour, errno, want) in cases {
         let mut world = World::new(FsConfig { mdts: 1, behaviour, ..FsConfig::default() }, 0);
@@ -366,7 +367,7 @@ fn a_copy_that_succeeds_despite_a_cancel_archives_the_file() {
 
 #[test]
 fn cancelling_a_waiting_request_marks_it_only_up_to_lustre_2_16() {
-    let cases = [(Behaviour::V2_17, RecordStatus::Waiting), (Behaviour::V2_16, RecordStatus::Canceled)];
+    let cases = [(Behaviour::V2_17, RecordStatus::Waiting), (Behaviour::V2_15, RecordStatus::Canceled)];
     for (behaviour, victim) in cases {
         let mut world = World::new(FsConfig { mdts: 1, behaviour, ..FsConfig::default() }, 0);
         world.register(&[1]);

@@ -34,7 +34,7 @@ fn round_trip(sim: &Sim, name: &str) {
 
 #[test]
 fn archives_releases_restores_and_removes() {
-    let sim = Sim::start(&[]);
+    let sim = Sim::start(&["--next"]);
     let _copytool = sim.copytool(&[]);
     round_trip(&sim, "f");
     let ledger = sim.client.ledger().unwrap();
@@ -98,7 +98,7 @@ fn requests_keep_their_data_and_archive_ids() {
 
 #[test]
 fn a_file_that_changes_while_it_is_archived_is_busy() {
-    let sim = Sim::start(&[]);
+    let sim = Sim::start(&["--next"]);
     let _copytool = sim.copytool(&["--delay-ms", "300000", "--progress-interval", "20"]);
     let file = sim.file("f", b"before");
     sim.request(HUA_ARCHIVE, &file, b"").unwrap();
@@ -206,7 +206,7 @@ fn the_completion_of_a_copy_is_rejected_after_its_cancel_was_acknowledged() {
 
 #[test]
 fn a_killed_copytool_is_unregistered() {
-    let sim = Sim::start(&[]);
+    let sim = Sim::start(&["--next"]);
     let mut copytool = sim.copytool(&["--delay-ms", "600000"]);
     let file = sim.file("f", b"data");
     sim.request(HUA_ARCHIVE, &file, b"").unwrap();
@@ -225,7 +225,7 @@ fn a_killed_copytool_is_unregistered() {
 
 #[test]
 fn the_registration_belongs_to_the_mounts_descriptor_not_to_the_process() {
-    let sim = Sim::start(&[]);
+    let sim = Sim::start(&["--next"]);
     let copytool = sim.copytool(&["--fork-per-action", "--delay-ms", "600000"]);
     let file = sim.file("f", b"data");
     sim.request(HUA_ARCHIVE, &file, b"").unwrap();
@@ -293,7 +293,7 @@ fn a_copytool_that_died_stays_registered_until_a_list_comes() {
 /// llite/file.c `ll_hsm_agent_deregister` (LU-18238).
 #[test]
 fn closing_a_registered_root_removes_all_registrations_of_the_mount() {
-    let sim = Sim::start(&[]);
+    let sim = Sim::start(&["--next"]);
     let mut first = sim.copytool(&[]);
     let mut second = start_additional_copytool(&sim, &[]);
     first.kill();
@@ -336,7 +336,7 @@ fn files_are_placed_on_the_mdt_of_their_directory() {
 
 #[test]
 fn a_restore_survives_a_restart_of_its_mdt_and_an_archive_is_forgotten() {
-    let sim = Sim::start(&[]);
+    let sim = Sim::start(&["--next"]);
     let mut copytool = sim.copytool(&[]);
     let r = sim.file("r", b"restore me");
     let a = sim.file("a", b"archive me");
@@ -438,7 +438,7 @@ fn a_file_is_destroyed_with_its_last_link() {
 
 #[test]
 fn a_restore_of_a_deleted_file_may_be_dropped_without_completion() {
-    let sim = Sim::start(&["--param", "max_requests=1"]);
+    let sim = Sim::start(&["--next", "--param", "max_requests=1"]);
     let mut copytool = sim.copytool(&[]);
     let file = sim.file("f", b"data");
     sim.archive(&file);

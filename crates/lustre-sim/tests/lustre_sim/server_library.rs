@@ -31,7 +31,7 @@ fn the_library_exports_every_symbol_that_copytools_import() {
 /// Runs a program that issues ioctls directly, with the library preloaded as it is for the daemon.
 #[test]
 fn plain_ioctls_reach_the_embedded_lustre_and_others_the_kernel() {
-    let sim = Sim::start(&[]);
+    let sim = Sim::start(&["--next"]);
     let program = sim.dir.path().join("plain_ioctl");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/plain_ioctl.c");
     compile(Path::new(source), &program);
@@ -78,7 +78,7 @@ fn copytool_calls_give_the_results_of_a_real_lustre() {
 
 /// Runs `KIND_calls.sh`, and compares each line with the output of the same script on Lustre 2.17.57.
 fn compare_with_real_lustre(kind: &str, arguments: &[&str]) {
-    let sim = Sim::start(&[]);
+    let sim = Sim::start(&["--next"]);
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
     let program = sim.dir.path().join("ioctl");
     compile(&data.join(format!("{kind}_ioctl.c")), &program);
@@ -124,7 +124,7 @@ fn run(sim: &Sim, arguments: &[&str]) -> (i32, String, String) {
 /// archive_id:1`, and `mdt.testfs0-MDT0000.hsm.active_requests=` for an empty value.
 #[test]
 fn command_line_output_matches_lfs_and_lctl() {
-    let sim = Sim::start(&[]);
+    let sim = Sim::start(&["--next"]);
     sim.file("a1", b"data");
     let ok = |arguments: &[&str]| {
         let (code, out, errors) = run(&sim, arguments);

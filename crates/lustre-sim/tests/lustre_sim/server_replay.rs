@@ -80,7 +80,7 @@ impl<'a> RawCopytool<'a> {
 /// Compares the lists byte for byte with those that a real Lustre 2.17.57 wrote to the pipe.
 #[test]
 fn lists_in_the_pipe_are_the_real_ones_byte_for_byte() {
-    let sim = Sim::start(&["--wall", WALL]);
+    let sim = Sim::start(&["--next", "--wall", WALL]);
     let [k1, k2] = files(&sim);
     let recorded = frames();
     assert_eq!(recorded.len(), 3);
@@ -122,7 +122,7 @@ fn lists_in_the_pipe_are_the_real_ones_byte_for_byte() {
 /// calls `FID2PATH` before and after the copy for its log messages, which the mock copytool does not.
 #[test]
 fn the_library_makes_the_same_ioctls_in_the_same_order() {
-    let sim = Sim::start(&["--wall", WALL]);
+    let sim = Sim::start(&["--next", "--wall", WALL]);
     let [k1, _] = files(&sim);
     let copytool = sim.copytool(&["-A", "1"]);
     let pid = copytool.0.id();

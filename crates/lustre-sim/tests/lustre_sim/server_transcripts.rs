@@ -24,7 +24,7 @@ const POOLS: &str = include_str!("../data/real/pools.txt");
 
 /// Runs the commands of a transcript in one shell, with `epilogue` after each, and returns the new transcript.
 fn replay(transcript: &str, prologue: &str, epilogue: &str) -> String {
-    let sim = Sim::start(&["--fsname", "testfs", "--time-scale", "50"]);
+    let sim = Sim::start(&["--next", "--fsname", "testfs", "--time-scale", "50"]);
     let _copytool = sim.copytool(&[]);
     let root = sim.client.root().to_str().unwrap();
     let mut script =
