@@ -45,7 +45,7 @@ enum Source<'a> {
 struct Round {
     settings: Settings,
     is_settled: bool,
-    /// New requests may be going to a predecessor, so the long list `actions` is not read.
+    /// New requests may be going to a predecessor, so the long list `actions` is read only on request.
     is_urgent: bool,
 }
 
@@ -146,21 +146,24 @@ impl Periodic {
     /// Reconciles once, and reports the result to the log, the alerts and the callers that wait for it.
     async fn run_round(&self, round: &Round, history: &mut History) {
         let waiters = if round.is_settled { self.intake.take_waiters() } else { Vec::new() };
-        if !waiters.is_empty() {
+        let is_requested = !waiters.is_empty();
+        if is_requested {
             history.counters = None;
         }
         history.took = Duration::ZERO;
         let command = Source::Command(&round.settings.command);
         let result = match self.intake.observers() {
             None => self.reconcile(command, round, history).await,
-            Some(observers) => match self.reconcile_from_observers(&observers, round, history).await {
-                None => return,
-                Some(Err(error)) if !round.settings.command.is_empty() => {
-                    let result = self.reconcile(command, round, history).await;
-                    result.map_err(|second| format!("{error}; reconcile_command: {second}"))
+            Some(observers) => {
+                match self.reconcile_from_observers(&observers, round, is_requested, history).await {
+                    None => return,
+                    Some(Err(error)) if !round.settings.command.is_empty() => {
+                        let result = self.reconcile(command, round, history).await;
+                        result.map_err(|second| format!("{error}; reconcile_command: {second}"))
+                    }
+                    Some(result) => result,
                 }
-                Some(result) => result,
-            },
+            }
         };
         let is_finished = result.as_ref().is_ok_and(|done| !done.needs_follow_up);
         history.unfinished = if is_finished { 0 } else { history.unfinished.saturating_add(1) };
@@ -179,6 +182,7 @@ impl Periodic {
         &self,
         observers: &Arc<Observers>,
         round: &Round,
+        is_requested: bool,
         history: &mut History,
     ) -> Option<Result<Done, String>> {
         let (survey, _) = self.survey(observers).await;
@@ -195,15 +199,18 @@ impl Periodic {
         }
         history.counters = None;
         let active = Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests] };
+        let all =
+            Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests, List::Actions] };
         if round.is_urgent {
-            let result = self.reconcile(active, round, history).await;
+            // Up to Lustre 2.17.0, a dead predecessor stays registered until an MDT sends it a request. That can take
+            // days, so an administrator's request must not depend on it.
+            let source = if is_requested { all } else { active };
+            let result = self.reconcile(source, round, history).await;
             if round.is_settled && result.as_ref().is_ok_and(|done| !done.needs_follow_up) {
                 history.counters = counters.zip(Some(Instant::now()));
             }
             return Some(result);
         }
-        let all =
-            Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests, List::Actions] };
         let result = self.reconcile(all, round, history).await;
         if result.is_err() {
             // A request log that is too long to read must not prevent adoption. The first error is reported.
