@@ -117,11 +117,17 @@ impl<'a> ScratchFile<'a> {
 
     fn state(&self) -> Result<HsmFile, StepError> {
         self.check_identity().map_err(StepError::other)?;
-        file::look(self.path).map_err(|error| StepError::Other(format!("cannot read its HSM state: {error}")))
+        let state = file::look(self.path);
+        // If the file was replaced during the call, the result describes another file, or hides the real cause.
+        self.check_identity().map_err(StepError::other)?;
+        state.map_err(|error| StepError::Other(format!("cannot read its HSM state: {error}")))
     }
 
     fn has_request(&self) -> Result<bool, StepError> {
         let progress = file::under_way(self.path);
+        if progress.is_err() {
+            self.check_identity().map_err(StepError::other)?;
+        }
         Ok(progress
             .map_err(|error| StepError::Other(format!("cannot query its request: {error}")))?
             .is_some())
