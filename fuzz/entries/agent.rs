@@ -1,7 +1,8 @@
-//! Fuzzes the agent's parsers for the output of the kernel, `blkid` and storage plugins.
+//! Fuzzes the agent's parsers for the output of the kernel, `blkid`, `dumpe2fs`, `zpool` and storage plugins.
 
 use coordinatool_ha_agent::mounts::Mount;
 use coordinatool_ha_agent::task::{plugin, signature};
+use coordinatool_ha_model::multi_mount::{DiskUsage, ldiskfs, zfs};
 
 /// Checks that every parsed MGS node is a NID, that a device with a type is never treated as blank, and that
 /// plans contain no control characters.
@@ -12,4 +13,18 @@ pub fn answers(data: &[u8]) {
     }
     assert!(signature::parse(&format!("{text}\nTYPE=ext4")).is_some());
     assert!(plugin::parse_plan(&text).iter().flatten().all(|sentence| !sentence.contains(char::is_control)));
+    disk_users(&text);
+}
+
+/// Checks that an unchanged MMP block never shows a mount, and that the name of a disk's user is printable.
+fn disk_users(text: &str) {
+    let _ = (ldiskfs::protection(text), zfs::protection(text), zfs::hostid(text));
+
+    let block = ldiskfs::MmpBlock::parse(text);
+    let of_device = block.as_ref().and_then(|block| ldiskfs::other_user(Some(block), block, "oss1"));
+    assert!(of_device.as_ref().is_none_or(|user| user.usage != DiskUsage::Active));
+
+    for host in of_device.into_iter().chain(zfs::other_user(text)).filter_map(|user| user.host) {
+        assert!(!host.is_empty() && !host.contains(char::is_control));
+    }
 }

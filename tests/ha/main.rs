@@ -10,6 +10,7 @@ mod fence_agents;
 mod file_systems;
 mod manager;
 mod managers;
+mod multi_mount;
 mod operators;
 mod own_agents;
 mod resource_agents;

@@ -7,20 +7,20 @@ use std::process::Command;
 use harness::ha::{Cluster, GroupShape, Shape};
 use serde_json::json;
 
-const ROOT: &str = "/usr/lib/ocf";
+pub const ROOT: &str = "/usr/lib/ocf";
 
 /// Asserts that a `heartbeat` resource agent is installed. `tests/run.sh` installs them.
-fn assert_installed(agent: &str) {
+pub fn assert_installed(agent: &str) {
     assert!(Path::new(ROOT).join("resource.d/heartbeat").join(agent).exists(), "install resource-agents");
 }
 
 /// Returns a resource name that no other test on this machine uses. These agents keep files in /run, outside
 /// the test's directory.
-fn unique(name: &str) -> String {
+pub fn unique(name: &str) -> String {
     format!("{name}-{}", std::process::id())
 }
 
-fn group(kind: &str, root: &str, home: &str, failover: &[&str]) -> GroupShape {
+pub fn group(kind: &str, root: &str, home: &str, failover: &[&str]) -> GroupShape {
     let mut group = GroupShape::new(root, home, failover);
     group.children.clear();
     group.kind = format!("heartbeat/{kind}");
@@ -122,7 +122,7 @@ fn systemd_unit_states_map_to_ocf_exit_codes() {
     assert_eq!(code(stopping), Some(7), "monitor must wait until the unit has stopped");
 }
 
-fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
+pub fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output =
         Command::new(program).args(arguments).output().map_err(|error| format!("{program}: {error}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
@@ -130,13 +130,17 @@ fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
 }
 
 /// A loop device with an ext4 file system, detached on drop.
-struct Disk(String);
+pub struct Disk(pub String);
 
 impl Disk {
-    fn make(image: &Path) -> Result<Self, String> {
+    pub fn make(image: &Path) -> Result<Self, String> {
         fs::File::create(image).and_then(|file| file.set_len(16 << 20)).map_err(|error| error.to_string())?;
         let image = image.to_str().ok_or("the path is not UTF-8")?;
         run("mkfs.ext4", &["-q", image])?;
+        Self::attach(image)
+    }
+
+    pub fn attach(image: &str) -> Result<Self, String> {
         Ok(Self(run("losetup", &["--find", "--show", image])?))
     }
 }

@@ -55,7 +55,7 @@ fn find_mount(mounts: &str, device: &str, number: impl Fn(&Path) -> Option<Strin
 
 /// Converts a tag such as `UUID=...`, which mount(8) and `heartbeat/Filesystem` accept, to its udev link.
 /// Returns a plain path unchanged.
-fn path_of(device: &str) -> PathBuf {
+pub fn path_of(device: &str) -> PathBuf {
     let tags = [
         ("UUID=", "uuid"),
         ("LABEL=", "label"),

@@ -24,6 +24,7 @@ mod isolation;
 mod listener;
 mod main_processes;
 pub mod mounts;
+mod multi_mount;
 pub mod options;
 mod orphans;
 mod process;

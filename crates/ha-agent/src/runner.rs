@@ -23,6 +23,7 @@ use tokio::process::{Child, Command};
 use super::exec_in;
 use super::isolation::Isolation;
 use super::main_processes::MainProcesses;
+use super::multi_mount::DiskBeforeStart;
 use super::root::Root;
 use super::script::{MetadataCache, Script};
 use super::task::{Answer, TaskPaths};
@@ -70,6 +71,15 @@ pub struct Runner {
     pub test_id: Option<String>,
 }
 
+/// What the agent has determined before it runs an operation.
+#[derive(Debug)]
+struct Prepared {
+    script: Script,
+    timeout: Duration,
+    advised_interval: Option<Duration>,
+    disk: Option<DiskBeforeStart>,
+}
+
 /// Returns the base environment of child processes. Only `HOME` is inherited from the agent.
 pub fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
     let home = std::env::var_os("HOME").unwrap_or_else(|| "/".into());
@@ -98,14 +108,14 @@ impl Runner {
         {
             // This is the last point at which a cancellation prevents the start.
             _ if is_cancelled => (Outcome::Signaled(KILL), "cancelled before it started".to_owned(), None),
-            Ok((script, timeout, advised)) => {
+            Ok(prepared) => {
                 let adjusted = with_kernel_device_name(&self.paths, &operation).await;
                 let adjusted = adjusted.as_ref().unwrap_or(&operation);
-                let (outcome, reason) = self.execute(order, adjusted, &script, timeout).await;
+                let (outcome, reason) = self.execute(order, adjusted, &prepared).await;
                 let (outcome, reason) =
                     override_if_storage_in_use(&self.paths.root, &operation, outcome, reason).await;
-                unique = self.metadata.unique(&script, &operation).await;
-                (outcome, reason, advised)
+                unique = self.metadata.unique(&prepared.script, &operation).await;
+                (outcome, reason, prepared.advised_interval)
             }
             Err(why) => (Outcome::NotRun(why.clone()), why, None),
         };
@@ -134,7 +144,7 @@ impl Runner {
         Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms, unique }
     }
 
-    async fn prepare(&self, operation: &Operation) -> Result<(Script, Duration, Option<Duration>), String> {
+    async fn prepare(&self, operation: &Operation) -> Result<Prepared, String> {
         let root = self.ocf_root.clone();
         let resource = operation.resource.clone();
         let starts_on = (operation.action == Action::Start).then(|| self.paths.root.clone());
@@ -145,17 +155,13 @@ impl Runner {
         // Use a blocking thread: a hung file system must not delay heartbeats.
         let found = tokio::task::spawn_blocking(find).await;
         let script = found.map_err(|error| error.to_string())??;
-        let (timeout, advised) = self.metadata.timeout_and_interval(&script, operation).await;
-        Ok((script, timeout, advised))
+        let (timeout, advised_interval) = self.metadata.timeout_and_interval(&script, operation).await;
+        let disk = DiskBeforeStart::read(&self.paths.root, operation).await;
+        Ok(Prepared { script, timeout, advised_interval, disk })
     }
 
-    async fn execute(
-        &self,
-        order: OrderId,
-        operation: &Operation,
-        script: &Script,
-        timeout: Duration,
-    ) -> (Outcome, String) {
+    async fn execute(&self, order: OrderId, operation: &Operation, prepared: &Prepared) -> (Outcome, String) {
+        let Prepared { ref script, timeout, .. } = *prepared;
         let (mut child, errors, answer) = match self.spawn(order, operation, script, timeout) {
             Ok(spawned) => spawned,
             Err(error) => return (Outcome::NotRun(error.to_string()), error.to_string()),
@@ -186,6 +192,15 @@ impl Runner {
         {
             return (Outcome::NotRun(why.to_owned()), why.to_owned());
         }
+
+        // Resource agents report a refusal by the disk like any other failure.
+        if !outcome.succeeded()
+            && let Some(disk) = &prepared.disk
+            && let Some(user) = disk.describe_other_user(&self.paths.root, &stderr).await
+        {
+            return (Outcome::DISK_IN_USE, user);
+        }
+
         match answer.filter(|_| outcome.succeeded()).map(Answer::read) {
             Some(Ok(answer)) => (outcome, answer),
             Some(Err(error)) => (

@@ -94,6 +94,10 @@ alert_kinds! {
     NotServiceNode = "not_service_node", Warning;
     /// The group may be active on more than one host, so the manager does not act on it.
     GroupFrozen = "group_frozen", Critical;
+    /// A disk of the group refused a start, because another host is using it.
+    DiskInUse = "disk_in_use", Critical;
+    /// A shared target has no multi-mount protection, or a host lacks the unique hostid that ZFS needs for it.
+    DiskUnprotected = "disk_unprotected", Warning;
     /// A resource of the group failed too often.
     GroupFailed = "group_failed", Critical;
     /// The group is not known to run anywhere, and cannot be started yet.

@@ -13,6 +13,7 @@ pub mod file_system;
 pub mod hsm;
 pub mod ids;
 pub mod jobs;
+pub mod multi_mount;
 pub mod notices;
 pub mod ocf;
 pub mod process;

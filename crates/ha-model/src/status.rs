@@ -226,7 +226,7 @@ pub enum SeenState {
 pub struct Failure {
     pub at: i64,
     pub host: HostId,
-    /// `start`, `stop` or `monitor`.
+    /// `start`, `stop`, `monitor` or [`Self::REFUSED_START`].
     pub action: String,
     /// A description of the failure.
     pub what: String,
@@ -240,6 +240,13 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// The `action` of a start that the multi-mount protection of the resource's disk has refused.
+    pub const REFUSED_START: &str = "refused_start";
+
+    pub fn is_refused_start(&self) -> bool {
+        self.action == Self::REFUSED_START
+    }
+
     /// Returns the time from which the failure's age is measured for the failure window.
     pub fn counts_from(&self) -> i64 {
         self.at.saturating_add(self.shift)

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use coordinatool_ha_model::ids::OrderId;
 use coordinatool_ha_model::jobs::task::{Change, MAX_ANSWER, Printed, Query, SECRETS, TASK};
+use coordinatool_ha_model::multi_mount::DiskQuery;
 use coordinatool_ha_model::protocol::{Action, Operation};
 use coordinatool_system::program;
 use coordinatool_system::program::Keep;
@@ -36,6 +37,7 @@ use tokio::process::Command;
 
 pub(super) use self::offline::has_left_mounted;
 use self::step::Step;
+use super::multi_mount;
 use super::root::Root;
 
 /// The first command-line argument, which selects this helper.
@@ -126,7 +128,7 @@ fn run_action(arguments: &[OsString]) -> Result<(), Failure> {
     let task = parameters.get(TASK).ok_or_else(usage_error)?;
     let runtime = coordinatool_system::runtime().map_err(|error| error.to_string())?;
     match action.to_str() {
-        Some("query") => Ok(print(&runtime.block_on(answer(&paths, parse(task)?))?)?),
+        Some("query") => Ok(print(&runtime.block_on(answer(&paths, task))?)?),
         Some("change") => {
             let step = Step::begin(&paths, order, secrets)?;
             step.end(runtime.block_on(change(&step, parse(task)?)))
@@ -139,8 +141,12 @@ fn parse<T: DeserializeOwned>(task: &str) -> Result<T, String> {
     serde_json::from_str(task).map_err(|error| format!("this agent does not support the task: {error}"))
 }
 
-async fn answer(paths: &TaskPaths, query: Query) -> Result<serde_json::Value, String> {
-    Ok(match query {
+async fn answer(paths: &TaskPaths, task: &str) -> Result<serde_json::Value, String> {
+    if let Ok(DiskQuery::Protection(disks)) = serde_json::from_str(task) {
+        return Ok(json!(multi_mount::report(&paths.root, disks).await));
+    }
+
+    Ok(match parse(task)? {
         Query::Survey { signatures } => json!(survey::survey(&paths.root, signatures).await?),
         Query::Examine(wanted) => json!(format::examine(paths, &wanted).await),
         Query::Lctl(arguments) => json!(lctl::read(&paths.root, &arguments).await?),

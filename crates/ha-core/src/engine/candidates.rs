@@ -48,6 +48,7 @@ impl Engine {
         }
         self.configure_file_systems(now);
         self.configure_service_nodes(now);
+        self.configure_protection_checks(now);
         self.groups.touch_all();
     }
 

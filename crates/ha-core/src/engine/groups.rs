@@ -21,6 +21,7 @@ impl Engine {
         }
         let mut waits = Vec::new();
         self.hsm.forget_stop(id);
+        self.end_explained_refusals(&group);
         let phase = self.next_steps(now, &group, &mut waits);
         self.locate_mdts(now, &group);
         // No event marks this group when one of its many hosts or another group stops blocking it, so poll.
@@ -38,6 +39,7 @@ impl Engine {
             && let Some(host) = self.view().location(&group)
         {
             self.reread_service_nodes_of(now, &group, &host);
+            self.schedule_protection_check(now, &host);
         }
         // Clear the destination here as well, because no command tracks the move after a manager restart.
         if matches!(phase, Phase::Running | Phase::Partial)

@@ -168,6 +168,7 @@ impl Engine {
                 self.add_started(&id, &started);
                 self.reread_nids_of(now, &id);
                 self.sealed(now, &id, link, unfinished);
+                self.schedule_protection_check(now, &id);
             }
             (_, FromAgent::Heartbeat { number }) => {
                 self.hosts.heartbeat_received(&id, number, now.mono);
@@ -327,6 +328,7 @@ impl Engine {
             Timer::Host(id.clone()),
             Timer::Devices(id.clone()),
             Timer::Power(id.clone()),
+            Timer::Protection(id.clone()),
         ] {
             self.timers.cancel(&timer);
         }

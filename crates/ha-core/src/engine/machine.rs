@@ -17,6 +17,7 @@ use super::parts::hsm::HsmState;
 use super::parts::jobs::Jobs;
 use super::parts::leadership::Leadership;
 use super::parts::operations::Operations;
+use super::parts::protections::Protections;
 use super::parts::resources::Resources;
 use super::parts::service_nodes::Nids;
 use super::parts::stored::Stored;
@@ -36,6 +37,7 @@ pub struct Engine {
     pub(super) groups: Groups,
     pub(super) eligibility: Eligibility,
     pub(super) nids: Nids,
+    pub(super) protections: Protections,
     pub(super) commands: Commands,
     pub(super) jobs: Jobs,
     pub(super) hsm: HsmState,
@@ -85,6 +87,7 @@ impl Engine {
             groups: Groups::default(),
             eligibility: Eligibility::default(),
             nids: Nids::default(),
+            protections: Protections::default(),
             commands: Commands::default(),
             jobs: Jobs::default(),
             hsm: HsmState::default(),
@@ -105,6 +108,7 @@ impl Engine {
             groups: &self.groups,
             eligibility: &self.eligibility,
             nids: &self.nids,
+            protections: &self.protections,
             commands: &self.commands,
             jobs: &self.jobs,
             hsm: &self.hsm,
@@ -186,6 +190,7 @@ impl Engine {
             Timer::Succession => self.end_succession(),
             Timer::Jobs => self.follow_jobs(now),
             Timer::ServiceNodes => self.poll_service_nodes(now),
+            Timer::Protection(host) => self.check_protection(now, &host),
             Timer::Hsm => self.hsm_timer_fired(now),
             Timer::Clock => self.record_clock_if_needed(now),
             Timer::Maintenance => self.end_maintenance(now),

@@ -40,6 +40,7 @@ mod jobs;
 mod links;
 mod machine;
 mod monitors;
+mod multi_mount;
 mod orders;
 mod parts;
 mod pauses;

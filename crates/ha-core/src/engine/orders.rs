@@ -110,6 +110,12 @@ impl Engine {
         if matches!(finished.action, Action::Start | Action::Stop) {
             self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![finished.order] } });
         }
+
+        // A refusal counts even if the start was sent on an earlier connection, or by an earlier manager.
+        if finished.outcome == Outcome::DISK_IN_USE {
+            self.start_refused_by_disk(now, &finished.resource, host, &finished.reason);
+        }
+
         let sent = self.operations.end_order(finished.order, host);
         if !finished.unfinished {
             // Another definition with the same name may have waited for this operation.
@@ -141,7 +147,9 @@ impl Engine {
 
     fn start_finished(&mut self, now: Now, sent: &PendingOperation, name: &ResourceId, finished: &Finished) {
         if !finished.outcome.succeeded() {
-            self.failed(now, sent, Fault::of_start(&finished.outcome, &finished.reason));
+            if finished.outcome != Outcome::DISK_IN_USE {
+                self.failed(now, sent, Fault::of_start(&finished.outcome, &finished.reason));
+            }
             self.resources.await_probe(sent, &finished.reason, now.wall);
             return self.probe(now, sent.definition, &sent.host);
         }

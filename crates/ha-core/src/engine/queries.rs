@@ -55,6 +55,7 @@ impl Engine {
                 self.jobs_answered(now, &host, (topic, requested_at), answer)
             }
             QueryOrigin::ServiceNodes(source) => self.service_nodes_answered(now, source, answer),
+            QueryOrigin::Protection => self.protection_answered(now, &host, answer),
         }
     }
 

@@ -136,10 +136,7 @@ impl Engine {
                 if broken {
                     self.recover(pass, member, host);
                 }
-                pass.waits.push(format!(
-                    "{member} remains stopped after a fatal error or too many failures; fix the \
-                         cause, then run `ctool ha clear {member}`"
-                ));
+                pass.waits.push(self.view().describe_given_up(member));
                 continue;
             }
             failed |= self.view().has_failed_everywhere(now, group, member);
@@ -296,11 +293,7 @@ impl Engine {
         }
         if let Some(until) = self.view().given_up_until(now, &group.root) {
             self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
-            let root = &group.root;
-            pass.waits.push(format!(
-                "{root} remains stopped after a fatal error or too many failures; fix the cause, \
-                     then run `ctool ha clear {root}`"
-            ));
+            pass.waits.push(self.view().describe_given_up(&group.root));
             return Err(Phase::Failed);
         }
         if let Some(phase) = self.view().phase_without_host(group) {

@@ -37,6 +37,8 @@ pub(super) enum Timer {
     ServiceNodes,
     /// A call to an HSM daemon is due, or a drain has run out of time.
     Hsm,
+    /// Check the multi-mount protection of the disks on a host.
+    Protection(HostId),
 }
 
 /// The deadlines of all timers that are set.

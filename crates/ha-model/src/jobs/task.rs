@@ -189,7 +189,7 @@ pub fn without_secrets(operation: &Operation) -> Operation {
     shown
 }
 
-fn operation(id: ResourceId, action: Action, task: &impl Serialize, time: Duration) -> Operation {
+pub(crate) fn operation(id: ResourceId, action: Action, task: &impl Serialize, time: Duration) -> Operation {
     let parameters = BTreeMap::from([(TASK.to_owned(), serde_json::json!(task).to_string())]);
     let resource = ResourceSpec { id, kind: KIND.to_owned(), parameters };
     Operation { resource, action, timeout_ms: time.as_millis().try_into().ok() }

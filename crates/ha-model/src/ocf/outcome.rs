@@ -53,6 +53,10 @@ pub enum Monitored {
 }
 
 impl Outcome {
+    /// The outcome of a start that the multi-mount protection of its disk has refused. No process can exit with
+    /// this code, and managers of earlier versions treat it as an ordinary failure.
+    pub const DISK_IN_USE: Self = Self::Exited(256);
+
     /// Formats the outcome followed by the resource agent's `reason`. `NotRun` already contains its reason.
     pub fn with_reason(&self, reason: &str) -> String {
         if reason.is_empty() || matches!(self, Self::NotRun(_)) {
@@ -95,6 +99,7 @@ impl Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = match self {
+            &Outcome::DISK_IN_USE => return f.write_str("refused by the disk"),
             Outcome::Exited(code) => match code {
                 0 => "success",
                 1 => "failed",

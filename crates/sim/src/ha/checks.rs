@@ -59,6 +59,14 @@ crate::coverage::checks! {
     ConfirmOffEndsFenceCalls: Rare,
     /// Each frozen group has an alert.
     FrozenGroupHasAlert: Rare,
+    /// An agent reports a disk as in use only if another machine has written to it during the start.
+    ReportedDiskUserIsAlive: Rare,
+    /// After a disk has refused a start, the resource is started on no host until it is cleared or found running.
+    RefusedStartIsNotRepeated: Rare,
+    /// Such a resource has an alert.
+    RefusedStartHasAlert: Rare,
+    /// After the faults have stopped, exactly the unprotected shared targets have an alert.
+    UnprotectedDiskHasAlert: Common,
     /// An agent's deadline is no longer due after it was handled.
     AgentHandlesItsDeadline: Common,
     /// After the faults have stopped, all resources run.

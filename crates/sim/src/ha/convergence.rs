@@ -29,6 +29,8 @@ impl World {
                 }
             }
 
+            self.check_refusal_alerts(number, &status);
+
             if !self.managers[number].process.as_ref().is_some_and(|process| process.is_stopped()) {
                 self.check_decisions(number);
             }
@@ -81,6 +83,7 @@ impl World {
                 found.push(format!("{}: active on hosts {places:?}, status {shown:?}", group.id));
             }
         }
+        found.extend(self.protection_alert_problems(&status));
         found
     }
 

@@ -77,6 +77,8 @@ pub(super) enum DeviceStep {
     OffByHand {
         manager: usize,
     },
+    /// An operator confirms that the host is off without checking it.
+    ConfirmedWithoutCheck,
 }
 
 /// A fence agent call in progress.
@@ -263,6 +265,12 @@ impl World {
                 self.device_step(host, DeviceStep::Switch { device: 0, on: false });
                 self.report.confirmed += 1;
                 self.command(manager, Command::ConfirmOff { host: self.hosts[host].id.clone() });
+            }
+            DeviceStep::ConfirmedWithoutCheck => {
+                // The manager cannot detect the mistake, so only the disk protects the host's volumes.
+                self.checker.exempt_hosts.insert(host);
+                self.report.wrong_confirmations += u64::from(self.hosts[host].is_on());
+                self.command(self.leader, Command::ConfirmOff { host: self.hosts[host].id.clone() });
             }
             DeviceStep::Recover { device } => {
                 if let Some(device) = self.hosts[host].devices.get_mut(device) {

@@ -20,6 +20,9 @@ impl World {
         let mean_interval = self.scenario.faults.mean_interval;
         let next = self.rng.faults.below(2 * mean_interval);
         self.after(next, Task::Fault);
+        if self.defeat_proofs() {
+            return;
+        }
         if self.scenario.faults.reloads && self.rng.faults.one_in(6) {
             return self.change_configuration();
         }
@@ -144,8 +147,12 @@ impl World {
             }
             return;
         }
-        let roots: Vec<String> = self.scenario.config.groups.keys().map(|id| format!("dev-{id}")).collect();
-        if let Some(volume) = self.rng.faults.pick(&roots).cloned() {
+        let prefix = self.scenario.volume_prefix;
+        let roots: Vec<String> =
+            self.scenario.config.groups.keys().map(|id| format!("{prefix}{id}")).collect();
+        if let Some(volume) = self.rng.faults.pick(&roots).cloned()
+            && self.passes_mmp_check(host, &volume)
+        {
             self.activate(host, &volume, Cause::Manual);
         }
     }
@@ -173,7 +180,7 @@ impl World {
     }
 
     /// Blocks a network path for `time` nanoseconds.
-    fn cut_path(&mut self, from: usize, to: usize, both: bool, time: u64) {
+    pub(super) fn cut_path(&mut self, from: usize, to: usize, both: bool, time: u64) {
         self.log_trace(format_args!("path {from} - {to} is cut, both ways: {both}"));
         for node in [from, to] {
             if let Some(host) = node.checked_sub(MANAGERS).and_then(|host| self.hosts.get_mut(host)) {

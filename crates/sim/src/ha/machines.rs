@@ -269,6 +269,7 @@ impl World {
         }
         self.log_trace(format_args!("h{host}: {volume} is active ({cause:?})"));
         self.hosts[host].active.insert(volume.to_owned(), (cause, self.now));
+        self.update_mmp_block(volume);
         self.check_single_host(host, volume, cause);
     }
 
@@ -277,6 +278,7 @@ impl World {
         self.hosts[host].claimed.remove(volume);
         if self.hosts[host].active.remove(volume).is_some() {
             self.log_trace(format_args!("h{host}: {volume} is inactive"));
+            self.release_mmp_block(host, volume);
         }
     }
 

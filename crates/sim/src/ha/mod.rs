@@ -19,6 +19,7 @@ mod journals;
 mod links;
 mod machines;
 mod managers;
+mod multi_mount;
 mod operator;
 mod reloads;
 mod report;

@@ -83,6 +83,11 @@ report! {
     resets: "connections reset", true;
     deaths: "resource crashes", true;
     hands: "manual starts and stops", true;
+    outside_mounts: "volumes mounted outside the cluster", true;
+    wrong_confirmations: "running hosts confirmed to be off", true;
+    mounts_refused: "mounts refused by a disk", true;
+    /// Mounts of a protected disk whose last user did not unmount it.
+    stale_mmp_blocks: "mounts with a stale MMP block", true;
     reloads: "configurations changed", true;
     /// Resources whose name, mount point and hosts changed in a single reload.
     renamed_and_moved: "resources renamed and moved in one reload", true;

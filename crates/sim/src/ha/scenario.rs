@@ -34,6 +34,10 @@ pub struct Scenario {
     pub sync_delay: u64,
     /// The hardware of each host, indexed by host number.
     pub wiring: Vec<Wiring>,
+    /// The volumes that have multi-mount protection. If there are any, faults also defeat the manager's proofs.
+    pub protected_volumes: BTreeSet<String>,
+    /// The names of the initial volumes are this prefix and the name of their resource.
+    pub volume_prefix: &'static str,
 }
 
 /// The kinds and rates of faults in a run.
@@ -143,6 +147,15 @@ impl Scenario {
             }
         }
         super::device_names::vary(&mut config, seed);
+
+        // The second condition adds some runs with etcd.
+        let has_block_devices = seed % 8 == 3 || seed % 32 == 9;
+        let mut protected_volumes = BTreeSet::new();
+        if has_block_devices {
+            protected_volumes = super::multi_mount::protect_volumes(&mut config, seed);
+            faults.hands = true;
+        }
+
         if with_etcd {
             let lease = Duration::from_secs(names.between(2, 10));
             config.settings.etcd = Some(Etcd { members: Vec::new(), certificate: None, lease });
@@ -159,6 +172,8 @@ impl Scenario {
             net_delay: *rng.pick(&[MILLI / 2, 2 * MILLI, 100 * MILLI]).unwrap_or(&MILLI),
             sync_delay: *rng.pick(&[MILLI / 2, 5 * MILLI, 300 * MILLI]).unwrap_or(&MILLI),
             wiring,
+            protected_volumes,
+            volume_prefix: if has_block_devices { "/dev/" } else { "dev-" },
         }
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct Cgroup {
     killed: bool,
     /// The agent must be notified when the cgroup becomes empty.
     watched: bool,
-    began: u64,
+    pub(super) began: u64,
     /// The agent incarnation that started the operation.
     incarnation: u64,
     pub(super) timed_out: bool,
@@ -90,12 +90,14 @@ impl World {
             self.log_trace(format_args!("h{host}: {:?} {resource} ({volume})", operation.action));
         }
         self.check_operation(host, order, &operation, &volume);
+        let disk_answer = self.answer_disk_query(&operation);
         let plan = match operation.action {
             Action::Start => self.plan_start(host, &volume),
             Action::Stop => self.plan_stop(host, &volume),
             Action::Probe | Action::Monitor { .. } => self.plan_monitor(host, &volume),
             Action::Query | Action::Change => {
-                let steps = vec![(self.task_time(), ScriptStep::Work)];
+                let step = if disk_answer.is_some() { ScriptStep::Exit(Some(0)) } else { ScriptStep::Work };
+                let steps = vec![(self.task_time(), step)];
                 Plan { steps, others: false, stuck: false, acts: false }
             }
         };
@@ -116,7 +118,7 @@ impl World {
             timed_out: false,
             was_seen_running: false,
             task: Running::of(&operation),
-            reason: String::new(),
+            reason: disk_answer.unwrap_or_default(),
         };
         self.hosts[host].cgroups.insert(order, cgroup);
         let ends = plan.steps.iter().any(|(at, step)| matches!(step, ScriptStep::Exit(_)) && *at < timeout);
@@ -127,6 +129,7 @@ impl World {
             self.on_host(host, timeout, HostTask::Script { order, step: ScriptStep::Timeout });
         }
         if operation.action == Action::Start {
+            self.read_disk_before_start(order, &volume);
             self.check_single_host(host, &volume, Cause::Order(order));
         }
     }
@@ -214,7 +217,11 @@ impl World {
         let volume = cgroup.volume.clone();
         let action = cgroup.action;
         match action {
-            Action::Start if self.can_be_active(host, &volume) && self.can_mount(host, &volume) => {
+            Action::Start
+                if self.can_be_active(host, &volume)
+                    && self.can_mount(host, &volume)
+                    && self.passes_mmp_check(host, &volume) =>
+            {
                 self.activate(host, &volume, Cause::Order(order))
             }
             Action::Stop if !self.is_in_use(host, &volume) => self.stop_volume(host, &volume),
@@ -264,7 +271,22 @@ impl World {
         self.main_ends(host, order, Outcome::Exited(code));
     }
 
+    /// Replaces the outcome of a failed start if the disk shows another user, as the agent's shell does.
+    fn with_disk_refusal(&mut self, host: usize, order: OrderId, outcome: Outcome) -> Outcome {
+        if outcome.succeeded() {
+            return outcome;
+        }
+
+        let Some(volume) = self.hosts[host].cgroups.get(&order).map(|cgroup| cgroup.volume.clone()) else {
+            return outcome;
+        };
+        let Some(user) = self.describe_other_user(host, order, &volume) else { return outcome };
+        self.hosts[host].cgroups.entry(order).and_modify(|cgroup| cgroup.reason = user);
+        Outcome::DISK_IN_USE
+    }
+
     fn main_ends(&mut self, host: usize, order: OrderId, outcome: Outcome) {
+        let outcome = self.with_disk_refusal(host, order, outcome);
         let now = self.now;
         let machine = &mut self.hosts[host];
         let reports_running = |monitor: &&Cgroup| {

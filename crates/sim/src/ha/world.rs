@@ -15,6 +15,7 @@ use super::jobs::{Jobs, TargetedFault};
 use super::links::Ends;
 use super::machines::Machine;
 use super::managers::{MANAGERS, Manager, ManagerInput};
+use super::multi_mount::ProtectedDisks;
 use super::report::Report;
 use super::scenario::Scenario;
 use super::scripts::ScriptStep;
@@ -186,6 +187,7 @@ pub(super) struct World {
     /// All configurations of this run. A new leader looks up the stored one by its `source`.
     pub(super) configurations: Vec<Config>,
     pub(super) jobs: Jobs,
+    pub(super) protected_disks: ProtectedDisks,
     pub(super) checker: Checker,
     pub(super) scenario: Scenario,
     pub(super) rng: Streams,
@@ -223,6 +225,7 @@ impl World {
             etcd: Etcd::default(),
             configurations: vec![scenario.config.clone()],
             jobs: Jobs::new(seed),
+            protected_disks: ProtectedDisks::new(seed, &scenario.protected_volumes),
             checker: Checker::new(&scenario),
             scenario,
             rng,

@@ -235,7 +235,7 @@ fn manager_fault(kind: AlertKind) -> Fault {
         | AlertKind::FencingFailed
         | AlertKind::AgentDown => Fault::HostState,
         AlertKind::NoFailoverHost => Fault::NoFailoverHost,
-        AlertKind::GroupFrozen => Fault::DoubleMount,
+        AlertKind::GroupFrozen | AlertKind::DiskInUse => Fault::DoubleMount,
         AlertKind::GroupDown | AlertKind::GroupFailed | AlertKind::GroupWaiting => Fault::TargetDown,
         _ => Fault::Other,
     }

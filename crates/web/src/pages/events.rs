@@ -50,7 +50,7 @@ fn span_choice(view: &View<'_>) -> Markup {
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     let tone = |what: &str| match what {
-        "critical" | "lost" | "failed" | "frozen" | "gave_up" | "fence_failed" => "critical",
+        "critical" | "lost" | "failed" | "frozen" | "gave_up" | "disk_in_use" | "fence_failed" => "critical",
         "warning" | "fencing" | "fence" | "evicted" | "quarantined" | "away" => "warning",
         "cleared" | "running" | "connected" => "ok",
         _ => "plain",

@@ -16,6 +16,7 @@ pub mod hsm;
 pub mod jobs;
 pub mod leadership;
 pub mod operations;
+pub mod protections;
 pub mod resources;
 pub mod service_nodes;
 pub mod stored;

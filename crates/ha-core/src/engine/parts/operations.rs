@@ -28,6 +28,8 @@ pub enum QueryOrigin {
     /// The topic of the query, and when it was sent.
     Jobs(Topic, Mono),
     ServiceNodes(Source),
+    /// The check of the multi-mount protection on the queried host.
+    Protection,
 }
 
 /// A job step that may still have processes.

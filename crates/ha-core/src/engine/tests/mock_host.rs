@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_ha_model::ids::{
     AgentRun, Epoch, HostId, LinkId, ManagerId, ManagerRun, OrderId, ResourceId,
 };
+use coordinatool_ha_model::multi_mount::ProtectionReport;
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{
     Action, Finished, FromAgent, Isolation, Order, Refusal, Rejected, ToAgent, Unfinished, Welcome,
@@ -22,6 +23,10 @@ pub(super) struct MockHost {
     pub(super) holds_seals: bool,
     /// The kernel is running but refuses connections, because no agent is listening.
     pub(super) refuses: bool,
+    /// The agent's protocol version.
+    pub(super) version: u32,
+    /// The answer to every query.
+    pub(super) protection: ProtectionReport,
     pub(super) boot: u64,
     /// Counts the restarts of the agent.
     pub(super) run: u64,
@@ -62,6 +67,8 @@ impl MockHost {
             refuses: false,
             mute: false,
             holds_seals: false,
+            version: 1,
+            protection: ProtectionReport::default(),
             boot: 1,
             run: 1,
             last_hello: None,
@@ -88,7 +95,7 @@ impl MockHost {
         match message {
             ToAgent::Hello(hello) => {
                 let welcome = Welcome {
-                    version: 1,
+                    version: self.version,
                     program: "played".to_owned(),
                     host: id.clone(),
                     boot: format!("boot {}", self.boot).into(),
@@ -188,6 +195,10 @@ impl MockHost {
         } else {
             finished.outcome
         };
+        if operation.action == Action::Query {
+            let reason = serde_json::to_string(&self.protection).unwrap();
+            return Some(FromAgent::Finished(Finished { outcome: Outcome::Exited(0), reason, ..finished }));
+        }
         Some(FromAgent::Finished(Finished { unstopped, outcome, ..finished }))
     }
 }

@@ -14,6 +14,7 @@ mod harness;
 mod hsm;
 mod links;
 mod mock_host;
+mod multi_mount;
 mod openmosix;
 mod operators;
 mod order;

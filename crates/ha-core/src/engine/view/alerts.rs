@@ -24,6 +24,7 @@ impl View<'_> {
             alerts.extend(self.setup_alerts(id, host));
         }
         alerts.extend(self.group_alerts());
+        alerts.extend(self.multi_mount_alerts());
         alerts.sort();
         alerts
     }
@@ -147,6 +148,8 @@ impl View<'_> {
         for (id, group) in self.groups.iter() {
             let kind = match group.phase {
                 Phase::Frozen => AlertKind::GroupFrozen,
+                // The refusal has its own alert.
+                Phase::Failed if self.has_disk_refusal(id) => continue,
                 Phase::Failed => AlertKind::GroupFailed,
                 _ if group.waits_for.is_empty() => continue,
                 Phase::Unknown | Phase::Stopped => AlertKind::GroupDown,

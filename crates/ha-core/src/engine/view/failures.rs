@@ -9,11 +9,23 @@ use coordinatool_ha_model::ocf::Recovery;
 use coordinatool_ha_model::status::Failure;
 
 use super::View;
+use super::multi_mount::describe_refusal;
 
 impl View<'_> {
     /// Returns true if a resource stays stopped because of a fatal error or too many failures.
     pub fn is_given_up(&self, now: Now, resource: &ResourceId) -> bool {
         self.given_up_until(now, resource).is_some()
+    }
+
+    /// Describes why a resource stays stopped ([`Self::is_given_up`]), and how to start it again.
+    pub fn describe_given_up(&self, resource: &ResourceId) -> String {
+        match self.disk_refusal(resource) {
+            Some(refusal) => describe_refusal(resource, refusal),
+            None => format!(
+                "{resource} remains stopped after a fatal error or too many failures; fix the cause, then \
+                 run `ctool ha clear {resource}`"
+            ),
+        }
     }
 
     /// Returns the failures of a resource that still count. Soft failures expire after the configured window.
@@ -33,6 +45,7 @@ impl View<'_> {
         // A failed stop does not show where the resource can run.
         for failure in self.counting_failures(now, resource).filter(|failure| failure.action != "stop") {
             match failure.recovery {
+                Recovery::Fatal if failure.is_refused_start() => return Some("is blocked by its disk"),
                 Recovery::Fatal => return Some("has a configuration error that prevents it from running"),
                 Recovery::Hard if failure.host == *host => return Some("cannot run"),
                 Recovery::Soft if failure.host == *host => soft += 1,

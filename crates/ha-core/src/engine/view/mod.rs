@@ -17,6 +17,7 @@ mod leases;
 pub mod liveness;
 pub mod location;
 pub mod management;
+pub mod multi_mount;
 pub mod placement;
 mod processes;
 pub mod proofs;
@@ -34,6 +35,7 @@ use super::parts::hosts::Hosts;
 use super::parts::hsm::HsmState;
 use super::parts::jobs::Jobs;
 use super::parts::leadership::Leadership;
+use super::parts::protections::Protections;
 use super::parts::resources::Resources;
 use super::parts::service_nodes::Nids;
 
@@ -49,6 +51,7 @@ pub struct View<'a> {
     pub groups: &'a Groups,
     pub eligibility: &'a Eligibility,
     pub nids: &'a Nids,
+    pub protections: &'a Protections,
     pub commands: &'a Commands,
     pub jobs: &'a Jobs,
     pub hsm: &'a HsmState,

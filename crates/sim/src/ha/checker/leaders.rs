@@ -224,6 +224,7 @@ impl World {
     /// Observes an event before the engine receives it.
     pub fn observe_event(&mut self, manager: usize, event: &Event) {
         self.checker.managers[manager].step = StepFacts::of(event);
+        self.observe_for_refusals(manager, event);
         if let Event::Request(request) = event {
             self.observe_command(request.token, &request.command, request.dry_run);
         }

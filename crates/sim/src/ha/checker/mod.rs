@@ -4,6 +4,7 @@
 mod decisions;
 mod fencing;
 mod leaders;
+mod multi_mount;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use coordinatool_ha_model::ids::{
 use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
 
 use self::fencing::{FenceOrigin, StepFacts};
+use self::multi_mount::RefusalFacts;
 use super::Check;
 use super::clock::{MILLI, SECOND};
 use super::machines::{Cause, Volume};
@@ -95,6 +97,7 @@ pub(super) struct ManagerFacts {
     /// Commands that the manager has acknowledged as paused or cancelled.
     pub(super) halted: BTreeSet<CommandId>,
     step: StepFacts,
+    refusals: RefusalFacts,
 }
 
 /// Identifies an effect that can change a host.
@@ -312,6 +315,7 @@ impl World {
         self.check_rollback_respected(manager, effects);
         self.check_watchdogs(manager);
         self.check_steps(manager, effects);
+        self.check_refusals_respected(manager, effects);
 
         let facts = &mut self.checker.managers[manager];
         for effect in effects {
@@ -488,6 +492,7 @@ impl World {
         facts.feeds.clear();
         facts.pending.clear();
         facts.step = StepFacts::default();
+        facts.refusals = RefusalFacts::default();
 
         // An attempt whose intent was not durable counts only if the intent has survived the crash. An attempt
         // without a stored result may be repeated after it expires.

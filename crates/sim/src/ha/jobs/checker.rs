@@ -10,7 +10,7 @@ use coordinatool_ha_model::ids::{CommandId, LinkId, ReplyToken};
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::status::JobState;
 use coordinatool_ha_model::jobs::task::{Change, operation_on};
-use coordinatool_ha_model::protocol::{Action, Operation, ToAgent};
+use coordinatool_ha_model::protocol::{Action, Operation, RUNS_TASKS, ToAgent};
 
 use super::Check;
 use super::tasks::Window;
@@ -164,6 +164,13 @@ impl World {
     /// Returns a message as the host's agent interprets it. An old agent negotiates protocol version 2, the
     /// lower of the two versions, and must not receive job tasks.
     pub(in crate::ha) fn as_agent_reads(&mut self, host: usize, mut message: ToAgent) -> ToAgent {
+        // The disks of the jobs simulator have no multi-mount protection, so its agents do not offer the check.
+        if let ToAgent::Hello(hello) = &mut message
+            && !self.jobs.disks.is_empty()
+        {
+            hello.version = RUNS_TASKS;
+        }
+
         if self.jobs.plan.old_agent == Some(host) {
             match &mut message {
                 ToAgent::Hello(hello) => hello.version = 2,

@@ -182,6 +182,8 @@ fn site(hosts: usize, is_quiet: bool, rng: &mut Rng) -> Scenario {
         net_delay: *rng.pick(&[MILLI / 2, 2 * MILLI, 100 * MILLI]).unwrap_or(&MILLI),
         sync_delay: *rng.pick(&[MILLI / 2, 5 * MILLI, 300 * MILLI]).unwrap_or(&MILLI),
         wiring,
+        protected_volumes: Default::default(),
+        volume_prefix: "dev-",
     }
 }
 

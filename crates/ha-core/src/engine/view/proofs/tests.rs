@@ -154,6 +154,7 @@ impl Fixture {
             groups: &Groups::default(),
             eligibility: &Eligibility::default(),
             nids: &Nids::default(),
+            protections: &Default::default(),
             commands: &Commands::default(),
             jobs: &Jobs::default(),
         };

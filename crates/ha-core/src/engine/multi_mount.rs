@@ -1,0 +1,127 @@
+//! Uses the multi-mount protection of disks as evidence that is independent of the manager's proofs
+//! ([`coordinatool_ha_model::multi_mount`]).
+//!
+//! A disk that refuses a start shows that a proof was wrong. Another attempt would be dangerous on any host: the
+//! disk accepts it as soon as the other user hangs for a few seconds. The refusal is therefore stored as a fatal
+//! failure, which managers of earlier versions respect too.
+
+use std::time::Duration;
+
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::multi_mount::{Disk, DiskQuery, ProtectionReport};
+use coordinatool_ha_model::ocf::Recovery;
+use coordinatool_ha_model::protocol::CHECKS_DISKS;
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::status::Failure;
+
+use super::machine::Engine;
+use super::parts::operations::QueryOrigin;
+use super::timers::Timer;
+
+/// How often the protection is read again, in order to detect manual changes.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// Groups that start on a host within this time share one query.
+const BATCH_DELAY: Duration = Duration::from_secs(1);
+
+/// Starts that a disk has refused.
+impl Engine {
+    /// Blocks all starts of a resource, because its disk has refused a start on `host`. `user` describes who is
+    /// using the disk.
+    pub(super) fn start_refused_by_disk(&mut self, now: Now, name: &ResourceId, host: &HostId, user: &str) {
+        self.record_event(now, "disk_in_use", name.as_str(), Some(host), Some(user.to_owned()));
+        let Some(resource) = self.config.resources.get(name) else { return };
+
+        let failure = Failure {
+            at: now.wall.0,
+            host: host.clone(),
+            action: Failure::REFUSED_START.to_owned(),
+            what: user.to_owned(),
+            recovery: Recovery::Fatal,
+            shift: 0,
+        };
+        self.state.record(Record::Failed { resource: name.clone(), failure });
+        self.groups.touch(resource.group.clone());
+    }
+
+    /// Ends the block of each member that is running on a connected host. That host is the disk's user, and the
+    /// proofs cover it from now on.
+    pub(super) fn end_explained_refusals(&mut self, group: &Group) {
+        for member in &group.members {
+            if self.view().disk_refusal(member).is_some() && self.resources.running_on(member).is_some() {
+                self.state.record(Record::Cleared { resource: member.clone() });
+            }
+        }
+    }
+}
+
+/// The check that the protection is turned on.
+impl Engine {
+    pub(super) fn configure_protection_checks(&mut self, now: Now) {
+        self.protections.configure(&self.config);
+        for host in self.hosts.keys().cloned().collect::<Vec<_>>() {
+            self.schedule_protection_check(now, &host);
+        }
+    }
+
+    /// Schedules a check of a host's disks and hostid for the near future.
+    pub(super) fn schedule_protection_check(&mut self, now: Now, host: &HostId) {
+        if self.needs_protection_check(host) {
+            self.timers.set_if_earlier(Timer::Protection(host.clone()), now.mono + BATCH_DELAY);
+        }
+    }
+
+    fn needs_protection_check(&self, host: &HostId) -> bool {
+        let agent = self.hosts.get(host).and_then(|host| host.agent.as_ref());
+        let can_check = self.hosts.is_up(host) && agent.is_some_and(|agent| agent.version >= CHECKS_DISKS);
+
+        let view = self.view();
+        can_check && self.groups.of_host(host).any(|group| view.shared_disks(group).next().is_some())
+    }
+
+    /// Queries a host. It is queried even if it runs nothing, because it needs a hostid for a failover.
+    pub(super) fn check_protection(&mut self, now: Now, host: &HostId) {
+        if !self.needs_protection_check(host) {
+            return;
+        }
+
+        let mut disks: Vec<Disk> = self.shared_disks_on(host).into_iter().map(|(_, disk)| disk).collect();
+        disks.sort();
+        disks.dedup();
+
+        self.send_query(host, DiskQuery::Protection(disks).operation(), QueryOrigin::Protection);
+        self.timers.set(Timer::Protection(host.clone()), now.mono + REFRESH_INTERVAL);
+    }
+
+    /// Handles the result of a check. For a disk that could not be read, the previous result remains.
+    pub(super) fn protection_answered(&mut self, now: Now, host: &HostId, answer: Result<String, String>) {
+        let report = answer.ok().and_then(|answer| serde_json::from_str::<ProtectionReport>(&answer).ok());
+        let Some(report) = report else {
+            return self.timers.set_if_earlier(Timer::Protection(host.clone()), now.mono + RETRY_DELAY);
+        };
+
+        self.protections.hostid_read(host, report.hostid, now.wall);
+        for (group, disk) in self.shared_disks_on(host) {
+            if let Some((_, protection)) = report.disks.iter().find(|(read, _)| *read == disk) {
+                self.protections.disk_read(group, disk, *protection, now.wall);
+            }
+        }
+    }
+
+    /// Returns the shared disks that are mounted or imported on a host. Other hosts cannot read a pool's
+    /// properties, and might cache blocks of a device.
+    fn shared_disks_on(&self, host: &HostId) -> Vec<(GroupId, Disk)> {
+        let view = self.view();
+        let mut disks = Vec::new();
+        for group in self.groups.of_host(host) {
+            for (member, disk) in view.shared_disks(group) {
+                if self.resources.running_on(member) == Some(host) {
+                    disks.push((group.clone(), disk));
+                }
+            }
+        }
+        disks
+    }
+}

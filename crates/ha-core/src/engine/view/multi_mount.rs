@@ -1,0 +1,116 @@
+//! Reports disks that have refused a start, and shared disks that could not refuse one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::multi_mount::Disk;
+use coordinatool_ha_model::status::{Alert, AlertKind, Failure};
+
+use super::View;
+
+impl<'a> View<'a> {
+    /// Returns the members of a group that have a target or pool, if more than one host can run the group.
+    pub fn shared_disks(&self, id: &GroupId) -> impl Iterator<Item = (&'a ResourceId, Disk)> + use<'a> {
+        let config = self.config;
+        let group = config.groups.get(id).filter(|group| group.hosts().nth(1).is_some());
+        let members = group.into_iter().flat_map(|group| &group.members);
+        members.filter_map(|member| Some((member, Disk::of_target(&config.resources.get(member)?.spec)?)))
+    }
+
+    /// Returns the refusal by a resource's disk that blocks its start.
+    pub fn disk_refusal(&self, resource: &ResourceId) -> Option<&'a Failure> {
+        self.state.failures.get(resource)?.iter().rfind(|failure| failure.is_refused_start())
+    }
+
+    pub fn has_disk_refusal(&self, id: &GroupId) -> bool {
+        let group = self.config.groups.get(id);
+        group.is_some_and(|group| group.members.iter().any(|member| self.disk_refusal(member).is_some()))
+    }
+
+    pub fn multi_mount_alerts(&self) -> Vec<Alert> {
+        let mut alerts = self.refusal_alerts();
+        alerts.extend(self.unprotected_disk_alerts());
+        alerts.extend(self.hostid_alerts());
+        alerts
+    }
+
+    /// These alerts have no command, because `clear` is safe only after the operator has dealt with the other
+    /// host.
+    fn refusal_alerts(&self) -> Vec<Alert> {
+        let mut alerts = Vec::new();
+        for name in self.state.failures.keys() {
+            let Some(refusal) = self.disk_refusal(name) else { continue };
+            let Some(resource) = self.config.resources.get(name) else { continue };
+            let text = describe_refusal(name, refusal);
+            alerts.push(Alert::new(AlertKind::DiskInUse, resource.group.as_str(), text, refusal.at));
+        }
+        alerts
+    }
+
+    fn unprotected_disk_alerts(&self) -> Vec<Alert> {
+        let mut alerts = Vec::new();
+        for ((group, disk), since) in self.protections.unprotected() {
+            // A reload may have replaced the disk, or removed the group's failover hosts.
+            if !self.shared_disks(group).any(|(_, shared)| shared == *disk) {
+                continue;
+            }
+
+            let remedy = match disk {
+                Disk::Device(device) => format!("stop the target and run `tune2fs -O mmp {device}`"),
+                Disk::Pool(pool) => format!("run `zpool set multihost=on {pool}` on its host"),
+            };
+            let text = format!("{disk} has no multi-mount protection; {remedy}");
+            alerts.push(Alert::new(AlertKind::DiskUnprotected, group.as_str(), text, since.0));
+        }
+        alerts
+    }
+
+    fn hostid_alerts(&self) -> BTreeSet<Alert> {
+        if self.protections.hostids().is_empty() {
+            return BTreeSet::new();
+        }
+
+        // The set merges the alerts of groups that have the same hosts.
+        let mut alerts = BTreeSet::new();
+        for (id, group) in &self.config.groups {
+            if self.shared_disks(id).any(|(_, disk)| matches!(disk, Disk::Pool(_))) {
+                alerts.extend(self.hostid_alerts_of(group));
+            }
+        }
+        alerts
+    }
+
+    /// Without a hostid, a host cannot import a protected pool. With the hostid of the pool's user, it imports
+    /// the pool without any check (`spa_activity_check_required` in OpenZFS).
+    fn hostid_alerts_of(&self, group: &Group) -> Vec<Alert> {
+        let mut alerts = Vec::new();
+        let mut owners: BTreeMap<u32, &HostId> = BTreeMap::new();
+        for host in group.hosts().collect::<BTreeSet<_>>() {
+            let Some(hostid) = self.protections.hostids().get(host) else { continue };
+            let owner = *owners.entry(hostid.value).or_insert(host);
+            let text = if hostid.value == 0 {
+                "the host has no hostid, which ZFS needs for multi-mount protection; run `zgenhostid` there"
+                    .to_owned()
+            } else if owner != host {
+                format!(
+                    "the host has the same hostid as {owner}, so ZFS lets both import a pool at the same time; \
+                     give it another one with `zgenhostid -f`"
+                )
+            } else {
+                continue;
+            };
+            alerts.push(Alert::new(AlertKind::DiskUnprotected, host.as_str(), text, hostid.since.0));
+        }
+        alerts
+    }
+}
+
+/// Describes why a resource stays stopped after its disk has refused a start.
+pub fn describe_refusal(resource: &ResourceId, refusal: &Failure) -> String {
+    let Failure { host, what, .. } = refusal;
+    format!(
+        "the disk refused the start of {resource} on {host}: {what}; end that use of the disk, then \
+         run `ctool ha clear {resource}`"
+    )
+}

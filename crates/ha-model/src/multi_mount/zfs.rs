@@ -1,0 +1,71 @@
+//! The multi-mount protection of ZFS: the pool property `multihost`.
+//!
+//! `zpool import` watches a pool that another hostid has imported, and fails if that host is still writing, also
+//! with `-f` (`spa_activity_check` in OpenZFS's `module/zfs/spa.c`).
+
+use super::{DiskUsage, DiskUser, Protection};
+
+/// Parses the output of `zpool get -H -o value multihost POOL`.
+pub fn protection(output: &str) -> Option<Protection> {
+    match output.trim() {
+        "on" => Some(Protection::On),
+        "off" => Some(Protection::Off),
+        _ => None,
+    }
+}
+
+/// Parses `/proc/sys/kernel/spl/hostid` (`proc_dohostid` in `spl-proc.c`).
+pub fn hostid(content: &str) -> Option<u32> {
+    u32::from_str_radix(content.trim(), 16).ok()
+}
+
+/// Returns the host that `zpool import` has found writing to the pool, given the standard error of a failed
+/// start.
+///
+/// `zpool` exits with 1 for every error, so its message is the only evidence. The agent runs it with `LC_ALL=C`.
+pub fn other_user(errors: &str) -> Option<DiskUser> {
+    let (_, rest) = errors.lines().find_map(|line| line.split_once("': pool is imported on "))?;
+
+    // The message comes from `zpool_import_props` with `-f`, and from `do_import` without it.
+    let with_force = rest.strip_prefix("host '").and_then(|rest| rest.split_once('\''));
+    let host = match with_force.or_else(|| rest.split_once(" (hostid")) {
+        Some(("<unknown>", _)) | None => "",
+        Some((host, _)) => host,
+    };
+    Some(DiskUser::new(host, DiskUsage::Active))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The messages follow the format strings of OpenZFS 2.1.11 and 2.4.4.
+    #[test]
+    fn only_an_active_pool_has_another_user() {
+        for (message, host) in [
+            ("pool is imported on host 'oss1.site' (hostid=7f0101).\nExport the pool", Some("oss1.site")),
+            ("pool is imported on oss1 (hostid: 0x7f0101)\nExport the pool", Some("oss1")),
+            ("pool is imported on host '<unknown>' (hostid=0).", None),
+            ("pool is imported on a different host", None),
+        ] {
+            let user = other_user(&format!("starting import\ncannot import 'tank': {message}\n")).unwrap();
+            assert_eq!(user.host.as_deref(), host, "{message}");
+        }
+
+        for message in [
+            "pool was previously in use from another system.\nLast accessed by oss1 (hostid=7f0101) at Mon",
+            "pool has the multihost property on and the\nsystem's hostid is not set.",
+            "no such pool available",
+        ] {
+            assert_eq!(other_user(&format!("cannot import 'tank': {message}\n")), None, "{message}");
+        }
+    }
+
+    #[test]
+    fn the_property_and_the_hostid_are_parsed() {
+        assert_eq!(protection("on\n"), Some(Protection::On));
+        assert_eq!(protection("off\n"), Some(Protection::Off));
+        assert_eq!(protection(""), None);
+        assert_eq!([hostid("7f0101\n"), hostid("0\n"), hostid("")], [Some(0x007f_0101), Some(0), None]);
+    }
+}
