@@ -182,6 +182,7 @@ impl Process<'_> {
                             cluster: cluster.clone(),
                             run: self.run,
                             endpoint: endpoint.clone(),
+                            files: self.files.clone(),
                             pause: lease,
                         };
                         etcd::standby::wait(

@@ -54,7 +54,8 @@ alert_kinds! {
     EtcdWarning = "etcd_warning", Warning;
     /// No standby manager is running.
     NoStandby = "no_standby", Warning;
-    /// A standby manager lacks a fence agent or a secret, or cannot reach a host that the leader reaches.
+    /// A standby manager cannot load the configuration, lacks a fence agent or a secret, or cannot reach a host
+    /// that the leader reaches.
     StandbyNotReady = "standby_not_ready", Warning;
     /// Part of the stored state could not be read.
     StateDamaged = "state_damaged", Warning;

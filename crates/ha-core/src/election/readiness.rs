@@ -57,7 +57,7 @@ impl Checklist {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Readiness {
-    /// Describes each fence agent or secret file that the standby cannot use.
+    /// Describes each configuration key, fence agent or secret file that the standby cannot use.
     pub problems: Vec<String>,
     /// The number of agents that completed a handshake with the standby.
     pub reached: usize,

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use coordinatool_ha_model::config::Loaded;
 use coordinatool_ha_model::config::replication::{
     Base, Document, FileId, LocalFile, Stamp, Stored, Update, UpdateMode, VersionNumber, configuration_line,
     plan_update,
 };
+use coordinatool_ha_model::config::{self, Loaded};
 use coordinatool_system::files::read_whole;
 use coordinatool_system::logging::NOTICE;
 use parking_lot::Mutex;
@@ -30,7 +30,8 @@ const PULL_BACKUP_SUFFIX: &str = ".edited";
 
 pub(super) type Files = BTreeMap<FileId, LocalFile>;
 
-/// The configuration files of this manager. Except for [`Self::follow`], its methods block on disk I/O.
+/// The configuration files of this manager. Except for [`Self::follow`] and [`Self::rejected_key`], its
+/// methods block on disk I/O.
 #[derive(Debug)]
 pub(crate) struct WorkingCopy {
     /// The main file.
@@ -42,6 +43,9 @@ pub(crate) struct WorkingCopy {
     memory: Mutex<Memory>,
     /// The files, if the main one is a pipe, which can be read only once.
     piped: OnceLock<FileSet>,
+    /// A key in the stored configuration that this release rejects. It has its own lock, which is never held
+    /// during disk I/O.
+    rejected_key: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -80,6 +84,7 @@ impl WorkingCopy {
             state_directory: state_directory.to_owned(),
             memory: Mutex::default(),
             piped: OnceLock::new(),
+            rejected_key: Mutex::default(),
         }
     }
 
@@ -186,6 +191,8 @@ impl WorkingCopy {
             return;
         }
         memory.compared = compared;
+        *self.rejected_key.lock() = first_rejected_key(&stored);
+
         let warning = match self.update(&stored, UpdateMode::Automatic, false) {
             Ok((done, outdated)) => {
                 done.iter().for_each(|line| tracing::info!(target: NOTICE, "{line}"));
@@ -206,6 +213,12 @@ impl WorkingCopy {
             tracing::warn!("{warning}");
         }
         memory.warning = warning;
+    }
+
+    /// Returns a key in the configuration in force that this manager could not load after an election. A leader
+    /// of a newer release may have accepted it.
+    pub fn rejected_key(&self) -> Option<String> {
+        self.rejected_key.lock().clone()
     }
 
     fn stored_line(&self) -> Option<Vec<u8>> {
@@ -274,5 +287,37 @@ impl WorkingCopy {
             }
         };
         Ok((writes.iter().map(line).collect(), outdated.iter().map(shown).collect()))
+    }
+}
+
+/// Returns only the key, because the message can quote a value that is a secret.
+fn first_rejected_key(stored: &Stored) -> Option<String> {
+    let problems = config::load(&String::from(stored.document.clone()), "the stored configuration").err()?;
+    problems.into_iter().next().map(|problem| problem.key)
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_ha_model::state::{State, log};
+
+    use super::*;
+
+    #[test]
+    fn a_key_of_a_newer_release_is_reported_while_it_is_in_force() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("ha.yaml");
+        std::fs::write(&path, "hosts: [{hostname: oss1}]\n").unwrap();
+        let copy = WorkingCopy::new(path, directory.path(), "mgmt2".to_owned());
+
+        for (key, rejected) in [("added_later", Some("cluster.added_later")), ("agent_grace", None)] {
+            let text = format!(r#"{{"cluster": {{"{key}": "9s"}}, "hosts": [{{"hostname": "oss1"}}]}}"#);
+            let state = State { configuration: Some(text.into()), ..State::default() };
+            std::fs::write(directory.path().join(journal::FILE), log::file(&state).unwrap()).unwrap();
+
+            // Two writes within one clock tick have the same modification time.
+            copy.memory.lock().polled = None;
+            copy.poll();
+            assert_eq!(copy.rejected_key().as_deref(), rejected);
+        }
     }
 }

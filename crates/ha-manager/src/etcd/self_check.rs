@@ -1,8 +1,9 @@
-//! A standby's check of its own fence agents, secret files and connections to the agents. See
+//! A standby's check of its release, fence agents, secret files and connections to the agents. See
 //! [`coordinatool_ha_core::election::readiness`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_ha_core::election::readiness::{Checklist, Published, Readiness, publish_readiness};
@@ -17,6 +18,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
 use super::Client;
+use crate::configuration::WorkingCopy;
 use crate::links::{Call, Link};
 
 /// The timeout for connecting to an agent, and again for its response.
@@ -35,6 +37,7 @@ pub struct SelfCheck {
     pub cluster: String,
     pub run: ManagerRun,
     pub endpoint: Option<Endpoint>,
+    pub files: Arc<WorkingCopy>,
     /// The shortest pause between two checks.
     pub pause: Duration,
 }
@@ -60,7 +63,8 @@ impl SelfCheck {
                 continue;
             };
             let began = Instant::now();
-            let problems = check_files(checklist, &mut file_check).await;
+            let mut problems = Vec::from_iter(self.configuration_problem());
+            problems.extend(check_files(checklist, &mut file_check).await);
             let unreached = self.probe_all(checklist).await;
             let hosts = u32::try_from(checklist.hosts.len()).unwrap_or(u32::MAX);
             let pause = self.pause.max(PAUSE_PER_HOST * hosts);
@@ -79,6 +83,11 @@ impl SelfCheck {
             logged = result;
             tokio::time::sleep(if is_published { pause } else { self.pause / 2 }).await;
         }
+    }
+
+    fn configuration_problem(&self) -> Option<String> {
+        let key = self.files.rejected_key()?;
+        Some(format!("its release cannot load `{key}` in the configuration; upgrade it, or undo that change"))
     }
 
     /// Returns the hosts whose agents do not complete a handshake, each with the error.
