@@ -74,6 +74,7 @@ impl Engine {
                         return Some(Progress::Failed { reason });
                     }
                     if let Err(why) = self.view().can_run_on(now, &group, host)
+                        && !why.is_brief()
                         && location.as_ref() != Some(host)
                     {
                         self.forget_destination(id, host);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_ha_model::command::{Command, DeniedKind, Progress};
-use coordinatool_ha_model::status::Phase;
+use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::harness::{Harness, add_group, add_host, pair};
 use crate::engine::LostState;
@@ -143,6 +143,28 @@ fn an_interrupted_move_ends_when_it_is_fulfilled() {
     harness.run(Duration::from_secs(60));
     harness.runs_on("h0", "h0");
     assert!(!harness.engine.state().groups.contains_key("pool0"));
+}
+
+#[test]
+fn a_move_waits_for_a_late_heartbeat_but_not_for_a_lost_host() {
+    for does_recover in [true, false] {
+        let mut harness = Harness::at_home(pair());
+        harness.host("h1").silent = true;
+        harness.submit(Command::Move { group: "pool0".into(), to: Some("h1".into()) }).unwrap();
+        harness.until("h1 is late", |harness| harness.host_status("h1").state == HostState::Suspect);
+        harness.run(Duration::from_millis(500));
+        assert!(matches!(harness.status().commands[0].progress, Progress::Running { .. }));
+
+        if does_recover {
+            harness.host("h1").silent = false;
+            harness.cut("h1");
+            done(&mut harness);
+            harness.runs_on("h1", "h1");
+        } else {
+            harness.runs_on("h0", "h0");
+            assert!(matches!(harness.status().commands[0].progress, Progress::Failed { .. }));
+        }
+    }
 }
 
 /// An interrupted move to a host that is down is abandoned with an alert. The group must not move when the

@@ -27,7 +27,7 @@ pub enum Obstacle {
     },
     /// The host is about to be unfenced.
     AwaitsUnfencing(HostId),
-    /// Another group is still being probed on the host.
+    /// Another group is still being probed on the host, or the host that an operator chose is late with a heartbeat.
     Passing(String),
     /// An obstacle that has its own alert or needs no command.
     Other(String),
@@ -35,7 +35,7 @@ pub enum Obstacle {
 
 impl Obstacle {
     /// Returns true if the obstacle will end shortly, so that a group should not go elsewhere because of it.
-    fn is_brief(&self) -> bool {
+    pub fn is_brief(&self) -> bool {
         matches!(self, Self::AwaitsUnfencing(_) | Self::Passing(_))
     }
 
@@ -112,6 +112,12 @@ impl View<'_> {
         }
         if !host.is_up() || host.state != HostState::Connected {
             let text = format!("{id} is not connected ({})", host.detail);
+
+            // Loaded servers stall for seconds. Within `detection_time`, the host either responds or is lost.
+            if host.state == HostState::Suspect && self.wanted_on(group) == Some(id) {
+                return Err(Obstacle::Passing(text));
+            }
+
             let off = host.state == HostState::Off && host.can_be_fenced();
             return Err(if off { Obstacle::Off(id.clone(), text) } else { Obstacle::Other(text) });
         }
