@@ -1,10 +1,12 @@
 //! The changelog of one MDT and its users, without I/O or a clock (mdd/mdd_device.c in Lustre).
 
+mod mask;
 mod record;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+pub use self::mask::Mask;
 pub use self::record::{Event, Kind, Link, Record, flags};
 use crate::mdt::Errno;
 
@@ -35,6 +37,7 @@ pub struct Changelog {
     last_index: u64,
     users: Vec<User>,
     last_user_id: u32,
+    pub mask: Mask,
 }
 
 impl Changelog {
@@ -64,7 +67,7 @@ impl Changelog {
 
     /// Events are dropped while no user is registered.
     pub fn append(&mut self, now: Duration, event: Event) {
-        if !self.users.is_empty() {
+        if !self.users.is_empty() && self.mask.contains(event.kind) {
             self.last_index += 1;
             self.records.push_back(Record { index: self.last_index, time: now, event });
         }

@@ -20,6 +20,14 @@ use crate::protocol;
 /// The offset of a reader that has reached the end. Lustre returns later records only after another `open`.
 const END_OFFSET: u64 = 1 << 40;
 
+fn mask_file(mdt: &str) -> ParamFile {
+    ParamFile { path: format!("/sys/kernel/debug/lustre/mdd/{mdt}/changelog_mask"), writable: true }
+}
+
+fn users_file(mdt: &str) -> ParamFile {
+    ParamFile { path: format!("/sys/kernel/debug/lustre/mdd/{mdt}/changelog_users"), writable: false }
+}
+
 impl State {
     pub fn create_changelog_devices(&self) -> io::Result<()> {
         std::fs::create_dir_all(self.tree.root().join(protocol::DEVICE_DIR))?;
@@ -57,27 +65,39 @@ impl State {
         Ok(out)
     }
 
-    /// Returns the file of `changelog_users` for each MDT.
+    /// Returns the files of `changelog_mask` and `changelog_users` for each MDT.
     pub fn changelog_param_files(&self) -> Vec<ParamFile> {
-        let paths = self
-            .fs
-            .mdts()
-            .iter()
-            .map(|mdt| format!("/sys/kernel/debug/lustre/mdd/{}/changelog_users", mdt.name()));
-        paths.map(|path| ParamFile { path, writable: false }).collect()
+        let names = self.fs.mdts().iter().map(|mdt| mdt.name());
+        names.flat_map(|name| [mask_file(&name), users_file(&name)]).collect()
     }
 
-    /// Returns the output of `lctl get_param PATTERN` for `changelog_users`.
+    /// Returns the output of `lctl get_param PATTERN` for `changelog_mask` and `changelog_users`.
     pub fn changelog_param(&mut self, pattern: &str) -> Result<String, Errno> {
         self.process_notices();
         let mut text = String::new();
-        for (file, changelog) in self.changelog_param_files().iter().zip(&self.changelogs) {
-            if param_matches(pattern, &file.name()) {
-                let users = changelog.users_param(self.clock.since_epoch());
-                text += &lctl_get_param(&file.name(), &users, self.fs.behaviour());
+        for (mdt, changelog) in self.fs.mdts().iter().zip(&self.changelogs) {
+            for (file, value) in [
+                (mask_file(&mdt.name()), changelog.mask.to_param()),
+                (users_file(&mdt.name()), changelog.users_param(self.clock.since_epoch())),
+            ] {
+                if param_matches(pattern, &file.name()) {
+                    text += &lctl_get_param(&file.name(), &value, self.fs.behaviour());
+                }
             }
         }
         if text.is_empty() { Err(Errno::NOENT) } else { Ok(text) }
+    }
+
+    /// Fails with ENOENT if `pattern` matches no `changelog_mask`.
+    pub fn set_changelog_mask(&mut self, pattern: &str, value: &str) -> Result<(), Errno> {
+        self.process_notices();
+        let mut result = Err(Errno::NOENT);
+        for (mdt, changelog) in self.fs.mdts().iter().zip(&mut self.changelogs) {
+            if param_matches(pattern, &mask_file(&mdt.name()).name()) {
+                result = changelog.mask.change(value);
+            }
+        }
+        result
     }
 
     /// Appends an event to the changelog of the MDT that stores `fid`.

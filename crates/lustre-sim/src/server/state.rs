@@ -211,6 +211,10 @@ impl State {
     }
 
     pub fn set_param(&mut self, pattern: &str, value: &str) -> Result<(), Errno> {
+        if pattern.starts_with("mdd.") {
+            return self.set_changelog_mask(pattern, value);
+        }
+
         let mut effects = Vec::new();
         let result = self.fs.set_param(self.clock.now(), pattern, value, &mut effects);
         self.execute_effects(effects);

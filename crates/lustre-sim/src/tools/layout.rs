@@ -16,6 +16,7 @@ use crate::storage::{Layout, Placement, STRIPE_BYTES};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command { name: "setstripe", usage: "setstripe [-p POOL] [-i OST] {DIRECTORY | NEW_FILE}", run: set },
+    Command { name: "mkdir", usage: "mkdir -i MDT [-c 1] DIRECTORY", run: make_directory },
     Command { name: "getstripe", usage: "getstripe [-p | -i | -N] FILE", run: show },
     Command { name: "migrate", usage: "migrate [--non-block] [-p POOL] [-i OST] FILE", run: migrate },
     Command {
@@ -230,4 +231,26 @@ fn print_layout(out: &mut dyn Write, layout: &Layout, fid: Fid, is_released: boo
         writeln!(out)?;
     }
     Ok(())
+}
+
+#[derive(Parser)]
+#[command(no_binary_name = true, disable_help_flag = true)]
+struct DirectoryOptions {
+    #[arg(short = 'i', long)]
+    mdt_index: u32,
+    /// There are no striped directories.
+    #[arg(short = 'c', long, value_parser = ["1"])]
+    mdt_count: Option<String>,
+    directory: PathBuf,
+}
+
+fn make_directory(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
+    let Some(DirectoryOptions { mdt_index, directory, .. }) = call.options("lfs", io)? else {
+        return Ok(Outcome::Usage);
+    };
+    let path = std::path::absolute(&directory)?;
+    match Client::of(path.parent().unwrap_or(&path)).and_then(|client| client.mkdir(&path, mdt_index)) {
+        Ok(()) => Ok(Outcome::Code(0)),
+        Err(error) => io.fail(&format!("lfs mkdir: dirstripe error on '{}'", directory.display()), &error),
+    }
 }

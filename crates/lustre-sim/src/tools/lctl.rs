@@ -88,7 +88,7 @@ impl Params {
         if !pattern.starts_with("mdt.") {
             writeln!(
                 io.err,
-                "lctl: the embedded Lustre has only mdt.*.hsm.*, mdt.*.hsm_control and mdd.*.changelog_users"
+                "lctl: the embedded Lustre has only mdt.*.hsm.*, mdt.*.hsm_control and mdd.*.changelog_*"
             )?;
         }
         Ok(Err(libc::ENOENT as u8))

@@ -122,8 +122,7 @@ fn fids() {
 #[test]
 fn parameters() {
     let none = "No such file or directory\n";
-    let ours =
-        "lctl: the embedded Lustre has only mdt.*.hsm.*, mdt.*.hsm_control and mdd.*.changelog_users\n";
+    let ours = "lctl: the embedded Lustre has only mdt.*.hsm.*, mdt.*.hsm_control and mdd.*.changelog_*\n";
     check_commands(&[
         ("lctl get_param mdt.*.hsm_control", 0, "mdt.testfs0-MDT0000.hsm_control=enabled\n"),
         ("lctl get_param mdt.*.hsm.agents", 0, ""),
