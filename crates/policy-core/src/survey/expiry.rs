@@ -1,11 +1,12 @@
 //! Drops the old records of deleted files that have no copy.
 //!
-//! An undelete of a tree also needs its directories, symlinks and empty files. The index does not record which
-//! files were deleted together, so these are kept while a file that was deleted at about the same time has a copy.
+//! An undelete of a tree also needs its directories, symlinks and empty files. These are kept while a file of the same
+//! deleted tree has a copy, unless no such file was deleted at about the same time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::Fid;
 use crate::deleted::{Accuracy, CopyState, Deleted};
 use crate::file::FileType;
 use crate::ports::{Index, Result, Transaction};
@@ -14,12 +15,17 @@ use crate::time::Uptime;
 /// Deletions in the same or in adjacent periods can belong to one tree.
 const PERIOD: Duration = Duration::from_secs(86_400);
 
+/// A path has fewer names than this. The limit ends the search in records whose parents form a cycle.
+const MAX_DEPTH: usize = 2048;
+
 #[derive(Debug)]
 pub(super) struct Expiry {
     /// [`crate::documents::IndexerState::settled`]. Until then, a changelog record can still report a copy.
     settled: Uptime,
     keep: Duration,
     periods_with_copies: BTreeSet<u64>,
+    /// The deleted directories that have a file with a copy, or a hard link, somewhere below them.
+    directories_with_copies: BTreeSet<Fid>,
     has_old_records: bool,
 }
 
@@ -40,15 +46,38 @@ fn period(file: &Deleted) -> u64 {
 
 impl Expiry {
     pub fn new(settled: Uptime, keep: Duration) -> Self {
-        Self { settled, keep, periods_with_copies: BTreeSet::new(), has_old_records: false }
+        Self {
+            settled,
+            keep,
+            periods_with_copies: BTreeSet::new(),
+            directories_with_copies: BTreeSet::new(),
+            has_old_records: false,
+        }
     }
 
-    /// Must be called for all records before [`Self::expire`].
-    pub fn observe(&mut self, file: &Deleted) {
-        if has_copy(file) {
-            self.periods_with_copies.insert(period(file));
+    /// Must be called for all pages before [`Self::expire`].
+    pub fn observe(&mut self, page: &[Deleted], index: &dyn Index) -> Result<()> {
+        let mut parents = BTreeSet::new();
+        for file in page {
+            if has_copy(file) {
+                self.periods_with_copies.insert(period(file));
+            }
+            if has_copy(file) || matches!(file.copy, CopyState::OtherName(_)) {
+                parents.insert(file.parent);
+            }
+            self.has_old_records |= self.is_old(file);
         }
-        self.has_old_records |= self.is_old(file);
+
+        // Go up one level at a time, until the directories are known or still exist.
+        while !parents.is_empty() {
+            let unknown: Vec<_> = parents.difference(&self.directories_with_copies).copied().collect();
+            parents.clear();
+            for directory in index.deleted(&unknown)?.into_iter().flatten() {
+                self.directories_with_copies.insert(directory.fid);
+                parents.insert(directory.parent);
+            }
+        }
+        Ok(())
     }
 
     pub fn has_old_records(&self) -> bool {
@@ -57,7 +86,7 @@ impl Expiry {
 
     pub fn expire(&self, page: &[Deleted], index: &dyn Index) -> Result<()> {
         let mut expire_deleted = Vec::new();
-        let mut leaves = Vec::new();
+        let mut tree_parts = Vec::new();
         for file in page.iter().filter(|file| self.is_old(file)) {
             if file.copy != CopyState::Absent {
                 if !is_name_of_kept_file(file, index)? {
@@ -65,21 +94,42 @@ impl Expiry {
                 }
             } else if !self.may_complete_a_tree(file) {
                 expire_deleted.push(file.fid);
-            } else if file.attributes.file_type != FileType::Directory {
-                leaves.push(file);
+            } else {
+                tree_parts.push(file);
             }
         }
-        // Programs delete many empty files, such as locks, from directories that remain.
-        let parents: Vec<_> = leaves.iter().map(|file| file.parent).collect();
-        for (file, deleted_parent) in leaves.into_iter().zip(index.deleted(&parents)?) {
-            if deleted_parent.is_none() {
-                expire_deleted.push(file.fid);
-            }
-        }
+
+        expire_deleted.extend(self.outside_trees_with_copies(&tree_parts, index)?);
         if expire_deleted.is_empty() {
             return Ok(());
         }
         index.commit(&Transaction { expire_deleted, ..Transaction::default() })
+    }
+
+    /// Returns those of `files` that neither are in `directories_with_copies`, nor were deleted below one of them.
+    fn outside_trees_with_copies(&self, files: &[&Deleted], index: &dyn Index) -> Result<Vec<Fid>> {
+        // Each element is a file, and the directory above it that is tested next.
+        let unknown = files.iter().filter(|file| !self.directories_with_copies.contains(&file.fid));
+        let mut searches: Vec<_> = unknown.map(|file| (file.fid, file.parent)).collect();
+
+        let mut outside = Vec::new();
+        for _ in 0..MAX_DEPTH {
+            searches.retain(|(_, directory)| !self.directories_with_copies.contains(directory));
+            if searches.is_empty() {
+                break;
+            }
+
+            let directories: Vec<_> = searches.iter().map(|(_, directory)| *directory).collect();
+            for ((fid, _), record) in
+                std::mem::take(&mut searches).into_iter().zip(index.deleted(&directories)?)
+            {
+                match record {
+                    Some(directory) => searches.push((fid, directory.parent)),
+                    None => outside.push(fid),
+                }
+            }
+        }
+        Ok(outside)
     }
 
     fn is_old(&self, file: &Deleted) -> bool {

@@ -149,8 +149,8 @@ impl Pass {
 
     fn count_deleted(&mut self, index: &dyn Index) -> Result<Option<Fid>> {
         let page = index.deleted_after(self.after)?;
+        self.expiry.observe(&page, index)?;
         for file in &page {
-            self.expiry.observe(file);
             if expiry::has_copy(file) {
                 self.sums.headline.deleted_with_copy.add_file(file.attributes.size);
             }

@@ -122,6 +122,15 @@ fn old_records_expire_unless_an_undelete_needs_them() {
         (File, 9, living, 20, Migrated(living), 0, false),
         (File, 9, living, 69, Absent, 0, false),
         (File, 9, living, 70, Absent, 0, true),
+        // 13 and 14: another tree, deleted on the same day, without any copy.
+        (Directory, 9, living, 10, Absent, 0, false),
+        (Symlink, 9, fid(13), 10, Absent, 0, false),
+        // 15 to 19: a tree with a copy in one of its two branches.
+        (Directory, 9, living, 10, Absent, 0, true),
+        (Directory, 9, fid(15), 10, Absent, 0, true),
+        (File, 9, fid(16), 10, Kept, HS_ARCHIVED, true),
+        (Directory, 9, fid(15), 10, Absent, 0, true),
+        (File, 0, fid(18), 10, Absent, 0, true),
     ];
     let mut expected = Vec::new();
     for (number, (file_type, size, parent, day, copy, flags, is_kept)) in (1..).zip(records) {
@@ -132,7 +141,7 @@ fn old_records_expire_unless_an_undelete_needs_them() {
         commit(&index, |transaction| transaction.add_deleted.push(record));
     }
     store(&index, IndexerState::KEY, &IndexerState { settled: Uptime(100 * DAY), ..IndexerState::default() });
-    assert_eq!(survey(&index).headline.deleted_with_copy.files, 1);
+    assert_eq!(survey(&index).headline.deleted_with_copy.files, 2);
     assert_eq!(all_deleted(&index).iter().map(|file| file.fid).collect::<Vec<_>>(), expected);
 }
 
