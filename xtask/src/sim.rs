@@ -37,7 +37,7 @@ const FULL_RUNS: [FullRun; 6] = [
     FullRun {
         simulator: "policy",
         fixed_seeds: 10_000,
-        fingerprint: "0x2dc58adb1dcca71c",
+        fingerprint: "0x4cda7672b7c6c1d8",
         new_seeds: 20_000,
     },
     FullRun {

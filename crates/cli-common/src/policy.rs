@@ -64,7 +64,8 @@ pub enum PolicyCommand {
     /// Check a policy file, and report each problem with its line
     ///
     /// The command also checks the mount, the paths and pools that the policy protects, and on an MDS the parameters
-    /// of its MDTs. With FILE, it works without Lustre. The exit code is 64 if it finds an error.
+    /// of its MDTs. It tests the changelog of each other MDT with temporary files in .coordinatool-policy.
+    /// With FILE, it works without Lustre. The exit code is 64 if it finds an error.
     Check(PolicyFileOptions),
 
     /// Show the files and bytes that each rule would take

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::fd::AsFd;
 
 use coordinatool_hsm_protocol::lustre_call::FileState;
-use lustreapi_sys::abi::{HS_DIRTY, HS_LOST, LOV_MAGIC_V1, LOV_MAGIC_V3};
+use lustreapi_sys::abi::{HS_DIRTY, HS_LOST, HS_NOARCHIVE, LOV_MAGIC_V1, LOV_MAGIC_V3};
 use lustreapi_sys::{Fid, xattr};
 use rustix::fs::{AtFlags, Statx, StatxFlags, statx};
 
@@ -31,6 +31,10 @@ pub fn clear_lost(file: impl AsFd) -> io::Result<()> {
 /// Marks the copy as outdated. The MDT rejects this for a released file.
 pub fn mark_dirty(file: impl AsFd) -> io::Result<()> {
     sys::set_flags(file.as_fd(), HS_DIRTY)
+}
+
+pub fn mark_no_archive(file: impl AsFd) -> io::Result<()> {
+    sys::set_flags(file.as_fd(), HS_NOARCHIVE)
 }
 
 pub fn fid(file: impl AsFd) -> io::Result<Fid> {

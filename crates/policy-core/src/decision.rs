@@ -8,7 +8,7 @@ use crate::condition::{FileView, Truth};
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use crate::file::{Attributes, Details, Entry, FileType, HsmState};
 use crate::paths::{self, Paths};
-use crate::policy::{Action, Policy, Rule};
+use crate::policy::{Action, MdtSetting, Policy, Rule};
 use crate::ports::{Index, Result};
 use crate::time::{Timestamp, Uptime};
 use crate::{placement, undelete};
@@ -54,7 +54,10 @@ pub enum Reason {
     Deleted,
     #[error("the file has moved to another MDT, and still needs its copy")]
     Migrated,
-    #[error("no changelog record shows that the file was deleted, and it may have moved to another MDT")]
+    #[error(
+        "no changelog record shows that the file was deleted, and it may have moved to another MDT; if the MDTs have \
+         never allowed that, set `migrate_hsm_allowed: false`"
+    )]
     PossiblyMigrated,
     #[error("the file is being undeleted")]
     Undeleting,
@@ -118,9 +121,10 @@ impl Decider<'_> {
             CopyState::Kept | CopyState::Removing => {}
         }
 
+        let may_have_moved = self.policy.migrate_hsm_allowed != MdtSetting::Off;
         let verdict = match file.evidence {
             Evidence::Pending => Verdict::Unknown,
-            Evidence::Missing if self.policy.migrate_hsm_allowed => Verdict::No(Reason::PossiblyMigrated),
+            Evidence::Missing if may_have_moved => Verdict::No(Reason::PossiblyMigrated),
             _ => self.selects(&FileView::proven(file)),
         };
         // The extra second makes up for the rounding of both uptimes.

@@ -21,10 +21,16 @@ pub fn load<T: DeserializeOwned + Default>(index: &dyn Index, key: &str) -> Resu
 
 /// Commits a document together with other changes.
 pub fn commit(index: &dyn Index, key: &str, document: &impl Serialize, mut with: Transaction) -> Result<()> {
+    put(&mut with, key, document)?;
+    index.commit(&with)
+}
+
+/// Adds a document to a transaction.
+pub fn put(transaction: &mut Transaction, key: &str, document: &impl Serialize) -> Result<()> {
     let text = serde_json::to_string(document)
         .map_err(|error| Error::Index(format!("cannot encode the document `{key}`: {error}")))?;
-    with.put_documents.push((key.to_owned(), text));
-    index.commit(&with)
+    transaction.put_documents.push((key.to_owned(), text));
+    Ok(())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -199,6 +205,8 @@ pub struct RuleState {
     pub next_run: Timestamp,
     /// The OSTs that have passed the high watermark, alone or in their sum, and have not reached the low one since.
     pub full_osts: BTreeSet<OstIndex>,
+    /// The rule leaves these full OSTs alone.
+    pub unfreed: Vec<UnfreedSpace>,
     pub blocked: Option<Blocked>,
     pub current: Option<RunReport>,
     pub last: Option<RunReport>,
@@ -213,6 +221,18 @@ impl RuleState {
     pub fn key(rule: &str) -> String {
         format!("rule/{rule}")
     }
+}
+
+/// OSTs whose usage did not change when a run took files from them, for example because a snapshot keeps the data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfreedSpace {
+    /// One OST, or all whose sum the watermark tests.
+    pub osts: BTreeSet<OstIndex>,
+    pub since: Timestamp,
+    /// The space that the run should have freed.
+    pub expected_bytes: u64,
+    /// The highest usage since then.
+    pub peak_used_bytes: u64,
 }
 
 /// Why a rule cannot proceed at present.
@@ -262,6 +282,10 @@ pub enum RunEnd {
     DryRun,
     #[error("below the watermark")]
     BelowWatermark,
+    #[error("still above the low watermark; the next run continues")]
+    AboveWatermark,
+    #[error("stopped because the OSTs free no space")]
+    SpaceNotFreed,
     #[error("too few eligible files to reach the low watermark")]
     OutOfCandidates,
     #[error("left unfinished requests to the next run")]

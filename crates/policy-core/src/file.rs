@@ -226,6 +226,8 @@ pub struct Details {
     pub paths: Option<Vec<Vec<u8>>>,
     /// Those of the requested extended attributes that the file has.
     pub xattrs: Vec<Xattr>,
+    /// The space that the OSTs report for the file, if they were queried.
+    pub allocated_bytes: Option<u64>,
 }
 
 /// A number of files and their total size.

@@ -27,6 +27,7 @@ pub mod paths;
 pub mod placement;
 pub mod policy;
 pub mod ports;
+pub mod probe;
 pub mod protections;
 pub mod reader;
 pub mod robinhood;

@@ -11,8 +11,23 @@ pub struct Policy {
     /// No rule acts on these files or on their copies.
     pub exclude: Condition,
     pub rules: Vec<Rule>,
-    /// The MDTs let archived files move between them. A FID can then vanish although its file still needs the copy.
-    pub migrate_hsm_allowed: bool,
+    /// Whether the MDTs let archived files move between them. A FID can then vanish although its file still needs
+    /// the copy.
+    pub migrate_hsm_allowed: MdtSetting,
+}
+
+/// What the policy file states about a parameter of the MDTs. Reading the parameter would not show its past values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MdtSetting {
+    Unknown,
+    On,
+    Off,
+}
+
+impl From<bool> for MdtSetting {
+    fn from(is_on: bool) -> Self {
+        if is_on { Self::On } else { Self::Off }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq)]

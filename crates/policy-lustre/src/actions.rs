@@ -6,7 +6,7 @@ use coordinatool_lustre::{attributes, file};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::ports::{Actions, Operation, Outcome, Request, RequestKind, Result};
 use coordinatool_system::parallel;
-use lustreapi_sys::abi::{EXTENT_EOF, HUA_ARCHIVE, HUA_RELEASE, HUA_REMOVE};
+use lustreapi_sys::abi::{EXTENT_EOF, HUA_ARCHIVE, HUA_RELEASE, HUA_REMOVE, HUA_RESTORE};
 use lustreapi_sys::request::UserRequest;
 use rustix::io::Errno;
 
@@ -34,6 +34,10 @@ impl Actions for Claim {
             Operation::Release => self.lustre.release(*fid).or_cannot(|| format!("release {fid}")),
             _ => self.lustre.relocate(*fid, operation).or_cannot(|| format!("change the layout of {fid}")),
         })
+    }
+
+    fn restore(&self, fid: Fid) -> Result<()> {
+        self.lustre.submit_one(HUA_RESTORE, fid).or_cannot(|| format!("submit the restore request for {fid}"))
     }
 
     fn mark_dirty(&self, fid: Fid) -> Result<()> {
@@ -83,15 +87,15 @@ impl Lustre {
         Ok(outcome)
     }
 
+    /// Submits a request that needs neither an archive id nor hints.
+    fn submit_one(&self, action: u32, fid: Fid) -> io::Result<()> {
+        let request =
+            UserRequest { action, archive_id: 0, flags: 0, files: &[(fid, 0, EXTENT_EOF)], data: &[] };
+        file::submit(self.mount.root(), &request)
+    }
+
     fn request_release(&self, fid: Fid) -> io::Result<Outcome> {
-        let request = UserRequest {
-            action: HUA_RELEASE,
-            archive_id: 0,
-            flags: 0,
-            files: &[(fid, 0, EXTENT_EOF)],
-            data: &[],
-        };
-        let Err(error) = file::submit(self.mount.root(), &request) else { return Ok(Outcome::Done) };
+        let Err(error) = self.submit_one(HUA_RELEASE, fid) else { return Ok(Outcome::Done) };
         match Errno::from_io_error(&error) {
             Some(Errno::BUSY | Errno::STALE | Errno::TXTBSY | Errno::NOENT) => Ok(Outcome::InUse),
             Some(Errno::PERM) => Ok(Outcome::NotPermitted),

@@ -75,6 +75,7 @@ impl Lustre {
 fn apply_stat(info: &mut FileInfo, stat: &Stat) {
     info.set_size(stat.st_size.cast_unsigned());
     info.is_exact = true;
+    info.allocated_bytes = u64::try_from(stat.st_blocks).ok().map(|blocks| blocks.saturating_mul(512));
     // A read on another client does not invalidate the atime that this client has cached.
     info.attributes.atime = info.attributes.atime.max(Timestamp(stat.st_atime));
     info.attributes.mtime = Timestamp(stat.st_mtime);

@@ -18,6 +18,9 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// Each batch costs the reader one durable commit.
 const BATCH_RECORDS: usize = 32_768;
 
+/// Parses the first record, and returns it with the bytes that follow it.
+type Split<T> = fn(&[u8]) -> Option<(T, &[u8])>;
+
 #[derive(Debug)]
 pub struct ChangelogDevice {
     path: String,
@@ -37,11 +40,24 @@ impl ChangelogDevice {
     pub fn search_time(&self) -> Duration {
         self.search_time
     }
+
+    /// Like [`Changelog::read`], with another parser.
+    pub(crate) fn read_with<T>(&mut self, split: Split<T>) -> Result<Vec<T>> {
+        let Some(reader) = &mut self.reader else { return Ok(Vec::new()) };
+        let records = read_batch(reader, split).or_cannot(|| format!("read {}", self.path))?;
+        if let Some(opened) = self.opened.take() {
+            self.search_time = opened.elapsed();
+        }
+        if records.len() < BATCH_RECORDS {
+            self.reader = None;
+        }
+        Ok(records)
+    }
 }
 
 impl Lustre {
     pub fn changelog(&self, mdt: MdtIndex) -> ChangelogDevice {
-        ChangelogDevice::new(format!("/dev/changelog-{}-MDT{:04x}", self.fsname(), mdt.0))
+        ChangelogDevice::new(format!("/dev/changelog-{}", self.mdt_name(mdt)))
     }
 }
 
@@ -55,15 +71,7 @@ impl Changelog for ChangelogDevice {
     }
 
     fn read(&mut self) -> Result<Vec<Record>> {
-        let Some(reader) = &mut self.reader else { return Ok(Vec::new()) };
-        let records = read_batch(reader).or_cannot(|| format!("read {}", self.path))?;
-        if let Some(opened) = self.opened.take() {
-            self.search_time = opened.elapsed();
-        }
-        if records.len() < BATCH_RECORDS {
-            self.reader = None;
-        }
-        Ok(records)
+        self.read_with(split_record)
     }
 
     fn clear(&mut self, user: &str, index: NonZeroU64) -> Result<Clearing> {
@@ -85,7 +93,7 @@ impl Changelog for ChangelogDevice {
 }
 
 /// Returns fewer than [`BATCH_RECORDS`] only at the end of the log.
-fn read_batch(device: &mut impl Read) -> io::Result<Vec<Record>> {
+fn read_batch<T>(device: &mut impl Read, split: Split<T>) -> io::Result<Vec<T>> {
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut records = Vec::new();
     while records.len() < BATCH_RECORDS {
@@ -95,7 +103,7 @@ fn read_batch(device: &mut impl Read) -> io::Result<Vec<Record>> {
             Some(length) => &buffer[..length],
         };
         while !unparsed.is_empty() {
-            let (record, rest) = split_record(unparsed).ok_or_else(|| unknown_format("a record"))?;
+            let (record, rest) = split(unparsed).ok_or_else(|| unknown_format("a record"))?;
             records.push(record);
             unparsed = rest;
         }
@@ -125,9 +133,12 @@ mod tests {
     #[test]
     fn a_batch_is_bounded_and_has_only_whole_records() {
         let log = capture("changelog_records/mdt0");
-        assert_eq!(read_batch(&mut &log[..]).unwrap().len(), 161);
-        assert!(read_batch(&mut &log[..log.len() - 1]).is_err());
-        assert_eq!(read_batch(&mut Endless(log)).unwrap().len(), BATCH_RECORDS.next_multiple_of(161));
+        assert_eq!(read_batch(&mut &log[..], split_record).unwrap().len(), 161);
+        assert!(read_batch(&mut &log[..log.len() - 1], split_record).is_err());
+        assert_eq!(
+            read_batch(&mut Endless(log), split_record).unwrap().len(),
+            BATCH_RECORDS.next_multiple_of(161)
+        );
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! | `engine.lock` | Locked by the active engine. |
 //! | `engine` | `TOKEN DESCRIPTION` of the engine that got the lock last. An evicted client loses its locks silently. |
 //! | `undelete.lock` | Locked by a running undelete. |
+//! | `probe-*` | Exists during a [probe](crate::probe) of a changelog. |
 //!
 //! Texts are the targets of symbolic links, and lock files are never opened for writing. Neither needs an OST.
 
@@ -114,7 +115,7 @@ impl Lustre {
         Ok(flock(&file, FlockOperation::NonBlockingLockExclusive).none_on(Errno::WOULDBLOCK)?.map(|()| file))
     }
 
-    fn in_state_directory<T>(
+    pub(crate) fn in_state_directory<T>(
         &self,
         operation: &str,
         work: impl FnOnce(&OwnedFd) -> io::Result<T>,

@@ -84,6 +84,11 @@ impl Lustre {
         self.mount.fsname()
     }
 
+    /// Returns a name such as `lustre-MDT0000`.
+    pub fn mdt_name(&self, mdt: MdtIndex) -> String {
+        format!("{}-MDT{:04x}", self.fsname(), mdt.0)
+    }
+
     pub fn mount_point(&self) -> &Path {
         self.mount.path()
     }

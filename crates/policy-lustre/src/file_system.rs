@@ -160,7 +160,9 @@ impl Lustre {
             return Ok(Lookup::Internal);
         }
         let place = self.by_fid(fid)?;
-        let mut attributes = self.complete(&place, self.make_exact(info)?)?;
+        let info = self.make_exact(info)?;
+        let allocated_bytes = info.allocated_bytes;
+        let mut attributes = self.complete(&place, info)?;
         if attributes.project.is_none() && attributes.file_type == FileType::File {
             // An unknown project only affects the rules that test it.
             attributes.project = self.mount.project_of(fid).ok();
@@ -173,6 +175,6 @@ impl Lustre {
             })?;
             xattrs.extend(value.map(|value| (name.clone(), value)));
         }
-        Ok(Lookup::Found(Details { fid, attributes, paths, xattrs }))
+        Ok(Lookup::Found(Details { fid, attributes, paths, xattrs, allocated_bytes }))
     }
 }

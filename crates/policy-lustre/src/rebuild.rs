@@ -141,7 +141,7 @@ fn replaced() -> io::Error {
     io::Error::other("another process has replaced or changed it")
 }
 
-fn create_file(place: &Place<'_>) -> io::Result<OwnedFd> {
+pub(crate) fn create_file(place: &Place<'_>) -> io::Result<OwnedFd> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC | DELAY_LAYOUT;
     Ok(fs::openat(place.directory, &place.name, flags, UNFINISHED | Mode::RUSR | Mode::WUSR)?)
 }

@@ -63,17 +63,22 @@ impl Lustre {
     }
 
     fn run_lfs(&self, arguments: &[String], fid: Fid) -> io::Result<Outcome> {
-        let output = lfs::run(arguments, &self.path_for_lfs(fid)?)
+        self.run_lfs_at(arguments, &by_fid(fid))
+    }
+
+    /// `path` is relative to the root.
+    pub(crate) fn run_lfs_at(&self, arguments: &[String], path: &str) -> io::Result<Outcome> {
+        let output = lfs::run(arguments, &self.path_for_lfs(path)?)
             .map_err(|error| io::Error::new(error.kind(), format!("cannot run `lfs`: {error}")))?;
         outcome(arguments, &output)
     }
 
     /// After a lazy unmount, the mount point can lead to another file system that uses the same FIDs.
-    fn path_for_lfs(&self, fid: Fid) -> io::Result<PathBuf> {
+    fn path_for_lfs(&self, path: &str) -> io::Result<PathBuf> {
         if stat(self.mount_point())?.st_dev != fstat(self.mount.root())?.st_dev {
             return Err(io::Error::other("the file system was unmounted; mount it, and restart the engine"));
         }
-        Ok(self.mount_point().join(by_fid(fid)))
+        Ok(self.mount_point().join(path))
     }
 
     /// Rejects an empty pool, for which Lustre would silently use any OSTs.

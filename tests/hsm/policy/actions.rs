@@ -1,10 +1,14 @@
 //! Archive, release and remove rules.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::Shutdown;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use harness::policy::Engine;
-use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed, copy_path, json};
+use harness::{Daemon, FileSet, Gate, MoverSettings, RELEASED, Request, Settings, Testbed, copy_path, json};
 
 use super::{ARCHIVE, RELEASE, archived_files, released, remove_after, start_hsm};
 
@@ -122,4 +126,53 @@ fn the_copy_of_a_deleted_file_is_removed_after_the_grace_period() {
     assert!(deleted.elapsed() >= Duration::from_secs(5));
     bed.wait("the run counts the removal", || engine.rule("expire")["total_done"]["files"] == 1);
     assert!(copies[1].exists());
+}
+
+#[test]
+fn a_file_that_is_moved_to_an_excluded_place_during_its_release_is_restored() {
+    let bed = Testbed::start("policy-late-move");
+    let _hsm = start_hsm(&bed);
+    let files = archived_files(&bed, 2);
+    let protected = bed.mount(0).join("protected");
+
+    // The engine queries the daemon between its last inspection and the release. This proxy moves the file then.
+    let socket = bed.directory().join("proxy.sock");
+    let listener = UnixListener::bind(&socket).unwrap();
+    let (daemon, from, to) = (bed.api_socket(), files.path(0).to_owned(), protected.clone());
+    std::thread::spawn(move || {
+        for client in listener.incoming() {
+            let (client, server) = (client.unwrap(), UnixStream::connect(&daemon).unwrap());
+            let (from, to) = (from.clone(), to.clone());
+            std::thread::spawn(move || forward(&client, &server, || drop(fs::rename(&from, &to))));
+        }
+    });
+
+    let policy = format!("hsm_daemon: {}\nexclude: name == protected\n{RELEASE}", socket.display());
+    let engine = Engine::start(&bed, &policy);
+    engine.enable("release");
+    engine.run("release");
+    assert_eq!(engine.rule("release")["total_done"]["files"], 2);
+
+    let is_released = |path: &Path| bed.lustre().client().state(path).unwrap().flags & RELEASED != 0;
+    bed.wait("the moved file is restored", || !is_released(&protected));
+    assert!(is_released(&files.path(1)));
+}
+
+/// Connects a client to the daemon's API, and calls `before_query` when the client asks for the requests of files.
+fn forward(mut client: &UnixStream, mut server: &UnixStream, before_query: impl Fn()) {
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let _ = std::io::copy(&mut server, &mut client);
+            let _ = client.shutdown(Shutdown::Both);
+        });
+
+        let mut buffer = [0; 4096];
+        while let Ok(length @ 1..) = client.read(&mut buffer) {
+            if String::from_utf8_lossy(&buffer[..length]).contains("/hsm/files") {
+                before_query();
+            }
+            let _ = server.write_all(&buffer[..length]);
+        }
+        let _ = server.shutdown(Shutdown::Both);
+    });
 }

@@ -86,7 +86,8 @@ fn a_lost_changelog_user_stops_removals_until_a_scan_has_closed_the_gap() {
     let (_daemon, mover) = start_hsm(&bed);
     register_changelog_users(&bed);
     let files = archived_files(&bed, 2);
-    let copy = copy_path(mover.archive(), &files.fids()[0]);
+    let fid = files.fids()[0].clone();
+    let copy = copy_path(mover.archive(), &fid);
     let mut engine = Engine::new(&bed, "policy", &remove_after("1s"));
     engine.spawn();
     engine.wait_scanned();
@@ -99,7 +100,15 @@ fn a_lost_changelog_user_stops_removals_until_a_scan_has_closed_the_gap() {
 
     let user = lustre.register_changelog_user(0, None).unwrap();
     FileSet::create(&bed, 2..4);
-    engine.reload(&format!("changelog_user: {{0: {user}, 1: cl1}}\n{}", remove_after("1s")));
+    let policy = format!("changelog_user: {{0: {user}, 1: cl1}}\n{}", remove_after("1s"));
+    engine.reload(&policy);
+    bed.wait("the file may have moved to another MDT", || {
+        let explanation = engine.ctool(&["policy", "explain", &fid]).stdout;
+        String::from_utf8_lossy(&explanation).contains("another MDT")
+    });
+    assert!(copy.exists());
+
+    engine.reload(&format!("migrate_hsm_allowed: false\n{policy}"));
     bed.wait("the copy of the file that was deleted in the gap is removed", || !copy.exists());
     assert!(!engine.has_alert("changelog_user_lost"));
 }
@@ -127,16 +136,15 @@ fn the_journal_keeps_deleted_files_when_the_index_is_lost() {
     let files = archived_files(&bed, 1);
     let copy = copy_path(mover.archive(), &files.fids()[0]);
     let mut engine = Engine::start(&bed, &remove_after("1s"));
-    let journal_size =
-        || bed.mount(0).join(".coordinatool-policy/deleted.journal").metadata().map_or(0, |file| file.len());
-    engine.run("expire");
-    let empty_size = journal_size();
     fs::remove_file(files.path(0)).unwrap();
-    bed.wait("the journal has the file", || journal_size() > empty_size);
+    bed.wait("the journal has the file", || {
+        let journal = fs::read(bed.mount(0).join(".coordinatool-policy/deleted.journal")).unwrap_or_default();
+        String::from_utf8_lossy(&journal).contains("file.0")
+    });
     engine.process().kill();
     fs::remove_dir_all(engine.state_dir()).unwrap();
     // Otherwise the new index would learn of the deletion from the changelog.
-    engine.write_policy(&format!("changelog_user: none\n{}", remove_after("1s")));
+    engine.write_policy(&format!("changelog_user: none\nmigrate_hsm_allowed: false\n{}", remove_after("1s")));
     engine.spawn();
     engine.wait_scanned();
     assert!(copy.exists());

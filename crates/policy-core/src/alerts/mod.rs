@@ -10,8 +10,9 @@ use coordinatool_base::duration::span;
 use serde::{Deserialize, Serialize};
 
 use crate::documents::{Blocked, Mode, RunEnd};
+use crate::probe::{ChangelogFault, MissingRecords};
 use crate::runner::MAX_DEFERRAL;
-use crate::status::{ChangelogStatus, IndexStatus, MAX_INDEX_LAG, Problem, RuleStatus, Status};
+use crate::status::{ChangelogStatus, EngineStatus, IndexStatus, MAX_INDEX_LAG, Problem, RuleStatus, Status};
 use crate::survey::Headline;
 
 /// Longer than a failover of an MDT. Lustre drops an idle changelog user after 30 days, or earlier if the log
@@ -54,6 +55,7 @@ pub enum AlertKind {
     ChangelogGap,
     ChangelogUserLost,
     ChangelogSilent,
+    ChangelogMask,
     ChangelogStalled,
     IndexBehind,
     UnreadableFiles,
@@ -61,6 +63,7 @@ pub enum AlertKind {
     RuleBlocked,
     WatermarkUnreachable,
     WatermarkRuleInactive,
+    SpaceNotFreed,
     ClockJump,
     WorkerFailed,
     WorkerHung,
@@ -94,12 +97,7 @@ impl std::fmt::Display for AlertKind {
 pub fn find(status: &Status) -> Vec<Alert> {
     let mut alerts: Vec<_> = status.engine.problems.iter().filter_map(engine).collect();
     if let Some(index) = &status.index {
-        alerts.extend(
-            status
-                .changelogs
-                .iter()
-                .filter_map(|log| changelog(log, &status.engine.mdt_name(log.mdt), index)),
-        );
+        alerts.extend(status.changelogs.iter().filter_map(|log| changelog(log, &status.engine, index)));
         alerts.extend(index_behind(index, &status.changelogs));
         alerts.extend(unreadable(index));
     }
@@ -158,12 +156,28 @@ fn engine(problem: &Problem) -> Option<Alert> {
                 format!("{}: {}", protection.rule.as_deref().unwrap_or("exclude"), protection.condition);
             AlertKind::EmptyProtection.error(&subject, protection.to_string())
         }
+        Problem::ChangelogFault(fault) => match fault.missing {
+            MissingRecords::Types(_) => AlertKind::ChangelogMask.error(&fault.mdt, fault.to_string()),
+            // `changelog` ranks this among the other signs of a missing user.
+            MissingRecords::All => return None,
+        },
         Problem::Unknown => return None,
     })
 }
 
+/// Returns the result of the last probe if it found no record at all.
+fn silent_probe<'a>(engine: &'a EngineStatus, mdt: &str) -> Option<&'a ChangelogFault> {
+    engine.problems.iter().find_map(|problem| match problem {
+        Problem::ChangelogFault(fault) if fault.mdt == mdt && fault.missing == MissingRecords::All => {
+            Some(fault)
+        }
+        _ => None,
+    })
+}
+
 /// Returns only the most urgent alert, because a lost user also causes a gap and silence.
-fn changelog(log: &ChangelogStatus, mdt: &str, index: &IndexStatus) -> Option<Alert> {
+fn changelog(log: &ChangelogStatus, engine: &EngineStatus, index: &IndexStatus) -> Option<Alert> {
+    let mdt = &engine.mdt_name(log.mdt);
     let user = &log.user;
     let check_user = format!(
         "if `lctl get_param mdd.{mdt}.changelog_users` on the MDS lists {user}, create a file on this MDT; \
@@ -182,6 +196,8 @@ fn changelog(log: &ChangelogStatus, mdt: &str, index: &IndexStatus) -> Option<Al
             seconds(log.lag_seconds)
         );
         Some(AlertKind::ChangelogStalled.error(mdt, message))
+    } else if let Some(fault) = silent_probe(engine, mdt) {
+        Some(AlertKind::ChangelogSilent.error(mdt, fault.to_string()))
     } else if let Some(gap) = &log.gap {
         let message = format!(
             "changelog records of {mdt} may be missing: {}; no copies are removed until the automatic scan \
@@ -284,6 +300,17 @@ fn watermark(rule: &RuleStatus, all_paused: bool) -> Option<Alert> {
         ))),
         Mode::Paused if all_paused => Some(inactive("all rules are paused; run `ctool policy resume`")),
         Mode::Paused => Some(inactive(&format!("the rule is paused; run `ctool policy resume {name}`"))),
+        Mode::Active if !rule.state.unfreed.is_empty() => {
+            let osts = rule.state.unfreed.iter().flat_map(|space| &space.osts);
+            let osts: Vec<_> = osts.map(|ost| format!("OST{:04x}", ost.0)).collect();
+            let message = format!(
+                "rule {name} has stopped taking files from {}, because that freed no space; destroy the snapshots \
+                 that keep the data, or check that the MDTs can reach the OSTs; the rule continues when the usage \
+                 falls, or after `ctool policy run {name}`",
+                osts.join(", ")
+            );
+            Some(AlertKind::SpaceNotFreed.error(name, message))
+        }
         Mode::Active if rule.state.last.as_ref()?.end == Some(RunEnd::OutOfCandidates) => {
             let message = format!(
                 "rule {name} has too few eligible files to reach its low watermark; archive files sooner, \

@@ -1,9 +1,8 @@
 use super::*;
 use crate::Fid;
-use crate::documents::{Gap, MdtIndex, RuleState, RunReport};
+use crate::documents::{Gap, MdtIndex, RuleState, RunReport, UnfreedSpace};
 use crate::file::Amount;
 use crate::layout::OstIndex;
-use crate::status::EngineStatus;
 use crate::survey::{Oldest, Unarchived};
 use crate::time::Timestamp;
 
@@ -49,9 +48,17 @@ fn assert_alert(status: &Status, expected: &str) {
     assert!(include_str!("../../../../docs/policy/alerts.md").contains(&format!("| `{kind}` |")));
 }
 
+fn fail_probe(status: &mut Status, missing: MissingRecords) {
+    let fault = ChangelogFault { mdt: "fs-MDT000a".into(), missing };
+    status.engine.problems.push(Problem::ChangelogFault(fault));
+}
+
 #[test]
 fn a_fault_of_a_changelog_or_the_index_raises_one_alert() {
     let silent: Change = |status| status.changelogs[0].last_record = None;
+    let unrecorded: Change = |status| fail_probe(status, MissingRecords::All);
+    let masked: Change =
+        |status| fail_probe(status, MissingRecords::Types(vec!["RENME".into(), "HSM".into()]));
     let lost: Change = |status| status.changelogs[0].user_lost = true;
     let stalled: Change = |status| status.changelogs[0].lag_seconds = 7200;
     let gap: Change = |status| {
@@ -65,7 +72,9 @@ fn a_fault_of_a_changelog_or_the_index_raises_one_alert() {
         (vec![silent, new], ""),
         (vec![silent], "changelog_silent: mdd.fs-MDT000a.changelog_users"),
         (vec![gap], "changelog_gap: purged"),
-        (vec![lost, gap, silent], "changelog_user_lost: changelog_register"),
+        (vec![unrecorded, silent], "changelog_silent: test file"),
+        (vec![masked], "changelog_mask: '+RENME +HSM'"),
+        (vec![lost, gap, silent, unrecorded], "changelog_user_lost: changelog_register"),
         (vec![stalled, behind], "changelog_stalled: 2 h ago"),
         (vec![behind], "index_behind: backlog of 5"),
         (vec![unreadable], "unreadable_files: EIO"),
@@ -92,6 +101,16 @@ fn full_osts_raise_an_alert_if_the_rule_cannot_free_them() {
         status.rules[0].state.full_osts.insert(OstIndex(0));
         assert_alert(&status, expected);
     }
+}
+
+#[test]
+fn an_ost_that_frees_no_space_raises_an_alert() {
+    let mut status = healthy();
+    let state = &mut status.rules[0].state;
+    state.full_osts.insert(OstIndex(10));
+    let osts = state.full_osts.clone();
+    state.unfreed.push(UnfreedSpace { osts, since: Timestamp(1), expected_bytes: 5, peak_used_bytes: 9 });
+    assert_alert(&status, "space_not_freed: OST000a");
 }
 
 #[test]

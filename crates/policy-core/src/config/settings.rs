@@ -13,7 +13,7 @@ use super::rules::{self, parse_interval};
 use super::{Accounts, ChangelogUser, Config, HsmDaemon, TlsFiles};
 use crate::condition::{Condition, Context};
 use crate::documents::MdtIndex;
-use crate::policy::{Action, Policy};
+use crate::policy::{Action, MdtSetting, Policy};
 use crate::units::{DAY, parse_number};
 
 pub(super) const KEYS: &[&str] = &[
@@ -63,7 +63,9 @@ pub(super) fn read(root: &Node, wanted: Rules<'_>, errors: &Errors) -> Option<Co
     let mut policy = Policy {
         exclude: Condition::Constant(false),
         rules: Vec::new(),
-        migrate_hsm_allowed: file.optional("migrate_hsm_allowed", parse_switch).unwrap_or(false),
+        migrate_hsm_allowed: file
+            .optional("migrate_hsm_allowed", parse_switch)
+            .map_or(MdtSetting::Unknown, MdtSetting::from),
     };
     let default_keep_deleted = match wanted {
         Rules::Read(accounts) => {

@@ -176,7 +176,8 @@ fn likely_slips_cause_warnings() {
             "rule `b`: it never",
         ),
     ] {
-        assert_one(&parse_with_header(text).unwrap().warnings, 3, message);
+        let text = format!("{text}\nmigrate_hsm_allowed: false");
+        assert_one(&parse_with_header(&text).unwrap().warnings, 3, message);
     }
     assert_eq!(parse_with_header("exclude: path != keep/*").unwrap().warnings, []);
 }

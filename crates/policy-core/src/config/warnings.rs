@@ -8,7 +8,7 @@ use coordinatool_yaml::Node;
 use super::settings::longest_grace;
 use super::{ChangelogUser, Config, Problem};
 use crate::condition::{Condition, Predicate};
-use crate::policy::{Action, Rule};
+use crate::policy::{Action, MdtSetting, Rule};
 use crate::units::HOUR;
 
 /// `root` is the YAML from which `config` was read.
@@ -61,7 +61,15 @@ fn of_rule(config: &Config, rule: &Rule) -> Vec<String> {
         let rules = policy.rules_ahead_of(rule).chain([rule]);
         let conditions: Vec<_> =
             rules.flat_map(|rule| [&rule.when, &rule.unless]).chain([&policy.exclude]).collect();
-        if config.changelog_user == ChangelogUser::None && conditions.iter().copied().any(tests_name) {
+        let is_scan_only = config.changelog_user == ChangelogUser::None;
+        if is_scan_only && policy.migrate_hsm_allowed != MdtSetting::Off {
+            messages.push(
+                "it never acts, because only a changelog tells a deletion from a move to another MDT; set \
+                 `changelog_user`, or `migrate_hsm_allowed: false` if the MDTs have never allowed such moves"
+                    .to_owned(),
+            );
+        }
+        if is_scan_only && conditions.iter().copied().any(tests_name) {
             messages.push(
                 "it never acts where the result depends on a path or name, because only a changelog shows where a \
                  file was when it was deleted; set `changelog_user`, or test the owner or project instead"

@@ -134,13 +134,32 @@ fn a_copy_stays_if_the_rule_depends_on_something_that_is_not_proven() {
         ("false", Evidence::Missing, Accuracy::Current, No(Reason::PossiblyMigrated)),
     ] {
         let text = format!(
-            "mount: /mnt\nchangelog_user: cl1\nmigrate_hsm_allowed: true\nexclude: {exclude}\n\
+            "mount: /mnt\nchangelog_user: cl1\nexclude: {exclude}\n\
              rules: [{{name: expire, action: remove, grace: 1s}}]"
         );
         let policy = crate::config::parse(&text, &crate::config::NoAccounts).unwrap().config.policy;
         let path = Some(b"work/file".to_vec());
         let file = Deleted { path, copy: CopyState::Kept, evidence, accuracy, ..Deleted::default() };
         assert_eq!(decider(&policy, "expire").deleted(&file, Uptime(9)), expected, "{exclude}: {file:?}");
+    }
+}
+
+#[test]
+fn an_unproven_deletion_counts_only_if_the_policy_rules_out_a_move_to_another_mdt() {
+    for (setting, expected) in [
+        ("", No(Reason::PossiblyMigrated)),
+        ("migrate_hsm_allowed: true", No(Reason::PossiblyMigrated)),
+        ("migrate_hsm_allowed: false", Due),
+    ] {
+        let text = format!(
+            "mount: /mnt\nchangelog_user: none\n{setting}\nrules: [{{name: expire, action: remove, grace: 1h}}]"
+        );
+        let parsed = config::parse(&text, &NoAccounts).unwrap();
+        assert_eq!(parsed.warnings.is_empty(), expected == Due, "{setting}");
+
+        let file = Deleted { copy: CopyState::Kept, evidence: Evidence::Missing, ..Deleted::default() };
+        let verdict = decider(&parsed.config.policy, "expire").deleted(&file, Uptime(9000));
+        assert_eq!(verdict, expected, "{setting}");
     }
 }
 

@@ -74,6 +74,9 @@ pub trait Actions {
     /// Runs operations to their end.
     fn perform(&self, operations: &[(Fid, Operation)]) -> Vec<Result<Outcome>>;
 
+    /// Submits a restore request, and does not wait for it.
+    fn restore(&self, fid: Fid) -> Result<()>;
+
     /// Sets the `dirty` flag, so that Lustre accepts another archive request. Fails for a released file.
     fn mark_dirty(&self, fid: Fid) -> Result<()>;
 }

@@ -7,7 +7,9 @@ mod relocate;
 mod requests;
 mod results;
 mod run;
+mod second_check;
 pub mod selection;
+mod settling;
 mod smallest;
 mod submitted;
 
@@ -20,6 +22,7 @@ pub(crate) use self::results::MAX_DEFERRAL;
 use self::results::Results;
 use self::run::Run;
 use self::selection::Selection;
+use self::settling::Settling;
 use crate::decision::Decider;
 use crate::documents::{
     self, Blocked, Controls, Cursors, IndexerState, MdtIndex, Mode, RuleState, RunEnd, RunReport,
@@ -67,6 +70,8 @@ enum Progress {
     Busy,
     Waiting,
     Blocked(Blocked),
+    /// A watermark run has taken its last file.
+    Settling(Settling),
     Ended(RunEnd),
 }
 
@@ -75,6 +80,7 @@ enum Phase {
     Idle,
     Selecting(Selection),
     Acting(Run),
+    Settling(Settling),
 }
 
 #[derive(Debug)]
@@ -117,6 +123,7 @@ impl Runner {
         if runner.state.definition != definition {
             runner.state.definition = definition;
             runner.state.full_osts.clear();
+            runner.state.unfreed.clear();
             runner.next_run = now.mono;
             transaction.clear_deferrals.push(rule.name.clone());
         }
@@ -140,10 +147,12 @@ impl Runner {
             Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
             Err(error) => Progress::Blocked(Blocked::Error(error.to_string())),
         };
-        let step = if matches!(progress, Progress::Busy) { Step::Busy } else { Step::Idle };
+        let step =
+            if matches!(progress, Progress::Busy | Progress::Settling(_)) { Step::Busy } else { Step::Idle };
         self.state.blocked = None;
         match progress {
             Progress::Busy | Progress::Waiting => {}
+            Progress::Settling(settling) => self.phase = Phase::Settling(settling),
             Progress::Ended(end) => self.end_run(rule, end, now.into()),
             Progress::Blocked(reason) => {
                 if stored.blocked.as_ref() != Some(&reason) {
@@ -193,6 +202,14 @@ impl Runner {
         match &mut self.phase {
             Phase::Idle if !is_requested && now.mono < self.next_run => Ok(Progress::Waiting),
             Phase::Idle => {
+                if is_requested {
+                    self.state.unfreed.clear();
+                }
+                if matches!(rule.action, Action::Release { .. }) {
+                    // A crash or an error can have left files unchecked.
+                    second_check::run(context, transaction)?;
+                }
+
                 let progress = self.start_run(context, now)?;
                 if is_requested {
                     self.state.run_requests = run_requests;
@@ -222,6 +239,14 @@ impl Runner {
                 let progress = run.advance(context, &mut results);
                 results.finish();
                 progress
+            }
+            Phase::Settling(settling) if now.mono < settling.next_measurement => Ok(Progress::Waiting),
+            Phase::Settling(settling) => {
+                let osts = context.ports.file_system.osts()?;
+                let Some(end) = settling.update(&osts, now.mono) else { return Ok(Progress::Waiting) };
+                self.state.full_osts = settling.pressure.full_osts();
+                self.state.unfreed.extend(settling.pressure.unfreed_space(now.into()));
+                Ok(Progress::Ended(end))
             }
         }
     }
@@ -254,8 +279,9 @@ impl Runner {
     /// Returns `None` if the rule has no watermark.
     fn measure(&mut self, context: &Context<'_>) -> Result<Option<Pressure>> {
         let Some(watermark) = context.decider.rule.action.watermark() else { return Ok(None) };
-        let pressure =
+        let mut pressure =
             Pressure::measure(watermark, &context.ports.file_system.osts()?, &self.state.full_osts)?;
+        pressure.leave_alone(&mut self.state.unfreed, context.decider.now);
         self.state.full_osts = pressure.full_osts();
         Ok(Some(pressure))
     }
@@ -279,7 +305,9 @@ impl Runner {
         self.state.next_run = context.decider.now.plus(rule.every);
         self.state.current = Some(RunReport { started: context.decider.now, ..RunReport::default() });
         if pressure.as_ref().is_some_and(Pressure::is_relieved) {
-            return Ok(Progress::Ended(RunEnd::BelowWatermark));
+            let end =
+                if self.state.unfreed.is_empty() { RunEnd::BelowWatermark } else { RunEnd::SpaceNotFreed };
+            return Ok(Progress::Ended(end));
         }
         self.phase = Phase::Selecting(Selection::new(pressure));
         Ok(Progress::Busy)
@@ -288,13 +316,13 @@ impl Runner {
     fn end_run(&mut self, rule: &Rule, end: RunEnd, now: Timestamp) {
         self.phase = Phase::Idle;
         let Some(mut report) = self.state.current.take() else { return };
-        // The OSTs need time to report the freed space, and a fault needs time to pass.
-        if matches!(end, RunEnd::BelowWatermark | RunEnd::TooManyErrors) {
+        // A fault needs time to pass.
+        if end == RunEnd::TooManyErrors {
             self.next_run = self.last_step.mono + rule.every;
             self.state.next_run = now.plus(rule.every);
         }
         if end == RunEnd::BelowWatermark {
-            self.state.full_osts.clear();
+            self.state.unfreed.clear();
         }
         report.end = Some(end);
         report.ended = Some(now);

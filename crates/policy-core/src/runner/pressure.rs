@@ -1,18 +1,65 @@
 //! Computes how much space a watermark rule must free, and on which OSTs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use crate::file::Attributes;
+use crate::documents::UnfreedSpace;
+use crate::file::{Attributes, Details};
 use crate::layout::{Ost, OstIndex};
 use crate::policy::Watermark;
 use crate::ports::{Error, Result};
+use crate::time::Timestamp;
+
+/// A change of the usage by less than this part of the expected bytes counts as no change.
+const TOLERANCE_DIVISOR: u64 = 10;
+/// An OST need not report a change by less than this part of its capacity.
+const PRECISION_DIVISOR: u64 = 10_000;
+/// After this time, a rule tries again on OSTs that have freed no space.
+const UNFREED_RETRY_DELAY: Duration = Duration::from_secs(86_400);
 
 /// The groups of OSTs that are too full. A group is one OST, a pool or the whole file system.
 #[derive(Debug, Clone, Default)]
 pub struct Pressure {
     group_of: BTreeMap<OstIndex, usize>,
-    /// The bytes above the low watermark, per group.
-    excess_bytes: Vec<u64>,
+    groups: Vec<Group>,
+}
+
+/// All numbers are bytes.
+#[derive(Debug, Clone, Default)]
+struct Group {
+    osts: BTreeSet<OstIndex>,
+    capacity: u64,
+    low_watermark: u64,
+    /// What the run has yet to free. This is an estimate, because the OSTs report freed space late.
+    excess: u64,
+    /// The space of the files that the run has taken.
+    expected: u64,
+    /// The first, the lowest and the latest usage that the OSTs have reported.
+    first_used: u64,
+    lowest_used: u64,
+    used: u64,
+    /// The sum of the differences between consecutive measurements, in both directions.
+    changed: u64,
+    /// An earlier run has freed no space here, so this run takes no files.
+    is_left_alone: bool,
+}
+
+impl Group {
+    fn is_below_watermark(&self) -> bool {
+        self.used <= self.low_watermark
+    }
+
+    fn has_reported_freed_space(&self) -> bool {
+        let freed = self.first_used.saturating_sub(self.lowest_used);
+        self.is_below_watermark() || freed >= self.expected - self.expected / TOLERANCE_DIVISOR
+    }
+
+    /// A usage that rises is no proof: users may write faster than the rule frees space, and then need the rule most.
+    fn has_freed_nothing(&self) -> bool {
+        !self.is_below_watermark()
+            && self.expected > self.capacity / PRECISION_DIVISOR
+            && self.changed < self.expected / TOLERANCE_DIVISOR
+    }
 }
 
 impl Pressure {
@@ -20,47 +67,132 @@ impl Pressure {
     /// of [`Self::full_osts`].
     pub fn measure(watermark: &Watermark, osts: &[Ost], full_before: &BTreeSet<OstIndex>) -> Result<Self> {
         let mut pressure = Self::default();
-        for group in groups(watermark, osts)? {
-            let Usage { used, one_percent } = Usage::of(&group);
+        for members in groups(watermark, osts)? {
+            let Usage { used, one_percent } = Usage::of(&members);
             let excess = (used - watermark.low_percent * one_percent) as u64;
-            let was_full = group.iter().any(|ost| full_before.contains(&ost.index));
-            if excess > 0 && (was_full || used >= watermark.high_percent * one_percent) {
-                pressure.group_of.extend(group.iter().map(|ost| (ost.index, pressure.excess_bytes.len())));
-                pressure.excess_bytes.push(excess);
+            let was_full = members.iter().any(|ost| full_before.contains(&ost.index));
+            let is_full = excess > 0 && (was_full || used >= watermark.high_percent * one_percent);
+            if !is_full {
+                continue;
             }
+
+            let used = used as u64;
+            pressure.group_of.extend(members.iter().map(|ost| (ost.index, pressure.groups.len())));
+            pressure.groups.push(Group {
+                osts: members.iter().map(|ost| ost.index).collect(),
+                capacity: (100.0 * one_percent) as u64,
+                low_watermark: used.saturating_sub(excess),
+                excess,
+                first_used: used,
+                lowest_used: used,
+                used,
+                ..Group::default()
+            });
         }
         Ok(pressure)
     }
 
+    /// Returns the OSTs that were above the low watermark in the last measurement.
     pub fn full_osts(&self) -> BTreeSet<OstIndex> {
-        self.group_of.keys().copied().collect()
+        let full = self.groups.iter().filter(|group| !group.is_below_watermark());
+        full.flat_map(|group| &group.osts).copied().collect()
     }
 
+    /// Returns whether the run needs no further file, according to the estimate.
     pub fn is_relieved(&self) -> bool {
-        self.excess_bytes.iter().all(|excess| *excess == 0)
+        self.groups.iter().all(|group| group.excess == 0)
     }
 
     /// Returns whether a file has data on an OST that is still too full.
     pub fn concerns(&self, file: &Attributes) -> bool {
-        shares(file)
-            .any(|(ost, _)| self.group_of.get(&ost).is_some_and(|group| self.excess_bytes[*group] > 0))
+        shares(file, file.size)
+            .any(|(ost, _)| self.group_of.get(&ost).is_some_and(|group| self.groups[*group].excess > 0))
     }
 
-    /// Counts a file's space as freed. OSTs destroy objects in the background, so their own numbers lag behind.
+    /// Counts the size of an indexed file as freed.
     pub(super) fn subtract(&mut self, file: &Attributes) {
-        for (ost, bytes) in shares(file) {
+        self.subtract_bytes(file, file.size);
+    }
+
+    /// Counts the space of an inspected file as freed. A sparse or compressed file has less than its size.
+    pub(super) fn subtract_allocated(&mut self, file: &Details) {
+        let size = file.attributes.size;
+        self.subtract_bytes(&file.attributes, file.allocated_bytes.map_or(size, |bytes| bytes.min(size)));
+    }
+
+    fn subtract_bytes(&mut self, file: &Attributes, bytes: u64) {
+        for (ost, share) in shares(file, bytes) {
             if let Some(group) = self.group_of.get(&ost) {
-                self.excess_bytes[*group] = self.excess_bytes[*group].saturating_sub(bytes);
+                let group = &mut self.groups[*group];
+                group.excess = group.excess.saturating_sub(share);
+                group.expected = group.expected.saturating_add(share);
             }
         }
     }
 
-    /// Takes into account the space that users or other rules have freed.
-    pub(super) fn limit_to(&mut self, measured: &Self) {
-        for (ost, group) in &self.group_of {
-            let excess = measured.group_of.get(ost).map_or(0, |group| measured.excess_bytes[*group]);
-            self.excess_bytes[*group] = self.excess_bytes[*group].min(excess);
+    /// Takes a new measurement. It also shows the space that users or other rules have freed.
+    pub(super) fn update(&mut self, osts: &[Ost]) {
+        let mut usages = vec![0_u64; self.groups.len()];
+        for ost in osts {
+            if let Some(group) = self.group_of.get(&ost.index) {
+                usages[*group] = usages[*group].saturating_add(ost.used_bytes);
+            }
         }
+
+        for (group, used) in self.groups.iter_mut().zip(usages) {
+            group.changed = group.changed.saturating_add(used.abs_diff(group.used));
+            group.used = used;
+            group.lowest_used = group.lowest_used.min(used);
+            group.excess = group.excess.min(used.saturating_sub(group.low_watermark));
+        }
+    }
+
+    /// Returns whether the measurements show about as much freed space as the run expects.
+    pub(super) fn has_reported_freed_space(&self) -> bool {
+        self.groups.iter().all(Group::has_reported_freed_space)
+    }
+
+    /// Returns a number that grows as long as the OSTs report further freed space.
+    pub(super) fn reported_bytes(&self) -> u64 {
+        self.groups.iter().map(|group| group.first_used - group.lowest_used).fold(0, u64::saturating_add)
+    }
+
+    /// Returns the groups in which the run had no effect.
+    pub(super) fn unfreed_space(&self, now: Timestamp) -> Vec<UnfreedSpace> {
+        let unfreed = self.groups.iter().filter(|group| group.has_freed_nothing());
+        let describe = |group: &Group| UnfreedSpace {
+            osts: group.osts.clone(),
+            since: now,
+            expected_bytes: group.expected,
+            peak_used_bytes: group.used,
+        };
+        unfreed.map(describe).collect()
+    }
+
+    /// Keeps the run away from the groups in which an earlier run had no effect. Drops the entries of `unfreed` that
+    /// no longer apply.
+    pub(super) fn leave_alone(&mut self, unfreed: &mut Vec<UnfreedSpace>, now: Timestamp) {
+        unfreed.retain_mut(|space| {
+            let Some(group) = self.groups.iter_mut().find(|group| group.osts == space.osts) else {
+                return false;
+            };
+            space.peak_used_bytes = space.peak_used_bytes.max(group.used);
+            let has_fallen = space.peak_used_bytes - group.used >= space.expected_bytes / TOLERANCE_DIVISOR;
+            let is_recent = (space.since..space.since.plus(UNFREED_RETRY_DELAY)).contains(&now);
+            if has_fallen || !is_recent {
+                return false;
+            }
+
+            group.is_left_alone = true;
+            group.excess = 0;
+            true
+        });
+    }
+
+    /// Returns whether all groups that are still full have freed no space, in this run or in an earlier one.
+    pub(super) fn is_stuck(&self) -> bool {
+        let mut full = self.groups.iter().filter(|group| !group.is_below_watermark());
+        full.all(|group| group.is_left_alone || group.has_freed_nothing())
     }
 }
 
@@ -99,12 +231,12 @@ impl Usage {
     }
 }
 
-/// Estimates the bytes of a file on each OST. The estimate is too high for a sparse file, so a run can end above
-/// the low watermark.
-fn shares(file: &Attributes) -> impl Iterator<Item = (OstIndex, u64)> {
+/// Estimates the bytes on each OST of a file whose mirrors have `bytes` each.
+fn shares(file: &Attributes, bytes: u64) -> impl Iterator<Item = (OstIndex, u64)> {
     let mirrors = file.layout.iter().flat_map(|layout| &layout.mirrors);
-    mirrors
-        .flat_map(|mirror| mirror.osts.iter().map(|ost| (*ost, file.size.div_ceil(mirror.osts.len() as u64))))
+    mirrors.flat_map(move |mirror| {
+        mirror.osts.iter().map(move |ost| (*ost, bytes.div_ceil(mirror.osts.len() as u64)))
+    })
 }
 
 #[cfg(test)]
@@ -123,7 +255,8 @@ mod tests {
         let watermark =
             Watermark { pool: pool.map(str::to_owned), per_ost, high_percent: 85.0, low_percent: 80.0 };
         let full_before = full_before.iter().copied().map(OstIndex).collect();
-        Pressure::measure(&watermark, &osts, &full_before).map(|pressure| pressure.excess_bytes)
+        let pressure = Pressure::measure(&watermark, &osts, &full_before)?;
+        Ok(pressure.groups.iter().map(|group| group.excess).collect())
     }
 
     #[test]

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::results::Results;
 use super::selection::Candidate;
-use super::{Context, recheck};
+use super::{Context, recheck, second_check};
 use crate::decision::obstacle;
 use crate::documents::Blocked;
-use crate::file::{Attributes, Details};
+use crate::file::Details;
 use crate::ports::{CopyCheck, Lookup, Operation, Outcome, Result};
 
 /// If the archives take longer to answer, the files are inspected again: a user may have protected one meanwhile.
@@ -16,20 +16,27 @@ const MAX_CHECK_TIME: Duration = Duration::from_secs(5);
 
 type Inspected = (Candidate, Details);
 
-/// Returns the attributes that the released files had.
+/// Returns the released files, as they were before.
 pub(super) fn release(
     context: &Context<'_>,
     files: Vec<Inspected>,
     results: &mut Results<'_>,
-) -> Result<Vec<Attributes>> {
+) -> Result<Vec<Details>> {
+    if files.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    // The commit comes first, so that it does not lengthen the time between the last checks and the release.
+    second_check::schedule(context, files.iter().map(|(_, file)| file))?;
     let files = with_safe_copies(context, files, results)?;
+
     let operations: Vec<_> = files.iter().map(|(_, file)| (file.fid, Operation::Release)).collect();
     let mut released = Vec::new();
     for ((candidate, file), outcome) in files.into_iter().zip(context.perform(&operations)?) {
         match outcome {
             Ok(Outcome::Done) => {
                 results.done(&candidate);
-                released.push(file.attributes);
+                released.push(file);
             }
             Ok(Outcome::InUse) => results.skip(&candidate, "the file is in use"),
             // A new mirror, or a migration before Lustre 2.16, changes the data version without setting `dirty`.
@@ -39,6 +46,8 @@ pub(super) fn release(
             Err(error) => results.fail(&candidate, error),
         }
     }
+
+    second_check::run(context, results.transaction)?;
     Ok(released)
 }
 

@@ -3,31 +3,31 @@
 use super::Context;
 use super::results::Results;
 use super::selection::Candidate;
-use crate::file::{Attributes, Details};
+use crate::file::Details;
 use crate::placement::{can_drop, next_operation};
 use crate::ports::{Lookup, Operation, Outcome, Result};
 
-/// Performs one operation per file, and returns the attributes that the changed files had. A file that needs
+/// Performs one operation per file, and returns the changed files as they were before. A file that needs
 /// several operations gets the next one in the next run.
 pub(super) fn relocate(
     context: &Context<'_>,
     files: Vec<(Candidate, Details)>,
     results: &mut Results<'_>,
-) -> Result<Vec<Attributes>> {
+) -> Result<Vec<Details>> {
     let action = &context.decider.rule.action;
     let mut osts = if action.is_destructive() { context.ports.file_system.osts()? } else { Vec::new() };
     osts.sort_unstable_by_key(|ost| ost.index);
     let mut operations = Vec::new();
     let mut planned = Vec::new();
-    for (candidate, Details { fid, attributes, .. }) in files {
-        let Some(layout) = &attributes.layout else { continue };
+    for (candidate, file) in files {
+        let Some(layout) = &file.attributes.layout else { continue };
         match next_operation(action, layout) {
             Some(Operation::DropMirror(id)) if !can_drop(layout, id, &osts) => {
                 results.postpone(&candidate, "no other mirror is fresh and on healthy OSTs");
             }
             Some(operation) => {
-                operations.push((fid, operation));
-                planned.push((candidate, attributes));
+                operations.push((file.fid, operation));
+                planned.push((candidate, file));
             }
             None => {}
         }
@@ -44,7 +44,9 @@ pub(super) fn relocate(
             }
             (Err(error), _) | (_, Err(error)) => results.fail(&candidate, error),
             (Ok(Outcome::InUse), _) => results.skip(&candidate, "the file is in use"),
-            (Ok(Outcome::Done), Ok(Lookup::Found(after))) if after.attributes.layout != before.layout => {
+            (Ok(Outcome::Done), Ok(Lookup::Found(after)))
+                if after.attributes.layout != before.attributes.layout =>
+            {
                 results.done(&candidate);
                 changed.push(before);
             }

@@ -17,7 +17,7 @@ pub(super) struct Results<'a> {
     rule: &'a Rule,
     now: Timestamp,
     report: &'a mut RunReport,
-    transaction: &'a mut Transaction,
+    pub transaction: &'a mut Transaction,
     /// Files whose rows are probably outdated.
     changed: Vec<Change>,
 }

@@ -9,6 +9,7 @@ use super::pressure::Pressure;
 use super::requests::Requests;
 use super::results::Results;
 use super::selection::{Candidate, Selected, fids_of};
+use super::settling::Settling;
 use super::{Context, Progress, recheck, release, relocate};
 use crate::documents::RunEnd;
 use crate::policy::Action;
@@ -46,8 +47,8 @@ impl Run {
         self.measure(context)?;
         if results.has_too_many_errors() {
             Ok(Progress::Ended(RunEnd::TooManyErrors))
-        } else if self.pressure.as_ref().is_some_and(Pressure::is_relieved) {
-            Ok(Progress::Ended(RunEnd::BelowWatermark))
+        } else if let Some(settling) = self.start_settling(context) {
+            Ok(Progress::Settling(settling))
         } else if self.candidates.is_empty() {
             Ok(self.wait_for_requests(context))
         } else if context.decider.rule.action.needs_mover() {
@@ -55,6 +56,14 @@ impl Run {
         } else {
             self.operate(context, results)
         }
+    }
+
+    /// Returns `None` unless this is a watermark run that takes no further file.
+    fn start_settling(&mut self, context: &Context<'_>) -> Option<Settling> {
+        let is_exhausted = self.candidates.is_empty();
+        let pressure = self.pressure.take_if(|pressure| pressure.is_relieved() || is_exhausted)?;
+        let end_if_full = if pressure.is_relieved() { RunEnd::AboveWatermark } else { self.end };
+        Some(Settling::new(pressure, end_if_full, context.ports.clock.now().mono))
     }
 
     /// One slow request must not keep new files from being archived, so the wait is limited. The next run selects
@@ -74,12 +83,10 @@ impl Run {
 
     fn measure(&mut self, context: &Context<'_>) -> Result<()> {
         let now = context.ports.clock.now().mono;
-        if let (Some(pressure), Some(watermark)) =
-            (&mut self.pressure, context.decider.rule.action.watermark())
+        if let Some(pressure) = &mut self.pressure
             && now >= self.next_measurement
         {
-            let osts = context.ports.file_system.osts()?;
-            pressure.limit_to(&Pressure::measure(watermark, &osts, &pressure.full_osts())?);
+            pressure.update(&context.ports.file_system.osts()?);
             self.next_measurement = now + MEASURE_INTERVAL;
         }
         Ok(())
@@ -117,7 +124,7 @@ impl Run {
             relocate::relocate(context, files, results)?
         };
         if let Some(pressure) = &mut self.pressure {
-            moved.iter().for_each(|file| pressure.subtract(file));
+            moved.iter().for_each(|file| pressure.subtract_allocated(file));
         }
         self.candidates.drain(..consumed);
         Ok(Progress::Busy)

@@ -11,6 +11,7 @@ use crate::alerts::{self, Alert};
 use crate::documents::{self, Controls, Cursors, Gap, IndexerState, MdtIndex, Mode, RuleState, Scan};
 use crate::policy::Policy;
 use crate::ports::{Index, Queue, Result};
+use crate::probe::ChangelogFault;
 use crate::protections::EmptyProtection;
 use crate::survey::{Headline, Usage};
 use crate::time::Timestamp;
@@ -72,6 +73,7 @@ pub enum Problem {
         error: String,
     },
     EmptyProtection(EmptyProtection),
+    ChangelogFault(ChangelogFault),
     /// A problem of a newer version.
     #[serde(other)]
     Unknown,

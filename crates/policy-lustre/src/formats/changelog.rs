@@ -20,6 +20,10 @@ const CLFE_XATTR: u64 = 8;
 const XATTR_NAME_BYTES: usize = 256;
 
 const CL_MARK: u32 = 0;
+const CL_CREATE: u32 = 1;
+const CL_MKDIR: u32 = 2;
+const CL_HARDLINK: u32 = 3;
+const CL_SOFTLINK: u32 = 4;
 const CL_UNLINK: u32 = 6;
 const CL_RMDIR: u32 = 7;
 const CL_RENAME: u32 = 8;
@@ -34,6 +38,20 @@ const CL_CTIME: u32 = 18;
 const CL_MIGRATE: u32 = 20;
 const CL_GETXATTR: u32 = 23;
 const CL_DN_OPEN: u32 = 24;
+
+/// The types of records that a probe causes, with their names in `changelog_mask`.
+pub(crate) const PROBED_TYPES: [(u32, &str); 10] = [
+    (CL_CREATE, "CREAT"),
+    (CL_MKDIR, "MKDIR"),
+    (CL_HARDLINK, "HLINK"),
+    (CL_SOFTLINK, "SLINK"),
+    (CL_UNLINK, "UNLNK"),
+    (CL_RMDIR, "RMDIR"),
+    (CL_RENAME, "RENME"),
+    (CL_CLOSE, "CLOSE"),
+    (CL_SETATTR, "SATTR"),
+    (CL_HSM, "HSM"),
+];
 
 /// A rename has the same two flags for the file that it replaces.
 const CLF_UNLINK_LAST: u16 = 1;
@@ -54,6 +72,21 @@ pub fn split_record(bytes: &[u8]) -> Option<(Record, &[u8])> {
     let (raw, rest) = RawRecord::split(bytes)?;
     let record = Record { position: raw.position, changes: raw.changes()?, lost_names: raw.lost_names() };
     Some((record, rest))
+}
+
+/// The part of a record that a probe needs.
+pub(crate) struct RecordHeader {
+    pub index: u64,
+    pub kind: u32,
+    /// In a rename, this is the renamed file.
+    pub file: Fid,
+}
+
+/// Like [`split_record`].
+pub(crate) fn split_header(bytes: &[u8]) -> Option<(RecordHeader, &[u8])> {
+    let (raw, rest) = RawRecord::split(bytes)?;
+    let file = raw.source.map_or(raw.target, |(fid, _)| fid);
+    Some((RecordHeader { index: raw.position.index, kind: raw.kind, file }, rest))
 }
 
 struct RawRecord<'a> {

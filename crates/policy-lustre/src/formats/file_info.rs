@@ -19,6 +19,8 @@ pub struct FileInfo {
     pub attributes: Attributes,
     /// Whether the size and the times are correct without a query to the OSTs.
     pub is_exact: bool,
+    /// Known only after a query to the OSTs.
+    pub allocated_bytes: Option<u64>,
     pub has_hsm_state: bool,
     pub components: Vec<Component>,
 }
@@ -56,6 +58,7 @@ impl FileInfo {
             fid: fid_at(bytes, 0)?,
             attributes,
             is_exact: file_type != FileType::File || valid & OBD_MD_FLSIZE != 0,
+            allocated_bytes: None,
             has_hsm_state: file_type == FileType::File && valid & OBD_MD_TSTATE != 0,
             components: components.unwrap_or_default(),
         })

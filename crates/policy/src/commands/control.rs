@@ -119,7 +119,13 @@ pub fn run(RunOptions { waiting, rules: selection }: &RunOptions) -> Result<Exit
 fn is_success(report: &RunReport) -> bool {
     let was_stopped = matches!(
         report.end,
-        Some(RunEnd::TooManyErrors | RunEnd::ClockJump | RunEnd::Stopped | RunEnd::Interrupted)
+        Some(
+            RunEnd::TooManyErrors
+                | RunEnd::SpaceNotFreed
+                | RunEnd::ClockJump
+                | RunEnd::Stopped
+                | RunEnd::Interrupted
+        )
     );
     report.failed == 0 && !was_stopped
 }

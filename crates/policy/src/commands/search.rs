@@ -174,7 +174,7 @@ impl Search<'_> {
     }
 
     fn test_each_name(&mut self, file: &Details) {
-        let Details { fid, attributes, paths, xattrs } = file;
+        let Details { fid, attributes, paths, xattrs, .. } = file;
         let under = |path| {
             (
                 self.query.condition.evaluate(&FileView::at(path, attributes, Some(xattrs)), self.site.now),

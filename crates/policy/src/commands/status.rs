@@ -114,7 +114,9 @@ pub fn describe_run(run: &RunReport) -> String {
     let mut text = match run.end {
         None => format!("running: {} of {} done", run.done.files, amount(run.selected)),
         Some(end @ RunEnd::DryRun) => format!("{end}: would take up to {}", amount(run.selected)),
-        Some(end @ RunEnd::BelowWatermark) if run.selected.files == 0 => end.to_string(),
+        Some(end @ (RunEnd::BelowWatermark | RunEnd::SpaceNotFreed)) if run.selected.files == 0 => {
+            end.to_string()
+        }
         Some(end) => format!("{end}: {} done", amount(run.done)),
     };
     for (number, label, last) in

@@ -1,11 +1,14 @@
 //! The state that the threads of the service share. No lock is held during I/O.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinatool_policy_core::config::Config;
+use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Clock, Error};
+use coordinatool_policy_core::probe::ChangelogFault;
 use coordinatool_policy_core::protections::EmptyProtection;
 use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_lustre::Lustre;
@@ -42,6 +45,8 @@ pub struct Engine {
     pub rules_error: Mutex<Option<String>>,
     /// The protections of the policy that matched nothing when they were last checked.
     pub empty_protections: Mutex<Vec<EmptyProtection>>,
+    /// The changelogs whose last probe has failed.
+    pub changelog_faults: Mutex<BTreeMap<MdtIndex, ChangelogFault>>,
     pub queries: IndexCalls,
     /// Commands read, change and write one document, so they must not overlap.
     pub commands: IndexCalls,
@@ -62,6 +67,7 @@ impl Engine {
             reload_error: Mutex::default(),
             rules_error: Mutex::default(),
             empty_protections: Mutex::default(),
+            changelog_faults: Mutex::default(),
             queries: IndexCalls::new(QUERY_TIMEOUT),
             commands: IndexCalls::new(COMMAND_TIMEOUT),
             config: Mutex::new(Arc::new(config)),

@@ -14,6 +14,7 @@ use coordinatool_policy_core::survey::Survey;
 use coordinatool_policy_core::{Step, protections};
 
 use super::engine::Engine;
+use super::probe::{self, Probe};
 use super::settings::Clients;
 use super::term::Term;
 use super::worker::MAX_STEP_TIME;
@@ -41,6 +42,11 @@ pub enum Job {
         mdt: MdtIndex,
         user: Result<String>,
     },
+    /// Has the user only so that a new one is tested at once.
+    Probe {
+        mdt: MdtIndex,
+        user: String,
+    },
     Runner {
         rule: Box<Rule>,
         policy: Arc<Policy>,
@@ -65,7 +71,11 @@ impl Job {
         let policy = Arc::new(config.policy.clone());
         let mut jobs = Vec::new();
         for &mdt in &mdts {
-            jobs.push(Self::Reader { mdt, user: setup::changelog_user(config, mdt).map_err(Error::Lustre) });
+            let user = setup::changelog_user(config, mdt).map_err(Error::Lustre);
+            if let Ok(user) = &user {
+                jobs.push(Self::Probe { mdt, user: user.clone() });
+            }
+            jobs.push(Self::Reader { mdt, user });
         }
         for rule in &policy.rules {
             jobs.push(Self::Runner {
@@ -84,6 +94,7 @@ impl Job {
         match self {
             Self::Indexer { .. } => "indexer".to_owned(),
             Self::Reader { mdt, .. } => format!("changelog MDT{:04x}", mdt.0),
+            Self::Probe { mdt, .. } => format!("probe MDT{:04x}", mdt.0),
             Self::Runner { rule, .. } => format!("rule {}", rule.name),
             Self::Protections { .. } => "protections".to_owned(),
             Self::Survey { .. } => "survey".to_owned(),
@@ -115,10 +126,15 @@ impl Job {
             Self::Reader { mdt, user } => {
                 let mut changelog = engine.lustre.changelog(*mdt);
                 let mut reader = Reader::new(*mdt, user.clone()?, index)?;
+                probe::prepare_first_read(engine, index, *mdt)?;
                 Box::new(move || match reader.step(&mut changelog, index, clock)? {
                     Step::Busy => Ok(Duration::ZERO),
                     Step::Idle => Ok(reader_delay(changelog.search_time())),
                 })
+            }
+            Self::Probe { mdt, .. } => {
+                let mut probe = Probe::new(*mdt, index)?;
+                Box::new(move || probe.step(engine, index).map(|()| IDLE_DELAY))
             }
             Self::Runner { rule, policy, mdts } => {
                 let mut runner =

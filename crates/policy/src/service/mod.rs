@@ -8,6 +8,7 @@ mod api;
 mod engine;
 mod health;
 mod job;
+mod probe;
 mod settings;
 mod status;
 mod supervisor;

@@ -35,10 +35,15 @@ pub async fn gather(engine: &Engine) -> Status {
             let mut active = own.clone();
             let empty_protections = engine.empty_protections.lock().clone();
             active.problems.extend(empty_protections.into_iter().map(Problem::EmptyProtection));
+            let mut changelog_faults = engine.changelog_faults.lock().clone();
             let load = move |term: &Term| {
                 active.index_bytes = Some(term.index.size_bytes()?);
                 active.problems.extend(term.journal.error().map(|error| Problem::JournalFailed { error }));
-                Status::load(active, &config.policy, &term.changelogs(&config), &term.index, now)
+
+                let mdts = term.changelogs(&config);
+                let faults = mdts.iter().filter_map(|mdt| changelog_faults.remove(mdt));
+                active.problems.extend(faults.map(Problem::ChangelogFault));
+                Status::load(active, &config.policy, &mdts, &term.index, now)
             };
             match engine.queries.run(term, load).await {
                 Ok(status) => return status,

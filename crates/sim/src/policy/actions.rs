@@ -35,7 +35,16 @@ impl Actions for Thread<'_> {
                 site.note(format_args!("{operation:?} {fid}"));
                 site.check_operation(watch, *fid, operation);
                 site.file_error(*fid)?;
-                site.perform(*fid, operation)
+
+                // Random events would seldom hit the short time between an inspection and the release.
+                if *operation == Operation::Release && site.strikes(8) {
+                    site.user_protects(*fid);
+                }
+                let outcome = site.perform(*fid, operation)?;
+                if *operation == Operation::Release && outcome == Outcome::Done {
+                    site.observe_released_file(*fid, self.process);
+                }
+                Ok(outcome)
             });
             if *operation == Operation::Release {
                 self.watch.borrow_mut().observe_release(*fid, &outcome);
@@ -43,6 +52,17 @@ impl Actions for Thread<'_> {
             outcome
         };
         operations.iter().map(perform).collect()
+    }
+
+    fn restore(&self, fid: Fid) -> Result<()> {
+        self.call("restore", Error::Lustre, |site, _| {
+            site.file_error(fid)?;
+            site.observe_restore_request(fid);
+            if site.namespace.inodes.get(&fid).is_some_and(|inode| inode.has(HS_RELEASED)) {
+                site.restore(fid);
+            }
+            Ok(())
+        })
     }
 
     fn mark_dirty(&self, fid: Fid) -> Result<()> {

@@ -29,6 +29,10 @@ crate::coverage::checks! {
     ReleaseHasOpenArchive: Common,
     /// With a watermark, only files on full OSTs are released.
     ReleaseFreesFullOst: Common,
+    /// A run reports that it is below the watermark only after the OSTs have shown that.
+    ReliefIsMeasured: Common,
+    /// A file that a user has protected between its last check and its release is restored.
+    ProtectedFileIsRestored: Rare,
     /// No copy is removed whose file was truly in the excluded directory.
     RemovedFileWasNotExcluded: Common,
     /// A paused rule does not act.

@@ -206,6 +206,7 @@ impl Site {
     fn stop_faults(&mut self) {
         self.note(format_args!("the faults stop"));
         self.has_faults = false;
+        self.snapshot_bytes = None;
         self.clock_error_seconds = 0;
         self.repair();
         self.processes.retain(|process| *process == self.claimant);

@@ -87,6 +87,7 @@ impl FileSystem for Thread<'_> {
                         attributes: inode.visible_attributes(),
                         paths: (!inode.hides_paths).then(|| paths.collect()),
                         xattrs: present.map(|name| (name.clone(), b"yes".to_vec())).collect(),
+                        allocated_bytes: None,
                     }
                 }))
             })
@@ -131,7 +132,7 @@ impl FileSystem for Thread<'_> {
                 available_bytes: OST_BYTES.saturating_sub(used_bytes),
                 healthy: !site.unhealthy_osts[index],
             };
-            Ok(site.namespace.used_bytes().into_iter().enumerate().rev().map(ost).collect())
+            Ok(site.reported_used_bytes().into_iter().enumerate().rev().map(ost).collect())
         })
     }
 }

@@ -39,6 +39,9 @@ report! {
     early_removes: "  before the faults stopped", true;
     releases: "releases", true;
     watermark_releases: "  for a watermark", true;
+    raced_releases: "  of files protected since their inspection", true;
+    restores: "restores after a release", true;
+    unfreed_runs: "runs stopped because a snapshot kept the data", true;
     marked_dirty: "files marked to be archived again", true;
     added_mirrors: "mirrors added", true;
     dropped_mirrors: "mirrors dropped", true;
@@ -50,7 +53,7 @@ report! {
     relinks: "hard links undeleted", true;
     late_undeletes: "undeletes that lost against a removal", true;
     discarded_placeholders: "  after creating a placeholder", true;
-    raced_releases: "allowed: protected between inspection and release", false;
+    late_raced_releases: "allowed: protected during a replaced engine's release", false;
     unproven_deletions: "allowed: copy kept for lack of changelog records", false;
     orphans: "allowed: copy kept that the index never knew", false;
 }

@@ -41,6 +41,8 @@ pub struct Scenario {
     /// All files start with a copy, and only the remove rule runs until the faults stop. A removal takes many
     /// steps of several workers, so few would meet a fault otherwise.
     pub favors_removal: bool,
+    /// The OSTs report their initial usage until the faults stop.
+    pub has_snapshot: bool,
 }
 
 impl Scenario {
@@ -58,6 +60,7 @@ impl Scenario {
             file_error_odds: 4 << rng.below(7),
             reader_lag_ms: rng.one_in(3).then(|| rng.between(20_000, 200_000)),
             favors_removal: rng.one_in(3),
+            has_snapshot: rng.one_in(4),
         }
     }
 
@@ -174,7 +177,7 @@ impl Rules {
         } else {
             Condition::Constant(false)
         };
-        Ok(Policy { exclude, rules, migrate_hsm_allowed: self.migrate_hsm_allowed })
+        Ok(Policy { exclude, rules, migrate_hsm_allowed: self.migrate_hsm_allowed.into() })
     }
 }
 

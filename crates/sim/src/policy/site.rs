@@ -34,6 +34,8 @@ pub struct Site {
     pub clock_error_seconds: i64,
     pub namespace: Namespace,
     pub unhealthy_osts: [bool; 4],
+    /// The usage that the OSTs report while a snapshot keeps their data.
+    pub snapshot_bytes: Option<[u64; 4]>,
     pub logs: [Log; 2],
     pub copies: BTreeMap<Fid, ArchiveCopy>,
     pub daemon: Daemon,
@@ -62,6 +64,7 @@ impl Site {
             clock_error_seconds: 0,
             namespace: Namespace::new(),
             unhealthy_osts: [false; 4],
+            snapshot_bytes: None,
             logs: std::array::from_fn(|_| Log::new(scenario.has_other_reader)),
             copies: BTreeMap::new(),
             daemon: Daemon::default(),
@@ -78,6 +81,9 @@ impl Site {
         };
         site.note(format_args!("{scenario:?}"));
         site.populate();
+        if scenario.has_snapshot {
+            site.snapshot_bytes = Some(site.namespace.used_bytes());
+        }
         if !scenario.scan_only {
             site.logs.iter_mut().for_each(Log::register);
         }
@@ -90,6 +96,10 @@ impl Site {
 
     pub fn engine_time(&self) -> Timestamp {
         Timestamp(self.time().0 + self.clock_error_seconds)
+    }
+
+    pub fn reported_used_bytes(&self) -> [u64; 4] {
+        self.snapshot_bytes.unwrap_or_else(|| self.namespace.used_bytes())
     }
 
     pub fn start_process(&mut self) -> ProcessId {

@@ -78,6 +78,20 @@ impl Site {
         }
     }
 
+    /// Pins a file, or moves it to the excluded directory.
+    pub fn user_protects(&mut self, fid: Fid) {
+        let Some(link) = self.namespace.inodes.get(&fid).and_then(|inode| inode.links.first().cloned())
+        else {
+            return;
+        };
+        self.note(format_args!("user: protects {fid}"));
+        if self.rng.one_in(2) {
+            self.update(fid, |inode| inode.is_pinned = true);
+        } else {
+            self.rename_to(fid, &link, Link { parent: EXCLUDED, name: link.name.clone() });
+        }
+    }
+
     fn operate(&mut self, fid: Fid, operation: Operation) {
         let inode = &self.namespace.inodes[&fid];
         let Some(link) = self.rng.pick(&inode.links).cloned() else {
@@ -204,7 +218,8 @@ impl Site {
         });
     }
 
-    fn restore(&mut self, fid: Fid) {
+    pub fn restore(&mut self, fid: Fid) {
+        self.ledger.protected_releases.remove(&fid);
         if let Some(inode) = self.namespace.inodes.get_mut(&fid)
             && self.copies.contains_key(&inode.archived_as.unwrap_or(fid))
         {
@@ -264,6 +279,10 @@ impl Site {
 
     fn rename(&mut self, fid: Fid, from: &Link) {
         let to = self.random_link();
+        self.rename_to(fid, from, to);
+    }
+
+    fn rename_to(&mut self, fid: Fid, from: &Link, to: Link) {
         let is_directory = |fid| self.namespace.inodes[&fid].is(FileType::Directory);
         let replaced = self.namespace.target(&to);
         if self.namespace.is_below(&to, fid)

@@ -118,7 +118,7 @@ impl Worker {
         match result {
             Ok(step) => {
                 if site.claimant == process {
-                    site.end_step(&self.watch.borrow(), self.role, step);
+                    site.end_step(&mut self.watch.borrow_mut(), self.role, step);
                 }
                 return step;
             }

@@ -81,9 +81,10 @@ fn convert(about: &AlertSubject<'_>, alert: &reported::Alert, prefix: &str) -> A
         | AlertKind::RulesInvalid
         | AlertKind::ChangelogStalled
         | AlertKind::UnreadableFiles => Fault::PolicyStalled,
-        AlertKind::ChangelogGap | AlertKind::ChangelogUserLost | AlertKind::ChangelogSilent => {
-            Fault::ChangelogIncomplete
-        }
+        AlertKind::ChangelogGap
+        | AlertKind::ChangelogUserLost
+        | AlertKind::ChangelogSilent
+        | AlertKind::ChangelogMask => Fault::ChangelogIncomplete,
         AlertKind::RuleBlocked | AlertKind::RunFailed | AlertKind::ClockJump => Fault::RuleBlocked,
         AlertKind::UnarchivedData => Fault::UnarchivedData,
         _ => Fault::PolicyOther,

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use harness::Testbed;
+use harness::policy::Engine;
 
 use super::Site;
 
@@ -50,4 +51,62 @@ fn an_engine_with_invalid_rules_still_records_deletions() {
 
     site.engine.reload("rules: [{name: a, action: archive}]");
     assert!(!site.engine.has_alert("rules_invalid") && !site.engine.rule("a").is_null());
+}
+
+/// Returns the errors of `ctool policy check` on a host that cannot read the parameters of the MDTs.
+fn errors_on_client(bed: &Testbed, engine: &Engine<'_>) -> String {
+    let programs = bed.directory().join("client-programs");
+    if !programs.exists() {
+        fs::create_dir(&programs).unwrap();
+        symlink(bed.mount(0).join(".lustre/bin/lfs"), programs.join("lfs")).unwrap();
+    }
+
+    let output = engine.command("ctool").env("PATH", programs).args(["policy", "check", "--json"]).output();
+    let result: harness::Value = String::from_utf8(output.unwrap().stdout).unwrap().parse().unwrap();
+    assert_eq!(
+        result["unchecked"].as_array().unwrap().len(),
+        1,
+        "only the parameters are unchecked: {result}"
+    );
+    result["errors"].to_string()
+}
+
+#[test]
+fn a_probe_finds_an_mdt_without_a_user_and_a_mask_that_omits_records() {
+    let bed = Testbed::start("policy-probe");
+    bed.wait("the embedded Lustre provides lfs", || bed.mount(0).join(".lustre/bin/lfs").exists());
+    let lustre = bed.lustre().client();
+    lustre.register_changelog_user(0, None).unwrap();
+    lustre.set_param("mdd.*.changelog_mask", "-RENME -HSM").unwrap();
+
+    let mut engine = Engine::new(&bed, "policy", "rules: []");
+    let errors = errors_on_client(&bed, &engine);
+    assert!(errors.contains("MDT0000.changelog_mask='+RENME +HSM'"), "{errors}");
+    assert!(errors.contains("MDT0001 changelog_register"), "{errors}");
+
+    engine.spawn();
+    bed.wait("both alerts are raised", || {
+        engine.has_alert("changelog_mask") && engine.has_alert("changelog_silent")
+    });
+
+    // A new user is probed at once.
+    lustre.set_param("mdd.*.changelog_mask", "+RENME +HSM").unwrap();
+    lustre.register_changelog_user(1, None).unwrap();
+    assert_eq!(errors_on_client(&bed, &engine), "[]");
+    harness::policy::register_changelog_users(&bed);
+    engine.reload("changelog_user: cl2\nrules: []");
+    bed.wait("the alerts clear", || {
+        !engine.has_alert("changelog_mask") && !engine.has_alert("changelog_silent")
+    });
+}
+
+#[test]
+fn a_probe_reveals_a_wrong_user_on_an_idle_mdt() {
+    let bed = Testbed::start("policy-probe-user");
+    bed.wait("the embedded Lustre provides lfs", || bed.mount(0).join(".lustre/bin/lfs").exists());
+    harness::policy::register_changelog_users(&bed);
+    let mut engine = Engine::new(&bed, "policy", "changelog_user: {0: cl1, 1: cl7}\nrules: []");
+    engine.spawn();
+    bed.wait("an alert is raised", || engine.has_alert("changelog_user_lost"));
+    assert!(errors_on_client(&bed, &engine).contains("MDT0001 has rejected cl7"));
 }

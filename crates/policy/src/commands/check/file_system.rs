@@ -4,7 +4,7 @@ use coordinatool_policy_core::config::{ChangelogUser, Config};
 use coordinatool_policy_core::documents::{self, Cursor, MdtIndex};
 use coordinatool_policy_core::ports::Result;
 use coordinatool_policy_core::protections;
-use coordinatool_policy_lustre::Lustre;
+use coordinatool_policy_lustre::{Lustre, Prober};
 
 use super::Findings;
 use super::mdt_parameters::MdtParameters;
@@ -31,12 +31,18 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
 
     let mut remote_mdts = Vec::new();
     for mdt in lustre.mdts()? {
-        let name = format!("{}-MDT{:04x}", lustre.fsname(), mdt.0);
-        check_user(config, lustre, mdt, &name, findings);
-        match MdtParameters::read(&name) {
-            Some(parameters) => parameters.check(config, mdt, &name, findings),
-            None => remote_mdts.push(name),
+        let name = lustre.mdt_name(mdt);
+        let cursor = load_cursor(config, lustre, mdt);
+        check_user(config, &cursor, mdt, &name, findings);
+        if let Some(parameters) = MdtParameters::read(&name) {
+            parameters.check(config, mdt, &name, findings);
+            continue;
         }
+
+        if config.changelog_user.of(mdt).is_some() {
+            probe_changelog(lustre, &cursor, mdt, findings);
+        }
+        remote_mdts.push(name);
     }
 
     if !remote_mdts.is_empty() {
@@ -50,7 +56,7 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
 }
 
 /// A client cannot list the changelog users, but the index shows whether the MDT has rejected this one.
-fn check_user(config: &Config, lustre: &Lustre, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
+fn check_user(config: &Config, cursor: &Cursor, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
     if config.changelog_user == ChangelogUser::None {
         return;
     }
@@ -59,11 +65,23 @@ fn check_user(config: &Config, lustre: &Lustre, mdt: MdtIndex, name: &str, findi
         Err(error) => return findings.error("changelog_user", error),
     };
 
-    // There is no index before the first start of the engine.
-    let Ok(index) = setup::open_index(config, lustre) else { return };
-    let Ok(cursor) = documents::load::<Cursor>(&index, &Cursor::key(mdt)) else { return };
     if cursor.user == user && cursor.user_lost {
         let message = format!("changelog_user: {name} has rejected {user}; see `ctool policy status`");
         findings.error("changelog_user", message);
+    }
+}
+
+/// There is no index before the first start of the engine.
+fn load_cursor(config: &Config, lustre: &Lustre, mdt: MdtIndex) -> Cursor {
+    let Ok(index) = setup::open_index(config, lustre) else { return Cursor::default() };
+    documents::load(&index, &Cursor::key(mdt)).unwrap_or_default()
+}
+
+fn probe_changelog(lustre: &Lustre, cursor: &Cursor, mdt: MdtIndex, findings: &mut Findings<'_>) {
+    let from = cursor.position.map_or(0, |position| position.index);
+    match lustre.probe_changelog(mdt, from, Prober::Command) {
+        Ok(None) => {}
+        Ok(Some(fault)) => findings.error("changelog_user", format!("changelog_user: {fault}")),
+        Err(error) => findings.unchecked.push(error.to_string()),
     }
 }

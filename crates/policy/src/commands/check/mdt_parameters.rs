@@ -4,7 +4,8 @@ use std::process::{Command, Stdio};
 
 use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::documents::MdtIndex;
-use coordinatool_policy_core::policy::Action;
+use coordinatool_policy_core::policy::{Action, MdtSetting};
+use coordinatool_policy_core::probe::{ChangelogFault, MissingRecords};
 
 use super::Findings;
 
@@ -47,10 +48,12 @@ impl MdtParameters {
             findings.error("grace", message);
         }
 
-        if self.migrate_hsm_allowed.as_deref().is_some_and(is_set) && !config.policy.migrate_hsm_allowed {
+        if self.migrate_hsm_allowed.as_deref().is_some_and(is_set)
+            && config.policy.migrate_hsm_allowed != MdtSetting::On
+        {
             let message = format!(
-                "{name} lets archived files move to another MDT, which can look like a deletion; add \
-                 `migrate_hsm_allowed: true` to the policy file"
+                "{name} lets archived files move to another MDT, which can look like a deletion; set \
+                 `migrate_hsm_allowed: true` in the policy file"
             );
             findings.error("migrate_hsm_allowed", message);
         }
@@ -65,12 +68,8 @@ impl MdtParameters {
 
         let missing = self.changelog_mask.as_deref().map(missing_records).unwrap_or_default();
         if !missing.is_empty() {
-            let message = format!(
-                "changelog_user: the changelog of {name} omits records that the engine needs; run \
-                 `lctl set_param -P mdd.{name}.changelog_mask='+{}'` on the MGS",
-                missing.join(" +")
-            );
-            findings.error("changelog_user", message);
+            let fault = ChangelogFault { mdt: name.to_owned(), missing: MissingRecords::Types(missing) };
+            findings.error("changelog_user", format!("changelog_user: {fault}"));
         }
     }
 }
@@ -93,9 +92,9 @@ fn lists_user(users: &str, user: &str) -> bool {
     users.lines().any(|line| line.split([' ', '\t', '-']).next() == Some(user))
 }
 
-fn missing_records(mask: &str) -> Vec<&'static str> {
+fn missing_records(mask: &str) -> Vec<String> {
     let present: Vec<_> = mask.split([' ', ',', '\n']).collect();
-    NEEDED_RECORDS.into_iter().filter(|needed| !present.contains(needed)).collect()
+    NEEDED_RECORDS.into_iter().filter(|needed| !present.contains(needed)).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

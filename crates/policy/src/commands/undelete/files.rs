@@ -3,6 +3,7 @@
 use coordinatool_cli_common::policy::UndeleteOptions;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted};
 use coordinatool_policy_core::file::{FileType, HsmState};
+use coordinatool_policy_core::policy::MdtSetting;
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup, Result, StoredCopy};
 use coordinatool_policy_core::undelete::{LinkedFile, Refusal, Undeleted, Undeleter, safe_attributes};
 
@@ -58,7 +59,7 @@ impl Files<'_> {
             file_system: &self.site.lustre,
             rebuilder: &self.site.lustre,
             archives: self.archives,
-            migrate_hsm_allowed: self.site.config.policy.migrate_hsm_allowed,
+            migrate_hsm_allowed: self.site.config.policy.migrate_hsm_allowed == MdtSetting::On,
         }
     }
 

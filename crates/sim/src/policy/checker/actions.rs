@@ -11,7 +11,7 @@ use super::{Intent, Watch};
 use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::scenario::PINNED_PROJECT;
-use crate::policy::site::Site;
+use crate::policy::site::{ProcessId, Site};
 
 /// The true state of a file when a runner inspected it.
 #[derive(Debug)]
@@ -68,6 +68,10 @@ impl Site {
 
     pub fn observe_inspection(&mut self, watch: &mut Watch, fid: Fid) {
         self.ledger.last_handled = fid;
+        if !self.is_protected_by_user(fid) {
+            self.ledger.protected_releases.remove(&fid);
+        }
+
         let (Some(intent), Some(inode)) = (&watch.intent, self.namespace.inodes.get(&fid)) else { return };
         let file = &inode.attributes;
         let (objection, since, wait) = match intent.action {
@@ -224,10 +228,33 @@ impl Site {
                 format_args!("{fid} is released although its OSTs have enough space"),
             );
         }
-        let is_protected_now =
-            self.namespace.inodes.get(&fid).is_some_and(|now| {
-                now.is_pinned || now.links.iter().any(|link| self.is_protected_name(link))
-            });
-        self.report.raced_releases += u64::from(is_protected_now);
+    }
+
+    /// Returns whether a user has protected a file in a way that Lustre does not enforce.
+    pub(super) fn is_protected_by_user(&self, fid: Fid) -> bool {
+        self.namespace.inodes.get(&fid).is_some_and(|inode| {
+            inode.is_pinned
+                || (!inode.hides_paths && inode.links.iter().any(|link| self.is_protected_name(link)))
+        })
+    }
+
+    pub fn observe_released_file(&mut self, fid: Fid, engine: ProcessId) {
+        if !self.is_protected_by_user(fid) {
+            return;
+        }
+
+        // The successor of a stalled engine may have made the second check already. If the stalled engine then
+        // also crashes, nobody knows of the release.
+        if engine == self.claimant {
+            self.report.raced_releases += 1;
+            self.ledger.protected_releases.insert(fid);
+        } else {
+            self.report.late_raced_releases += 1;
+        }
+    }
+
+    pub fn observe_restore_request(&mut self, fid: Fid) {
+        self.report.restores += 1;
+        self.ledger.protected_releases.remove(&fid);
     }
 }

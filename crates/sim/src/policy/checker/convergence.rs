@@ -57,6 +57,14 @@ impl Site {
             }
         }
 
+        if self.report.raced_releases > 0 {
+            Check::ProtectedFileIsRestored.reached();
+        }
+        if let Some(fid) = self.ledger.protected_releases.iter().find(|fid| self.is_protected_by_user(**fid))
+        {
+            return Err(format!("{fid} was protected when it was released, and is never restored"));
+        }
+
         Check::IndexHasNoDeletedFile.reached();
         if let Some(fid) = self.database.rows.keys().find(|fid| !self.namespace.inodes.contains_key(fid)) {
             return Err(format!("the deleted file {fid} stays in the index"));

@@ -40,6 +40,8 @@ pub struct Ledger {
     pub completed_at_call: BTreeMap<Fid, u64>,
     pub lost_copies: BTreeSet<Fid>,
     pub revived: BTreeSet<Fid>,
+    /// The files that were protected when they were released, and at each inspection since.
+    pub protected_releases: BTreeSet<Fid>,
     /// The deleted files for which an undelete has started.
     pub undeleted: BTreeSet<Fid>,
     /// The new file that last received each deleted file's copy.
@@ -76,6 +78,8 @@ pub struct Watch {
     pub opened_at_call: u64,
     /// The OSTs' usage at the last query, less the files released since.
     used_bytes: [u64; 4],
+    /// The usage at the last query, unless a file has been released since.
+    measured_bytes: Option<[u64; 4]>,
     run: RunWatch,
     pub step: StepWatch,
 }
@@ -134,12 +138,13 @@ impl Site {
     }
 
     /// Takes note of a successful step of the active engine.
-    pub fn end_step(&mut self, watch: &Watch, role: Role, step: Step) {
+    pub fn end_step(&mut self, watch: &mut Watch, role: Role, step: Step) {
         if let (Role::Reader { mdt }, Step::Idle) = (role, step) {
             self.observe_end_of_log(watch, mdt);
         }
         if let (Some(intent), Some(hold)) = (&watch.intent, watch.step.new_hold) {
             self.ledger.clock_holds.insert(intent.rule.clone(), hold);
         }
+        self.check_end_of_watermark_run(watch);
     }
 }

@@ -1,6 +1,7 @@
 //! The rules for whole runs: dry runs, pauses, caps, clock jumps, back-pressure and watermarks.
 
 use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::documents::{RuleState, RunEnd};
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::policy::{Action, Limits, Watermark};
 use coordinatool_policy_core::ports::{Outcome, RequestKind, Result};
@@ -56,6 +57,8 @@ pub struct RunWatch {
     releases: u64,
     failed_releases: u64,
     cookies: Vec<u64>,
+    /// The OSTs' usage at the start. `None` once the end of the run has been checked.
+    first_used_bytes: Option<[u64; 4]>,
 }
 
 /// Returns the usage in percent that the watermark applies to an OST, or zero if it ignores the OST.
@@ -82,6 +85,7 @@ impl Watch {
         self.run.failed_releases += u64::from(outcome.is_err());
         if let (Ok(Outcome::Done), Some(inspection)) = (outcome, self.step.inspected.get(&fid)) {
             self.run.releases += 1;
+            self.measured_bytes = None;
             for mirror in &inspection.inode.mirrors {
                 let used = &mut self.used_bytes[mirror.osts[0].0 as usize];
                 *used = used.saturating_sub(inspection.inode.attributes.size);
@@ -94,7 +98,9 @@ impl Site {
     /// A runner starts each run, and the indexer ends each scan, with a pass over the rows.
     pub fn observe_page(&mut self, watch: &mut Watch, after: Fid, page: &[Row]) {
         if after.is_zero() {
-            watch.run = RunWatch { started_ms: self.now_ms, ..RunWatch::default() };
+            let first_used_bytes = watch.measured_bytes;
+            watch.used_bytes = first_used_bytes.unwrap_or(watch.used_bytes);
+            watch.run = RunWatch { started_ms: self.now_ms, first_used_bytes, ..RunWatch::default() };
         }
         if watch.intent.is_none() && page.is_empty() {
             self.report.scans += 1;
@@ -104,12 +110,52 @@ impl Site {
 
     pub fn observe_osts(&mut self, watch: &mut Watch) {
         watch.step.healthy_osts = self.unhealthy_osts.map(|is_unhealthy| !is_unhealthy);
-        watch.used_bytes = self.namespace.used_bytes();
+        let reported = self.reported_used_bytes();
+        watch.measured_bytes = Some(reported);
+        // While a snapshot keeps the data, a run must not release more than it needed at its start.
+        if self.snapshot_bytes.is_none() {
+            watch.used_bytes = reported;
+        }
+
         if let Some(watermark) = &self.rules.watermark {
             for (ost, was_full) in self.ledger.were_full.iter_mut().enumerate() {
-                *was_full |= usage_percent(watermark, watch.used_bytes, ost) >= watermark.high_percent;
+                *was_full |= usage_percent(watermark, reported, ost) >= watermark.high_percent;
             }
         }
+    }
+
+    /// Checks the stored report of a watermark run that has released files and has just ended.
+    pub(super) fn check_end_of_watermark_run(&mut self, watch: &mut Watch) {
+        let (Some(intent), Some(first)) = (&watch.intent, watch.run.first_used_bytes) else { return };
+        let Action::Release { watermark: Some(watermark) } = &intent.action else { return };
+        if watch.run.releases == 0 {
+            return;
+        }
+
+        let text = self.database.documents.get(&RuleState::key(&intent.rule));
+        let state: RuleState = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        if state.current.is_some() {
+            return;
+        }
+        watch.run.first_used_bytes = None;
+
+        let end = state.last.and_then(|report| report.end);
+        self.report.unfreed_runs += u64::from(end == Some(RunEnd::SpaceNotFreed));
+        if end != Some(RunEnd::BelowWatermark) {
+            return;
+        }
+
+        let is_below = watch.measured_bytes.is_some_and(|last| {
+            (0..POOLS.len()).all(|ost| {
+                usage_percent(watermark, first, ost) < watermark.high_percent
+                    || usage_percent(watermark, last, ost) <= watermark.low_percent
+            })
+        });
+        self.require(
+            Check::ReliefIsMeasured,
+            is_below,
+            format_args!("a run reports that it is below the watermark, but no measurement shows that"),
+        );
     }
 
     pub fn observe_controls(&mut self, watch: &mut Watch) {

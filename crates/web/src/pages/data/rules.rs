@@ -93,7 +93,7 @@ fn result_text(run: &RunReport) -> String {
 
 fn result(run: &RunReport) -> Markup {
     let tone = match run.end {
-        Some(RunEnd::TooManyErrors) => "critical",
+        Some(RunEnd::TooManyErrors | RunEnd::SpaceNotFreed) => "critical",
         Some(RunEnd::OutOfCandidates | RunEnd::ClockJump) => "warning",
         _ if run.failed > 0 => "warning",
         Some(RunEnd::Completed | RunEnd::BelowWatermark) => "ok",

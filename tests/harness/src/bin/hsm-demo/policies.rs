@@ -85,6 +85,9 @@ fn fill(bed: &Testbed, engine: &Engine<'_>, project: &str, count: usize) -> Vec<
     let path = |number| bed.mount(0).join(format!("{project}/run1/output{number}"));
     let files: Vec<_> = (0..count).map(path).collect();
     let contents: Vec<_> = (0..count).map(|number| random_bytes(number, MIB)).collect();
+
+    // A run that overlaps with the writes would wait a minute for the OST to report the freed space.
+    engine.act("rules/make-space/pause");
     for (file, content) in files.iter().zip(contents) {
         fs::write(file, content).expect("cannot write a demo file");
     }
@@ -92,6 +95,7 @@ fn fill(bed: &Testbed, engine: &Engine<'_>, project: &str, count: usize) -> Vec<
         "Users write {count} MiB to {project}/. The file system is {}% full",
         used_percent(bed)
     ));
+    engine.act("rules/make-space/resume");
 
     let mut step = Step::begin("archiving and releasing", count);
     bed.wait("the engine has archived the files and made space", || {

@@ -1,0 +1,98 @@
+//! Checks each file again after its release, and restores it if a user has protected it in the meantime.
+//!
+//! Lustre cannot make a release depend on a path or an extended attribute, so a user can always move a file between
+//! the last check and the release. The files are stored in the index before their release, so that the second check
+//! also follows a crash.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use lustreapi_sys::abi::HS_RELEASED;
+use serde::{Deserialize, Serialize};
+
+use super::Context;
+use crate::Fid;
+use crate::decision::Verdict;
+use crate::documents;
+use crate::file::Details;
+use crate::ports::{Lookup, Result, Transaction};
+
+/// A file that a rule may have released, and has not checked again.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct UncheckedRelease {
+    fid: Fid,
+    /// The result of [`hash_protections`] before the release.
+    protections: u64,
+}
+
+fn document_key(context: &Context<'_>) -> String {
+    format!("unchecked_releases/{}", context.decider.rule.name)
+}
+
+/// Must succeed before the files are released.
+pub(super) fn schedule<'f>(context: &Context<'_>, files: impl Iterator<Item = &'f Details>) -> Result<()> {
+    let index = context.ports.index;
+    let key = document_key(context);
+    let mut unchecked: Vec<UncheckedRelease> = documents::load(index, &key)?;
+    for file in files {
+        unchecked.retain(|earlier| earlier.fid != file.fid);
+        unchecked.push(UncheckedRelease { fid: file.fid, protections: hash_protections(file) });
+    }
+    documents::commit(index, &key, &unchecked, Transaction::default())
+}
+
+/// Checks all scheduled files. Those that fail stay scheduled.
+pub(super) fn run(context: &Context<'_>, transaction: &mut Transaction) -> Result<()> {
+    let Context { ports, decider } = context;
+    let key = document_key(context);
+    let unchecked: Vec<UncheckedRelease> = documents::load(ports.index, &key)?;
+    if unchecked.is_empty() {
+        return Ok(());
+    }
+
+    let fids: Vec<_> = unchecked.iter().map(|release| release.fid).collect();
+    let lookups = ports.file_system.inspect(&fids, &decider.policy.xattrs());
+    let mut remaining = Vec::new();
+    for (release, lookup) in unchecked.into_iter().zip(lookups) {
+        if let Err(error) = lookup.and_then(|lookup| restore_if_protected(context, release, lookup)) {
+            tracing::warn!(rule = decider.rule.name, "the check after a release will be repeated: {error}");
+            remaining.push(release);
+        }
+    }
+    documents::put(transaction, &key, &remaining)
+}
+
+fn restore_if_protected(
+    context: &Context<'_>,
+    release: UncheckedRelease,
+    lookup: Lookup<Details>,
+) -> Result<()> {
+    let Lookup::Found(mut file) = lookup else { return Ok(()) };
+
+    // A release itself changes what a rule can test, such as the pool. Testing the rule on an otherwise unchanged file
+    // could therefore restore every file.
+    if !file.attributes.hsm.has(HS_RELEASED) || hash_protections(&file) == release.protections {
+        return Ok(());
+    }
+
+    // Judge the file as if it were not released. Its former layout is unknown, and any doubt leads to a restore.
+    file.attributes.hsm.flags &= !HS_RELEASED;
+    file.attributes.layout = None;
+    if context.decider.inspected(&file) == Verdict::Due {
+        return Ok(());
+    }
+
+    // This needs no claim: an engine that was replaced during the release is the only one that knows of it.
+    context.ports.actions.restore(file.fid)?;
+    let rule = &context.decider.rule.name;
+    tracing::info!(rule, fid = %file.fid, "restoring a file that was moved or protected during its release");
+    Ok(())
+}
+
+/// Covers the properties with which a user can protect a file, and which a release leaves unchanged. Another build
+/// may compute another hash, which can only cause a needless restore.
+fn hash_protections(file: &Details) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (&file.paths, &file.xattrs).hash(&mut hasher);
+    (file.attributes.uid, file.attributes.gid, file.attributes.project).hash(&mut hasher);
+    hasher.finish()
+}

@@ -1,0 +1,163 @@
+//! The end of a watermark run. OSTs destroy objects in the background, so the run waits for their numbers before it
+//! reports a result.
+
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+
+use super::pressure::Pressure;
+use crate::documents::RunEnd;
+use crate::layout::Ost;
+
+/// The wait ends when the usage has not reached a new low for this long. An OST frees an object after the MDT's
+/// commit and its own, which take about five seconds each.
+const QUIET_TIME: Duration = Duration::from_secs(60);
+/// Other OSTs can become full during the wait.
+const MAX_WAIT: Duration = Duration::from_secs(300);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Settling {
+    pub pressure: Pressure,
+    /// How the run ends if it had an effect, but an OST is still too full.
+    end_if_full: RunEnd,
+    started: Mono,
+    last_progress: Mono,
+    pub next_measurement: Mono,
+}
+
+impl Settling {
+    pub fn new(pressure: Pressure, end_if_full: RunEnd, now: Mono) -> Self {
+        Self { pressure, end_if_full, started: now, last_progress: now, next_measurement: now }
+    }
+
+    /// Takes a measurement. Returns `None` if the run must wait longer.
+    pub fn update(&mut self, osts: &[Ost], now: Mono) -> Option<RunEnd> {
+        let reported_before = self.pressure.reported_bytes();
+        self.pressure.update(osts);
+        self.next_measurement = now + MEASURE_INTERVAL;
+        if self.pressure.reported_bytes() > reported_before {
+            self.last_progress = now;
+        }
+
+        let is_overdue = now.since(self.last_progress) >= QUIET_TIME || now.since(self.started) >= MAX_WAIT;
+        if !self.pressure.has_reported_freed_space() && !is_overdue {
+            return None;
+        }
+
+        Some(if self.pressure.full_osts().is_empty() {
+            RunEnd::BelowWatermark
+        } else if self.pressure.is_stuck() {
+            RunEnd::SpaceNotFreed
+        } else {
+            self.end_if_full
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::file::{Attributes, Details};
+    use crate::layout::{Layout, Mirror, OstIndex};
+    use crate::policy::Watermark;
+    use crate::time::Timestamp;
+
+    const DAY: i64 = 86_400;
+
+    /// Returns OSTs of 1000 bytes.
+    fn osts(used: &[u64]) -> Vec<Ost> {
+        let ost = |(index, used): (u32, &u64)| Ost {
+            index: OstIndex(index),
+            used_bytes: *used,
+            available_bytes: 1000 - used,
+            ..Ost::default()
+        };
+        (0..).zip(used).map(ost).collect()
+    }
+
+    fn measure(used: &[u64]) -> Pressure {
+        let watermark = Watermark { pool: None, per_ost: true, high_percent: 85.0, low_percent: 70.0 };
+        Pressure::measure(&watermark, &osts(used), &BTreeSet::new()).unwrap()
+    }
+
+    fn file_on(ost: u32, size: u64) -> Details {
+        let mirrors = vec![Mirror { osts: vec![OstIndex(ost)], ..Mirror::default() }];
+        let attributes = Attributes { size, layout: Some(Layout { mirrors }), ..Attributes::default() };
+        Details { attributes, ..Details::default() }
+    }
+
+    /// Releases 200 bytes from an OST that uses 900. `usage` returns its usage in each following second.
+    fn settle(usage: fn(u64) -> u64) -> (RunEnd, u64, Pressure) {
+        let mut pressure = measure(&[900]);
+        pressure.subtract_allocated(&file_on(0, 200));
+        assert!(pressure.is_relieved());
+
+        let mut settling = Settling::new(pressure, RunEnd::AboveWatermark, Mono::default());
+        for second in 0..1000 {
+            let now = Mono::default() + Duration::from_secs(second);
+            if let Some(end) = settling.update(&osts(&[usage(second)]), now) {
+                return (end, second, settling.pressure);
+            }
+        }
+        panic!("the run never ends");
+    }
+
+    #[test]
+    fn the_measured_usage_decides_how_a_run_ends() {
+        type Usage = fn(u64) -> u64;
+        let cases: [(&str, Usage, RunEnd, u64); 7] = [
+            ("freed at once", |_| 700, RunEnd::BelowWatermark, 0),
+            ("freed late", |second| if second < 40 { 900 } else { 700 }, RunEnd::BelowWatermark, 40),
+            ("freed slowly", |second| 900 - second / 30 * 50, RunEnd::BelowWatermark, 120),
+            ("freed very slowly", |second| 900 - second / 10, RunEnd::AboveWatermark, 300),
+            ("half freed", |_| 800, RunEnd::AboveWatermark, 60),
+            ("users write faster", |second| 900 + second, RunEnd::AboveWatermark, 60),
+            ("snapshot", |second| 900 + second / 30, RunEnd::SpaceNotFreed, 60),
+        ];
+        for (case, usage, expected_end, expected_second) in cases {
+            let (end, second, pressure) = settle(usage);
+            assert_eq!((end, second), (expected_end, expected_second), "{case}");
+            assert_eq!(pressure.full_osts().is_empty(), end == RunEnd::BelowWatermark, "{case}");
+            assert_eq!(
+                pressure.unfreed_space(Timestamp(0)).is_empty(),
+                end != RunEnd::SpaceNotFreed,
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_compressed_file_counts_with_its_allocated_space() {
+        let mut pressure = measure(&[900]);
+        pressure.subtract_allocated(&Details { allocated_bytes: Some(199), ..file_on(0, 5000) });
+        assert!(!pressure.is_relieved());
+    }
+
+    #[test]
+    fn an_ost_that_frees_nothing_is_left_alone_until_its_usage_falls_or_for_a_day() {
+        let (_, _, stuck) = settle(|_| 900);
+        for (case, measurements, is_left_alone) in [
+            ("unchanged", vec![(900, 60)], true),
+            ("growing", vec![(950, 60), (990, 120)], true),
+            ("falling from a peak", vec![(990, 60), (950, 120)], false),
+            ("no longer full", vec![(100, 60)], false),
+            ("a day later", vec![(900, DAY)], false),
+            ("the clock was set back", vec![(900, -1)], false),
+        ] {
+            let mut unfreed = stuck.unfreed_space(Timestamp(0));
+            let mut pressure = Pressure::default();
+            for (used, time) in &measurements {
+                pressure = measure(&[*used, 900]);
+                pressure.leave_alone(&mut unfreed, Timestamp(*time));
+            }
+
+            assert_eq!(!unfreed.is_empty(), is_left_alone, "{case}");
+            let takes_files = pressure.concerns(&file_on(0, 1).attributes);
+            assert_eq!(takes_files, !is_left_alone && case != "no longer full", "{case}");
+            assert!(pressure.concerns(&file_on(1, 1).attributes), "{case}: the other OST");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Tests from time to time that an MDT records changes, with all the types of records that the engine needs.
+
+use std::time::{Duration, Instant};
+
+use coordinatool_policy_core::documents::{self, Cursor, MdtIndex};
+use coordinatool_policy_core::ports::{Index, Result};
+use coordinatool_policy_core::time::Uptime;
+use coordinatool_policy_lustre::Prober;
+
+use super::engine::Engine;
+
+const INTERVAL: Duration = Duration::from_secs(3600);
+/// The interval after a probe that has found a fault, or could not be made.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+pub struct Probe {
+    mdt: MdtIndex,
+    /// The first value of [`Cursor::drained`].
+    drained_at_start: Uptime,
+    next_probe: Instant,
+    last_error: Option<String>,
+}
+
+impl Probe {
+    pub fn new(mdt: MdtIndex, index: &dyn Index) -> Result<Self> {
+        let cursor: Cursor = documents::load(index, &Cursor::key(mdt))?;
+        Ok(Self { mdt, drained_at_start: cursor.drained, next_probe: Instant::now(), last_error: None })
+    }
+
+    pub fn step(&mut self, engine: &Engine, index: &dyn Index) -> Result<()> {
+        if Instant::now() < self.next_probe {
+            return Ok(());
+        }
+
+        // The reader notices a wrong user only from records that are written after it has reached the end of the log.
+        let cursor: Cursor = documents::load(index, &Cursor::key(self.mdt))?;
+        if cursor.drained == self.drained_at_start {
+            return Ok(());
+        }
+
+        let delay = self.probe(engine, &cursor);
+        self.next_probe = Instant::now() + delay;
+        Ok(())
+    }
+
+    /// Returns the delay before the next probe.
+    fn probe(&mut self, engine: &Engine, cursor: &Cursor) -> Duration {
+        let from = cursor.position.map_or(0, |position| position.index);
+        match engine.lustre.probe_changelog(self.mdt, from, Prober::Engine) {
+            Ok(None) => {
+                engine.changelog_faults.lock().remove(&self.mdt);
+                INTERVAL
+            }
+            Ok(Some(fault)) => {
+                engine.changelog_faults.lock().insert(self.mdt, fault);
+                RETRY_INTERVAL
+            }
+            // This raises no alert: the changelog may be fine, and an MDT can forbid `lfs mkdir` for good.
+            Err(error) => {
+                let error = error.to_string();
+                if self.last_error.as_ref() != Some(&error) {
+                    tracing::warn!("{error}");
+                }
+                self.last_error = Some(error);
+                RETRY_INTERVAL
+            }
+        }
+    }
+}
+
+/// The first record of a changelog makes the engine scan again. Causing records before the first read spares a new
+/// engine that second scan.
+pub fn prepare_first_read(engine: &Engine, index: &dyn Index, mdt: MdtIndex) -> Result<()> {
+    let cursor: Cursor = documents::load(index, &Cursor::key(mdt))?;
+    if cursor.user.is_empty()
+        && let Err(error) = engine.lustre.cause_records(mdt, Prober::FirstRead)
+    {
+        tracing::debug!("{error}");
+    }
+    Ok(())
+}
