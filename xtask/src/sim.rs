@@ -32,7 +32,7 @@ const FULL_RUNS: [FullRun; 6] = [
         fingerprint: "0x290549df606e475d",
         new_seeds: 20_000,
     },
-    FullRun { simulator: "ha", fixed_seeds: 1_000, fingerprint: "0x43b7c095aa4e7707", new_seeds: 6_000 },
+    FullRun { simulator: "ha", fixed_seeds: 1_000, fingerprint: "0xd1aff010e45d2ae4", new_seeds: 6_000 },
     FullRun { simulator: "jobs", fixed_seeds: 3_000, fingerprint: "0x7cabc096d0e9f4a0", new_seeds: 5_000 },
     FullRun {
         simulator: "policy",

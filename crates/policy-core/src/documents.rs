@@ -262,6 +262,7 @@ pub enum Blocked {
 pub struct RunReport {
     pub started: Timestamp,
     pub ended: Option<Timestamp>,
+    #[serde(flatten, with = "crate::run_end_fields")]
     pub end: Option<RunEnd>,
     /// The files that the run took from the index, within its caps and watermarks.
     pub selected: Amount,

@@ -31,6 +31,7 @@ pub mod probe;
 pub mod protections;
 pub mod reader;
 pub mod robinhood;
+mod run_end_fields;
 pub mod runner;
 pub mod status;
 pub mod survey;
