@@ -3,20 +3,23 @@
 use std::ffi::CStr;
 use std::fs::Metadata;
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::hsm_user_import;
-use rustix::fs::{XattrFlags, fsetxattr};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags, fsetxattr, openat, statat, unlinkat};
 use rustix::io::Errno;
 
 use super::sys;
-use super::transfer::{DELAY_LAYOUT, create_new};
+use super::transfer::DELAY_LAYOUT;
 
 /// Holds the size of an imported file, in decimal. Lustre cannot tell that size from one that `truncate` has set.
 const SIZE_XATTR: &CStr = c"trusted.coordinatool.import-size";
+
+/// The sticky bit has no effect on a file, so it can mark one whose import has not finished.
+const UNFINISHED_MODE: Mode = Mode::SVTX.union(Mode::RUSR).union(Mode::WUSR);
 
 /// Returns the size that a file had when [`import`] or [`import_into`] created it.
 pub fn size_at_import(file: impl AsFd) -> io::Result<Option<u64>> {
@@ -63,10 +66,31 @@ pub fn import(
         hui_mode: copy.mode(),
         hui_archive_id: archive_id,
     };
-    let file = create_new(&directory, name, DELAY_LAYOUT)?;
+    let file = create_unfinished(directory.as_fd(), name)?;
     let result = sys::fid_of(file.as_fd()).and_then(bind).and_then(|()| import_into(&file, attributes));
     if result.is_err() {
-        let _ = rustix::fs::unlinkat(&directory, name, rustix::fs::AtFlags::empty());
+        let _ = unlinkat(&directory, name, AtFlags::empty());
     }
     result
+}
+
+/// Creates an empty file. It replaces only the one that an interrupted import has left.
+fn create_unfinished(directory: BorrowedFd<'_>, name: &Path) -> io::Result<OwnedFd> {
+    let flags = DELAY_LAYOUT | OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    match openat(directory, name, flags, UNFINISHED_MODE) {
+        Err(Errno::EXIST) => {}
+        result => return Ok(result?),
+    }
+
+    let stat = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    let is_unfinished = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
+        && Mode::from_raw_mode(stat.st_mode) == UNFINISHED_MODE
+        && stat.st_size == 0
+        && stat.st_uid == rustix::process::geteuid().as_raw();
+    if !is_unfinished {
+        return Err(Errno::EXIST.into());
+    }
+
+    unlinkat(directory, name, AtFlags::empty())?;
+    Ok(openat(directory, name, flags, UNFINISHED_MODE)?)
 }

@@ -150,7 +150,7 @@ fn open_parent(mount: &Mount, path: Option<&Path>) -> io::Result<OwnedFd> {
     Ok(directory)
 }
 
-pub(super) fn create_new(directory: impl AsFd, path: &Path, flags: OFlags) -> io::Result<File> {
+fn create_new(directory: impl AsFd, path: &Path, flags: OFlags) -> io::Result<File> {
     let flags = flags | OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     Ok(openat(directory, path, flags, Mode::RUSR | Mode::WUSR)?.into())
 }

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::OpenOptionsExt;
 use std::process::Stdio;
 
 use harness::{Daemon, FileSet, Settings, Signal, Testbed, Value, copy_path};
@@ -21,6 +22,10 @@ fn an_imported_tree_can_be_read_and_existing_files_are_not_replaced() {
     let import = |source, target: &str| run(&bed, &settings, &["--import", source, target]);
     run(&bed, &settings, &["--dry-run", "--import", "old", target.to_str().unwrap()]).unwrap();
     assert!(!target.exists());
+
+    // This is what a killed import leaves.
+    fs::create_dir_all(target.join("old/run")).unwrap();
+    File::options().write(true).create_new(true).mode(0o1600).open(target.join("old/run/result")).unwrap();
     assert_eq!(import("old", target.to_str().unwrap()).unwrap(), "1 imported, 0 failed\n");
     assert!(import("old", target.to_str().unwrap()).unwrap_err().contains("File exists"));
     assert!(import("../archive", target.to_str().unwrap()).unwrap_err().contains("below the archive's root"));

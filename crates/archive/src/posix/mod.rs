@@ -162,6 +162,17 @@ impl Posix {
 
     /// Makes `source`, a file on the archive's file system, the copy of `fid` through a hard link.
     pub fn import(&self, source: &Path, fid: Fid) -> Result<()> {
+        // The new file gets the length of the copy, which would then seem right.
+        if let Some(CopyInfo { version: Some(version), retimed: false, attributes, location, .. }) =
+            inspect(fid, source, DamagedRecord::Ignore)?
+            && version.size != attributes.size
+        {
+            return Err(Error::Damaged(format!(
+                "the copy {location} is damaged: its length is {} bytes, expected {}",
+                attributes.size, version.size
+            )));
+        }
+
         let path = self.path(fid);
         let link = || {
             self.shared.syncer.sync_files(&[File::open(source)?])?;
