@@ -267,7 +267,7 @@ impl Archive {
         self.find_all(fid, &Expected::default(), Purpose::Inspect)
     }
 
-    fn find_all(&self, fid: Fid, expected: &Expected, purpose: Purpose) -> Vec<Result<CopyInfo>> {
+    pub(crate) fn find_all(&self, fid: Fid, expected: &Expected, purpose: Purpose) -> Vec<Result<CopyInfo>> {
         // A restore reads the second copy only if the first one is bad.
         let purposes = [purpose, Purpose::Inspect];
         let mut copies = Vec::new();

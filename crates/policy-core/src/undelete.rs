@@ -8,7 +8,7 @@ use lustreapi_sys::abi::HS_DIRTY;
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use crate::file::{Attributes, Entry, FileType, Hsm, Row};
 use crate::ports::{
-    Archives, CopyOrigin, Creation, FileSystem, Index, Lookup, Rebuilder, Result, StoredCopy,
+    Archives, CopyRecord, Creation, FileSystem, Index, Lookup, Rebuilder, Result, StoredCopy,
 };
 use crate::{Fid, paths};
 
@@ -66,18 +66,18 @@ impl Undeleted {
 /// archive was restored from a backup.
 fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
     let Some(reference) = file.reference else { return false };
-    match copy.origin {
+    match copy.record {
         // Each archive has its own generation. With that of the reference, another checksum is a damaged record.
-        CopyOrigin::Mover { generation, checksum } => {
+        CopyRecord::Present { generation, checksum } => {
             return checksum != reference.checksum && generation != reference.generation;
         }
         // The file was a placeholder when it was last read. `--rebind` can have given it this copy since.
-        CopyOrigin::OtherTool { checksum_of_zeros }
+        CopyRecord::Missing { checksum_of_zeros }
             if reference.size == 0 || reference.checksum == checksum_of_zeros =>
         {
             return true;
         }
-        CopyOrigin::OtherTool { .. } | CopyOrigin::MoverWithoutRecord => {}
+        CopyRecord::Missing { .. } => {}
     }
 
     // Reading the copy could recall it from tape. Compare only the mtime, and leave the checksum to the restore.
@@ -238,7 +238,7 @@ impl Undeleter<'_> {
             return Ok(Undeleted::Refused(Refusal::StillExists));
         }
         // The index may have missed the file's last archive, so the archives are searched in any case.
-        let copy = match self.archives.find(file.fid, file.attributes.hsm.archive)? {
+        let copy = match self.archives.find(file.fid, file.attributes.hsm.archive, &file.attributes)? {
             Some(copy) => copy,
             None => return self.create(file, path),
         };
@@ -253,7 +253,7 @@ impl Undeleter<'_> {
             self.rebuilder.discard_placeholder(new, &hidden)?;
             return Ok(Undeleted::Refused(Refusal::Changed));
         }
-        if let Err(error) = self.archives.rebind(copy.archive, file.fid, new) {
+        if let Err(error) = self.archives.rebind(copy.archive, file.fid, new, &file.attributes) {
             self.abandon(file, copy, new, &hidden)?;
             return Err(error);
         }
@@ -262,7 +262,7 @@ impl Undeleter<'_> {
 
     /// Undoes a start whose copy has not moved. Otherwise a damaged copy would hide all other versions of the path.
     fn abandon(&self, file: &Deleted, copy: StoredCopy, new: Fid, hidden: &[u8]) -> Result<()> {
-        if self.archives.find(new, copy.archive) == Ok(None)
+        if self.archives.find(new, copy.archive, &file.attributes) == Ok(None)
             && self.index.swap_copy_state(file.fid, CopyState::Undeleting(new), Some(file.copy))?
         {
             self.rebuilder.discard_placeholder(new, hidden)?;
@@ -272,24 +272,24 @@ impl Undeleter<'_> {
 
     fn resume(&self, file: &Deleted, new: Fid, path: &[u8]) -> Result<Undeleted> {
         let archive = file.attributes.hsm.archive;
-        let moved_copy = self.archives.find(new, archive)?;
+        let moved_copy = self.archives.find(new, archive, &file.attributes)?;
         let names = match self.file_system.inspect(&[new], &[]).pop().transpose()? {
             Some(Lookup::Found(details)) => details.paths,
             Some(Lookup::Gone) => {
                 // The unfinished file was deleted. Return its copy, and start again.
                 if let Some(copy) = moved_copy {
-                    self.archives.rebind(copy.archive, new, file.fid)?;
+                    self.archives.rebind(copy.archive, new, file.fid, &file.attributes)?;
                 }
                 return self.start(file, path);
             }
             _ => None,
         };
         let Some(names) = names else { return Ok(Undeleted::Refused(Refusal::StillExists)) };
-        let unmoved_copy = self.archives.find(file.fid, archive)?;
+        let unmoved_copy = self.archives.find(file.fid, archive, &file.attributes)?;
         match (names.iter().find(|name| is_hidden_name(paths::split(name).1)), unmoved_copy.or(moved_copy)) {
             (_, None) => Ok(Undeleted::Refused(Refusal::NoCopy)),
             (Some(hidden), Some(copy)) => {
-                self.archives.rebind(copy.archive, file.fid, new)?;
+                self.archives.rebind(copy.archive, file.fid, new, &file.attributes)?;
                 self.publish(file, copy, new, hidden, path)
             }
             // A user has renamed the placeholder before the copy was bound to it.

@@ -27,3 +27,4 @@ pub use self::changelog::ChangelogDevice;
 pub use self::claim::{Claim, ClaimAttempt, UndeleteLock};
 pub use self::client::Lustre;
 pub use self::probe::Prober;
+pub use reference::version_of;

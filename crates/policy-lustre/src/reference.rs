@@ -32,13 +32,18 @@ pub(crate) fn read(place: &Place<'_>, fid: Fid, xattr_names: &[u8]) -> io::Resul
     }))
 }
 
-pub(crate) fn restore(file: &File, fid: Fid, reference: CopyReference) -> io::Result<()> {
-    let version = Version {
+/// Converts a reference from the index into the form that archives use.
+pub fn version_of(reference: CopyReference) -> Version {
+    Version {
         generation: Generation(reference.generation),
         size: reference.size,
         checksum: Checksum(reference.checksum),
         mtime: reference.mtime.0,
-    };
+    }
+}
+
+pub(crate) fn restore(file: &File, fid: Fid, reference: CopyReference) -> io::Result<()> {
+    let version = version_of(reference);
 
     // The rebind has already stored a reference, unless the copy's checksum record is lost or damaged.
     let references = References::read(file, fid).map_err(io::Error::other)?;

@@ -10,7 +10,9 @@ use self::rules::{FoundCopy, Target};
 use crate::archive::check_reachable;
 use crate::error::overall_error;
 use crate::selection::{Candidate, select};
-use crate::{Archive, Control, CopyInfo, CopyState, Error, Expected, Fid, Generation, Result, Version};
+use crate::{
+    Archive, Control, CopyInfo, CopyState, Error, Expected, Fid, Generation, Purpose, Result, Version,
+};
 
 /// What the caller of a rebind knows about the two files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +44,67 @@ impl Archive {
         self.plan_rebind(old, new, RebindMode::Undelete, control)?.run(control)
     }
 
+    /// Like [`Self::rebind`]. If the copies alone do not show which one is right, and the deleted file had a reference,
+    /// this takes the copies that a restore of that file would have tried.
+    pub fn rebind_deleted_file(
+        &self,
+        old: Fid,
+        new: Fid,
+        last_state: &Expected,
+        control: &Control,
+    ) -> Result<()> {
+        let rebind = match self.plan_rebind(old, new, RebindMode::Undelete, control) {
+            Err(error) if last_state.reference.is_some() && !matches!(error, Error::Missing(_)) => {
+                self.plan_by_reference(old, new, last_state, control).map_err(|_| error)
+            }
+            result => result,
+        };
+        rebind?.run(control)
+    }
+
+    fn plan_by_reference(
+        &self,
+        old: Fid,
+        new: Fid,
+        last_state: &Expected,
+        control: &Control,
+    ) -> Result<Rebind<'_>> {
+        let copies = self.find_all(old, last_state, Purpose::Inspect);
+        check_reachable(&copies)?;
+
+        let candidates = select(copies, last_state);
+        let mut sources = Vec::new();
+        for (index, candidate) in candidates.iter().enumerate() {
+            match candidate {
+                Ok(candidate) if candidate.version == last_state.reference => {
+                    let copy = CopyInfo { version: candidate.version, ..candidate.copy.clone() };
+                    sources.push(FoundCopy::current(index, copy));
+                }
+                Ok(candidate) => {
+                    let message =
+                        format!("the copy {} may be later than the reference", candidate.copy.location);
+                    return Err(Error::Damaged(message));
+                }
+                Err(_) => {}
+            }
+        }
+        if sources.is_empty() {
+            return Err(overall_error(&candidates));
+        }
+
+        let target = self.inspect_target(new, control)?;
+        rules::check_target(&sources, &target, RebindMode::Undelete)?;
+        Ok(Rebind {
+            archive: self,
+            old,
+            new,
+            to_clear: rules::destinations_to_clear(&sources, &target),
+            reference: last_state.reference,
+            is_only_version: true,
+            sources,
+        })
+    }
+
     /// Fails if it is unclear which copy of `old` is meant, or if `new` has data.
     pub fn plan_rebind(&self, old: Fid, new: Fid, mode: RebindMode, control: &Control) -> Result<Rebind<'_>> {
         let copies = self.copies_to_choose_from(old, mode)?;
@@ -53,8 +116,10 @@ impl Archive {
             copies.iter_mut().try_for_each(|found| self.add_checksum(found, control))?;
         }
 
-        let chosen = rules::choose_version(&copies, self.files().inspect(old)?.as_ref(), &target)?;
+        let old_file = self.files().inspect(old)?;
+        let chosen = rules::choose_version(&copies, old_file.as_ref(), &target)?;
         let sources = rules::one_per_destination(&chosen)?;
+        rules::check_length(&sources, old_file.as_ref(), &target)?;
         rules::check_target(&sources, &target, mode)?;
 
         Ok(Rebind {

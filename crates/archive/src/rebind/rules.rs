@@ -139,6 +139,25 @@ pub fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy>> {
     if sources.is_empty() { Err(overall_error(&judgements)) } else { Ok(sources) }
 }
 
+/// Fails if the old file suggests that another tool's copy is damaged, and the new file cannot show its right length.
+pub fn check_length(sources: &[FoundCopy], old_file: Option<&LivingFile>, target: &Target) -> Result<()> {
+    let Some(old_size) = old_file.and_then(|file| file.expected.size) else { return Ok(()) };
+    if target.expected().size.is_some() {
+        return Ok(());
+    }
+
+    for FoundCopy { copy, is_current, .. } in sources {
+        if *is_current && copy.version.is_none() && copy.attributes.size != old_size {
+            return Err(refusal(format!(
+                "the copy {} has {} bytes, but the old file has {old_size}; if the copy is right, name a placeholder \
+                 of its size",
+                copy.location, copy.attributes.size
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Fails if the rebind, or the new file's next archive, would discard data.
 pub fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindMode) -> Result<()> {
     let is_harmless =

@@ -124,6 +124,38 @@ fn a_read_decides_between_two_records_of_one_archive() {
 }
 
 #[test]
+fn the_reference_of_a_deleted_file_decides_between_damaged_copies() {
+    let site = Site::new(2);
+    site.release_new_file(FID, b"one", MTIME);
+    let last_state = site.files.inspect(FID).unwrap().unwrap().expected;
+    site.files.delete(FID);
+    replace(&site.copy(0), b"bad", MTIME + 9);
+    site.files.put(OTHER, CopyState::None, Expected::default());
+
+    let control = Control::default();
+    assert!(site.archive.rebind(FID, OTHER, &control).is_err());
+    site.archive.rebind_deleted_file(FID, OTHER, &last_state, &control).unwrap();
+    assert_eq!(site.files.inspect(OTHER).unwrap().unwrap().expected.reference, last_state.reference);
+
+    site.files.put(OTHER, CopyState::Current, last_state);
+    assert_eq!(site.read_living_file(OTHER).unwrap(), "one");
+}
+
+#[test]
+fn a_copy_with_the_wrong_length_is_neither_imported_nor_given_to_an_empty_placeholder() {
+    let site = Site::new(1);
+    site.store(b"one");
+    fs::File::options().write(true).open(site.copy(0)).unwrap().set_len(2).unwrap();
+    assert!(matches!(site.roots[0].import(&site.copy(0), OTHER), Err(Error::Damaged(_))));
+
+    // Without a record, only the living file has the right length.
+    replace(&site.copy(0), b"on", MTIME);
+    site.files.put(FID, CopyState::Current, sized(3));
+    site.release_new_file(OTHER, b"", PLACEHOLDER_MTIME);
+    assert!(site.rebind_by_command(FID, OTHER).is_err());
+}
+
+#[test]
 fn a_placeholder_is_not_restored_after_a_rebind() {
     let site = Site::new(1);
     site.store(b"one");

@@ -2,18 +2,19 @@
 
 use super::Result;
 use crate::Fid;
-use crate::file::{ArchiveId, Details};
+use crate::file::{ArchiveId, Attributes, Details};
 use crate::time::Timestamp;
 
 pub trait Archives {
     /// Checks in parallel that each file has a current copy of the right size, in each of its destinations.
     fn check(&self, files: &[&Details]) -> Vec<Result<CopyCheck>>;
 
-    /// Searches one archive, or all if it is unspecified.
-    fn find(&self, fid: Fid, archive: ArchiveId) -> Result<Option<StoredCopy>>;
+    /// Searches one archive, or all if it is unspecified. If the copies contradict themselves or each other, the
+    /// reference in `file`, the last state of the deleted file, decides.
+    fn find(&self, fid: Fid, archive: ArchiveId, file: &Attributes) -> Result<Option<StoredCopy>>;
 
     /// Moves a copy to another FID. Repeating an interrupted or completed call succeeds.
-    fn rebind(&self, archive: ArchiveId, old: Fid, new: Fid) -> Result<()>;
+    fn rebind(&self, archive: ArchiveId, old: Fid, new: Fid, file: &Attributes) -> Result<()>;
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,14 +26,15 @@ pub enum CopyCheck {
     NotSupported,
 }
 
-/// Who has written a copy, as far as that is known without reading it.
+/// What is known about the content of a copy without reading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CopyOrigin {
-    /// `coordinatool-mover`. The fields come from the copy's checksum record.
-    Mover { generation: u64, checksum: u64 },
-    /// `coordinatool-mover`, but the record is lost.
-    MoverWithoutRecord,
-    OtherTool {
+pub enum CopyRecord {
+    Present {
+        generation: u64,
+        checksum: u64,
+    },
+    /// Another tool wrote the copy, or its checksum record is lost.
+    Missing {
         /// The checksum of a file that has the length of the copy, and holds only zeros.
         checksum_of_zeros: u64,
     },
@@ -42,7 +44,7 @@ pub enum CopyOrigin {
 pub struct StoredCopy {
     pub archive: ArchiveId,
     pub size: u64,
-    pub origin: CopyOrigin,
+    pub record: CopyRecord,
     /// The file's mtime when it was archived.
     pub mtime: Timestamp,
     /// The file's owner and group when it was archived.

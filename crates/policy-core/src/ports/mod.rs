@@ -8,7 +8,7 @@ mod index;
 
 use coordinatool_base::time::Now;
 
-pub use self::archives::{Archives, CopyCheck, CopyOrigin, StoredCopy};
+pub use self::archives::{Archives, CopyCheck, CopyRecord, StoredCopy};
 pub use self::changelog::{Change, Changelog, Clearing, FormerName, LostName, NameLoss, Position, Record};
 pub use self::coordinator::{Completion, Coordinator, FileRequests, HistoryId, Load, RequestResult};
 pub use self::file_system::{

@@ -10,9 +10,10 @@ use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::transfer;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{ArchiveId, Details};
-use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyOrigin, Error, Result, StoredCopy};
+use coordinatool_policy_core::file::{ArchiveId, Attributes, Details};
+use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyRecord, Error, Result, StoredCopy};
 use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_lustre::version_of;
 
 use self::settings::Settings;
 
@@ -58,14 +59,35 @@ impl Destinations {
     }
 
     /// Like [`Archives::find`], with all properties of the copy. Fails if the only copies are damaged.
-    pub fn newest_copy(&self, fid: Fid, id: ArchiveId) -> Result<Option<(ArchiveId, CopyInfo)>> {
+    pub fn newest_copy(
+        &self,
+        fid: Fid,
+        id: ArchiveId,
+        file: &Attributes,
+    ) -> Result<Option<(ArchiveId, CopyInfo)>> {
+        let result = self.newest_copy_matching(fid, id, &Expected::default());
+        if result.is_err()
+            && let Some(expected) = referenced_copy(file)
+            && let Ok(Some(copy)) = self.newest_copy_matching(fid, id, &expected)
+        {
+            return Ok(Some(copy));
+        }
+        result
+    }
+
+    fn newest_copy_matching(
+        &self,
+        fid: Fid,
+        id: ArchiveId,
+        expected: &Expected,
+    ) -> Result<Option<(ArchiveId, CopyInfo)>> {
         if id != ArchiveId::UNSPECIFIED {
             self.archive(id)?;
         }
         let mut copies = Vec::new();
         let mut damage = None;
         for (id, archive) in self.matching(id) {
-            for finding in archive.verify(fid, &Expected::default(), Depth::Length, &self.control) {
+            for finding in archive.verify(fid, expected, Depth::Length, &self.control) {
                 match finding.result {
                     Ok(copy) => copies.push((id, copy)),
                     Err(archive::Error::Missing(_)) => {}
@@ -135,32 +157,38 @@ impl Archives for Destinations {
         checks
     }
 
-    fn find(&self, fid: Fid, archive: ArchiveId) -> Result<Option<StoredCopy>> {
-        Ok(self.newest_copy(fid, archive)?.map(|(archive, copy)| stored_copy(archive, &copy)))
+    fn find(&self, fid: Fid, archive: ArchiveId, file: &Attributes) -> Result<Option<StoredCopy>> {
+        Ok(self.newest_copy(fid, archive, file)?.map(|(archive, copy)| stored_copy(archive, &copy)))
     }
 
-    fn rebind(&self, archive: ArchiveId, old: Fid, new: Fid) -> Result<()> {
-        match self.archive(archive)?.rebind(old, new, &self.control) {
+    fn rebind(&self, archive: ArchiveId, old: Fid, new: Fid, file: &Attributes) -> Result<()> {
+        let last_state = referenced_copy(file).unwrap_or_default();
+        match self.archive(archive)?.rebind_deleted_file(old, new, &last_state, &self.control) {
             // An earlier call has moved the copy.
-            Err(error) if error.is_loss() && self.find(new, archive)?.is_some() => Ok(()),
+            Err(error) if error.is_loss() && self.find(new, archive, file)?.is_some() => Ok(()),
             result => result.map_err(failure),
         }
     }
 }
 
+/// Returns what a restore would have expected before the file was deleted, if the file had a reference.
+fn referenced_copy(file: &Attributes) -> Option<Expected> {
+    let reference = Some(version_of(file.reference?));
+    Some(Expected { size: Some(file.size), mtime: Some(file.mtime.0), stamp: None, reference })
+}
+
 pub fn stored_copy(archive: ArchiveId, copy: &CopyInfo) -> StoredCopy {
-    let origin = match copy.version {
-        Some(version) => CopyOrigin::Mover { generation: version.generation.0, checksum: version.checksum.0 },
-        None if copy.has_marked_mtime => CopyOrigin::MoverWithoutRecord,
-        None => {
-            CopyOrigin::OtherTool { checksum_of_zeros: RangeHasher::new(copy.attributes.size).finish().0 }
+    let record = match copy.version {
+        Some(version) => {
+            CopyRecord::Present { generation: version.generation.0, checksum: version.checksum.0 }
         }
+        None => CopyRecord::Missing { checksum_of_zeros: RangeHasher::new(copy.attributes.size).finish().0 },
     };
 
     StoredCopy {
         archive,
         size: copy.attributes.size,
-        origin,
+        record,
         mtime: Timestamp(copy.version.map_or(copy.attributes.mtime, |version| version.mtime)),
         uid: copy.attributes.uid,
         gid: copy.attributes.gid,

@@ -3,7 +3,7 @@
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, Details};
-use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyOrigin, Error, Result, StoredCopy};
+use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyRecord, Error, Result, StoredCopy};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST};
 
 use super::site::Site;
@@ -26,15 +26,15 @@ impl ArchiveCopy {
 }
 
 /// Each content stands for its own checksum and generation.
-fn origin_of(content: u32) -> CopyOrigin {
-    CopyOrigin::Mover { generation: content.into(), checksum: content.into() }
+fn record_of(content: u32) -> CopyRecord {
+    CopyRecord::Present { generation: content.into(), checksum: content.into() }
 }
 
 impl Site {
     pub fn store_copy(&mut self, fid: Fid, archive: ArchiveId) {
         let inode = &self.namespace.inodes[&fid];
         let Attributes { size, mtime, uid, gid, .. } = inode.attributes;
-        let stored = StoredCopy { archive, size, origin: origin_of(inode.content), mtime, uid, gid };
+        let stored = StoredCopy { archive, size, record: record_of(inode.content), mtime, uid, gid };
         let copy = ArchiveCopy { stored, content: inode.content };
         self.copies.insert(fid, copy);
 
@@ -67,7 +67,7 @@ impl Site {
             && copy.stored.size > 0
         {
             copy.content |= FROM_BACKUP;
-            copy.stored.origin = origin_of(copy.content);
+            copy.stored.record = record_of(copy.content);
             self.report.reverted_copies += 1;
             self.note(format_args!("the copy of {fid} is replaced from a backup"));
         }
@@ -103,14 +103,14 @@ impl Archives for Thread<'_> {
         files.iter().map(check).collect()
     }
 
-    fn find(&self, fid: Fid, archive: ArchiveId) -> Result<Option<StoredCopy>> {
+    fn find(&self, fid: Fid, archive: ArchiveId, _file: &Attributes) -> Result<Option<StoredCopy>> {
         self.call("find", Error::Archive, |site, _| {
             let copy = site.copies.get(&fid).map(|copy| copy.stored);
             Ok(copy.filter(|copy| archive == ArchiveId::UNSPECIFIED || archive == copy.archive))
         })
     }
 
-    fn rebind(&self, _archive: ArchiveId, old: Fid, new: Fid) -> Result<()> {
+    fn rebind(&self, _archive: ArchiveId, old: Fid, new: Fid, _file: &Attributes) -> Result<()> {
         self.call("rebind", Error::Archive, |site, _| {
             site.note(format_args!("rebinding {old} to {new}"));
             if let Some(copy) = site.copies.remove(&old) {

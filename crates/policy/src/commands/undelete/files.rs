@@ -93,7 +93,7 @@ impl Files<'_> {
     fn with_data(&self, name: &Deleted, file: &Deleted, target: &[u8]) -> Result<Attempt> {
         let attributes = &file.attributes;
         let copy = match attributes.file_type {
-            FileType::File => self.archives.newest_copy(file.fid, attributes.hsm.archive)?,
+            FileType::File => self.archives.newest_copy(file.fid, attributes.hsm.archive, attributes)?,
             _ => None,
         };
 
