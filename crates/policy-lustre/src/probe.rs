@@ -73,7 +73,7 @@ impl Lustre {
         Ok(Some(ChangelogFault { mdt: self.mdt_name(mdt), missing }))
     }
 
-    /// Causes a record of each of the [`PROBED_TYPES`], and returns the files that they name.
+    /// Causes a record of each of the `PROBED_TYPES`, and returns the files that they name.
     pub fn cause_records(&self, mdt: MdtIndex, prober: Prober) -> Result<Vec<Fid>> {
         let name = prober.directory_name(mdt);
         self.in_state_directory(&format!("test the changelog of {}", self.mdt_name(mdt)), |parent| {
