@@ -25,7 +25,7 @@ struct FullRun {
 }
 
 const FULL_RUNS: [FullRun; 6] = [
-    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0x3fe9d8fea66cf75d", new_seeds: 10_000 },
+    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0xebec99a0f6749a0b", new_seeds: 10_000 },
     FullRun {
         simulator: "failover",
         fixed_seeds: 10_000,
@@ -37,13 +37,13 @@ const FULL_RUNS: [FullRun; 6] = [
     FullRun {
         simulator: "policy",
         fixed_seeds: 10_000,
-        fingerprint: "0x4cda7672b7c6c1d8",
+        fingerprint: "0x3a6de64cd30facc2",
         new_seeds: 20_000,
     },
     FullRun {
         simulator: "archive",
         fixed_seeds: 20_000,
-        fingerprint: "0x95beac86e6a1c542",
+        fingerprint: "0x7b8da6911a86c88f",
         new_seeds: 80_000,
     },
 ];

@@ -237,6 +237,12 @@ impl Undeleter<'_> {
         if self.file_system.look_up(&[file.fid]).pop().transpose()? != Some(Lookup::Gone) {
             return Ok(Undeleted::Refused(Refusal::StillExists));
         }
+
+        // The record is from a deletion that the MDT lost in a crash. The file may have moved to another MDT since.
+        if self.index.row(file.fid)?.is_some() {
+            return Ok(Undeleted::Refused(Refusal::Changed));
+        }
+
         // The index may have missed the file's last archive, so the archives are searched in any case.
         let copy = match self.archives.find(file.fid, file.attributes.hsm.archive, &file.attributes)? {
             Some(copy) => copy,

@@ -112,7 +112,7 @@ impl Archive {
         let target = self.inspect_target(new, control)?;
 
         // A read can recall a copy from tape, so it happens only if that copy has to be told from another one.
-        if copies.len() > 1 || target.has_own_version() {
+        if copies.len() > 1 || target.has_own_version() || self.has_copy_in_trash(new)? {
             copies.iter_mut().try_for_each(|found| self.add_checksum(found, control))?;
         }
 
@@ -201,6 +201,16 @@ impl Archive {
 
         let files = self.files();
         Ok(Target { file: files.inspect(new)?, residence: files.residence(new)?, copies })
+    }
+
+    /// A late remove can have moved the copy of a placeholder there, and a restore could still find it.
+    fn has_copy_in_trash(&self, fid: Fid) -> Result<bool> {
+        for destination in self.destinations() {
+            if !destination.trashed(fid)?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Reads a copy if it has no record.

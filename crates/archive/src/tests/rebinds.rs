@@ -156,6 +156,21 @@ fn a_copy_with_the_wrong_length_is_neither_imported_nor_given_to_an_empty_placeh
 }
 
 #[test]
+fn a_placeholder_is_not_restored_from_a_trash_that_it_reached_before_the_rebind() {
+    let site = Site::new(1);
+    replace(&site.copy(0), b"one", MTIME);
+    replace(&site.roots[0].path(OTHER), &[0; 3], PLACEHOLDER_MTIME);
+    site.files.put(OTHER, CopyState::Current, Expected { mtime: Some(PLACEHOLDER_MTIME), ..sized(3) });
+    site.archive.remove(OTHER).unwrap();
+
+    site.rebind_by_command(FID, OTHER).unwrap();
+    assert_eq!(site.read_living_file(OTHER).unwrap(), "one");
+
+    site.archive.remove(OTHER).unwrap();
+    assert_ne!(site.read_living_file(OTHER).ok().as_deref(), Some("\0\0\0"));
+}
+
+#[test]
 fn a_placeholder_is_not_restored_after_a_rebind() {
     let site = Site::new(1);
     site.store(b"one");

@@ -174,6 +174,9 @@ impl Coordinator {
         if let Some(lost) = self.remove_elsewhere(handle, status, effects).or(lost) {
             // A success that the MDT rejected does not count as an error of the mover.
             if !unacknowledged {
+                if is_archive_error(status) {
+                    self.update_archive_health(handle, status, effects);
+                }
                 self.update_mover_health(handle, status, Blame::No);
             }
             self.investigate_completion(handle, lost, effects);

@@ -6,7 +6,7 @@ use coordinatool_sim::simulator::HSM;
 /// Seeds that once exposed a bug, each with the affected behavior. A change to the simulator can make a seed
 /// produce a different run, so the lasting regression tests are the core's unit tests in the modules named
 /// here.
-const REGRESSION_SEEDS: [(u64, &str); 7] = [
+const REGRESSION_SEEDS: [(u64, &str); 8] = [
     (79, "tapes: a deferred request keeps its host"),
     (187, "movers: a claim waits for another request on the same file"),
     (265, "mdt_restarts: the daemon queries the MDT about a recovered restore that failed"),
@@ -14,6 +14,7 @@ const REGRESSION_SEEDS: [(u64, &str); 7] = [
     (1934, "mdt_restarts: the daemon queries the MDT about a request that failed after a claim"),
     (809, "dispatch_checks: cancelling a queued archive does not harm the file"),
     (717_647_701_064, "a copytool ignores a cancel and then finds the archive full"),
+    (221_767_890_809, "a request that the MDT has forgotten finds the archive full"),
 ];
 
 #[test]

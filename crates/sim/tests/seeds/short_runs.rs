@@ -14,9 +14,9 @@ const HA_FINGERPRINT: u64 = 0x6dba508c6f861130;
 
 const JOBS_FINGERPRINT: u64 = 0xfce889ffae5c6341;
 
-const POLICY_FINGERPRINT: u64 = 0x6befb3bf2c933f24;
+const POLICY_FINGERPRINT: u64 = 0x34cf5292fcffba07;
 
-const ARCHIVE_FINGERPRINT: u64 = 0xde472daaa3391998;
+const ARCHIVE_FINGERPRINT: u64 = 0xb7d8a49e10c0a426;
 
 /// Runs seeds 1 to `count`, which must all pass and together reach each common check. Returns their report.
 fn short_run<R: Counters>(simulator: &Simulator<R>, count: u64, fingerprint: u64) -> R {
