@@ -280,7 +280,8 @@ fn the_state_directory_is_full() {
     }
     assert!(full(&cluster));
     cluster.kill_agent("h1");
-    cluster.wait_host("h1", "lost");
+    // The state `lost` is brief. The host then stays `fencing`, while the manager cannot store its intent.
+    cluster.wait("h1 is lost", |status| matches!(status.host("h1").state.as_str(), "lost" | "fencing"));
     cluster.settle();
     assert_eq!(cluster.fenced(), NO_HOSTS, "no host may be fenced without a stored intent");
     assert_eq!(cluster.count("start", "g1", "h0"), 0);
