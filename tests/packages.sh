@@ -7,6 +7,7 @@
 # root on Debian, the script first installs the build tools that it needs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. tests/install_packages.sh
 
 kinds=("$@")
 ((${#kinds[@]})) || kinds=(deb rpm)
@@ -19,15 +20,7 @@ for kind in "${kinds[@]}"; do
 	*) echo "$0: unknown package format \`$kind\`; use deb or rpm" >&2; exit 2 ;;
 	esac
 done
-if ((${#need[@]})); then
-	if ((EUID == 0)) && command -v apt-get >/dev/null; then
-		apt-get update -q >/dev/null
-		DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends "${need[@]}" >/dev/null
-	else
-		echo "$0: needs ${need[*]}" >&2
-		exit 1
-	fi
-fi
+install_packages "${need[@]}"
 
 tests/units.sh
 

@@ -5,6 +5,7 @@
 # them and that library. The kernel is that of this host. As root on Debian, it first installs the tools that it needs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. tests/install_packages.sh
 
 OLDEST_GLIBC=2.28
 fail() { echo "rhel8: $*" >&2; exit 1; }
@@ -13,11 +14,7 @@ need=()
 command -v rpmbuild >/dev/null || need+=(rpm)
 command -v cpio >/dev/null || need+=(cpio)
 command -v patchelf >/dev/null || need+=(patchelf)
-if ((${#need[@]})); then
-	{ ((EUID == 0)) && command -v apt-get >/dev/null; } || fail "needs ${need[*]}"
-	apt-get update -q >/dev/null
-	DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends "${need[@]}" >/dev/null
-fi
+install_packages "${need[@]}"
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")/rhel8
 work=$target/test
