@@ -3,9 +3,10 @@
 # own systemd, with the embedded Lustre in place of the kernel modules. Runs every block of README.md that is
 # marked `sh host`, then the acceptance suite.
 #
-#     tests/fresh_host.sh [DIRECTORY]
+#     tests/fresh_host.sh [DIRECTORY [ARGUMENT...]]
 #
-# DIRECTORY holds the output of tests/packages.sh. Without it, the packages are built first.
+# DIRECTORY holds the output of tests/packages.sh. Without it, the packages are built first. The arguments are
+# passed on to the acceptance suite, for example the names of scenarios.
 #
 # Needs root. The container has its own mounts, processes, network and cgroup, so this machine is not changed.
 # Debian's packages come from this machine's apt mirror and are cached in target/fresh-host.
@@ -76,7 +77,7 @@ cat >"$root/etc/systemd/system/lustre-sim.service" <<'END'
 [Unit]
 RequiresMountsFor=/mnt/lustre
 [Service]
-ExecStart=/usr/sbin/lustre-sim serve --next --root /mnt/lustre --mount /mnt/lustre2
+ExecStart=/usr/sbin/lustre-sim serve --root /mnt/lustre --mount /mnt/lustre2
 END
 start() { # runs as process 1 of the container
 	mount --bind "$root" "$root"
@@ -156,5 +157,5 @@ on_host timeout 300 bash /root/tree/tests/fresh_host_checks.sh </dev/null
 echo "The README's installation works on a fresh host."
 
 echo "Running the acceptance suite on the embedded Lustre ..."
-on_host bash -c 'cd /root/packages/deb && dpkg -i coordinatool{,-client,-mover,-lib,-agent}_*.deb' >/dev/null
-on_host timeout 1800 /root/tree/tests/acceptance/embedded/run.sh </dev/null
+on_host bash -c 'cd /root/packages/deb && dpkg -i coordinatool{,-client,-mover,-lib,-agent,-policy}_*.deb' >/dev/null
+on_host timeout 1800 /root/tree/tests/acceptance/embedded/run.sh "${@:2}" </dev/null

@@ -2,17 +2,24 @@
 # shellcheck shell=bash disable=SC2034 # The scenarios use the variables.
 
 mount="" second_mount="" servers=() remote_shell=(ssh) restart_mdt="" reader=(cat) timeout_s=120 results=""
-mover=coordinatool-mover
-SKIPPED=77
+mover=coordinatool-mover crash_server="" down_server=""
+# The exit codes of a scenario that has neither passed nor failed.
+SKIPPED=77 DOES_NOT_APPLY=79
 # The uid and gid of an unprivileged user. The MDT's identity upcall must know it.
 USER_ID=65534
 # Not a default port, so that no production mover connects to the daemon under test.
 PORT=25123
+POLICY_UNIT=coordinatool-policy@acceptance.service
 
 # --- Assertions
 
 fail() { echo "FAILED: $*"; exit 1; }
-skip() { echo "$*" >"$work/skipped"; exit "$SKIPPED"; }
+# The site lacks something that the scenario needs.
+skip() { echo "$*" >"$work/reason"; exit "$SKIPPED"; }
+# The scenario tests a promise that the selected mover does not make.
+does_not_apply() { echo "$*" >"$work/reason"; exit "$DOES_NOT_APPLY"; }
+# Prints a measurement below the scenario's result.
+note() { echo "$*" >>"$work/notes"; }
 
 eventually() { # COMMAND...: repeats it until it succeeds
 	local begun=$SECONDS
@@ -42,28 +49,66 @@ exits_with() { # CODE COMMAND...
 
 equal() { [[ $1 == "$2" ]] || { echo "expected '$2', got '$1'"; return 1; }; }
 
+# Prints a command's JSON output as lines such as `hosts.0.id oss1`, so that a site needs no jq. It reads only the
+# indented form that ctool prints, which has one value per line.
+json_fields() { # COMMAND...
+	"$@" --json | awk '
+		{ depth = (match($0, /[^ ]/) - 1) / 2; value = substr($0, RSTART); sub(/,$/, "", value) }
+		value == "}" || value == "]" { next }
+		{
+			if (match(value, /^"[^"]*": /)) {
+				key[depth] = substr(value, 2, RLENGTH - 4)
+				value = substr(value, RLENGTH + 1)
+			} else {
+				key[depth] = elements[depth]++
+			}
+		}
+		value == "{" || value == "[" { elements[depth + 1] = 0; next }
+		{
+			path = key[1]
+			for (level = 2; level <= depth; level++) path = path "." key[level]
+			gsub(/^"|"$/, "", value)
+			print path, value
+		}'
+}
+
 # --- Servers
 
-on() { "${remote_shell[@]}" "$1" "$2" </dev/null; }
+# Without --foreground, ssh could not ask for a password.
+on() { timeout --foreground "$timeout_s" "${remote_shell[@]}" "$1" "$2" </dev/null; }
+
+# MDTs can move, so this sets `metadata_servers`, `mdts` and `server_of` from what the servers have mounted now.
+find_mdts() {
+	local server names mdt
+	mdts=() metadata_servers=()
+	declare -gA server_of=()
+	for server in "${servers[@]}"; do
+		[[ $server != "$down_server" ]] || continue
+		names=$(on "$server" "lctl list_param 'mdt.$fsname-*.hsm_control' 2>/dev/null" | cut -d . -f 2) || continue
+		metadata_servers+=("$server")
+		for mdt in $names; do server_of[$mdt]=$server; done
+	done
+	((${#server_of[@]})) || { echo "none of the servers has an MDT of $fsname"; return 1; }
+	mapfile -t mdts < <(printf '%s\n' "${!server_of[@]}" | LC_ALL=C sort)
+}
+
+finds_all_mdts() { find_mdts && equal "${mdts[*]}" "$all_mdts"; }
 
 inspect_file_system() {
-	local server mdt
+	local server
 	mount=$(realpath "$mount") second_mount=$(realpath "$second_mount")
 	fsname=$(fsname_of "$mount")
 	[[ $fsname && $fsname == "$(fsname_of "$second_mount")" && $mount != "$second_mount" ]] ||
 		usage_error "$mount and $second_mount must be two mounts of one Lustre file system"
-	mdts=() metadata_servers=()
-	for server in "${servers[@]}"; do
-		on "$server" true || usage_error "cannot run commands on $server"
-		mdt=$(on "$server" "lctl list_param 'mdt.$fsname-*.hsm_control' 2>/dev/null" | cut -d . -f 2) || continue
-		metadata_servers+=("$server")
-		mapfile -t -O ${#mdts[@]} mdts <<<"$mdt"
-	done
-	((${#mdts[@]})) || usage_error "none of the servers has an MDT of $fsname"
+	for server in "${servers[@]}"; do on "$server" true || usage_error "cannot run commands on $server"; done
+	find_mdts >/dev/null || usage_error "none of the servers has an MDT of $fsname"
+	all_mdts=${mdts[*]}
+
 	daemon=$(unit_for coordinatool "$mount") second_daemon=$(unit_for coordinatool "$second_mount")
 	local template=coordinatool-mover
 	if uses_own_mover; then template=coordinatool-native-mover; fi
 	mover_unit=([1]="$(unit_for $template "$mount")" [2]="$(unit_for $template "$second_mount")")
+	units=("$POLICY_UNIT" "${mover_unit[@]}" "$second_daemon" "$daemon")
 }
 
 uses_own_mover() { [[ $mover == coordinatool-mover ]]; }
@@ -74,7 +119,7 @@ unit_for() { systemd-escape --path --template="$1@.service" "$2"; }
 mdt_get() { # NAME...: `lctl get_param` for all MDTs
 	local server name line="lctl get_param"
 	for name; do line+=" 'mdt.$fsname-*.$name'"; done
-	for server in "${metadata_servers[@]}"; do on "$server" "$line"; done
+	for server in "${metadata_servers[@]}"; do on "$server" "$line" || return; done
 }
 
 mdt_set() { # NAME=VALUE...: `lctl set_param` for all MDTs
@@ -83,7 +128,12 @@ mdt_set() { # NAME=VALUE...: `lctl set_param` for all MDTs
 	for server in "${metadata_servers[@]}"; do on "$server" "$line" >/dev/null; done
 }
 
-agent_count() { mdt_get hsm.agents | grep -c 'uuid=' || :; }
+agent_count() { # Prints nothing if a server does not respond, so that a failure cannot pass for 0.
+	local agents
+	agents=$(mdt_get hsm.agents) || return
+	grep -c 'uuid=' <<<"$agents" || :
+}
+
 is_registered() { equal "$(agent_count)" ${#mdts[@]}; }
 coordinators_are() { equal "$(mdt_get hsm_control | grep -c "=$1")" ${#mdts[@]}; }
 
@@ -94,19 +144,23 @@ set_coordinators() { # enabled|disabled|stopped
 	eventually coordinators_are "$1"
 }
 
+# An MDT that restarts or moves loses these settings, unless the site has stored them on the MGS.
+prepare_mdts() {
+	eventually finds_all_mdts
+	set_coordinators enabled
+	mdt_set hsm.max_requests=1000 hsm.loop_period=1 hsm.active_request_timeout=3600
+}
+
 save_mdt_settings() {
-	local server prefix="mdt.$fsname-*"
-	for server in "${metadata_servers[@]}"; do
-		on "$server" "lctl get_param '$prefix.hsm.max_requests' '$prefix.hsm.loop_period' '$prefix.hsm.active_request_timeout' '$prefix.hsm_control'" |
-			sed 's/=stopped$/=shutdown/' | xargs >"$results/settings-$server"
-	done
-	declare -gA saved_settings
-	for server in "${metadata_servers[@]}"; do saved_settings[$server]=$(<"$results/settings-$server"); done
+	saved_settings=$(mdt_get hsm.max_requests hsm.loop_period hsm.active_request_timeout hsm_control | sed 's/=stopped$/=shutdown/')
 }
 
 restore_mdt_settings() {
-	local server
-	for server in "${metadata_servers[@]}"; do on "$server" "lctl set_param ${saved_settings[$server]}" &>/dev/null || :; done
+	local mdt
+	finds_all_mdts >/dev/null || echo "$0: an MDT is down, so these settings were not all restored: $saved_settings" >&2
+	for mdt in "${mdts[@]}"; do
+		on "${server_of[$mdt]}" "lctl set_param $(grep -F "mdt.$mdt." <<<"$saved_settings" | xargs)" &>/dev/null || :
+	done
 }
 
 # --- Units. Drop-ins below /run point them at the scenario's files, so nothing in /etc is read or changed.
@@ -121,16 +175,17 @@ drop_in() { # UNIT VARIABLE=VALUE...
 
 remove_drop_ins() {
 	local unit
-	for unit in "$daemon" "$second_daemon" "${mover_unit[@]}"; do
-		rm -f "/run/systemd/system/$unit.d/acceptance.conf"
+	for unit in "${units[@]}"; do
+		rm -f "/run/systemd/system/$unit.d/"acceptance{,-restart}.conf
 		rmdir "/run/systemd/system/$unit.d" 2>/dev/null || :
 	done
 	systemctl daemon-reload
 }
 
 stop_units() {
-	systemctl stop "${mover_unit[@]}" "$second_daemon" "$daemon" || :
-	systemctl reset-failed "${mover_unit[@]}" "$second_daemon" "$daemon" 2>/dev/null || :
+	# The policy engine's unit may not be installed.
+	systemctl stop "${units[@]}" 2>/dev/null || :
+	systemctl reset-failed "${units[@]}" 2>/dev/null || :
 }
 
 write_configuration() { # NAME PORT LINE...
@@ -145,6 +200,13 @@ start_daemon() { # CONFIGURATION_LINE...: the movers read the same file
 	eventually is_registered
 }
 
+start_redis() { # on the socket $work/redis.sock
+	command -v redis-server >/dev/null || skip "redis-server is not installed"
+	(cd / && exec redis-server --port 0 --unixsocket "$work/redis.sock" --dir "$work" --appendonly yes --save '') >"$work/redis.log" &
+	at_end "kill $!"
+	eventually test -S "$work/redis.sock"
+}
+
 start_mover() { # 1|2 [ARCHIVE_DIRECTORY]: mover1 runs on the first mount, mover2 on the second
 	local options="--hsm-root ${2:-$archive} --archive 1"
 	# Each of the two units reads one of the last two variables.
@@ -155,19 +217,21 @@ start_mover() { # 1|2 [ARCHIVE_DIRECTORY]: mover1 runs on the first mount, mover
 }
 
 main_pid() { systemctl show --property MainPID --value "$1"; }
+signal() { systemctl kill --kill-who=main --signal="$1" "$2"; } # SIGNAL UNIT
 has_new_pid() { [[ $(main_pid "$1") != "$2" ]] && systemctl --quiet is-active "$1"; }
 
 crash() { # UNIT: kills it, and waits until systemd has started it again
 	local pid
 	pid=$(main_pid "$1")
-	kill -KILL "$pid"
+	signal KILL "$1"
 	eventually has_new_pid "$1" "$pid"
 }
 
 journal() { journalctl --quiet --output cat --since "@$started_at" --unit "$1"; }
-client() { COORDINATOOL_CONF=$work/daemon.conf ctool "$@"; }
+client() { COORDINATOOL_CONF=$work/$active_daemon.conf ctool "$@"; }
 is_healthy() { prints '^no alerts$' client hsm status; }
 holds_requests() { equal "$(client request list | grep -c '\[0x')" "$1"; }
+has_stored_requests() { prints '^store.unstored 0$' json_fields client hsm status; }
 as_user() { setpriv --reuid $USER_ID --regid $USER_ID --clear-groups "$@"; }
 
 # --- Files. Their content follows from their name, so that a restore can be checked.
@@ -181,12 +245,13 @@ create() { # FILE...
 	sync "$@"
 }
 
-files_on_all_mdts() { # COUNT: creates that many files on each MDT, and sets `files`
-	local mdt number
+files_on_all_mdts() { # COUNT [NAME]: creates that many files on each MDT, and sets `files`. Each call needs another NAME.
+	local mdt parent number
 	files=()
 	for mdt in "${mdts[@]}"; do
-		lfs mkdir -i $((16#${mdt##*MDT})) "$mdt"
-		for ((number = 1; number <= $1; number++)); do files+=("$mdt/$mdt-$number"); done
+		parent=$PWD/${2:-files}-$mdt
+		lfs mkdir -i $((16#${mdt##*MDT})) "$parent"
+		for ((number = 1; number <= $1; number++)); do files+=("$parent/${parent##*/}-$number"); done
 	done
 	create "${files[@]}"
 }
@@ -213,6 +278,12 @@ check_content() { # FILE...: reading a released file restores it
 	for file; do cmp <(timeout "$timeout_s" "${reader[@]}" "$file") <(content_of "$file"); done
 }
 
+archives_work() {
+	files_on_all_mdts 1 probe
+	client file archive --timeout "${timeout_s}s" "${files[@]}"
+	is_registered
+}
+
 completed() { # ACTION FILE...: the names of these files, in the order in which that action completed for them
 	local file script=""
 	for file in "${@:2}"; do script+="s|.*\[$(fid_of "$file")\].* $1 .*|$file|p;"; done
@@ -222,18 +293,69 @@ completed() { # ACTION FILE...: the names of these files, in the order in which 
 completed_in_order() { equal "$(completed "$@")" "${*:2}"; }
 completed_once() { equal "$(completed "$@" | xargs -n 1 | sort | xargs)" "$(printf '%s\n' "${@:2}" | sort | xargs)"; }
 
+# --- Requests in flight: some are running on a paused mover, and the others are queued.
+
+# Configuration lines. The mover takes few requests at a time, and keeps them even if a slow host prolongs its pause.
+IN_FLIGHT_SETTINGS=("max_archive 1" "max_restore 1" "lease_ms 600000")
+
+start_requests() { # NAME: sets `restoring` and `archiving` to their files, and pauses mover1
+	files_on_all_mdts 2 "$1-restore"
+	restoring=("${files[@]}")
+	archive_and_release "${restoring[@]}"
+	files_on_all_mdts 2 "$1-archive"
+	archiving=("${files[@]}")
+
+	client hsm lock
+	lfs hsm_restore "${restoring[@]}"
+	lfs hsm_archive "${archiving[@]}"
+	eventually holds_all_requests
+
+	signal STOP "${mover_unit[1]}"
+	client hsm unlock
+	eventually prints '^running +[1-9] restore, 0 remove, [1-9] archive' client hsm status
+	eventually has_stored_requests
+}
+
+add_archives() { # NAME: requests one more on each MDT
+	files_on_all_mdts 1 "$1"
+	lfs hsm_archive "${files[@]}"
+	archiving+=("${files[@]}")
+}
+
+holds_all_requests() { holds_requests $((${#restoring[@]} + ${#archiving[@]})); }
+resume_mover() { signal CONT "${mover_unit[1]}"; }
+
+# This reads no file, because a read would replace a lost restore request with a new one.
+wait_for_requests() {
+	eventually have_flag archived "${archiving[@]}"
+	eventually lack_flag released "${restoring[@]}"
+	eventually holds_requests 0
+}
+
+check_requests_completed_once() {
+	eventually completed_once ARCHIVE "${archiving[@]}"
+	eventually completed_once RESTORE "${restoring[@]}"
+}
+
+check_copies() { # The restored files and the new copies have the right content.
+	check_content "${restoring[@]}"
+	# Not `release`: a restarted MDT lists the archive requests that it has lost as running, until they time out.
+	eventually lfs hsm_release "${archiving[@]}"
+	check_content "${archiving[@]}"
+}
+
 # --- One scenario: a directory in Lustre (the working directory), a local one (`work`), and an empty archive.
 
 run_scenario() {
 	work=$results/$1 archive=$results/$1/archive directory=$mount/acceptance-${results##*.}-$1 started_at=$(date +%s)
-	cleanups=()
+	cleanups=() active_daemon=daemon
 	mkdir -p "$archive"
 	trap end_scenario EXIT
+	trap 'exit 130' TERM
 	set -E
 	depth=$BASH_SUBSHELL
 	trap '((BASH_SUBSHELL > depth)) || echo "FAILED: $BASH_COMMAND (${BASH_SOURCE[*]##*/}: lines $LINENO ${BASH_LINENO[*]})"' ERR
-	set_coordinators enabled
-	mdt_set hsm.max_requests=1000 hsm.loop_period=1 hsm.active_request_timeout=3600
+	prepare_mdts
 	# The claim file of a daemon that an interrupted run has killed would raise an alert in this scenario.
 	rm -f "$mount"/.coordinatool/host=*
 	lfs mkdir -i 0 "$directory"
@@ -245,18 +367,28 @@ run_scenario() {
 at_end() { cleanups+=("$1"); }
 
 end_scenario() {
-	local status=$? cleanup
+	local status=$? has_failed="" cleanup
 	set +e
 	trap - ERR
-	if ((status != 0 && status != SKIPPED)); then
+	cd /
+	((status == 0 || status == SKIPPED || status == DOES_NOT_APPLY)) || has_failed=yes
+	if [[ $has_failed ]]; then
 		journal 'coordinatool*' >"$work/journal"
-		[[ ! -S $work/daemon.sock ]] || client hsm status
+		[[ ! -S $work/$active_daemon.sock ]] || client hsm status
 		journal 'coordinatool@*' | tail -n 8
 	fi
+
 	stop_units
-	for cleanup in "${cleanups[@]}"; do eval "$cleanup"; done
-	# Requests of a failed scenario must not reach the next one, and a file with a pending restore cannot be deleted.
-	((status == 0 || status == SKIPPED)) || mdt_set hsm_control=purge
-	cd / && timeout "$timeout_s" rm -rf "$directory"
+	# The subshell lets the other cleanups run after one has called `fail`.
+	for cleanup in "${cleanups[@]}"; do (eval "$cleanup"); done
+	down_server=""
+
+	if [[ $has_failed ]] && find_mdts; then
+		# Its requests must not reach the next scenario, and a file with a pending restore cannot be deleted.
+		mdt_set hsm_control=purge
+		# Up to Lustre 2.17.0, a killed daemon stays registered until the coordinator stops.
+		(set_coordinators stopped)
+	fi
+	timeout "$timeout_s" rm -rf "$directory"
 	exit "$status"
 }

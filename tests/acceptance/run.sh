@@ -1,15 +1,17 @@
 #!/bin/bash
 # Runs user-level scenarios against a mounted Lustre, through the installed programs and systemd units.
-# Use a TEST file system: the scenarios stop HSM coordinators and change MDT parameters. See docs/dev/acceptance.md.
+# Use a TEST file system: the scenarios stop HSM coordinators, change MDT parameters and move targets. See docs/dev/acceptance.md.
 #
 #   tests/acceptance/run.sh --mount DIR --second-mount DIR --server HOST... [OPTION...] [SCENARIO...]
 #
 # --mount DIR             a client mount on this host
 # --second-mount DIR      another client mount of the same file system on this host
-# --server HOST           a Lustre server; repeat it for each, and name every metadata server
+# --server HOST           a Lustre server, named as in the HA configuration; repeat it for each
 # --mover PROGRAM         coordinatool-mover (default), or lhsmtool_posix with the preload library
 # --on COMMAND            runs `COMMAND HOST 'shell line'` as root on a server (default: ssh)
 # --restart-mdt COMMAND   restarts MDT 0; without it, the scenario mdt_restart is skipped
+# --crash-server COMMAND  crashes the server "$1", which the HA manager then POWERS OFF; without it, the
+#                         scenarios oss_crash and mds_crash are skipped
 # --read COMMAND          prints a file, waiting for its restore if it is released (default: cat)
 # --timeout SECONDS       how long to wait for each expected state (default: 120)
 # --no-skips              count a skipped scenario as a failure
@@ -34,6 +36,7 @@ while (($#)); do
 	--mover) mover=${2:?--mover needs a program}; shift 2 ;;
 	--on) read -ra remote_shell <<<"${2:?--on needs a command}"; shift 2 ;;
 	--restart-mdt) export restart_mdt=${2:?--restart-mdt needs a command}; shift 2 ;;
+	--crash-server) export crash_server=${2:?--crash-server needs a command}; shift 2 ;;
 	--read) read -ra reader <<<"${2:?--read needs a command}"; shift 2 ;;
 	--timeout) timeout_s=${2:?--timeout needs seconds}; shift 2 ;;
 	--no-skips) no_skips=yes; shift ;;
@@ -57,13 +60,21 @@ done
 
 inspect_file_system
 # The scenarios would take requests away from a copytool that is in use.
-[[ $(agent_count) == 0 ]] || usage_error "a copytool is registered with $fsname; stop it first (lctl get_param mdt.*.hsm.agents)"
-[[ -z $(systemctl list-units --plain --no-legend --state=active "$daemon" "$second_daemon" "${mover_unit[@]}") ]] ||
+registered=$(agent_count) || usage_error "cannot read mdt.*.hsm.agents on ${metadata_servers[*]}"
+((registered == 0)) || usage_error "a copytool is registered with $fsname; stop it first (lctl get_param mdt.*.hsm.agents)"
+[[ -z $(systemctl list-units --plain --no-legend --state=active "${units[@]}") ]] ||
 	usage_error "a coordinatool unit is running for one of these mounts; stop it first"
 
 results=$(mktemp -d /var/tmp/coordinatool-acceptance.XXXXXX)
 save_mdt_settings
+scenario_pid=""
 finish() {
+	# A background process ignores Ctrl-C. Let the scenario clean up, because it may have to power a server on.
+	if [[ $scenario_pid ]]; then
+		echo "Interrupted; cleaning up after $name ..." >&2
+		kill "$scenario_pid" 2>/dev/null || :
+		wait "$scenario_pid" || :
+	fi
 	stop_units
 	remove_drop_ins
 	restore_mdt_settings
@@ -71,21 +82,25 @@ finish() {
 trap finish EXIT
 trap 'exit 130' INT TERM
 
-passed=0 failed=0 skipped=0
+passed=0 failed=0 skipped=0 inapplicable=0
 for name in "${chosen[@]}"; do
 	begun=$SECONDS status=0
 	# Run in the background, because `set -e` has no effect inside a command that is tested with `||`.
 	run_scenario "$name" >"$results/$name.log" 2>&1 </dev/null &
-	wait $! || status=$?
+	scenario_pid=$!
+	wait "$scenario_pid" || status=$?
+	scenario_pid=""
 	case $status in
 	0) result=ok passed=$((passed + 1)) ;;
-	"$SKIPPED") result="skipped: $(cat "$results/$name/skipped")" skipped=$((skipped + 1)) ;;
+	"$SKIPPED") result="skipped: $(cat "$results/$name/reason")" skipped=$((skipped + 1)) ;;
+	"$DOES_NOT_APPLY") result="does not apply: $(cat "$results/$name/reason")" inapplicable=$((inapplicable + 1)) ;;
 	*) result=FAILED failed=$((failed + 1)) ;;
 	esac
 	printf '%-28s %4d s  %s\n' "$name" $((SECONDS - begun)) "$result"
+	[[ ! -e $results/$name/notes ]] || sed 's/^/    /' "$results/$name/notes"
 	[[ $result != FAILED ]] || tail -n 60 "$results/$name.log" | sed 's/^/    /'
 done
-echo "acceptance: $passed passed, $failed failed, $skipped skipped"
+echo "acceptance: $passed passed, $failed failed, $skipped skipped, $inapplicable not applicable"
 if ((failed)); then
 	echo "The logs are in $results."
 	exit 1

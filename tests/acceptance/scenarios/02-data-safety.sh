@@ -28,7 +28,7 @@ scenario_truncated_copy() {
 }
 
 scenario_outdated_copy() {
-	uses_own_mover || skip "needs coordinatool-mover"
+	uses_own_mover || does_not_apply "only coordinatool-mover can recognize an outdated copy"
 	start_daemon
 	start_mover 1
 	# Another name of the same length gives other content of the same size.
@@ -70,7 +70,7 @@ scenario_mover_without_its_archive() {
 		eventually prints 'mover2 .*is unavailable' client mover list
 	else
 		# Check that the faulty mover received a restore; otherwise the scenario proves nothing.
-		prints 'No such file' journal "${mover_unit[2]}"
+		eventually prints 'No such file' journal "${mover_unit[2]}"
 	fi
 }
 

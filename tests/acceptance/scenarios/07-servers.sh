@@ -5,13 +5,19 @@ LNET_AGENT=/usr/lib/ocf/resource.d/coordinatool/lnet
 
 metrics_of() { on "$1" "curl --silent --noproxy '*' http://127.0.0.1:32221/metrics"; }
 
+reports_capacity() { # SERVER MDT
+	local capacity
+	# Read it for each attempt, because the capacity of a ZFS target changes with its pool's usage.
+	capacity=$(on "$1" "lctl get_param -n 'osd-*.$2.kbytestotal'") &&
+		prints "^lustre_capacity_kilobytes\{.*$2.* $capacity\$" metrics_of "$1"
+}
+
 scenario_observer() {
-	server=${metadata_servers[0]}
+	server=${server_of[${mdts[0]}]}
 	on "$server" "systemctl cat coordinatool-observer" >/dev/null || skip "the observer is not installed on $server"
 	on "$server" "systemctl --quiet is-active coordinatool-observer" || at_end "on $server 'systemctl stop coordinatool-observer'"
 	on "$server" "systemctl start coordinatool-observer"
-	capacity=$(on "$server" "lctl get_param -n 'osd-*.${mdts[0]}.kbytestotal'")
-	eventually prints "^lustre_capacity_kilobytes\{.*${mdts[0]}.* $capacity\$" metrics_of "$server"
+	eventually reports_capacity "$server" "${mdts[0]}"
 	# These metrics need a file in debugfs, and need lnetctl to work under the unit's restrictions.
 	eventually prints '^lustre_send_count_total\{' metrics_of "$server"
 	eventually prints '^lustre_lnet_mem_used [1-9]' metrics_of "$server"

@@ -1,12 +1,6 @@
 # MDTs drop the daemon's registration without notifying it.
 # shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
 
-archives_work() {
-	files_on_all_mdts 1
-	client file archive --timeout "${timeout_s}s" "${files[@]}"
-	is_registered
-}
-
 scenario_stopped_coordinator() {
 	start_daemon
 	start_mover 1
@@ -21,19 +15,26 @@ scenario_quick_coordinator_restart() {
 	start_daemon
 	start_mover 1
 	# A paused daemon cannot see the coordinators while they are stopped.
-	kill -STOP "$(main_pid "$daemon")"
+	signal STOP "$daemon"
 	set_coordinators stopped
 	set_coordinators enabled
 	equal "$(agent_count)" 0
-	kill -CONT "$(main_pid "$daemon")"
+	signal CONT "$daemon"
 	archives_work
 }
 
 scenario_other_copytool_exits() {
 	start_daemon
 	start_mover 1
-	# Whether this copytool unregisters or is killed, the registration of the whole mount is dropped.
-	exits_with 124 timeout 5 lhsmtool_posix --hsm-root "$archive" --archive 2 "$mount"
+	lhsmtool_posix --hsm-root "$archive" --archive 2 "$mount" &>"$work/copytool.log" &
+	copytool=$!
+	at_end "kill $copytool 2>/dev/null"
+	# Lustre's copytool and the embedded Lustre's log one of these once they have registered.
+	eventually prints 'waiting for message from kernel|registered on' cat "$work/copytool.log"
+
+	# When it unregisters, the MDTs drop the registration of the whole mount.
+	kill "$copytool"
+	wait "$copytool" || :
 	archives_work
 }
 

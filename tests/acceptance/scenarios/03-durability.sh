@@ -6,6 +6,7 @@ queue_archives() { # Leaves archive requests queued in a locked daemon.
 	files_on_all_mdts 2
 	lfs hsm_archive "${files[@]}"
 	eventually holds_requests ${#files[@]}
+	eventually has_stored_requests
 }
 
 finish_archives() {
@@ -32,18 +33,22 @@ scenario_daemon_restart() {
 }
 
 scenario_daemon_stop() {
-	start_daemon
+	start_daemon "${IN_FLIGHT_SETTINGS[@]}"
 	start_mover 1
-	queue_archives
+	start_requests before-stop
 	systemctl stop "$daemon"
 	equal "$(agent_count)" 0
-	create while-stopped
-	lfs hsm_archive while-stopped
-	files+=(while-stopped)
-	prints 'ARCHIVE waiting' lfs hsm_action while-stopped
+
+	# An MDT could lose these requests if it still sent them to the stopped daemon.
+	add_archives while-stopped
+	equal "$(lfs hsm_action "${files[@]}" | grep -c 'ARCHIVE waiting')" ${#files[@]}
+
 	systemctl start "$daemon"
-	finish_archives
-	completed_once ARCHIVE "${files[@]}"
+	eventually holds_all_requests
+	resume_mover
+	wait_for_requests
+	check_requests_completed_once
+	check_copies
 	eventually is_healthy
 }
 
@@ -63,15 +68,12 @@ scenario_daemon_crash() {
 }
 
 scenario_daemon_crash_with_redis() {
-	command -v redis-server >/dev/null || skip "redis-server is not installed"
-	redis-server --port 0 --unixsocket "$work/redis.sock" --dir "$work" --appendonly yes --save '' >"$work/redis.log" &
-	at_end "kill $!"
-	eventually test -S "$work/redis.sock"
+	start_redis
 	start_daemon "redis_host $work/redis.sock" "settle_ms 1000"
 	start_mover 1
 	queue_archives
 	crash "$daemon"
-	prints 'kept in the redis' journal "$daemon"
+	eventually prints 'kept in the redis' journal "$daemon"
 	holds_requests ${#files[@]}
 	finish_archives
 }
@@ -81,7 +83,7 @@ scenario_mover_crash() {
 	start_mover 1
 	files_on_all_mdts 1
 	archive_and_release "${files[@]}"
-	kill -STOP "$(main_pid "${mover_unit[1]}")"
+	signal STOP "${mover_unit[1]}"
 	lfs hsm_restore "${files[@]}"
 	eventually prints '^running +[1-9] restore' client hsm status
 	crash "${mover_unit[1]}"
@@ -123,8 +125,7 @@ scenario_mdt_restart() {
 	eventually holds_requests $((${#files[@]} + 1))
 	# In a directory on Lustre, `mount` would wait for the stopped MDT to look up a ZFS dataset's name as a path.
 	(cd / && bash -c "$restart_mdt")
-	set_coordinators enabled
-	mdt_set hsm.max_requests=1000 hsm.loop_period=1
+	prepare_mdts
 	finish_archives
 	check_content restored
 	never_prints 'mover1' client request history --failed
