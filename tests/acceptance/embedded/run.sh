@@ -53,8 +53,9 @@ suite() {
 suite "$@"
 if (($# == 0)); then
 	echo "Repeating the scenarios that depend on the mover with another copytool ..."
+	# Not policy_engine: the engine cannot find this copytool's copies, which lack the layout of lhsmtool_posix.
 	suite --mover lhsmtool_posix round_trip tls missing_copy truncated_copy outdated_copy mover_without_its_archive \
-		daemon_stop mover_crash full_archive standby_takeover policy_engine mdt_move
+		daemon_stop mover_crash full_archive standby_takeover mdt_move
 fi
 
 # The mock disks record a second mount at any moment, whereas the suite looks only between its steps.
