@@ -11,9 +11,18 @@ write_listing_script() {
 	} >"$work/list-requests"
 }
 
+remove_new_epoch_files() {
+	local file
+	for file in "$mount"/.coordinatool/epochs-*; do [[ " $epoch_files " == *" $file "* ]] || rm -f "$file"; done
+}
+
 start_active_and_standby() {
 	start_redis
 	write_listing_script
+	# Each new redis gets another file, which the daemons leave behind.
+	epoch_files=$(echo "$mount"/.coordinatool/epochs-*)
+	at_end remove_new_epoch_files
+
 	# A busy host can stall for longer than the default timeout, which would cause a takeover of its own.
 	local settings=("failover on" "failover_timeout_ms 10000" "redis_host $work/redis.sock"
 		"reconcile_command bash $work/list-requests" "${IN_FLIGHT_SETTINGS[@]}")
