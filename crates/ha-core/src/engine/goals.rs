@@ -13,6 +13,7 @@ use coordinatool_ha_model::status::Phase;
 use super::machine::Engine;
 use super::parts::fencing::{PowerKind, PowerOutcome};
 use super::timers::Timer;
+use super::view::shared::Need;
 
 impl Engine {
     /// Updates the progress of every running command.
@@ -152,6 +153,14 @@ impl Engine {
                 }
                 if !self.view().is_managed(group) {
                     return Some(Progress::Failed { reason: format!("{group} is not managed") });
+                }
+                if self
+                    .view()
+                    .need_for(&entry)
+                    .is_some_and(|need| matches!(need, Need::Unneeded | Need::Unmanaged))
+                {
+                    let reason = format!("{group} starts only when a managed parent runs on {}", entry.home);
+                    return Some(Progress::Failed { reason });
                 }
                 Some(Progress::Running { doing: self.view().describe_group(group) })
             }

@@ -34,6 +34,7 @@ impl Engine {
         let why = waits.join("; ");
         let Some(was) = self.groups.reconciled(id, phase, waits, now) else { return };
         self.follow_instance(now, &group, phase);
+        self.touch_shared_dependents(&group);
         if was != phase
             && matches!(phase, Phase::Running | Phase::Partial)
             && let Some(host) = self.view().location(&group)

@@ -51,6 +51,7 @@ mod reload;
 mod reports;
 mod same_storage;
 mod service_nodes;
+mod shared;
 mod steps;
 mod succession;
 mod timers;

@@ -15,6 +15,7 @@ use super::parts::resources::{DefinitionId, KnownState};
 use super::timers::Timer;
 use super::view::placement::{Obstacle, describe_obstacles};
 use super::view::proofs::Missing;
+use super::view::shared::Need;
 
 /// The context of one reconciliation of a group.
 pub(super) struct Pass<'a> {
@@ -46,6 +47,10 @@ impl Engine {
         if let Some(old) = self.view().retired_of(group.id.as_str(), location) {
             pass.waits.push(format!("waiting for the removed process {} to stop", old.spec.id));
             return Phase::Stopping;
+        }
+        let need = self.view().need_for(group);
+        if need == Some(Need::Unneeded) {
+            return self.stop_all(pass, location);
         }
         if group.rules.is_stopped() || self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
             if let Some(phase) = self.phase_while_draining(pass, location) {
@@ -92,6 +97,9 @@ impl Engine {
             }
             Some(Err(why)) => pass.waits.push(why),
             None => {}
+        }
+        if matches!(need, Some(Need::Undecided | Need::Unmanaged)) {
+            return self.view().phase_of_unmanaged(group, Some(location));
         }
         self.bring_up(pass, location)
     }
@@ -174,8 +182,7 @@ impl Engine {
 
     /// Stops a failed resource after its dependents. A later reconciliation starts it again.
     fn recover(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) {
-        let children: Vec<ResourceId> =
-            self.config.resources.get(member).map(|resource| resource.children.clone()).unwrap_or_default();
+        let children: Vec<ResourceId> = self.view().children_in_group(member).cloned().collect();
         let mut down = true;
         for child in children {
             down &= self.stop_tree(pass, &child, host);
@@ -199,8 +206,8 @@ impl Engine {
         // Avoid recursion, because the configuration allows deep trees.
         let mut order = vec![member.clone()];
         let mut next = 0;
-        while let Some(resource) = order.get(next).and_then(|name| self.config.resources.get(name)) {
-            order.extend(resource.children.iter().cloned());
+        while let Some(name) = order.get(next).cloned() {
+            order.extend(self.view().children_in_group(&name).cloned());
             next += 1;
         }
         let mut down = true;
@@ -271,6 +278,9 @@ impl Engine {
                 return false;
             }
         }
+        if self.awaits_shared_dependent(pass, member, host) {
+            return false;
+        }
         self.order(now, definition, host, Action::Stop);
         false
     }
@@ -289,6 +299,9 @@ impl Engine {
     fn destination(&mut self, pass: &mut Pass<'_>) -> Result<HostId, Phase> {
         let Pass { now, group, .. } = *pass;
         if self.view().is_stopped_by_operator(group) || self.view().is_too_early_to_float(group) {
+            return Err(self.view().phase_of_unmanaged(group, None));
+        }
+        if self.view().need_for(group).is_some_and(|need| need != Need::Needed) {
             return Err(self.view().phase_of_unmanaged(group, None));
         }
         if let Some(until) = self.view().given_up_until(now, &group.root) {

@@ -13,15 +13,17 @@ use super::resource::RawResource;
 use super::yaml::Place;
 use crate::config::rules;
 use crate::ids::{GroupId, HostId, ResourceId};
+use crate::protocol::ResourceSpec;
 
 /// Maximum total number of resources in all clone instances.
 const MAX_INSTANCES: usize = 100_000;
 
 /// A clone as written in the file.
+#[derive(Clone)]
 pub(super) struct RawClone {
     pub at: Location,
     pub root: ResourceId,
-    hosts: BTreeSet<HostId>,
+    pub hosts: BTreeSet<HostId>,
 }
 
 /// Parses the `clones` list.
@@ -40,10 +42,15 @@ fn clone(reader: &mut Reader, item: Field<'_>, all: &Hosts) -> Option<RawClone> 
     Some(RawClone { at: fields.at.key("root"), root: root?.into(), hosts })
 }
 
+/// Returns whether a resource must never be active on two hosts.
+pub(super) fn is_exclusive(spec: &ResourceSpec) -> bool {
+    rules::has_device(spec) || spec.kind == "heartbeat/IPaddr2"
+}
+
 /// Reports an error for a clone member that must never be active on two hosts.
 pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &RawResource) {
     let spec = &member.spec;
-    if rules::has_device(spec) || spec.kind == "heartbeat/IPaddr2" {
+    if is_exclusive(spec) {
         let message = format!(
             "{} ({}) cannot be cloned: it must never be active on two hosts at the same time",
             spec.id, spec.kind

@@ -9,6 +9,7 @@ use super::model::{Group, Resource, Rules};
 use super::order::{After, Order, order};
 use super::read::{Field, Location, Names, Reader};
 use super::resource::{self, RawResource};
+use super::shared::{self, ExtraParent};
 use super::yaml::Node;
 use super::{keys, processes};
 use crate::config::rules;
@@ -18,9 +19,11 @@ pub(super) type Groups = BTreeMap<GroupId, Arc<Group>>;
 pub(super) type Resources = BTreeMap<ResourceId, Arc<Resource>>;
 
 /// The parent and the dependents of each resource, by index.
-struct Forest {
-    parent: Vec<Option<usize>>,
-    children: Vec<Vec<usize>>,
+pub(super) struct Forest {
+    pub parent: Vec<Option<usize>>,
+    pub children: Vec<Vec<usize>>,
+    /// The other parents of each resource that has several.
+    pub extra_parents: BTreeMap<usize, Vec<ExtraParent>>,
 }
 
 /// Tracks which group or clone owns each resource tree.
@@ -117,7 +120,14 @@ pub(super) fn read(
         written.push((places.len() - 1, group));
     }
     let index = &*index;
-    let forest = forest(reader, &raw, index);
+    let mut forest = forest(reader, &raw, index);
+    let group_hosts = written
+        .iter()
+        .filter(|(_, group)| !group.rules.floats)
+        .map(|(_, group)| (&group.root, group.hosts()))
+        .collect();
+    let shared = shared::detach(reader, &raw, &mut forest, &group_hosts);
+
     let mut groups = Groups::new();
     let mut owners =
         Owners { raw: &raw, index, forest: &forest, owner: vec![None; raw.len()], places: BTreeMap::new() };
@@ -148,6 +158,7 @@ pub(super) fn read(
         };
         groups.insert(group.id.clone(), Arc::new(group));
     }
+    let clones = clones.into_iter().chain(shared.iter().map(|shared| shared.clone.clone())).collect();
     let clones = owners.claim_clones(reader, clones);
     let owner = owners.owner;
     warn_about_ungrouped(reader, &raw, &forest, &owner);
@@ -167,6 +178,9 @@ pub(super) fn read(
     let mut resources = resources(raw, &forest, owner, order);
     rules::resolve(reader, &mut groups, &resources, &places);
     clones::instantiate(reader, &clones, &mut groups, &mut resources);
+    for shared in &shared {
+        shared.attach(&mut resources);
+    }
     (groups, resources)
 }
 
@@ -211,6 +225,10 @@ impl RawGroup {
     /// Sets the clones that the group prefers.
     pub fn preferring(self, prefers: Names) -> Self {
         Self { prefers, ..self }
+    }
+
+    fn hosts(&self) -> Vec<HostId> {
+        self.home.iter().chain(&self.failover).cloned().collect()
     }
 }
 
@@ -296,10 +314,14 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
     Some((group, processes.resources))
 }
 
-/// Builds the dependency trees. If a resource has two parents, the first is kept. Cycles are reported and
+/// Builds the dependency trees. A resource with several parents is placed under the first. Cycles are reported and
 /// broken.
 fn forest(reader: &mut Reader, raw: &[RawResource], index: &BTreeMap<ResourceId, usize>) -> Forest {
-    let mut forest = Forest { parent: vec![None; raw.len()], children: vec![Vec::new(); raw.len()] };
+    let mut forest = Forest {
+        parent: vec![None; raw.len()],
+        children: vec![Vec::new(); raw.len()],
+        extra_parents: BTreeMap::new(),
+    };
     for (number, resource) in raw.iter().enumerate() {
         for (position, (at, name)) in resource.dependents.iter().enumerate() {
             let at = at.item(position);
@@ -312,14 +334,8 @@ fn forest(reader: &mut Reader, raw: &[RawResource], index: &BTreeMap<ResourceId,
                 Some(parent) if parent == number => {
                     reader.error(&at, format!("{name} is already in this list"));
                 }
-                Some(parent) => {
-                    let parent = &raw[parent];
-                    let message = format!(
-                        "{name} is already a dependent of {} in line {}",
-                        parent.spec.id, parent.at.place.line
-                    );
-                    let hint = "a resource can have only one parent and belong to only one group".to_owned();
-                    reader.error_with_hint(&at, message, hint);
+                Some(_) => {
+                    forest.extra_parents.entry(child).or_default().push(ExtraParent { at, parent: number })
                 }
                 None => {
                     forest.parent[child] = Some(number);
@@ -375,7 +391,7 @@ fn break_cycles(reader: &mut Reader, raw: &[RawResource], forest: &mut Forest) {
 
 impl Forest {
     /// Returns `root` and all its descendants: each parent before its children, and children in file order.
-    fn subtree(&self, root: usize) -> Vec<usize> {
+    pub fn subtree(&self, root: usize) -> Vec<usize> {
         let mut all = Vec::new();
         let mut open = vec![root];
         while let Some(next) = open.pop() {

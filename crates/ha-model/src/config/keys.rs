@@ -224,7 +224,8 @@ pub const RESOURCE: Section = Section {
         ("parameters", "As in HALO: Parameters of the resource agent."),
         (
             "dependents",
-            "As in HALO: Names of resources that are started after this one and stopped before it.",
+            "As in HALO: Names of resources that are started after this one and stopped before it. A dependent \
+             of several groups runs on each host that runs one of its parents.",
         ),
         ("after", "Names of resources that must be running, on any host, before this one is started."),
         ("operations", "Timeouts and intervals of the resource's operations."),

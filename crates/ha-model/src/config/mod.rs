@@ -24,6 +24,7 @@ mod resource;
 mod rules;
 mod secrets;
 mod settings;
+mod shared;
 mod storage_names;
 
 use coordinatool_yaml as yaml;

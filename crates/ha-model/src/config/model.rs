@@ -287,7 +287,8 @@ pub struct Resource {
     pub group: GroupId,
     /// The resource that starts before this one and stops after it. `None` for the root.
     pub parent: Option<ResourceId>,
-    /// The dependents, in file order.
+    /// The dependents, in file order. They are followed by the instances of each dependent that has several
+    /// parents. Such an instance is the root of a group of its own.
     pub children: Vec<ResourceId>,
     /// Resources that must be running, on any host, before this one starts.
     pub after: Vec<ResourceId>,

@@ -6,6 +6,7 @@ use coordinatool_ha_model::ids::GroupId;
 
 use super::{Plan, Then};
 use crate::engine::view::View;
+use crate::engine::view::shared::Need;
 
 impl View<'_> {
     /// Plans a command for all instances of a clone. Returns `None` if the command does not name a clone.
@@ -26,7 +27,9 @@ impl View<'_> {
         let plans = instances.map(|instance| {
             let plan = self.plan(now, for_instance(instance.id.clone()))?;
             // Do not wait for an unavailable host. The command takes effect there when the host returns.
-            let away = self.phase_without_host(instance).is_some();
+            // Likewise, a shared resource starts on a host only when one of its parents arrives there.
+            let away = self.phase_without_host(instance).is_some()
+                || self.need_for(instance) == Some(Need::Unneeded);
             Ok(Plan {
                 object: name.to_owned(),
                 what: format!("{} {name}", plan.event),

@@ -21,6 +21,7 @@ mod order;
 mod proofs;
 mod reloads;
 mod same_storage;
+mod shared;
 mod shutdowns;
 mod targets;
 mod unfencing;

@@ -156,17 +156,23 @@ impl View<'_> {
         })
     }
 
+    /// Returns the dependents of a resource that are in its own group. Shared resources are not.
+    pub fn children_in_group(&self, member: &ResourceId) -> impl Iterator<Item = &ResourceId> + use<'_> {
+        let children = self.config.resources.get(member).into_iter().flat_map(|resource| &resource.children);
+        children.filter(|child| !self.config.groups.contains_key(child.as_str()))
+    }
+
     pub fn children_are_down(&self, member: &ResourceId, host: &HostId) -> bool {
-        self.config.resources.get(member).is_none_or(|resource| {
-            let children = resource.children.iter().filter_map(|child| self.resources.definition_of(child));
-            children
-                .flat_map(|(child, _)| {
-                    self.resources
-                        .same_resource(child)
-                        .filter(move |(id, other)| **id == child || !other.current)
-                })
-                .filter_map(|(_, definition)| definition.on.get(host))
-                .all(|known| known.is_stopped() && known.is_quiet())
-        })
+        self.children_in_group(member).all(|child| self.is_proven_stopped(child, host))
+    }
+
+    /// Returns true if a resource is stopped on a host under its current and all its former definitions.
+    pub fn is_proven_stopped(&self, resource: &ResourceId, host: &HostId) -> bool {
+        let Some((current, _)) = self.resources.definition_of(resource) else { return true };
+        self.resources
+            .same_resource(current)
+            .filter(|(id, other)| **id == current || !other.current)
+            .filter_map(|(_, definition)| definition.on.get(host))
+            .all(|known| known.is_stopped() && known.is_quiet())
     }
 }

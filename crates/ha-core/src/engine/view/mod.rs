@@ -22,6 +22,7 @@ pub mod placement;
 mod processes;
 pub mod proofs;
 mod service_nodes;
+pub mod shared;
 mod status;
 
 use coordinatool_ha_model::config::Config;

@@ -1,0 +1,46 @@
+//! Orders the stop of a shared resource before the stop of its last parent on a host.
+
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+
+use super::machine::Engine;
+use super::steps::Pass;
+use super::timers::Timer;
+use super::view::shared::Need;
+
+impl Engine {
+    /// Returns true if a resource's stop must wait for a shared resource that no other parent keeps on the host,
+    /// and adds the reason to the status. The shared resource is stopped by its own reconciliation.
+    pub(super) fn awaits_shared_dependent(
+        &mut self,
+        pass: &mut Pass<'_>,
+        member: &ResourceId,
+        host: &HostId,
+    ) -> bool {
+        let Pass { now, group, .. } = *pass;
+        let view = self.view();
+        let awaited = view.shared_dependents(member).find(|instance| {
+            instance.home == *host
+                && !instance.members.iter().all(|shared| view.is_proven_stopped(shared, host))
+                && view.need_without(instance, member) < Need::Unmanaged
+        });
+        let Some(instance) = awaited else { return false };
+
+        pass.waits.push(format!("{member} is waiting for {} to stop", instance.id));
+        self.groups.hold_back(group.id.clone());
+        // Another parent can come up without a change of any phase, so poll as well.
+        let again = now.mono + self.config.settings.heartbeat_interval;
+        self.timers.set_if_earlier(Timer::Group(group.id.clone()), again);
+        true
+    }
+
+    /// Marks the shared resources that depend on a group for reconciliation.
+    pub(super) fn touch_shared_dependents(&mut self, group: &Group) {
+        let view = self.view();
+        let instances = group.members.iter().flat_map(|member| view.shared_dependents(member));
+        let instances: Vec<_> = instances.map(|instance| instance.id.clone()).collect();
+        for instance in instances {
+            self.groups.touch(instance);
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Shared resources: resources that are dependents of several groups.
+//!
+//! A shared resource runs on every host on which at least one of its parents runs. This is its meaning in HALO
+//! (`started_groups` in src/resource.rs of commit 476e01d). It becomes a clone on the hosts of those groups, and
+//! each parent lists the instances among its `children`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::clones::{self, RawClone};
+use super::groups::{Forest, Resources};
+use super::read::{Location, Reader};
+use super::resource::RawResource;
+use crate::ids::{HostId, ResourceId};
+
+/// An entry of `dependents` that names a resource which already has a parent.
+pub(super) struct ExtraParent {
+    pub at: Location,
+    pub parent: usize,
+}
+
+pub(super) struct Shared {
+    pub clone: RawClone,
+    parents: Vec<ResourceId>,
+}
+
+/// Why a resource cannot have several parents.
+enum Unshareable {
+    /// This resource, or this dependent of it, must never be active on two hosts.
+    Exclusive(usize),
+    /// This parent is in no group with a `home_host`, or is itself cloned or shared.
+    ParentWithoutGroup(usize),
+    ParentsInOneGroup,
+}
+
+/// Makes each resource with several parents the root of its own tree, or reports why it cannot be shared.
+/// `group_hosts` has the hosts of each group with a `home_host`, by the name of its root.
+pub(super) fn detach(
+    reader: &mut Reader,
+    raw: &[RawResource],
+    forest: &mut Forest,
+    group_hosts: &BTreeMap<&ResourceId, Vec<HostId>>,
+) -> Vec<Shared> {
+    let mut shared = Vec::new();
+    let mut detached = Vec::new();
+    for (&child, extra) in &forest.extra_parents {
+        // The first parent is missing if it was part of a cycle, which has been reported.
+        let (Some(first), Some(second)) = (forest.parent[child], extra.first()) else { continue };
+        let parents: Vec<usize> = [first].into_iter().chain(extra.iter().map(|extra| extra.parent)).collect();
+        let name = &raw[child].spec.id;
+
+        match hosts_of_shared(raw, forest, group_hosts, child, &parents) {
+            Ok(hosts) => {
+                // A second parent may be a mistake, and only the author knows what an unknown kind does.
+                let message =
+                    format!("{name} has several parents, so it runs on each host that runs one of them");
+                reader.warn(&second.at, message, None);
+
+                let clone = RawClone { at: second.at.clone(), root: name.clone(), hosts };
+                let parents = parents.iter().map(|parent| raw[*parent].spec.id.clone()).collect();
+                shared.push(Shared { clone, parents });
+                detached.push((first, child));
+            }
+            Err(reason) => {
+                let line = reader.line(&raw[first].at, &second.at);
+                let message = format!("{name} is already a dependent of {} in {line}", raw[first].spec.id);
+                reader.error_with_hint(&second.at, message, reason.hint(raw));
+            }
+        }
+    }
+
+    for (parent, child) in detached {
+        forest.parent[child] = None;
+        forest.children[parent].retain(|other| *other != child);
+    }
+    shared
+}
+
+/// Returns all hosts on which one of the parents may run.
+fn hosts_of_shared(
+    raw: &[RawResource],
+    forest: &Forest,
+    group_hosts: &BTreeMap<&ResourceId, Vec<HostId>>,
+    child: usize,
+    parents: &[usize],
+) -> Result<BTreeSet<HostId>, Unshareable> {
+    if let Some(member) = forest.subtree(child).into_iter().find(|at| clones::is_exclusive(&raw[*at].spec)) {
+        return Err(Unshareable::Exclusive(member));
+    }
+
+    let mut roots = BTreeSet::new();
+    let mut all_hosts = BTreeSet::new();
+    for &parent in parents {
+        let mut root = parent;
+        while let Some(above) = forest.parent[root] {
+            if forest.extra_parents.contains_key(&root) {
+                return Err(Unshareable::ParentWithoutGroup(parent));
+            }
+            root = above;
+        }
+        let hosts = group_hosts.get(&raw[root].spec.id).ok_or(Unshareable::ParentWithoutGroup(parent))?;
+        if !roots.insert(root) {
+            return Err(Unshareable::ParentsInOneGroup);
+        }
+        all_hosts.extend(hosts.iter().cloned());
+    }
+    Ok(all_hosts)
+}
+
+impl Unshareable {
+    fn hint(&self, raw: &[RawResource]) -> String {
+        match self {
+            Self::Exclusive(member) => format!(
+                "a resource with several parents runs on several hosts, but {} must never be active on two; \
+                 keep only one parent",
+                raw[*member].spec.id
+            ),
+            Self::ParentWithoutGroup(parent) => format!(
+                "each of several parents must belong to exactly one group with a `home_host`, and {} does not",
+                raw[*parent].spec.id
+            ),
+            Self::ParentsInOneGroup => {
+                "a resource can have only one parent in a group; use `after` to wait for the other".to_owned()
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// Adds the instances to the dependents of each parent.
+    pub fn attach(&self, resources: &mut Resources) {
+        for parent in &self.parents {
+            let Some(parent) = resources.get_mut(parent) else { continue };
+            let instances = self.clone.hosts.iter().map(|host| self.clone.root.on(host));
+            Arc::make_mut(parent).children.extend(instances);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::load;
+
+    const GATEWAYS: &str = "
+hosts: [{hostname: gw1}, {hostname: gw2}, {hostname: gw3}, {hostname: other}]
+resources:
+- {name: east, kind: heartbeat/IPaddr2, parameters: {ip: 10.9.0.1}, dependents: [data]}
+- {name: west, kind: heartbeat/IPaddr2, parameters: {ip: 10.9.0.2}, dependents: [data]}
+- {name: data, kind: heartbeat/Filesystem, parameters: {device: 'nas:/d', directory: /d, fstype: nfs}, dependents: [share]}
+- {name: share, kind: site/share, parameters: {path: /d}}
+resource_groups:
+- {root: east, home_host: gw1, failover_hosts: [gw2]}
+- {root: west, home_host: gw2, failover_hosts: [gw3]}
+";
+
+    #[test]
+    fn shared_resource_has_an_instance_on_each_host_of_its_parents() {
+        let loaded = load(GATEWAYS, "f").unwrap();
+        let config = &loaded.config;
+
+        let groups: Vec<&str> = config.groups.keys().map(|id| id.as_str()).collect();
+        assert_eq!(groups, ["data@gw1", "data@gw2", "data@gw3", "east", "west"]);
+        assert_eq!(config.groups["east"].members, ["east".into()]);
+        assert_eq!(config.groups["data@gw3"].members, ["data@gw3".into(), "share@gw3".into()]);
+        for parent in ["east", "west"] {
+            assert!(config.resources[parent].children.contains(&"data@gw2".into()));
+        }
+        assert!(loaded.warnings.iter().any(|warning| warning.message.contains("data has several parents")));
+    }
+
+    #[test]
+    fn unsafe_or_unclear_sharing_is_rejected() {
+        let west_group = "- {root: west, home_host: gw2, failover_hosts: [gw3]}";
+        for (changes, expected) in [
+            (
+                &[("'nas:/d', directory: /d, fstype: nfs", "/dev/sdb, directory: /d, fstype: xfs")][..],
+                "data must never",
+            ),
+            (&[("{path: /d}", "{pool: tank}")], "share must never"),
+            (&[(west_group, "")], "and west does not"),
+            (&[(west_group, "- {root: west, hosts: any}")], "and west does not"),
+            (&[(west_group, "clones: [{root: west}]")], "and west does not"),
+            (&[("0.2}, dependents: [data]", "0.2}, dependents: [data, share]")], "and data does not"),
+            (
+                &[(west_group, ""), ("0.1}, dependents: [data]", "0.1}, dependents: [data, west]")],
+                "one parent in a group",
+            ),
+            (&[("{path: /d}", "{path: /d}, dependents: [data]")], "and share does not"),
+            (&[("[gw3]}", "[gw3], prefers: [data]}")], "there is no clone"),
+            (&[("[gw3]}", "[gw3]}\n- {root: data, home_host: gw1}")], "data is already the root"),
+        ] {
+            let text = changes.iter().fold(GATEWAYS.to_owned(), |text, (old, new)| text.replace(old, new));
+            let problems = format!("{:?}", load(&text, "f").unwrap_err());
+            assert!(problems.contains(expected), "{changes:?}: {problems}");
+        }
+    }
+}
