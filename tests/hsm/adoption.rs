@@ -44,7 +44,8 @@ fn with_command(bed: &Testbed) -> Settings {
 }
 
 fn claim_path(bed: &Testbed) -> std::path::PathBuf {
-    std::fs::read_dir(bed.mount(0).join(".coordinatool")).unwrap().next().unwrap().unwrap().path()
+    let entries = std::fs::read_dir(bed.mount(0).join(".coordinatool")).unwrap();
+    entries.map(|entry| entry.unwrap().path()).find(|path| path.is_file()).unwrap()
 }
 
 pub(crate) fn upload(bed: &Testbed, names: &[&str]) -> Value {
@@ -54,7 +55,7 @@ pub(crate) fn upload(bed: &Testbed, names: &[&str]) -> Value {
 
 #[test]
 fn requests_of_a_killed_daemon_are_adopted_but_not_those_of_a_live_copytool() {
-    // Lustre 2.17.0 keeps the registration of a killed copytool.
+    // A released Lustre keeps the registration of a killed copytool.
     let bed = TestbedSettings::new("takeover-killed").released().start();
     let mut predecessor = other_daemon(&bed, "archive_id 1");
     let gate = Gate::closed_for_all(&bed, "foreign");
@@ -79,6 +80,34 @@ fn requests_of_a_killed_daemon_are_adopted_but_not_those_of_a_live_copytool() {
         assert_eq!((&report["adopted"], &report["elsewhere"]), (&0.into(), &4.into()), "{names:?}");
     }
     assert_eq!(daemon.log().matches("adopting an unknown request").count(), 6);
+}
+
+/// Only the first MDT that writes to the dead daemon's pipe drops its registration. The other keeps sending to it.
+#[test]
+fn requests_for_a_killed_daemon_are_adopted_after_its_successor_has_restarted() {
+    let bed = TestbedSettings::new("takeover-restart").released().start();
+    let stored_predecessors = || bed.mount(0).join(".coordinatool/predecessors").read_dir().unwrap().count();
+    start_predecessor(&bed).kill();
+    let mut daemon = start_successor(&bed, with_command(&bed));
+    bed.wait("the predecessor is stored", || stored_predecessors() == 1);
+    daemon.stop();
+
+    let files = FileSet::create(&bed, 0..8);
+    files.archive(&Request::archive(1));
+    bed.wait("one MDT has lost requests, and the other has dropped the predecessor", || {
+        bed.lustre().agents() == 1 && files.entries().iter().any(|entry| entry.status == Status::Started)
+    });
+
+    let _daemon = start_successor(&bed, with_command(&bed));
+    let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
+    files.wait_archived();
+    assert_eq!(alerts(&bed, "predecessor_registered").len(), 1);
+
+    // A restart of the MDTs' coordinators ends all registrations.
+    for value in ["shutdown", "enabled"] {
+        bed.lustre().set_parameter("hsm_control", value);
+    }
+    bed.wait("the predecessor is no longer stored", || stored_predecessors() == 0);
 }
 
 #[test]

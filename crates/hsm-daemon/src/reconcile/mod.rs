@@ -13,6 +13,7 @@ pub mod periodic;
 pub mod predecessors;
 mod schedule;
 pub(crate) mod session;
+mod stored_predecessors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use super::observers::{List, Observers, Survey};
 use super::predecessors::Watch;
 use super::schedule::{self, Previous};
 use super::session::{Plan, Session};
-use super::{Intake, NoSource, Settings, command};
+use super::{Intake, NoSource, Settings, command, stored_predecessors};
 use crate::shell::Shell;
 
 /// Interval between reads of the tunables of MDTs on this host.
@@ -79,6 +79,7 @@ impl Periodic {
             () = self.reconcile_when_due(Instant::now() + first) => {}
             () = self.follow_observers() => {}
             () = self.follow_local_tunables() => {}
+            () = stored_predecessors::follow(&self.intake) => {}
         }
     }
 

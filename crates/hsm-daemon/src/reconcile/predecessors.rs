@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinatool_lustre::copytools::Copytools;
-use coordinatool_lustre::guard::Claim;
+use coordinatool_lustre::guard::{Claim, StoredPredecessor};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -108,6 +108,25 @@ impl Predecessors {
             self.insert(claim.client(), claim.host(), false, Registration::Unknown);
             self.0.added.notify_one();
         }
+    }
+
+    /// Reports a predecessor of an earlier daemon. Its store is unknown.
+    pub(super) fn add_stored(&self, stored: &StoredPredecessor) {
+        let uuid = Some(stored.uuid());
+        let is_known = self.0.list.lock().iter().any(|known| known.is(uuid, stored.host()));
+        if !is_known {
+            self.insert(uuid, stored.host(), false, Registration::Unknown);
+            self.0.added.notify_one();
+        }
+    }
+
+    /// Returns the predecessors whose registration no listing has shown to be gone.
+    pub(super) fn possibly_registered(&self) -> Vec<StoredPredecessor> {
+        let list = self.0.list.lock();
+        list.iter()
+            .filter(|known| matches!(known.registration, Registration::Unknown | Registration::Present))
+            .filter_map(|known| StoredPredecessor::new(known.uuid.as_deref()?, &known.host))
+            .collect()
     }
 
     fn insert(&self, uuid: Option<&str>, host: &str, shares_store: bool, registration: Registration) {

@@ -7,7 +7,7 @@ use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::Pid;
 
-use super::Claim;
+use super::{Claim, predecessors};
 use crate::link::CurrentMount;
 use crate::mount::Mount;
 use crate::{GUARD_DIRECTORY, sys};
@@ -85,6 +85,9 @@ impl Claims {
         self.file = None;
         let mount = self.mount.get();
         let directory = open_directory(&mount)?;
+        // Create this now, because a takeover must not change the claims' directory.
+        predecessors::open_directory(&mount)?;
+
         let old_name = self.own.file_name();
         self.own.locked = mount.has_coherent_flock();
         self.own.set_client(mount.uuid().ok());
@@ -186,7 +189,7 @@ impl Claims {
     }
 }
 
-fn unlink(directory: &OwnedFd, name: &str) -> io::Result<()> {
+pub(super) fn unlink(directory: &OwnedFd, name: &str) -> io::Result<()> {
     match rustix::fs::unlinkat(directory, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => Ok(()),
         Err(errno) => Err(errno.into()),

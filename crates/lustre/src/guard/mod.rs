@@ -20,6 +20,7 @@
 
 mod claim;
 mod directory;
+mod predecessors;
 
 use std::io;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub use self::claim::Claim;
 pub(crate) use self::directory::open_directory;
 pub use self::directory::open_trusted_directory;
 use self::directory::{Claims, Rival};
+pub use self::predecessors::StoredPredecessor;
 use super::GUARD_DIRECTORY;
 use super::link::CurrentMount;
 

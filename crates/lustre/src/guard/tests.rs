@@ -40,7 +40,8 @@ fn root_with(claims: &[&str]) -> tempfile::TempDir {
 
 fn names(root: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(root.join(GUARD_DIRECTORY)).unwrap();
-    entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    names.filter(|name| name != "predecessors").collect()
 }
 
 fn wait_until(condition: impl Fn() -> bool) {

@@ -1,0 +1,68 @@
+//! Keeps the list of predecessors in Lustre, so that it outlasts a restart and a switchover.
+
+use std::io;
+use std::time::Duration;
+
+use coordinatool_lustre::guard::StoredPredecessor;
+use coordinatool_lustre::link::CurrentMount;
+use coordinatool_lustre::mount::Mount;
+use tokio::sync::oneshot;
+
+use super::Intake;
+
+/// How often the list in memory is compared with what was stored last. An unchanged list needs no I/O.
+const COMPARE_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Loads the stored predecessors, and then stores each change. Runs until the future is dropped.
+pub(super) async fn follow(intake: &Intake) {
+    let Some(mount) = &intake.mount else { return std::future::pending().await };
+    loop {
+        if let Err(error) = load_and_update(intake, mount).await {
+            tracing::warn!(
+                "cannot keep the list of failed daemons in Lustre, so the next daemon may not adopt their requests: {error}"
+            );
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Returns only with an error.
+async fn load_and_update(intake: &Intake, mount: &CurrentMount) -> io::Result<()> {
+    let mut stored = on_thread(mount, StoredPredecessor::list).await?;
+
+    // This daemon's registration has replaced any other on its own mount.
+    let own_uuid = intake.client_uuid();
+    let is_other_mount = |predecessor: &StoredPredecessor| Some(predecessor.uuid()) != own_uuid.as_deref();
+    for predecessor in stored.iter().filter(|predecessor| is_other_mount(predecessor)) {
+        intake.predecessors.add_stored(predecessor);
+    }
+
+    loop {
+        let mut current = intake.predecessors.possibly_registered();
+        current.retain(is_other_mount);
+
+        for new in current.iter().filter(|predecessor| !stored.contains(predecessor)) {
+            let new = new.clone();
+            on_thread(mount, move |mount| new.store(mount)).await?;
+        }
+        for gone in stored.into_iter().filter(|predecessor| !current.contains(predecessor)) {
+            on_thread(mount, move |mount| gone.delete(mount)).await?;
+        }
+        stored = current;
+
+        tokio::time::sleep(COMPARE_INTERVAL).await;
+    }
+}
+
+/// Makes a call that can block until Lustre has evicted a silent client. The daemon's exit does not wait for it.
+async fn on_thread<T: Send + 'static>(
+    mount: &CurrentMount,
+    call: impl FnOnce(&Mount) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let mount = mount.get();
+    let (sender, result) = oneshot::channel();
+    // The send fails only if the term has ended.
+    coordinatool_system::threads::spawn_detached("predecessors", move || drop(sender.send(call(&mount))))?;
+    result.await.map_err(io::Error::other)?
+}

@@ -1,0 +1,71 @@
+//! The stored list of the daemons that did not stop cleanly, and whose copytool registration may still exist.
+//!
+//! Up to Lustre 2.17.0, an MDT can send requests to the mount of a dead daemon for as long as that mount exists
+//! (`libcfs_kkuc_group_put` in obdclass/kernelcomm.c). Every later daemon must adopt them, not only the next one.
+//!
+//! Each entry is an empty file named `UUID@HOST`. The files have their own directory, because a change waits for the
+//! eviction of a silent client that has listed it. In the claims' directory, that would block the failover's checks.
+
+use std::io;
+use std::os::fd::OwnedFd;
+
+use rustix::fs::{Dir, Mode, OFlags};
+
+use super::claim::{is_uuid, sanitize};
+use super::directory::{open_trusted_directory, unlink};
+use crate::GUARD_DIRECTORY;
+use crate::mount::Mount;
+
+/// A daemon that did not stop cleanly.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoredPredecessor {
+    uuid: String,
+    host: String,
+}
+
+impl StoredPredecessor {
+    /// Returns `None` if `uuid` cannot be that of a client mount.
+    pub fn new(uuid: &str, host: &str) -> Option<Self> {
+        is_uuid(uuid).then(|| Self { uuid: uuid.to_owned(), host: sanitize(host) })
+    }
+
+    /// Returns the UUID under which the MDTs list the daemon's mount.
+    pub fn uuid(&self) -> &str {
+        &self.uuid
+    }
+
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
+    /// Returns all stored predecessors. Files with other names are ignored.
+    pub fn list(mount: &Mount) -> io::Result<Vec<Self>> {
+        let mut all = Vec::new();
+        for entry in Dir::read_from(open_directory(mount)?)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy();
+            all.extend(name.split_once('@').and_then(|(uuid, host)| Self::new(uuid, host)));
+        }
+        Ok(all)
+    }
+
+    pub fn store(&self, mount: &Mount) -> io::Result<()> {
+        // A file that is opened read-only needs no OST.
+        let flags = OFlags::RDONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        rustix::fs::openat(open_directory(mount)?, self.file_name(), flags, Mode::RUSR)?;
+        Ok(())
+    }
+
+    pub fn delete(&self, mount: &Mount) -> io::Result<()> {
+        unlink(&open_directory(mount)?, &self.file_name())
+    }
+
+    fn file_name(&self) -> String {
+        format!("{}@{}", self.uuid, self.host)
+    }
+}
+
+/// Opens the directory, and creates it if it is missing.
+pub(super) fn open_directory(mount: &Mount) -> io::Result<OwnedFd> {
+    open_trusted_directory(mount, &format!("{GUARD_DIRECTORY}/predecessors"), Mode::from_raw_mode(0o755))
+}
