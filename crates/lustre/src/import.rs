@@ -1,25 +1,27 @@
 //! Creates released files for data that already exists in an archive.
 
 use std::ffi::CStr;
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::hsm_user_import;
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags, fsetxattr, openat, statat, unlinkat};
+use rustix::fs::{AtFlags, FileType, Mode, XattrFlags, fsetxattr, statat, unlinkat};
 use rustix::io::Errno;
 
 use super::sys;
-use super::transfer::DELAY_LAYOUT;
+use super::transfer::{DELAY_LAYOUT, create_new};
 
 /// Holds the size of an imported file, in decimal. Lustre cannot tell that size from one that `truncate` has set.
 const SIZE_XATTR: &CStr = c"trusted.coordinatool.import-size";
 
-/// The sticky bit has no effect on a file, so it can mark one whose import has not finished.
-const UNFINISHED_MODE: Mode = Mode::SVTX.union(Mode::RUSR).union(Mode::WUSR);
+/// The sticky bit has no effect on a file or a private directory, so it can mark one that is not finished.
+pub const UNFINISHED: Mode = Mode::SVTX;
+/// The mode of a file until its import has finished.
+pub const UNFINISHED_FILE_MODE: Mode = UNFINISHED.union(Mode::RUSR).union(Mode::WUSR);
 
 /// Returns the size that a file had when [`import`] or [`import_into`] created it.
 pub fn size_at_import(file: impl AsFd) -> io::Result<Option<u64>> {
@@ -75,16 +77,15 @@ pub fn import(
 }
 
 /// Creates an empty file. It replaces only the one that an interrupted import has left.
-fn create_unfinished(directory: BorrowedFd<'_>, name: &Path) -> io::Result<OwnedFd> {
-    let flags = DELAY_LAYOUT | OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    match openat(directory, name, flags, UNFINISHED_MODE) {
-        Err(Errno::EXIST) => {}
-        result => return Ok(result?),
+fn create_unfinished(directory: BorrowedFd<'_>, name: &Path) -> io::Result<File> {
+    match create_new(directory, name, DELAY_LAYOUT, UNFINISHED_FILE_MODE) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        result => return result,
     }
 
     let stat = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
     let is_unfinished = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
-        && Mode::from_raw_mode(stat.st_mode) == UNFINISHED_MODE
+        && Mode::from_raw_mode(stat.st_mode) == UNFINISHED_FILE_MODE
         && stat.st_size == 0
         && stat.st_uid == rustix::process::geteuid().as_raw();
     if !is_unfinished {
@@ -92,5 +93,5 @@ fn create_unfinished(directory: BorrowedFd<'_>, name: &Path) -> io::Result<Owned
     }
 
     unlinkat(directory, name, AtFlags::empty())?;
-    Ok(openat(directory, name, flags, UNFINISHED_MODE)?)
+    create_new(directory, name, DELAY_LAYOUT, UNFINISHED_FILE_MODE)
 }

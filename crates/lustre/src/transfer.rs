@@ -114,7 +114,7 @@ impl Volatile {
             released.as_raw_fd()
         );
         let flags = if layout.is_some() { DELAY_LAYOUT } else { OFlags::empty() };
-        let file = create_new(&directory, Path::new(&name), flags)?;
+        let file = create_new(&directory, Path::new(&name), flags, Mode::RUSR | Mode::WUSR)?;
         let fid = sys::fid_of(file.as_fd());
         // As in liblustreapi. The name exists only on the embedded Lustre.
         let _ = rustix::fs::unlinkat(&directory, &name, AtFlags::empty());
@@ -150,7 +150,7 @@ fn open_parent(mount: &Mount, path: Option<&Path>) -> io::Result<OwnedFd> {
     Ok(directory)
 }
 
-fn create_new(directory: impl AsFd, path: &Path, flags: OFlags) -> io::Result<File> {
+pub(crate) fn create_new(directory: impl AsFd, path: &Path, flags: OFlags, mode: Mode) -> io::Result<File> {
     let flags = flags | OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    Ok(openat(directory, path, flags, Mode::RUSR | Mode::WUSR)?.into())
+    Ok(openat(directory, path, flags, mode)?.into())
 }

@@ -55,8 +55,9 @@ pub fn expected_copy(file: &File, fid: Fid, size: u64) -> Result<Expected> {
     })
 }
 
-/// Returns the length that the copy of a released file must have, if that is known.
-pub fn size_of_copy(released: &File, fid: Fid) -> Result<Option<u64>> {
+/// Returns the length that the copy of a released file must have, if that is known. `has_reference` is whether the
+/// file has a reference or a stamp.
+pub fn size_of_copy(released: &File, has_reference: bool) -> Result<Option<u64>> {
     if let Some(size) = attributes::size_at_release(released).or_cannot("read the size at release")? {
         return Ok(Some(size));
     }
@@ -65,9 +66,8 @@ pub fn size_of_copy(released: &File, fid: Fid) -> Result<Option<u64>> {
     let Some(size) = import::size_at_import(released).or_cannot("read the size at import")? else {
         return Ok(None);
     };
-    let was_archived_since =
-        References::read(released, fid)?.current().is_some() || stamp(released, fid)?.is_some();
-    if was_archived_since || cached_attributes(released)?.size != size { Ok(None) } else { Ok(Some(size)) }
+    // An import leaves no reference, so a file that has one was archived since.
+    if has_reference || cached_attributes(released)?.size != size { Ok(None) } else { Ok(Some(size)) }
 }
 
 /// Returns the extended attributes, except for our own and the layout, which has its own place in a copy.

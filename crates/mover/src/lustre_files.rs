@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use coordinatool_archive::reference::{References, Replacement, Xattrs};
 use coordinatool_archive::{
-    CopyState, Error, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Stamp, Version,
+    CopyState, Error, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Stamp, Version,
 };
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::{Mount, MountError};
@@ -99,13 +99,16 @@ impl FileSystem for LustreFiles {
             CopyState::None
         };
 
+        let expected = file_properties::expected_copy(&file, fid, 0)?;
+        let has_reference = expected.reference.is_some() || expected.stamp.is_some();
+
         // The size of a changed file says nothing about its copy.
         let size = match copy_state {
-            CopyState::Current if state.is_released() => file_properties::size_of_copy(&file, fid)?,
+            CopyState::Current if state.is_released() => file_properties::size_of_copy(&file, has_reference)?,
             CopyState::Current => Some(file_properties::current_attributes(&file)?.size),
             CopyState::Outdated | CopyState::None => None,
         };
-        let expected = file_properties::expected_copy(&file, fid, size.unwrap_or(0))?;
+        let expected = Expected { size: size.filter(|size| *size > 0), ..expected };
         Ok(Some(LivingFile { copy_state, expected }))
     }
 

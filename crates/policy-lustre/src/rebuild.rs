@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
 use coordinatool_lustre::attributes;
-use coordinatool_lustre::import::import_into;
+use coordinatool_lustre::import::{UNFINISHED, UNFINISHED_FILE_MODE, import_into};
 use coordinatool_lustre::transfer::DELAY_LAYOUT;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, FileType};
@@ -22,9 +22,6 @@ use crate::attributes::timestamps;
 use crate::client::{DIRECTORY_FLAGS, Lustre, Place};
 use crate::errors::{IoResultExt, quoted};
 use crate::{reference, saved_xattrs};
-
-/// The sticky bit has no effect on a private object, so it can mark an unfinished one.
-const UNFINISHED: Mode = Mode::SVTX;
 
 impl Rebuilder for Lustre {
     fn create(&self, path: &[u8], attributes: &Attributes) -> Result<Creation> {
@@ -143,7 +140,7 @@ fn replaced() -> io::Error {
 
 pub(crate) fn create_file(place: &Place<'_>) -> io::Result<OwnedFd> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC | DELAY_LAYOUT;
-    Ok(fs::openat(place.directory, &place.name, flags, UNFINISHED | Mode::RUSR | Mode::WUSR)?)
+    Ok(fs::openat(place.directory, &place.name, flags, UNFINISHED_FILE_MODE)?)
 }
 
 fn create_directory(place: &Place<'_>) -> io::Result<OwnedFd> {

@@ -81,7 +81,7 @@ fn an_object_is_read_back_only_if_no_receipt_proves_its_content() {
     // A copy within the server.
     let [old, new] = [2, 3].map(|oid| Fid { oid, ..FID });
     site.store(old, &content(9 << 20)).unwrap();
-    site.archive.rebind(old, new, &control()).unwrap();
+    site.archive.rebind_deleted_file(old, new, &Expected::default(), &control()).unwrap();
     assert!(site.restore(new).unwrap() == content(9 << 20));
 
     // The mover does not know that the ETags are no MD5s.

@@ -19,7 +19,7 @@ pub fn an_object_holds_the_unchanged_bytes_and_survives_a_rebind(site: &Site) {
         let metadata = site.server.metadata(&site.copies()[0]);
 
         site.store(new, b"").unwrap();
-        site.archive.rebind(FID, new, &control()).unwrap();
+        site.archive.rebind_deleted_file(FID, new, &Expected::default(), &control()).unwrap();
         site.empty_trash();
         assert!(matches!(site.restore(FID), Err(Error::Missing(_))));
         assert!(site.restore(new).unwrap() == data, "{size}");
@@ -98,11 +98,11 @@ pub fn the_copy_of_an_earlier_file_survives_a_remove_and_can_be_rebound(site: &S
 pub fn a_rebind_never_uses_the_key_of_a_copy_in_the_trash(site: &Site) {
     let other = Fid { oid: 2, ..FID };
     site.store(FID, b"one").unwrap();
-    site.archive.rebind(FID, other, &control()).unwrap();
+    site.archive.rebind_deleted_file(FID, other, &Expected::default(), &control()).unwrap();
     let trashed = site.destination().trashed(FID).unwrap();
 
     // A mover has decided to delete the copy, and is delayed until after a rebind in the other direction.
-    site.archive.rebind(other, FID, &control()).unwrap();
+    site.archive.rebind_deleted_file(other, FID, &Expected::default(), &control()).unwrap();
     site.destination().delete(&trashed[0]).unwrap();
     assert_eq!(site.restore(FID).unwrap(), b"one");
 }
@@ -148,7 +148,7 @@ pub fn long_paths_wide_layouts_and_holes_are_kept(site: &Site) {
     metadata.layout = Some(content(48_032));
     site.archive.store(FID, &file, &metadata, &|| Ok(()), &control()).unwrap();
     let new = Fid { oid: 2, ..FID };
-    site.archive.rebind(FID, new, &control()).unwrap();
+    site.archive.rebind_deleted_file(FID, new, &Expected::default(), &control()).unwrap();
     site.empty_trash();
     assert_eq!(site.server.get(&format!("{}.path", site.copies()[0])).unwrap().len(), 3900);
 

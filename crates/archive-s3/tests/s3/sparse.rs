@@ -45,7 +45,7 @@ pub fn holes_take_no_space_and_survive_a_rebind(site: &Site) {
         let data_bytes: usize = pieces.iter().map(|(_, data)| data.len()).sum();
         assert!(site.server.get(&site.copies()[0]).unwrap().len() < data_bytes + (8 << 20));
 
-        site.archive.rebind(FID, new, &control()).unwrap();
+        site.archive.rebind_deleted_file(FID, new, &Expected::default(), &control()).unwrap();
         site.proxy.take_requests();
         restore_sparse(site, new, SIZE, &pieces).unwrap();
         // One for a small object, two for the header, and one for the data.

@@ -39,13 +39,8 @@ pub struct Rebind<'a> {
 }
 
 impl Archive {
-    /// Plans and runs a rebind in [`RebindMode::Undelete`].
-    pub fn rebind(&self, old: Fid, new: Fid, control: &Control) -> Result<()> {
-        self.plan_rebind(old, new, RebindMode::Undelete, control)?.run(control)
-    }
-
-    /// Like [`Self::rebind`]. If the copies alone do not show which one is right, and the deleted file had a reference,
-    /// this takes the copies that a restore of that file would have tried.
+    /// Plans and runs a rebind in [`RebindMode::Undelete`]. If the copies alone do not show which one is right, and the
+    /// deleted file had a reference, this takes the copies that a restore of that file would have tried.
     pub fn rebind_deleted_file(
         &self,
         old: Fid,

@@ -185,8 +185,11 @@ fn rebind_and_import_keep_the_checksum_and_the_layout() {
         let other = Fid::new(FID.seq, 7, 0);
         site.store(b"one");
         let before = site.archive.stat(FID);
-        site.archive.rebind(FID, other, &Control::default()).unwrap();
-        assert!(matches!(site.archive.rebind(FID, other, &Control::default()), Err(Error::Missing(_))));
+        site.archive.rebind_deleted_file(FID, other, &Expected::default(), &Control::default()).unwrap();
+        assert!(matches!(
+            site.archive.rebind_deleted_file(FID, other, &Expected::default(), &Control::default()),
+            Err(Error::Missing(_))
+        ));
         site.roots[0].import(&site.roots[0].path(other), FID).unwrap();
         assert_eq!(site.archive.stat(FID), before);
         assert!(site.copy(0).with_extension("lov").exists());

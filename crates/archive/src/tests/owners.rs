@@ -17,7 +17,7 @@ fn another_file_system_can_neither_read_nor_change_an_archive() {
         foreign.locate(FID, &sized(3)).err(),
         foreign.store(FID, &file, &metadata(&file), &|| Ok(()), &control).err(),
         foreign.remove(FID).err(),
-        foreign.rebind(FID, Fid::new(FID.seq, 7, 0), &control).err(),
+        foreign.rebind_deleted_file(FID, Fid::new(FID.seq, 7, 0), &Expected::default(), &control).err(),
         foreign.empty_trash(0, Duration::ZERO).1.err(),
     ] {
         assert!(matches!(error, Some(Error::Unavailable(_))), "{error:?}");

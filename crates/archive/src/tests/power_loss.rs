@@ -103,7 +103,9 @@ fn every_change_is_atomic_and_durable_when_it_returns() {
 
         let other = Fid::new(FID.seq, 7, 0);
         for (old, new) in [(FID, other), (other, FID)] {
-            assert_atomic_and_durable(&copy, || site.archive.rebind(old, new, &Control::default()).unwrap());
+            assert_atomic_and_durable(&copy, || {
+                site.archive.rebind_deleted_file(old, new, &Expected::default(), &Control::default()).unwrap()
+            });
         }
         assert_atomic_and_durable(&copy, || site.archive.remove(FID).unwrap());
         let source = site.root(0).join("source");

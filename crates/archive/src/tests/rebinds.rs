@@ -61,7 +61,7 @@ fn a_rebind_replaces_only_a_placeholder() {
             site.files.put(OTHER, CopyState::Current, Expected { size, reference, ..sized(0) });
         }
 
-        let result = site.archive.rebind(FID, OTHER, &Control::default());
+        let result = site.archive.rebind_deleted_file(FID, OTHER, &Expected::default(), &Control::default());
         assert_eq!(result.is_ok(), is_accepted, "{data:?} {result:?}");
         assert_eq!(fs::read(site.roots[0].path(OTHER)).unwrap(), if is_accepted { b"one" } else { data });
         assert_eq!(site.copy(0).exists(), !is_accepted);
@@ -78,7 +78,10 @@ fn a_rebind_compares_the_content_of_other_tools_copies() {
         let site = Site::new(1);
         replace(&site.copy(0), b"one", MTIME);
         replace(&site.roots[0].path(OTHER), data, MTIME);
-        assert_eq!(site.archive.rebind(FID, OTHER, &Control::default()).is_ok(), is_accepted);
+        assert_eq!(
+            site.archive.rebind_deleted_file(FID, OTHER, &Expected::default(), &Control::default()).is_ok(),
+            is_accepted
+        );
     }
 }
 
@@ -86,7 +89,7 @@ fn a_rebind_compares_the_content_of_other_tools_copies() {
 fn a_living_file_keeps_the_copy_that_is_rebound_to_another() {
     let site = Site::new(1);
     site.archive_file(b"one");
-    site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
+    site.archive.rebind_deleted_file(FID, OTHER, &Expected::default(), &Control::default()).unwrap();
     assert_eq!([site.copy(0), site.roots[0].path(OTHER)].map(|path| fs::read(path).unwrap()), [b"one"; 2]);
 }
 
@@ -133,7 +136,7 @@ fn the_reference_of_a_deleted_file_decides_between_damaged_copies() {
     site.files.put(OTHER, CopyState::None, Expected::default());
 
     let control = Control::default();
-    assert!(site.archive.rebind(FID, OTHER, &control).is_err());
+    assert!(site.archive.rebind_deleted_file(FID, OTHER, &Expected::default(), &control).is_err());
     site.archive.rebind_deleted_file(FID, OTHER, &last_state, &control).unwrap();
     assert_eq!(site.files.inspect(OTHER).unwrap().unwrap().expected.reference, last_state.reference);
 
@@ -176,7 +179,7 @@ fn a_placeholder_is_not_restored_after_a_rebind() {
     site.store(b"one");
     replace(&site.roots[0].path(OTHER), &[0; 3], MTIME + 5);
     site.files.put(OTHER, CopyState::Current, Expected { mtime: Some(MTIME + 5), ..sized(3) });
-    site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
+    site.archive.rebind_deleted_file(FID, OTHER, &Expected::default(), &Control::default()).unwrap();
     site.archive.remove(OTHER).unwrap();
 
     let expected = site.files.inspect(OTHER).unwrap().unwrap().expected;
@@ -237,7 +240,7 @@ fn an_undelete_takes_the_copy_of_the_last_file_with_the_fid() {
     site.release_new_file(FID, &[0; 3], MTIME);
     site.files.delete(FID);
 
-    site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
+    site.archive.rebind_deleted_file(FID, OTHER, &Expected::default(), &Control::default()).unwrap();
     assert_eq!(fs::read(site.roots[0].path(OTHER)).unwrap(), [0; 3]);
 
     // The displaced copy does not take the place of the one that has left.
@@ -300,7 +303,7 @@ fn the_reference_of_an_undeleted_file_checks_a_copy_that_has_lost_its_record() {
     site.store(b"one");
     let empty = Expected { mtime: Some(PLACEHOLDER_MTIME), ..Expected::default() };
     site.files.put(OTHER, CopyState::None, empty);
-    site.archive.rebind(FID, OTHER, &Control::default()).unwrap();
+    site.archive.rebind_deleted_file(FID, OTHER, &Expected::default(), &Control::default()).unwrap();
 
     // The undelete gives the file the size and the mtime of the copy.
     let reference = site.files.inspect(OTHER).unwrap().unwrap().expected.reference;

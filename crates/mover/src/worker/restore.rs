@@ -44,9 +44,10 @@ impl Worker<'_> {
             reference: references.current(),
             ..Metadata::default()
         };
+        let has_reference = metadata.reference.is_some() || metadata.stamp.is_some();
         let expected = Expected {
             // An empty file can be a placeholder for `--rebind` (test 14 of Lustre's sanity-hsm.sh).
-            size: file_properties::size_of_copy(&released, fid)?.filter(|size| *size > 0),
+            size: file_properties::size_of_copy(&released, has_reference)?.filter(|size| *size > 0),
             mtime: Some(metadata.attributes.mtime),
             stamp: metadata.stamp,
             reference: metadata.reference,
