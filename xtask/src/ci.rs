@@ -97,6 +97,8 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
             // Runs the README's `sh host` blocks and the acceptance suite, with the packages of the previous step.
             Step::new("fresh-host", Foreground, "tests/fresh_host.sh target/packages-dev"),
             Step::new("rhel8", Foreground, "tests/rhel8.sh"),
+            Step::new("lustre:2.17.0", Foreground, &tests_on("2.17.0")),
+            Step::new("lustre:2.17.57", Foreground, &tests_on("2.17.57")),
             Step::new("doc", Background, doc),
             Step::new("features", Background, "CARGO_TARGET_DIR=target/lints cargo xtask features"),
             Step::new("sim-full", Background, "CARGO_TARGET_DIR=target/lints cargo xtask sim --full"),
@@ -105,6 +107,13 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
         steps.extend(full_steps.map(|step| Step { time_limit: FULL_TIME_LIMIT, ..step }));
     }
     Ok(steps)
+}
+
+/// Returns the command that repeats the tests of copytool registrations on another version of the embedded Lustre.
+fn tests_on(lustre: &str) -> String {
+    format!(
+        "COORDINATOOL_TEST_LUSTRE={lustre} tests/run.sh --test hsm registration:: adoption:: handover:: takeovers::"
+    )
 }
 
 /// Returns the code blocks that are marked `sh ci`.

@@ -6,6 +6,7 @@
 //! - The fixed seeds show that the behavior has not changed, that each fault has an effect and that each check is
 //!   made.
 //! - The new seeds start at a random number, so that every run looks for bugs in scenarios that nobody has seen.
+//!   They are divided among the Lustre versions. The fixed seeds run on the default one, 2.15.
 //!
 //! A fingerprint is a hash of all events and effects of a run. A refactoring leaves it unchanged. After an intended
 //! change of behavior, copy the new fingerprint from the failure message into the table below.
@@ -18,30 +19,56 @@ use crate::{Result, workspace};
 
 struct FullRun {
     simulator: &'static str,
+    /// The simulator has the option `--lustre`.
+    models_hsm: bool,
     /// The fixed seeds are 1 to this number. It must be at least `long_run_seeds` in `crates/sim/src/simulator.rs`.
     fixed_seeds: u64,
     fingerprint: &'static str,
     new_seeds: u64,
 }
 
+/// Each Lustre version, with its percentage of the new seeds.
+const LUSTRE_SHARES: [(&str, u64); 3] = [("2.15", 50), ("2.17.0", 20), ("2.17.57", 30)];
+
 const FULL_RUNS: [FullRun; 6] = [
-    FullRun { simulator: "hsm", fixed_seeds: 2_000, fingerprint: "0xebec99a0f6749a0b", new_seeds: 10_000 },
+    FullRun {
+        simulator: "hsm",
+        models_hsm: true,
+        fixed_seeds: 2_000,
+        fingerprint: "0xebec99a0f6749a0b",
+        new_seeds: 10_000,
+    },
     FullRun {
         simulator: "failover",
+        models_hsm: true,
         fixed_seeds: 10_000,
         fingerprint: "0x290549df606e475d",
         new_seeds: 20_000,
     },
-    FullRun { simulator: "ha", fixed_seeds: 1_000, fingerprint: "0xd1aff010e45d2ae4", new_seeds: 6_000 },
-    FullRun { simulator: "jobs", fixed_seeds: 3_000, fingerprint: "0x7cabc096d0e9f4a0", new_seeds: 5_000 },
+    FullRun {
+        simulator: "ha",
+        models_hsm: false,
+        fixed_seeds: 1_000,
+        fingerprint: "0xd1aff010e45d2ae4",
+        new_seeds: 6_000,
+    },
+    FullRun {
+        simulator: "jobs",
+        models_hsm: false,
+        fixed_seeds: 3_000,
+        fingerprint: "0x7cabc096d0e9f4a0",
+        new_seeds: 5_000,
+    },
     FullRun {
         simulator: "policy",
+        models_hsm: true,
         fixed_seeds: 10_000,
         fingerprint: "0x3a6de64cd30facc2",
         new_seeds: 20_000,
     },
     FullRun {
         simulator: "archive",
+        models_hsm: true,
         fixed_seeds: 20_000,
         fingerprint: "0x7b8da6911a86c88f",
         new_seeds: 80_000,
@@ -74,11 +101,17 @@ fn run_full(names: &[String]) -> Result {
         if !names.is_empty() && !names.iter().any(|name| name == run.simulator) {
             continue;
         }
-        for result in [run_fixed_seeds(run), run_new_seeds(run)] {
-            if let Err(error) = result {
-                failures.push(error.to_string());
+
+        let mut results = vec![run_fixed_seeds(run)];
+        if run.models_hsm {
+            for (version, percent) in LUSTRE_SHARES {
+                let simulator = format!("{} --lustre {version}", run.simulator);
+                results.push(run_new_seeds(&simulator, run.new_seeds * percent / 100));
             }
+        } else {
+            results.push(run_new_seeds(run.simulator, run.new_seeds));
         }
+        failures.extend(results.into_iter().filter_map(Result::err).map(|error| error.to_string()));
     }
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
 }
@@ -89,8 +122,7 @@ fn run_fixed_seeds(run: &FullRun) -> Result {
     simulate(&format!("{simulator} --seeds {fixed_seeds} --fingerprint {fingerprint}"))
 }
 
-fn run_new_seeds(run: &FullRun) -> Result {
-    let FullRun { simulator, new_seeds, .. } = run;
+fn run_new_seeds(simulator: &str, new_seeds: u64) -> Result {
     let first = random_first_seed();
     println!("{simulator}: new seeds {first} to {}", first + new_seeds - 1);
     // A random range may miss a rare fault by chance, so only the fixed seeds have to cover everything.

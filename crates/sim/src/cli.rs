@@ -9,6 +9,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::lustre_version::LustreVersion;
 use super::seeds::Seeds;
 use super::simulator::{ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator, Summary};
 use super::{failover, ha, hsm, policy};
@@ -68,20 +69,30 @@ impl SeedArgs {
     }
 }
 
+/// The options of the simulators that model Lustre's HSM.
+#[derive(Debug, clap::Args)]
+struct LustreArgs {
+    /// Lustre version to model
+    #[arg(long, value_enum, default_value_t)]
+    lustre: LustreVersion,
+    #[command(flatten)]
+    seeds: SeedArgs,
+}
+
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Simulate the HSM coordinator: daemon, movers, MDTs and store
-    Hsm(SeedArgs),
+    Hsm(LustreArgs),
     /// Simulate HSM failover: several daemons, redis with Sentinel, movers and an MDT
-    Failover(SeedArgs),
+    Failover(LustreArgs),
     /// Simulate high availability: manager, agents, hosts, fence devices and operators
     Ha(SeedArgs),
     /// Simulate high availability while file systems are formatted, extended, stopped and checked
     Jobs(SeedArgs),
     /// Simulate the policy engine: changelogs, scans, rules and undelete
-    Policy(SeedArgs),
+    Policy(LustreArgs),
     /// Simulate the mover's archive: references, restores, the trash and rebinds
-    Archive(SeedArgs),
+    Archive(LustreArgs),
 }
 
 fn default_jobs() -> u64 {
@@ -96,18 +107,18 @@ fn parse_fingerprint(text: &str) -> Result<u64, std::num::ParseIntError> {
 pub fn main() -> ExitCode {
     let command = Args::parse().command;
     if let Command::Hsm(args) | Command::Failover(args) | Command::Policy(args) = &command
-        && args.trace
+        && args.seeds.trace
     {
         show_logs();
     }
 
     match command {
-        Command::Hsm(args) => run(&HSM, &args),
-        Command::Failover(args) => run(&FAILOVER, &args),
+        Command::Hsm(args) => run(&HSM.on(args.lustre), &args.seeds),
+        Command::Failover(args) => run(&FAILOVER.on(args.lustre), &args.seeds),
         Command::Ha(args) => run(&HA, &args),
         Command::Jobs(args) => run(&JOBS, &args),
-        Command::Policy(args) => run(&POLICY, &args),
-        Command::Archive(args) => run(&ARCHIVE, &args),
+        Command::Policy(args) => run(&POLICY.on(args.lustre), &args.seeds),
+        Command::Archive(args) => run(&ARCHIVE.on(args.lustre), &args.seeds),
     }
 }
 

@@ -15,6 +15,7 @@ pub mod coverage;
 pub mod failover;
 pub mod ha;
 pub mod hsm;
+pub mod lustre_version;
 pub mod network;
 pub mod policy;
 mod report;

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::coverage::Coverage;
+use crate::lustre_version::LustreVersion;
 use crate::seeds::Seeds;
 use crate::{archive, failover, ha, hsm, policy};
 
@@ -25,7 +26,9 @@ pub struct Simulator<R> {
     pub name: &'static str,
     /// In a run of at least this many seeds, every fault must have had an effect and every check must be made.
     pub long_run_seeds: u64,
-    run: fn(seed: u64, trace: bool) -> Result<R, String>,
+    /// `None` for a simulator without a model of Lustre's HSM.
+    lustre: Option<LustreVersion>,
+    run: fn(seed: u64, lustre: LustreVersion, trace: bool) -> Result<R, String>,
     take_coverage: fn() -> Coverage,
 }
 
@@ -33,7 +36,8 @@ pub const HSM: Simulator<hsm::Report> = Simulator {
     name: "hsm",
     // Some checks apply only to the few seeds that have no faults and no operator commands.
     long_run_seeds: 2000,
-    run: |seed, trace| hsm::run(seed, hsm::Options { trace }),
+    lustre: Some(LustreVersion::V2_15),
+    run: |seed, lustre, trace| hsm::run(seed, hsm::Options { lustre, trace }),
     take_coverage: hsm::Check::take_coverage,
 };
 
@@ -41,24 +45,32 @@ pub const FAILOVER: Simulator<failover::Report> = Simulator {
     name: "failover",
     // Each seed is short and has few faults.
     long_run_seeds: 5000,
+    lustre: Some(LustreVersion::V2_15),
     run: failover::run,
     take_coverage: failover::Check::take_coverage,
 };
 
-pub const HA: Simulator<ha::Report> =
-    Simulator { name: "ha", long_run_seeds: 200, run: ha::run, take_coverage: ha::Check::take_coverage };
+pub const HA: Simulator<ha::Report> = Simulator {
+    name: "ha",
+    long_run_seeds: 200,
+    lustre: None,
+    run: |seed, _, trace| ha::run(seed, trace),
+    take_coverage: ha::Check::take_coverage,
+};
 
 pub const JOBS: Simulator<ha::jobs::Report> = Simulator {
     name: "jobs",
     // Each kind of fault must hit each window of a task.
     long_run_seeds: 2000,
-    run: ha::jobs::run,
+    lustre: None,
+    run: |seed, _, trace| ha::jobs::run(seed, trace),
     take_coverage: ha::jobs::Check::take_coverage,
 };
 
 pub const POLICY: Simulator<policy::Report> = Simulator {
     name: "policy",
     long_run_seeds: 2000,
+    lustre: Some(LustreVersion::V2_15),
     run: policy::run,
     take_coverage: policy::Check::take_coverage,
 };
@@ -66,6 +78,7 @@ pub const POLICY: Simulator<policy::Report> = Simulator {
 pub const ARCHIVE: Simulator<archive::Report> = Simulator {
     name: "archive",
     long_run_seeds: 2000,
+    lustre: Some(LustreVersion::V2_15),
     run: archive::run,
     take_coverage: archive::Check::take_coverage,
 };
@@ -101,6 +114,12 @@ pub struct Summary<R> {
 }
 
 impl<R: Counters> Simulator<R> {
+    /// Selects the Lustre version to model.
+    #[must_use]
+    pub fn on(self, lustre: LustreVersion) -> Self {
+        Self { lustre: Some(lustre), ..self }
+    }
+
     /// Runs a range of seeds. `trace` prints every event.
     pub fn run_seeds(&self, seeds: Seeds, repeat: Repeat, trace: bool) -> Summary<R> {
         let results = seeds.run(|seed| self.run_seed(seed, repeat, trace));
@@ -144,13 +163,15 @@ impl<R: Counters> Simulator<R> {
 
     fn run_catching_panics(&self, seed: u64, trace: bool) -> Result<R, String> {
         let run = self.run;
-        std::panic::catch_unwind(|| run(seed, trace)).unwrap_or_else(|_| {
+        let lustre = self.lustre.unwrap_or_default();
+        std::panic::catch_unwind(|| run(seed, lustre, trace)).unwrap_or_else(|_| {
             Err("an assertion in a state machine failed; see the panic message above".to_owned())
         })
     }
 
     /// Returns the command that prints every event of a seed.
     pub fn trace_command(&self, seed: u64) -> String {
-        format!("coordinatool-sim {} --seeds 1 --seed {seed} --trace", self.name)
+        let lustre = self.lustre.map(|version| format!(" --lustre {version}")).unwrap_or_default();
+        format!("coordinatool-sim {}{lustre} --seeds 1 --seed {seed} --trace", self.name)
     }
 }

@@ -29,6 +29,34 @@ pub struct TestbedSettings {
     mdts: usize,
     parameters: Vec<String>,
     arguments: Vec<String>,
+    version: LustreVersion,
+}
+
+/// The version that the embedded Lustre imitates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LustreVersion {
+    V2_15,
+    V2_17,
+    Development,
+}
+
+impl LustreVersion {
+    fn from_environment() -> Self {
+        match std::env::var("COORDINATOOL_TEST_LUSTRE").as_deref() {
+            Err(_) | Ok("2.15") => Self::V2_15,
+            Ok("2.17.0") => Self::V2_17,
+            Ok("2.17.57") => Self::Development,
+            Ok(other) => panic!("COORDINATOOL_TEST_LUSTRE is {other}; set it to 2.15, 2.17.0 or 2.17.57"),
+        }
+    }
+
+    fn serve_option(self) -> Option<&'static str> {
+        match self {
+            Self::V2_15 => None,
+            Self::V2_17 => Some("--released"),
+            Self::Development => Some("--next"),
+        }
+    }
 }
 
 impl TestbedSettings {
@@ -41,6 +69,7 @@ impl TestbedSettings {
             mdts: 2,
             parameters: vec!["max_requests=1000".to_owned(), "loop_period=1".to_owned()],
             arguments: Vec::new(),
+            version: LustreVersion::from_environment(),
         }
     }
 
@@ -64,16 +93,20 @@ impl TestbedSettings {
         self.argument("--wall").argument(&(cookie - 1).to_string())
     }
 
-    /// Behaves like Lustre 2.17.0 instead of 2.15.
+    /// Behaves like a released Lustre, where a copytool's registration outlasts its process. That is 2.17.0 if
+    /// `COORDINATOOL_TEST_LUSTRE` selects the development version.
     #[must_use]
-    pub fn released(self) -> Self {
-        self.argument("--released")
+    pub fn released(mut self) -> Self {
+        if self.version == LustreVersion::Development {
+            self.version = LustreVersion::V2_17;
+        }
+        self
     }
 
     /// Behaves like Lustre 2.17.57, where a copytool's registration ends with its process.
     #[must_use]
     pub fn development_version(self) -> Self {
-        self.argument("--next")
+        Self { version: LustreVersion::Development, ..self }
     }
 
     /// Sets the number of mounts.
@@ -90,8 +123,10 @@ impl TestbedSettings {
         let libraries = directory.subdirectory("lib");
         let library = programs.provide_liblustreapi(&libraries);
         directory.subdirectory("logs");
+        let mut arguments = self.arguments.clone();
+        arguments.extend(self.version.serve_option().map(str::to_owned));
         let lustre =
-            Lustre::start(&programs, &directory, self.mdts, self.mounts, &self.parameters, &self.arguments);
+            Lustre::start(&programs, &directory, self.mdts, self.mounts, &self.parameters, &arguments);
         let (address, reservation) = reserve_address();
         Testbed {
             programs,

@@ -142,6 +142,7 @@ fn is_detected(mutation: &Mutation, simulator: &Path, pass: Pass) -> Result<bool
             "--seeds",
             &seeds.to_string(),
         ])
+        .args(mutation.lustre.iter().flat_map(|version| ["--lustre", version]))
         .env(switches::VARIABLE, &mutation.name)
         .output()?;
     let errors = String::from_utf8_lossy(&output.stderr);

@@ -3,6 +3,7 @@
 //! ```text
 //! One line that describes the bug.
 //! sim hsm        the simulator that must detect it: ha (default), hsm, failover, jobs, policy or archive
+//! lustre 2.17.57 the Lustre version on which the bug does harm (default: 2.15)
 //! seeds 1000     how many seeds that may take
 //! try 17         a seed that is known to detect it (default: 1)
 //! file PATH      the file that the following edits change
@@ -22,6 +23,7 @@ pub struct Mutation {
     pub name: String,
     pub description: String,
     pub simulator: String,
+    pub lustre: Option<String>,
     pub max_seeds: u64,
     pub known_seed: u64,
     pub sources: Sources,
@@ -39,6 +41,7 @@ impl Mutation {
             name: name.to_owned(),
             description: lines.next().unwrap_or_default().to_owned(),
             simulator: "ha".to_owned(),
+            lustre: None,
             max_seeds: 0,
             known_seed: 1,
             sources: Sources::new(),
@@ -47,6 +50,7 @@ impl Mutation {
         while let Some(line) = lines.next() {
             match line.split_once(' ').unwrap_or((line, "")) {
                 ("sim", simulator) => mutation.simulator = simulator.to_owned(),
+                ("lustre", version) => mutation.lustre = Some(version.to_owned()),
                 ("seeds", count) => mutation.max_seeds = count.parse()?,
                 ("try", seed) => mutation.known_seed = seed.parse()?,
                 ("file", path) => file = Some(PathBuf::from(path)),

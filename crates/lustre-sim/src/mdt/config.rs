@@ -62,6 +62,9 @@ pub struct Behaviour {
     /// `lctl get_param` prints `NAME=` for an empty parameter (since 2.17), and a long value on the line of its name
     /// (since 2.16). See `read_param` in utils/lustre_cfg.c of 2.15.
     pub prints_every_name: bool,
+    /// A migration updates the data version that HSM has recorded, so an archived file can still be released (since
+    /// 2.16; `swap_hsm_update_version` in mdd/mdd_object.c).
+    pub migration_keeps_releasable: bool,
 }
 
 impl Behaviour {
@@ -79,16 +82,18 @@ impl Behaviour {
         list_flags_of_last: true,
         failed_archive_dirties: false,
         prints_every_name: true,
+        migration_keeps_releasable: true,
         close_deregisters: false,
         disconnect_deregisters: false,
     };
-    /// Lustre 2.15, the long-term release. The MDTs of 2.12 and 2.16 behave in the same way.
+    /// Lustre 2.15, the long-term release. The HSM coordinators of 2.12 and 2.16 behave in the same way.
     pub const V2_15: Behaviour = Behaviour {
         cancel_marks_waiting: true,
         blocking_flag: false,
         list_flags_of_last: false,
         failed_archive_dirties: false,
         prints_every_name: false,
+        migration_keeps_releasable: false,
         close_deregisters: false,
         disconnect_deregisters: false,
     };

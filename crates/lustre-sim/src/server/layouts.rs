@@ -100,8 +100,11 @@ impl State {
                 let had_current_copy =
                     self.fs.file(fid).is_some_and(|file| file.archived_version == file.data_version);
                 self.renew_data_version(fid);
-                // A migration keeps the file releasable (LU-13048, LU-5896).
-                if had_current_copy && let Some(version) = self.fs.file(fid).map(|file| file.data_version) {
+                // Since 2.16, a migration keeps the file releasable (LU-13048, LU-5896).
+                if had_current_copy
+                    && self.fs.behaviour().migration_keeps_releasable
+                    && let Some(version) = self.fs.file(fid).map(|file| file.data_version)
+                {
                     self.internal_call(ClientId(1), Call::SetArchivedVersion { fid, version });
                 }
             }

@@ -23,10 +23,12 @@ mod world;
 pub(crate) use checks::Check;
 pub use report::Report;
 
+use crate::lustre_version::LustreVersion;
+
 /// Runs one seed, and finally restores all files. `trace` prints every event.
 ///
 /// # Errors
 /// Returns the invariant that was violated.
-pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
-    world::Site::new(seed, trace).run()
+pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
+    world::Site::new(seed, lustre, trace).run()
 }

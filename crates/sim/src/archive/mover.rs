@@ -100,11 +100,17 @@ impl Site {
 
         // A failed request ends, or waits for another mover.
         let mut world = self.world();
+        let dirties =
+            request.task == Task::Archive && world.scenario.lustre.behaviour().failed_archive_dirties;
         if result.is_err()
             && world.rng.one_in(2)
             && let Some(file) = world.lustre.files.get_mut(&fid)
         {
-            file.request.take_if(|current| *current == request);
+            let has_ended = file.request.take_if(|current| *current == request).is_some();
+            // The HSM simulator checks that no error reaches the MDT for a released file.
+            if has_ended && dirties && file.archived_version.is_some() && !file.is_released {
+                file.is_dirty = true;
+            }
         }
     }
 

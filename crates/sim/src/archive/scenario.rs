@@ -1,6 +1,7 @@
 //! The choices that hold for a whole seed. Most seeds have only some kinds of faults, so that their effects add up.
 
 use super::storage::Kind;
+use crate::lustre_version::LustreVersion;
 use crate::rng::Rng;
 
 /// The calls around which the product has to be most careful. A seed makes one of them freeze often.
@@ -32,6 +33,7 @@ pub enum Mtimes {
 
 #[derive(Debug, Clone)]
 pub struct Scenario {
+    pub lustre: LustreVersion,
     pub destinations: Vec<Kind>,
     pub max_files: usize,
     pub steps: u64,
@@ -57,7 +59,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    pub fn new(seed: u64) -> Self {
+    pub fn new(seed: u64, lustre: LustreVersion) -> Self {
         let mut rng = Rng::stream(seed, "scenario");
         let mut destinations = Vec::new();
         for _ in 0..rng.between(1, 2) {
@@ -68,6 +70,7 @@ impl Scenario {
         let loses_xattrs = destinations.contains(&Kind::Directory) && rng.one_in(5);
 
         let scenario = Self {
+            lustre,
             destinations,
             max_files: rng.between(1, 2) as usize,
             steps: rng.between(30, 120),

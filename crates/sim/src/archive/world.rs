@@ -14,6 +14,7 @@ use super::lustre::Lustre;
 use super::mover::Mover;
 use super::scenario::Scenario;
 use super::storage::Storage;
+use crate::lustre_version::LustreVersion;
 use crate::rng::Rng;
 
 pub const NANOS_PER_SECOND: u64 = 1_000_000_000;
@@ -96,8 +97,8 @@ impl World {
 pub struct Site(Arc<Mutex<World>>);
 
 impl Site {
-    pub fn new(seed: u64, is_traced: bool) -> Self {
-        let scenario = Scenario::new(seed);
+    pub fn new(seed: u64, lustre: LustreVersion, is_traced: bool) -> Self {
+        let scenario = Scenario::new(seed, lustre);
         Self(Arc::new(Mutex::new(World {
             rng: Rng::stream(seed, "world"),
             report: Report::default(),

@@ -150,7 +150,7 @@ impl World {
 
     fn release_host(&mut self, node: usize) {
         self.nodes[node].lock = None;
-        self.unregister(node);
+        self.close_pipe(node);
         self.close_links(|link| link.host == node || link.target == node);
         self.deliver_all();
     }
@@ -231,12 +231,13 @@ impl World {
         let state = &self.nodes[node];
         let has_peers = || self.links.values().any(|link| link.host == node || link.target == node);
         let Some(process) = state.process.as_ref().filter(|process| process.term.is_none()) else { return };
-        if state.spill.is_none() && !has_peers() {
+        if state.spill.is_none() && !has_peers() && !self.lustre.stale_pipes.contains_key(&node) {
             return;
         }
         let Some(active) = process.election.other_active(state.clock(self.now).mono) else { return };
         if active.serving {
             self.nodes[node].spill = None;
+            self.end_stale_registration(node);
         }
         self.close_links(|link| {
             link.host == node && link.forwarded.is_some_and(|epoch| epoch != active.epoch)

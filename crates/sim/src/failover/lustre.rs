@@ -1,5 +1,7 @@
 //! Connects the MDT model to the users and the daemons, and models the adoption of requests from its listing.
 
+use std::collections::BTreeMap;
+
 use coordinatool_hsm_core::{AskId, Effect, Event};
 use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
@@ -18,6 +20,8 @@ use super::scenario::{FSNAME, MILLI, SECOND, Scenario};
 use super::term::{Phase, TermTask};
 use super::world::{START_WALL, Step, Task, World};
 use crate::hsm::{answer_of, end_of, mdt_call};
+use crate::lustre_version::StalePipe;
+use crate::rng::Rng;
 
 /// The daemons' clients have the numbers of their nodes.
 const USERS: ClientId = ClientId(100);
@@ -27,6 +31,9 @@ pub struct Lustre {
     pub fs: FileSystem,
     effects: Vec<mdt::Effect>,
     files: Vec<UserFile>,
+    /// The pipes that killed daemons have left, by node.
+    pub stale_pipes: BTreeMap<usize, StalePipe>,
+    rng: Rng,
 }
 
 struct UserFile {
@@ -44,15 +51,22 @@ fn client_of(node: usize) -> ClientId {
 }
 
 impl Lustre {
-    pub fn new(scenario: &Scenario) -> Self {
+    pub fn new(seed: u64, scenario: &Scenario) -> Self {
         let params = Params { max_requests: 100, loop_period: 1, ..Params::default() };
-        let mut fs = FileSystem::new(FsConfig { mdts: 1, params, ..FsConfig::default() }, time(0));
+        let behaviour = scenario.lustre.behaviour();
+        let mut fs = FileSystem::new(FsConfig { mdts: 1, params, behaviour, ..FsConfig::default() }, time(0));
         let mut effects = Vec::new();
         let daemons = (0..scenario.daemons).map(|node| (client_of(node), name_of(node)));
         for (client, uuid) in daemons.chain([(USERS, "users".to_owned()), (MOVERS, "movers".to_owned())]) {
             fs.handle(time(0), FsEvent::Mount { client, uuid }, &mut effects);
         }
-        Self { fs, effects, files: Vec::new() }
+        Self {
+            fs,
+            effects,
+            files: Vec::new(),
+            stale_pipes: BTreeMap::new(),
+            rng: Rng::stream(seed, "failover pipes"),
+        }
     }
 }
 
@@ -87,7 +101,9 @@ impl World {
         while let Some(effect) = self.lustre.effects.pop() {
             let mdt::Effect::Deliver { delivery, client, frame } = effect else { continue };
             let node = &self.nodes[client.0 as usize];
-            if let Some(term) = node.term()
+            let stale_pipe = self.lustre.stale_pipes.get(&(client.0 as usize)).copied();
+            if stale_pipe.is_none()
+                && let Some(term) = node.term()
                 && let Ok(Some((Frame::ActionList(list), _))) = kuc::next_frame(&frame)
                 && let Ok(list) = ActionList::parse(list)
             {
@@ -95,12 +111,17 @@ impl World {
                 let task = Task::Term(term.id, TermTask::Feed(Box::new(Event::Lustre { items })));
                 self.at(node.lustre_cut_until.max(self.now) + MILLI, task);
             }
-            let event = FsEvent::Delivered { delivery, outcome: Outcome::Accepted };
+            let outcome = match stale_pipe {
+                Some(StalePipe::Closed) => Outcome::Failed(Errno::PIPE),
+                Some(StalePipe::Discarding) | None => Outcome::Accepted,
+            };
+            let event = FsEvent::Delivered { delivery, outcome };
             self.lustre.fs.handle(time(self.now), event, &mut self.lustre.effects);
         }
     }
 
     pub fn register(&mut self, node: usize) {
+        self.end_stale_registration(node);
         let result = self.call(client_of(node), Call::Register { receiver: 1, archives: Vec::new() });
         assert!(result.is_ok(), "the MDT accepts a registration: {result:?}");
     }
@@ -108,6 +129,24 @@ impl World {
     pub fn unregister(&mut self, node: usize) {
         // This call cannot fail.
         let _ = self.call(client_of(node), Call::Unregister { receiver: 1 });
+    }
+
+    /// Ends the registration of a dead process, or leaves it in place as the released versions of Lustre do.
+    pub fn close_pipe(&mut self, node: usize) {
+        if self.lustre.fs.behaviour().close_deregisters {
+            return self.unregister(node);
+        }
+
+        // The one MDT of this simulator also stands for an MDT that is not the first to find the pipe closed.
+        let pipe = if self.lustre.rng.one_in(2) { StalePipe::Closed } else { StalePipe::Discarding };
+        self.lustre.stale_pipes.entry(node).or_insert(pipe);
+    }
+
+    /// Ends the registration that a killed process has left on a node's mount, as `daemon/failover.rs` does.
+    pub fn end_stale_registration(&mut self, node: usize) {
+        if self.lustre.stale_pipes.remove(&node).is_some() {
+            self.unregister(node);
+        }
     }
 
     /// Carries out an effect of a coordinator other than a message. Calls block while the MDT is unreachable.

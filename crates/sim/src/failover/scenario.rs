@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordinatool_hsm_core::HsmConfig;
 
+use crate::lustre_version::LustreVersion;
 use crate::rng::Rng;
 
 pub const MILLI: u64 = 1_000_000;
@@ -19,6 +20,7 @@ pub const FSNAME: &str = "testfs0";
 /// The parameters of one run. Times are in nanoseconds.
 #[derive(Debug, Clone)]
 pub struct Scenario {
+    pub lustre: LustreVersion,
     pub daemons: usize,
     /// For each mover with the C library, the only host that it knows.
     pub movers: Vec<Option<usize>>,
@@ -50,7 +52,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    pub fn generate(seed: u64) -> Self {
+    pub fn generate(seed: u64, lustre: LustreVersion) -> Self {
         let mut rng = Rng::stream(seed, "failover scenario");
         let daemons = if rng.one_in(3) { 3 } else { 2 };
         let has_c_movers = rng.one_in(4);
@@ -60,6 +62,7 @@ impl Scenario {
         let first_remove = 2 * TIMEOUT + lease + SECOND;
         let faults_begin = if rng.one_in(8) { 0 } else { first_remove };
         Self {
+            lustre,
             daemons: daemons as usize,
             movers: (0..rng.between(2, 3)).map(|_| mover(&mut rng)).collect(),
             files: rng.between(2, 5) as usize,

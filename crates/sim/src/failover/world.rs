@@ -19,6 +19,7 @@ use super::redis::Redis;
 use super::report::Report;
 use super::scenario::{SECOND, Scenario};
 use super::term::TermTask;
+use crate::lustre_version::LustreVersion;
 use crate::network::LinkId;
 use crate::rng::Rng;
 
@@ -105,8 +106,8 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, trace: bool) -> Self {
-        let scenario = Scenario::generate(seed);
+    pub fn new(seed: u64, lustre: LustreVersion, trace: bool) -> Self {
+        let scenario = Scenario::generate(seed, lustre);
         if trace {
             println!("{scenario:#?}");
         }
@@ -117,7 +118,7 @@ impl World {
             tasks: 0,
             nodes: (0..scenario.daemons).map(|_| Node::new(&scenario, &mut fault_rng)).collect(),
             redis: Redis::new(),
-            lustre: Lustre::new(&scenario),
+            lustre: Lustre::new(seed, &scenario),
             movers: (0..scenario.movers.len()).map(|mover| Mover::new(mover, &scenario)).collect(),
             links: BTreeMap::new(),
             last_link: 0,

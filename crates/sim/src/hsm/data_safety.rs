@@ -126,8 +126,8 @@ impl World {
 
     /// Checks the file after the MDT has processed a completion.
     ///
-    /// A failed ARCHIVE marks an archived file dirty, and a file that is both dirty and released can no
-    /// longer be restored. Only a mover with the C library may cause this.
+    /// After Lustre 2.17.0, a failed ARCHIVE marks an archived file dirty. A file that is both dirty and released
+    /// can no longer be restored. Only a mover with the C library may cause this.
     pub(super) fn check_completion_reply(&mut self, then: &Continuation) -> Result<(), String> {
         let (fid, mover) = match then {
             Continuation::DaemonEnd { key, .. } | Continuation::OrphanEnded { key, .. } => (key.fid, None),

@@ -11,6 +11,7 @@ use super::Check;
 use super::scenario::SECOND;
 use super::tasks::{Continuation, Task};
 use super::world::{DAEMON, World};
+use crate::lustre_version::StalePipe;
 
 impl World {
     /// Creates a client mount.
@@ -65,9 +66,18 @@ impl World {
             }
             mdt::Effect::Deliver { delivery, client, frame } => {
                 let boot = self.daemon.as_ref().filter(|_| client == DAEMON).map(|d| d.boot);
-                let outcome = match boot {
-                    None => Outcome::Failed(mdt::Errno::PIPE),
-                    Some(boot) => {
+                let outcome = match (self.stale_pipe, boot) {
+                    (Some(StalePipe::Closed), _) => {
+                        self.stale_pipe = Some(StalePipe::Discarding);
+                        self.mdt_event(FsEvent::ReceiverGone { client, receiver: 1 });
+                        Outcome::Failed(mdt::Errno::PIPE)
+                    }
+                    (Some(StalePipe::Discarding), _) => {
+                        self.lost_in_the_pipe(&frame);
+                        Outcome::Accepted
+                    }
+                    (None, None) => Outcome::Failed(mdt::Errno::PIPE),
+                    (None, Some(boot)) => {
                         // Sometimes read the pipe slowly, so that a daemon crash can lose unread frames.
                         let slowest = if self.rng.one_in(8) { SECOND } else { 1_000_000 };
                         self.pipe_at = self.pipe_at.max(self.now) + self.rng.below(slowest);
@@ -117,7 +127,7 @@ impl World {
         Ok(())
     }
 
-    /// Records the requests in a frame that was still in the pipe when the daemon died.
+    /// Records the requests in a frame that a dead daemon's pipe held or discarded.
     pub(super) fn lost_in_the_pipe(&mut self, bytes: &[u8]) {
         if self.faults_over && self.unaided() {
             self.after(45 * SECOND, self.catch_up());

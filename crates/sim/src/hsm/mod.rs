@@ -36,8 +36,11 @@ pub(crate) use copytool::{end_of, start_of};
 pub use report::Report;
 pub(crate) use service::{answer_of, mdt_call};
 
+use crate::lustre_version::LustreVersion;
+
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
+    pub lustre: LustreVersion,
     /// Print every event.
     pub trace: bool,
 }
@@ -47,5 +50,5 @@ pub struct Options {
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, options: Options) -> Result<Report, String> {
-    world::World::new(seed, scenario::Scenario::generate(seed), options.trace).run()
+    world::World::new(seed, scenario::Scenario::generate(seed, options.lustre), options.trace).run()
 }

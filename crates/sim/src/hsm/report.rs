@@ -23,7 +23,7 @@ report! {
     crash_with_unsynced: "daemon crashes with unsynced changes", true;
     /// Clean stops of the daemon while requests were queued or running.
     stop_with_work: "clean stops with work", true;
-    /// Frames that were unread in the pipe when the daemon died.
+    /// Frames that were unread in the pipe when the daemon died, or that its client discarded afterwards.
     frames_lost: "frames lost in the pipe", true;
     mover_crash_busy: "mover crashes with work", true;
     /// Movers that reconnected and claimed their running requests.

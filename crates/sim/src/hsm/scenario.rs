@@ -7,6 +7,7 @@ use coordinatool_hsm_core::config::{BatchConfig, HostChoice, HostMapping};
 
 use super::orders::OrderPlan;
 use super::timeouts::WatchPlan;
+use crate::lustre_version::LustreVersion;
 use crate::rng::Rng;
 
 pub const SECOND: u64 = 1_000_000_000;
@@ -15,6 +16,7 @@ pub const MILLI: u64 = 1_000_000;
 /// The parameters of one run.
 #[derive(Debug, Clone)]
 pub struct Scenario {
+    pub lustre: LustreVersion,
     pub config: HsmConfig,
     /// Whether the daemon has a store.
     pub store: bool,
@@ -88,7 +90,7 @@ pub enum OnCancel {
 
 impl Scenario {
     /// Generates the scenario for a seed.
-    pub fn generate(seed: u64) -> Self {
+    pub fn generate(seed: u64, lustre: LustreVersion) -> Self {
         let mut rng = Rng::stream(seed, "scenario");
         let grace = Duration::from_millis(*rng.pick(&[500, 5_000, 60_000, 600_000]).unwrap_or(&5_000));
         let mut config = HsmConfig {
@@ -116,6 +118,7 @@ impl Scenario {
             config.reporting_interval = Duration::from_secs(rng.between(0, 5));
         }
         let mut scenario = Self {
+            lustre,
             archives_fill: false,
             orders: OrderPlan::default(),
             watch: WatchPlan::default(),

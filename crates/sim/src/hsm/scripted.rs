@@ -19,6 +19,7 @@ use super::tasks::{Continuation, Task};
 use super::timeouts::WatchPlan;
 use super::users::UserFile;
 use super::world::{USERS, World};
+use crate::lustre_version::LustreVersion;
 
 /// Returns a site with one MDT and one fast mover, and without users or random faults.
 fn quiet_site() -> Scenario {
@@ -44,6 +45,7 @@ fn quiet_site() -> Scenario {
         ..HsmConfig::default()
     };
     Scenario {
+        lustre: LustreVersion::V2_15,
         config,
         store: true,
         redis: false,
@@ -178,6 +180,29 @@ fn a_daemon_that_stops_cleanly_reads_its_pipe() {
 
     let report = world.run().unwrap();
     assert_eq!((report.succeeded, report.frames_lost, report.requeued), (1, 0, 0));
+}
+
+#[test]
+fn requests_that_the_client_of_a_killed_daemon_discards_are_recovered() {
+    let mut world = World::started(Scenario { mdts: 2, ..quiet_site() });
+    let first = world.create_file();
+    world.users.push(UserFile::default());
+    world.user_call(Call::Create { mdt: 1, file: NewFile::default() }, Continuation::Created { file: 1 });
+    let second = world.users[1].fid.unwrap();
+
+    // Both MDTs send a list before the next daemon starts. Only the first of them gets an error.
+    world.end_daemon(false).unwrap();
+    world.call(
+        USERS,
+        Call::Request(UserRequest::new(Action::Archive, [first, second], b"")),
+        Continuation::Ignore,
+    );
+    world.wait_until(|world| world.daemon.is_some());
+    let statuses: Vec<_> = world.fs.ledger().map(|entry| entry.status).collect();
+    assert_eq!(statuses, [RecordStatus::Waiting, RecordStatus::Started]);
+
+    let report = world.run().unwrap();
+    assert_eq!((report.succeeded, report.frames_lost), (2, 1));
 }
 
 #[test]

@@ -16,6 +16,7 @@ use super::redis::{Backend, Redis};
 use super::scenario::SECOND;
 use super::tasks::{Continuation, Task};
 use super::world::{DAEMON, World};
+use crate::lustre_version::StalePipe;
 use crate::network::{End, LinkId};
 
 /// Converts a Lustre call of the daemon to a call of the MDT model.
@@ -146,7 +147,12 @@ impl World {
         self.sync_planned = false;
         let boots = self.boots;
         self.note(format_args!("daemon: started as process {boots}"));
-        self.register(boots);
+        if self.stale_pipe.is_some() {
+            // The daemon first ends all registrations of its mount (`lustre/src/kuc.rs`).
+            self.call(DAEMON, Call::Unregister { receiver: 0 }, Continuation::Unregistered { boot: boots });
+        } else {
+            self.register(boots);
+        }
         if self.boots > 1 && !self.unaided() {
             // The operator requeues requests that were lost between the pipe and the store, or by a daemon
             // without a store.
@@ -223,7 +229,13 @@ impl World {
             let delay = self.rng.below(SECOND);
             self.net.cut(self.now, link, delay, 0);
         }
-        self.call(DAEMON, Call::Unregister { receiver: 1 }, Continuation::Ignore);
+
+        if !cleanly && !self.fs.behaviour().close_deregisters {
+            self.stale_pipe.get_or_insert(StalePipe::Closed);
+        }
+        if self.stale_pipe.is_none() {
+            self.call(DAEMON, Call::Unregister { receiver: 1 }, Continuation::Ignore);
+        }
         let delay = self.rng.between(SECOND / 100, 8 * SECOND);
         self.after(delay, Task::DaemonStart);
         Ok(())

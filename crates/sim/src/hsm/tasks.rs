@@ -130,6 +130,8 @@ pub(super) enum Continuation {
     DaemonEnd { boot: u64, key: RequestKey },
     /// The daemon makes another Lustre call.
     DaemonCall { boot: u64, call: LustreCall },
+    /// The daemon ends the registration that a killed process has left on its mount.
+    Unregistered { boot: u64 },
     /// The daemon registers as a copytool.
     Registered { boot: u64 },
     /// A mover begins an action.
@@ -189,7 +191,10 @@ impl World {
             Task::Frozen { link, arrival } => return self.arrival(link, End::Peer, arrival),
             // The registering daemon has died. The kernel would abort the registration instead of completing
             // it.
-            Task::Call { then: Continuation::Registered { boot }, .. } if !self.is_daemon(boot) => {}
+            Task::Call {
+                then: Continuation::Registered { boot } | Continuation::Unregistered { boot },
+                ..
+            } if !self.is_daemon(boot) => {}
             // The call is lost with its process, which was still waiting for an MDT that may be down.
             Task::Call { then: Continuation::DaemonEnd { boot, .. }, .. } if !self.is_daemon(boot) => {
                 self.report.ends_died += 1;
@@ -200,6 +205,9 @@ impl World {
                 self.after(SECOND / 4, Task::Call { client, call, then });
             }
             Task::Call { client, call, then } => {
+                if matches!(then, Continuation::Unregistered { .. }) {
+                    self.stale_pipe = None;
+                }
                 self.calls += 1;
                 let id = CallId(self.calls);
                 self.note(format_args!("client {}: {call:?}", client.0));
@@ -298,6 +306,7 @@ impl World {
                     self.check_no_false_loss(key.fid)?;
                 }
             }
+            Continuation::Unregistered { boot } => self.register(boot),
             // No MDT was up, or the old registration still existed. The daemon retries.
             Continuation::Registered { boot } if errno != 0 => {
                 self.after(SECOND, Task::Register { boot });

@@ -25,6 +25,7 @@ use super::scenario::{SECOND, Scenario};
 use super::tasks::{Continuation, Task};
 use super::users::UserFile;
 use crate::hsm::missing_copies;
+use crate::lustre_version::StalePipe;
 use crate::network::{Arrival, End, LinkId, Network};
 use crate::rng::Rng;
 
@@ -61,6 +62,7 @@ pub(super) struct World {
     /// The initial state of the current daemon process.
     pub boot_state: BootState,
     pub pipe_at: u64,
+    pub stale_pipe: Option<StalePipe>,
     pub sync_planned: bool,
     /// Deliver the next list twice.
     pub deliver_twice: bool,
@@ -153,7 +155,8 @@ impl World {
             active_request_timeout: scenario.config.request_timeout.as_secs() as u32,
             ..Params::default()
         };
-        let config = FsConfig { mdts: scenario.mdts, params, ..FsConfig::default() };
+        let behaviour = scenario.lustre.behaviour();
+        let config = FsConfig { mdts: scenario.mdts, params, behaviour, ..FsConfig::default() };
         let fs = FileSystem::new(config, Time { mono: 0, wall: epoch(&scenario) });
         let movers = scenario.movers.iter().cloned().map(Mover::new).collect();
         let mut world = Self {
@@ -185,6 +188,7 @@ impl World {
             boots: 0,
             boot_state: BootState::default(),
             pipe_at: 0,
+            stale_pipe: None,
             sync_planned: false,
             deliver_twice: false,
             crash_unsynced: false,

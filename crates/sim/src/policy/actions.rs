@@ -123,7 +123,13 @@ impl Site {
                 inode.add_mirror(ost_in(Some(pool)));
             }
         }
-        inode.has_new_version = *operation != Operation::Release;
+        inode.has_new_version = match operation {
+            Operation::Release => false,
+            Operation::Migrate { .. } if self.scenario.lustre.behaviour().migration_keeps_releasable => {
+                inode.has_new_version
+            }
+            _ => true,
+        };
         self.update(fid, |stored| *stored = inode);
         Ok(Outcome::Done)
     }

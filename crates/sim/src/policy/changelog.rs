@@ -9,6 +9,7 @@ use coordinatool_policy_core::time::RecordTime;
 
 use super::site::Site;
 use super::thread::Thread;
+use crate::lustre_version::LustreVersion;
 
 #[derive(Debug, Clone)]
 pub struct Logged {
@@ -145,6 +146,12 @@ impl Changelog for Device<'_> {
     fn clear(&mut self, user: &str, index: NonZeroU64) -> Result<Clearing> {
         self.thread.call("clear", Error::Lustre, |site, _| {
             let log = &site.logs[self.mdt];
+            // Later versions ignore an index below the user's position (`mdd_changelog_clear_cb`).
+            let is_repeated = user == log.user() && log.cleared.is_some_and(|cleared| index.get() < cleared);
+            if is_repeated && site.scenario.lustre > LustreVersion::V2_17 {
+                return Ok(Clearing::Done);
+            }
+
             let is_in_range =
                 log.cleared.is_some_and(|first| (first..=log.last_index).contains(&index.get()));
             if user != log.user() || !is_in_range {

@@ -102,6 +102,17 @@ impl Site {
         let Pending { fid, archive, .. } = request;
         if self.daemon.has_broken_movers || self.strikes(20) {
             self.report.mover_failures += 1;
+            let is_archived = self
+                .namespace
+                .inodes
+                .get(&fid)
+                .is_some_and(|inode| inode.has(HS_ARCHIVED) && !inode.has(HS_RELEASED));
+            if request.kind == RequestKind::Archive
+                && is_archived
+                && self.scenario.lustre.behaviour().failed_archive_dirties
+            {
+                self.update(fid, |inode| inode.attributes.hsm.flags |= HS_DIRTY);
+            }
             return Err("the mover failed");
         }
         match (request.kind, self.namespace.inodes.get(&fid)) {

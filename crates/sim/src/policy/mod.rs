@@ -25,10 +25,12 @@ mod world;
 pub(crate) use checks::Check;
 pub use report::Report;
 
+use crate::lustre_version::LustreVersion;
+
 /// Runs one seed with faults, and then without them until all due work is done. `trace` prints every event.
 ///
 /// # Errors
 /// Returns the invariant that was violated.
-pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
-    world::World::new(seed, trace)?.run()
+pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
+    world::World::new(seed, lustre, trace)?.run()
 }

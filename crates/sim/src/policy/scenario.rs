@@ -8,6 +8,7 @@ use coordinatool_policy_core::file::ArchiveId;
 use coordinatool_policy_core::hints::Hints;
 use coordinatool_policy_core::policy::{Action, Limits, Policy, Rule, Watermark};
 
+use crate::lustre_version::LustreVersion;
 use crate::rng::Rng;
 
 /// The policy excludes this directory of the root.
@@ -21,12 +22,14 @@ pub const OST_BYTES: u64 = 2000;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
+    pub lustre: LustreVersion,
     pub files: u64,
     pub turns: u64,
     pub scan_only: bool,
     /// Another changelog user keeps all records in the logs.
     pub has_other_reader: bool,
-    /// The last-link flag is also set for open files, as from Lustre 2.17.
+    /// The last-link flag is also set for open files, as from Lustre 2.17 (`mdd_unlink` in mdd/mdd_dir.c). Half of
+    /// the seeds of the later versions lack this, and so cover 2.16.
     pub flags_open_files: bool,
     pub can_check_copies: bool,
     pub mdt_limit: Option<u64>,
@@ -46,13 +49,14 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    pub fn generate(rng: &mut Rng) -> Self {
+    pub fn generate(lustre: LustreVersion, rng: &mut Rng) -> Self {
         Self {
+            lustre,
             files: if rng.one_in(500) { 300 } else { rng.between(4, 14) },
             turns: rng.between(60, 260),
             scan_only: rng.one_in(6),
             has_other_reader: rng.one_in(4),
-            flags_open_files: rng.one_in(2),
+            flags_open_files: rng.one_in(2) && lustre >= LustreVersion::V2_17,
             can_check_copies: !rng.one_in(4),
             mdt_limit: rng.one_in(2).then(|| rng.between(2, 12)),
             interrupt_odds: 8 << rng.below(4),

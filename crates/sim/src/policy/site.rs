@@ -16,6 +16,7 @@ use super::database::Database;
 use super::namespace::Namespace;
 use super::scenario::{Rules, Scenario};
 use super::{Check, Report};
+use crate::lustre_version::LustreVersion;
 use crate::rng::Rng;
 
 const START_SECONDS: i64 = 1_800_000_000;
@@ -53,9 +54,9 @@ pub struct Site {
 }
 
 impl Site {
-    pub fn new(seed: u64, trace: bool) -> Self {
+    pub fn new(seed: u64, lustre: LustreVersion, trace: bool) -> Self {
         let mut rng = Rng::stream(seed, "policy scenario");
-        let scenario = Scenario::generate(&mut rng);
+        let scenario = Scenario::generate(lustre, &mut rng);
         let mut site = Self {
             scenario,
             rules: Rules::generate(&mut rng, &scenario),

@@ -10,6 +10,7 @@ use coordinatool_policy_core::policy::{Action, Policy};
 use super::Report;
 use super::site::Site;
 use super::workers::{Role, Worker};
+use crate::lustre_version::LustreVersion;
 
 /// The number of calls that can be interrupted at the same time.
 const MAX_NESTING: u32 = 2;
@@ -28,8 +29,8 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, trace: bool) -> Result<Self, String> {
-        let site = Site::new(seed, trace);
+    pub fn new(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Self, String> {
+        let site = Site::new(seed, lustre, trace);
         Ok(Self {
             policy: RefCell::new(site.rules.policy()?.into()),
             site: site.into(),
