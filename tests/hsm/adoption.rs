@@ -92,15 +92,15 @@ fn requests_for_a_killed_daemon_are_adopted_after_its_successor_has_restarted() 
     bed.wait("the predecessor is stored", || stored_predecessors() == 1);
     daemon.stop();
 
-    let files = FileSet::create(&bed, 0..8);
-    files.archive(&Request::archive(1));
-    bed.wait("one MDT has lost requests, and the other has dropped the predecessor", || {
-        bed.lustre().agents() == 1 && files.entries().iter().any(|entry| entry.status == Status::Started)
-    });
+    // The two files are on different MDTs.
+    FileSet::create(&bed, 0..1).archive(&Request::archive(1));
+    bed.wait("the first MDT has dropped the predecessor", || bed.lustre().agents() == 1);
+    let lost = FileSet::create(&bed, 1..2);
+    start_archives(&bed, &lost, 1);
 
     let _daemon = start_successor(&bed, with_command(&bed));
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-    files.wait_archived();
+    lost.wait_archived();
     assert_eq!(alerts(&bed, "predecessor_registered").len(), 1);
 
     // A restart of the MDTs' coordinators ends all registrations.

@@ -102,6 +102,8 @@ pub struct Storage {
     pub fsname: String,
     pub osts: Vec<OstUsage>,
     pub pools: Vec<Pool>,
+    /// See [`crate::mdt::Behaviour::lfs_of_2_15`].
+    pub lfs_of_2_15: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 
 use harness::policy::Engine;
-use harness::{Ask, Request};
+use harness::{Ask, Request, TestbedSettings};
 use lustre_sim::storage::{Health, OstSettings};
 
 use super::start_hsm;
@@ -68,7 +68,8 @@ fn a_mirror_is_dropped_only_while_the_other_is_on_a_healthy_ost() {
 
 #[test]
 fn old_files_migrate_and_stay_releasable_and_released_files_are_left_alone() {
-    let bed = tiers::start("migrate");
+    // Lustre 2.15 needs a new archive after a migration.
+    let bed = tiers::start_with(TestbedSettings::new("migrate").development_version());
     let _hsm = start_hsm(&bed);
     let files = create(&bed, "flash", &[1, 40, 50]);
     archive(&bed, &files);
@@ -90,11 +91,20 @@ fn old_files_migrate_and_stay_releasable_and_released_files_are_left_alone() {
 
 #[test]
 fn a_file_whose_mirrors_have_changed_is_archived_again_and_then_released() {
-    let bed = tiers::start("mirror-release");
+    check_release_after("mirror-release", "mirror extend -N -p disk flash/40");
+}
+
+#[test]
+fn a_file_that_lustre_2_15_has_migrated_is_archived_again_and_then_released() {
+    check_release_after("migrate-release", "migrate -p disk flash/40");
+}
+
+fn check_release_after(name: &str, lfs_arguments: &str) {
+    let bed = tiers::start(name);
     let _hsm = start_hsm(&bed);
     let files = create(&bed, "flash", &[40]);
     archive(&bed, &files);
-    lfs(&bed, "mirror extend -N -p disk flash/40");
+    lfs(&bed, lfs_arguments);
     let policy = "rules:
   - {name: archive, action: archive, quiet: 0s, every: 1s}
   - {name: release, action: release, when: last_access > 30d}";

@@ -12,8 +12,12 @@ pub const FILE_BYTES: u64 = 100 * 1024;
 
 /// Each pool has a directory of the same name for its files. The two directories are on different MDTs.
 pub fn start(name: &str) -> Testbed {
+    start_with(TestbedSettings::new(name))
+}
+
+pub fn start_with(settings: TestbedSettings) -> Testbed {
     let ost_size = format!("--ost-size={}", 10 * FILE_BYTES);
-    let bed = TestbedSettings::new(name).mounts(2).argument(&ost_size).argument("--time-scale=5").start();
+    let bed = settings.mounts(2).argument(&ost_size).argument("--time-scale=5").start();
     for (index, pool) in ["flash", "disk"].into_iter().enumerate() {
         bed.lustre().client().create_pool(pool).unwrap();
         bed.lustre().client().add_to_pool(pool, index as u32).unwrap();

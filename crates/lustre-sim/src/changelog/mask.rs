@@ -13,7 +13,7 @@ const NAMES: [&str; 25] = [
 const AUDIT_TYPES: [&str; 4] = ["OPEN", "ATIME", "GXATR", "NOPEN"];
 
 /// Has one element per type.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mask([bool; NAMES.len()]);
 
 impl Default for Mask {
@@ -23,6 +23,11 @@ impl Default for Mask {
 }
 
 impl Mask {
+    /// Returns the mask that has only MARK (`CHANGELOG_MINMASK`).
+    pub fn minimal() -> Self {
+        Self(NAMES.map(|name| name == "MARK"))
+    }
+
     pub fn contains(self, kind: Kind) -> bool {
         self.0[kind as usize]
     }
@@ -51,8 +56,6 @@ impl Mask {
     }
 
     pub fn to_param(self) -> String {
-        let names: Vec<_> =
-            NAMES.iter().zip(self.0).filter(|(_, is_on)| *is_on).map(|(name, _)| *name).collect();
-        names.join(" ")
+        NAMES.iter().zip(self.0).filter(|(_, is_on)| *is_on).map(|(name, _)| format!("{name} ")).collect()
     }
 }

@@ -65,6 +65,16 @@ impl Changelog {
         Ok(user.id)
     }
 
+    /// Returns `changelog_mask`. It does not show the default, which belongs to the users (`mdd_changelog_init`).
+    pub fn server_mask(&self) -> Mask {
+        if self.mask == Mask::default() { Mask::minimal() } else { self.mask }
+    }
+
+    /// Returns `changelog_current_mask`: the types that are recorded.
+    pub fn current_mask(&self) -> Mask {
+        if self.users.is_empty() { self.server_mask() } else { self.mask }
+    }
+
     /// Events are dropped while no user is registered.
     pub fn append(&mut self, now: Duration, event: Event) {
         if !self.users.is_empty() && self.mask.contains(event.kind) {

@@ -65,6 +65,8 @@ pub struct Behaviour {
     /// A migration updates the data version that HSM has recorded, so an archived file can still be released (since
     /// 2.16; `swap_hsm_update_version` in mdd/mdd_object.c).
     pub migration_keeps_releasable: bool,
+    /// `lfs` has the messages and columns of 2.15, and accepts the name of a pool that does not exist.
+    pub lfs_of_2_15: bool,
 }
 
 impl Behaviour {
@@ -83,6 +85,7 @@ impl Behaviour {
         failed_archive_dirties: false,
         prints_every_name: true,
         migration_keeps_releasable: true,
+        lfs_of_2_15: false,
         close_deregisters: false,
         disconnect_deregisters: false,
     };
@@ -94,6 +97,7 @@ impl Behaviour {
         failed_archive_dirties: false,
         prints_every_name: false,
         migration_keeps_releasable: false,
+        lfs_of_2_15: true,
         close_deregisters: false,
         disconnect_deregisters: false,
     };

@@ -24,6 +24,10 @@ fn mask_file(mdt: &str) -> ParamFile {
     ParamFile { path: format!("/sys/kernel/debug/lustre/mdd/{mdt}/changelog_mask"), writable: true }
 }
 
+fn current_mask_file(mdt: &str) -> ParamFile {
+    ParamFile { path: format!("/sys/kernel/debug/lustre/mdd/{mdt}/changelog_current_mask"), writable: false }
+}
+
 fn users_file(mdt: &str) -> ParamFile {
     ParamFile { path: format!("/sys/kernel/debug/lustre/mdd/{mdt}/changelog_users"), writable: false }
 }
@@ -65,19 +69,20 @@ impl State {
         Ok(out)
     }
 
-    /// Returns the files of `changelog_mask` and `changelog_users` for each MDT.
+    /// Returns the files of the changelog parameters for each MDT.
     pub fn changelog_param_files(&self) -> Vec<ParamFile> {
         let names = self.fs.mdts().iter().map(|mdt| mdt.name());
-        names.flat_map(|name| [mask_file(&name), users_file(&name)]).collect()
+        names.flat_map(|name| [current_mask_file(&name), mask_file(&name), users_file(&name)]).collect()
     }
 
-    /// Returns the output of `lctl get_param PATTERN` for `changelog_mask` and `changelog_users`.
+    /// Returns the output of `lctl get_param PATTERN` for the changelog parameters.
     pub fn changelog_param(&mut self, pattern: &str) -> Result<String, Errno> {
         self.process_notices();
         let mut text = String::new();
         for (mdt, changelog) in self.fs.mdts().iter().zip(&self.changelogs) {
             for (file, value) in [
-                (mask_file(&mdt.name()), changelog.mask.to_param()),
+                (current_mask_file(&mdt.name()), changelog.current_mask().to_param()),
+                (mask_file(&mdt.name()), changelog.server_mask().to_param()),
                 (users_file(&mdt.name()), changelog.users_param(self.clock.since_epoch())),
             ] {
                 if param_matches(pattern, &file.name()) {

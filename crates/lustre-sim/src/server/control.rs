@@ -180,7 +180,12 @@ pub fn execute(
         }
         Command::Storage => with_namespace(server, |state| {
             let osts = (0..).map_while(|index| state.ost_usage(index)).collect();
-            Ok(Storage { fsname: state.fsname().to_owned(), osts, pools: state.osts.pools().to_vec() })
+            Ok(Storage {
+                fsname: state.fsname().to_owned(),
+                osts,
+                pools: state.osts.pools().to_vec(),
+                lfs_of_2_15: state.fs.behaviour().lfs_of_2_15,
+            })
         }),
         Command::SetOst { index, settings } => {
             with_namespace(server, |state| state.osts.configure(index, settings))

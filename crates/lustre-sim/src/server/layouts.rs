@@ -58,7 +58,7 @@ impl State {
     }
 
     pub fn change_layout(&mut self, fid: Fid, change: LayoutChange) -> Result<LayoutOutcome, Errno> {
-        if change.placement().is_some_and(|placement| !self.osts.is_valid(placement)) {
+        if change.placement().is_some_and(|placement| !self.osts.is_valid(placement, self.fs.behaviour())) {
             return Ok(LayoutOutcome::InvalidPlacement);
         }
         let node = self.namespace.nodes.get_mut(&fid).ok_or(Errno::NOENT)?;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::mdt::Errno;
+use crate::mdt::{Behaviour, Errno};
 
 const BLOCK_BYTES: u32 = 4096;
 /// `LOV_MAXPOOLNAME`.
@@ -143,8 +143,8 @@ impl Osts {
     }
 
     /// Returns whether the requested pool and OST exist.
-    pub fn is_valid(&self, placement: &Placement) -> bool {
-        placement.pool.as_ref().is_none_or(|name| self.pool(name).is_some())
+    pub fn is_valid(&self, placement: &Placement, behaviour: Behaviour) -> bool {
+        placement.pool.as_ref().is_none_or(|name| behaviour.lfs_of_2_15 || self.pool(name).is_some())
             && placement.ost.is_none_or(|index| (index as usize) < self.targets.len())
     }
 

@@ -124,7 +124,14 @@ fn apply(io: &mut Session<'_>, verb: &str, file: &Path, change: &LayoutChange) -
             Ok(result) => result,
             Err(error) => return io.fail(&context, &error),
         };
-    let failure = |errno, step: &str| (errno, format!("{context}: {step}: {}", strerror(errno)));
+
+    // In its messages, the `lfs` of 2.15 names the command `mirror` as well as the subcommand.
+    let is_mirror_command = matches!(change, Extend(_) | Resync | Split { .. });
+    let names_mirror = is_mirror_command && client.storage().is_ok_and(|storage| storage.lfs_of_2_15);
+    let lfs = if names_mirror { "lfs mirror" } else { "lfs" };
+    let failure =
+        |errno, step: &str| (errno, format!("error: {lfs} {verb}: {name}: {step}: {}", strerror(errno)));
+
     let (code, message) = match (outcome, change) {
         (Done, _) => return Ok(Outcome::Code(0)),
         (InvalidPlacement, Extend(_)) => failure(libc::ESPIPE, "data copy failed"),
@@ -132,18 +139,18 @@ fn apply(io: &mut Session<'_>, verb: &str, file: &Path, change: &LayoutChange) -
         (InvalidPlacement, _) => failure(libc::EINVAL, "no such pool or OST"),
         // Lustre's `lfs` exits with 0 after these two errors.
         (NotMirrored, Split { .. }) => {
-            (0, format!("error lfs split: file '{name}' has 1 component, cannot split"))
+            (0, format!("error {lfs} split: file '{name}' has 1 component, cannot split"))
         }
         (NoSuchMirror, Split { mirror_id }) => {
-            (0, format!("error lfs split: file '{name}' does not contain mirror with id {mirror_id}"))
+            (0, format!("error {lfs} split: file '{name}' does not contain mirror with id {mirror_id}"))
         }
-        (NotMirrored | NoSuchMirror, _) => (libc::EINVAL, format!("lfs: '{name}' is not a FLR file.")),
+        (NotMirrored | NoSuchMirror, _) => (libc::EINVAL, format!("{lfs}: '{name}' is not a FLR file.")),
         (Busy, Resync) => (
             libc::EBUSY,
-            format!("lfs: '{name}' llapi_lease_get_ext resync failed: Device or resource busy."),
+            format!("{lfs}: '{name}' llapi_lease_get_ext resync failed: Device or resource busy."),
         ),
         (Busy, Split { .. }) => {
-            (libc::EBUSY, format!("error lfs split: cannot get lease of file '{name}': -16"))
+            (libc::EBUSY, format!("error {lfs} split: cannot get lease of file '{name}': -16"))
         }
         (Busy, _) => failure(libc::EBUSY, "cannot get lease"),
         (Released, Migrate { blocks_writers: true, .. }) => {

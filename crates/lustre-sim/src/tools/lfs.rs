@@ -163,12 +163,13 @@ fn prepare(name: &Path, device: &mut Option<u64>, io: &mut Session<'_>) -> io::R
     }
 }
 
-/// Calls `f` for each file, following symlinks, and prints the text that it returns. Continues after an
-/// error; the first error determines the exit code.
+/// Calls `f` for each file, following symlinks, and prints the text that it returns. The first error determines the
+/// exit code. The `lfs` of Lustre 2.15 stops there, and its message begins with `context_of_2_15`.
 fn each(
     files: &[impl AsRef<Path>],
     io: &mut Session<'_>,
     error_context: impl Fn(&Path) -> String,
+    context_of_2_15: &str,
     f: impl Fn(&Client, &Path) -> Result<Option<String>, ClientError>,
 ) -> io::Result<Outcome> {
     let mut code = 0;
@@ -179,6 +180,9 @@ fn each(
             Ok(None) => {}
             Err(error) => {
                 let (errno, text) = reason(&error);
+                if io.client().and_then(|client| client.storage()).is_ok_and(|storage| storage.lfs_of_2_15) {
+                    return io.exit(errno.into(), &format!("{context_of_2_15} {}: {text}", typed.display()));
+                }
                 writeln!(io.err, "{}: {text}", error_context(typed))?;
                 code = if code == 0 { errno } else { code };
             }
@@ -192,7 +196,7 @@ fn state(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
         return Ok(Outcome::Usage);
     }
     let error_context = |file: &Path| format!("lfs hsm_state: get HSM state for '{}' failed", file.display());
-    each(call.arguments, io, error_context, |client, file| {
+    each(call.arguments, io, error_context, "can't get hsm state for", |client, file| {
         let state = client.state(file)?;
         Ok(Some(lfs_hsm_state("", HsmState { flags: state.flags, archive_id: state.archive_id })))
     })
@@ -204,7 +208,7 @@ fn action(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
     }
     let error_context =
         |file: &Path| format!("lfs hsm_action: get hsm action for '{}' failed", file.display());
-    each(call.arguments, io, error_context, |client, file| {
+    each(call.arguments, io, error_context, "can't get hsm action for", |client, file| {
         let (state, hua, offset, length) = client.action(file)?;
         let current = CurrentAction {
             action: Action::from_hua(hua),
@@ -253,7 +257,7 @@ fn change_flags(call: &Call<'_>, io: &mut Session<'_>, set: bool) -> io::Result<
     }
     let name = call.name;
     let error_context = |file: &Path| format!("lfs {name}: change hsm flags for '{}' failed", file.display());
-    each(&options.files, io, error_context, |client, file| {
+    each(&options.files, io, error_context, "Can't change hsm flags for", |client, file| {
         if set {
             client.set_state(file, mask, 0, options.archive_id)?;
         } else {

@@ -146,7 +146,8 @@ fn free_space(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
     };
     let mount = client.root().display();
     let unit = if options.human_readable { "bytes" } else { "1K-blocks" };
-    writeln!(io.out, "{:<20} {unit:>11} {:>11} {:>11} Use%  Mounted on", "UUID", "Used", "Available")?;
+    let gap = if storage.lfs_of_2_15 { " " } else { "  " };
+    writeln!(io.out, "{:<20} {unit:>11} {:>11} {:>11} Use%{gap}Mounted on", "UUID", "Used", "Available")?;
     let mut size_bytes = 0u64;
     let mut used_bytes = 0u64;
     for (index, ost) in (0..).zip(&storage.osts).filter(|(index, _)| is_selected(index)) {
@@ -157,10 +158,12 @@ fn free_space(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<Outcome> {
             Health::Down => continue,
         };
         let row = options.row(&ost_uuid(&storage.fsname, index), ost.size_bytes, ost.used_bytes);
-        writeln!(io.out, "{row}  {mount}[OST:{index}] {state}")?;
+        let line = format!("{row}{gap}{mount}[OST:{index}] {state}");
+        writeln!(io.out, "{}", if storage.lfs_of_2_15 { line.trim_end() } else { &line })?;
         size_bytes = size_bytes.saturating_add(ost.size_bytes);
         used_bytes = used_bytes.saturating_add(ost.used_bytes);
     }
-    writeln!(io.out, "\n{}  {mount} \n", options.row("filesystem_summary:", size_bytes, used_bytes))?;
+    let end = if storage.lfs_of_2_15 { "" } else { " " };
+    writeln!(io.out, "\n{}{gap}{mount}{end}\n", options.row("filesystem_summary:", size_bytes, used_bytes))?;
     Ok(Outcome::Code(0))
 }

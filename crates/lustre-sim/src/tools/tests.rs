@@ -84,12 +84,11 @@ fn states() {
         ("lfs hsm_state {}/a", 0, "{}/a: (0x00000009) exists archived, archive_id:2\n"),
         ("lfs hsm_clear --archived {}/a", 0, ""),
         (
-            "lfs hsm_state {}/none {}/a /",
+            "lfs hsm_state {}/a {}/none {}/b",
             2,
-            "lfs hsm_state: get HSM state for '{}/none' failed: No such file or directory\n\
-             lfs hsm_state: get HSM state for '/' failed: Inappropriate ioctl for device\n\
-             {}/a: (0x00000001) exists, archive_id:2\n",
+            "can't get hsm state for {}/none: No such file or directory\n{}/a: (0x00000001) exists, archive_id:2\n",
         ),
+        ("lfs hsm_state /", 25, "can't get hsm state for /: Inappropriate ioctl for device\n"),
         (
             "lfs hsm_clear {}/a",
             4,

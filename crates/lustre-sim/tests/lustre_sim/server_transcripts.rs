@@ -1,4 +1,5 @@
-//! Replays excerpts of shell sessions with changelogs, pools and mirrors on Lustre 2.17.57.
+//! Replays excerpts of shell sessions with changelogs, pools and mirrors on Lustre 2.17.57 (`data/real`) and
+//! on Lustre 2.15.8 with ZFS (`data/real-2.15`).
 //!
 //! In a transcript, `# COMMAND` is followed by its output, by `[rc=N]`, and possibly by the changelog records
 //! that it caused, as `MDT| RECORD`. `+ COMMAND` replaces a preparation that is not part of the excerpt.
@@ -22,10 +23,15 @@ lfs() { if [ $1 = mkdir ]; then lustre-sim mkdir --mdt $3 $4; else command lfs "
 
 const POOLS: &str = include_str!("../data/real/pools.txt");
 
-/// Runs the commands of a transcript in one shell, with `epilogue` after each, and returns the new transcript.
+/// Replays a transcript of Lustre 2.17.57, with a copytool.
 fn replay(transcript: &str, prologue: &str, epilogue: &str) -> String {
     let sim = Sim::start(&["--next", "--fsname", "testfs", "--time-scale", "50"]);
     let _copytool = sim.copytool(&[]);
+    replay_on(&sim, transcript, prologue, epilogue)
+}
+
+/// Runs the commands of a transcript in one shell, with `epilogue` after each, and returns the new transcript.
+fn replay_on(sim: &Sim, transcript: &str, prologue: &str, epilogue: &str) -> String {
     let root = sim.client.root().to_str().unwrap();
     let mut script =
         format!("PATH={root}/.lustre/bin:{}:$PATH\n{FUNCTIONS}\n{prologue}\n", programs().display());
@@ -124,4 +130,18 @@ fn changelog_users_behave_the_same() {
 fn pools_mirrors_and_migrations_behave_the_same() {
     let real = [POOLS, include_str!("../data/real/mirrors.txt")].concat();
     assert_same(&comparable_output(&replay(&real, "", "")), &comparable_output(&real));
+}
+
+#[test]
+fn parameters_are_those_of_lustre_2_15_by_default() {
+    let real = include_str!("../data/real-2.15/parameters.txt");
+    let sim = Sim::start(&["--fsname", "testfs"]);
+    assert_eq!(replay_on(&sim, real, "", ""), real);
+}
+
+#[test]
+fn lfs_is_that_of_lustre_2_15_by_default() {
+    let real = include_str!("../data/real-2.15/lfs.txt");
+    let sim = Sim::start(&["--fsname", "testfs"]);
+    assert_same(&comparable_output(&replay_on(&sim, real, "", "")), &comparable_output(real));
 }

@@ -9,3 +9,4 @@ mod printed;
 mod process;
 mod ranking;
 mod storage;
+mod zfs_server;

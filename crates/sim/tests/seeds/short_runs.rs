@@ -6,15 +6,15 @@
 use coordinatool_sim::seeds::Seeds;
 use coordinatool_sim::simulator::{ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator};
 
-const HSM_FINGERPRINT: u64 = 0xafdab90f649b09c9;
+const HSM_FINGERPRINT: u64 = 0xcb26fa2c56ed4991;
 
-const FAILOVER_FINGERPRINT: u64 = 0x8855ccb029fa370b;
+const FAILOVER_FINGERPRINT: u64 = 0x94f741bdd78bdd90;
 
 const HA_FINGERPRINT: u64 = 0x6dba508c6f861130;
 
 const JOBS_FINGERPRINT: u64 = 0xfce889ffae5c6341;
 
-const POLICY_FINGERPRINT: u64 = 0x34cf5292fcffba07;
+const POLICY_FINGERPRINT: u64 = 0x191b9879a3eb042a;
 
 const ARCHIVE_FINGERPRINT: u64 = 0xb7d8a49e10c0a426;
 

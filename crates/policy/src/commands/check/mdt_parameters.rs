@@ -63,7 +63,8 @@ impl MdtParameters {
             let message = format!(
                 "changelog_user: {name} has no user {user}; run `lctl --device {name} changelog_register`"
             );
-            findings.error("changelog_user", message);
+            // Without a user, the mask shows only MARK. Registering one adds the default types.
+            return findings.error("changelog_user", message);
         }
 
         let missing = self.changelog_mask.as_deref().map(missing_records).unwrap_or_default();
@@ -124,9 +125,17 @@ mod tests {
         let bad = MdtParameters {
             remove_archive_on_last_unlink: "1\n".to_owned(),
             migrate_hsm_allowed: Some("1\n".to_owned()),
-            changelog_users: Some("current_index: 9\nID index (idle) mask\ncl12 8 (3)\n".to_owned()),
+            changelog_users: good.changelog_users,
             changelog_mask: good.changelog_mask.map(|mask| mask.replace("RENME ", "")),
         };
-        assert_eq!(errors(&bad), 4);
+        assert_eq!(errors(&bad), 3);
+
+        // Only the missing user is reported, not the mask that follows from it.
+        let without_user = MdtParameters {
+            changelog_users: Some("current_index: 9\nID index (idle) mask\ncl12 8 (3)\n".to_owned()),
+            changelog_mask: Some("MARK \n".to_owned()),
+            ..MdtParameters::default()
+        };
+        assert_eq!(errors(&without_user), 1);
     }
 }
