@@ -228,6 +228,8 @@ fn listings_of_a_real_lustre_are_parsed() {
         (real!("sent_to_stopped_after_cancel_s2.actions"), 20, 5),
         (real!("after_cont.actions"), 20, 5),
         (real!("canceled.actions"), 12, 3),
+        (real!("restores-2.15.active_requests"), 2, 2),
+        (real!("restores-2.15.actions"), 4, 3),
     ];
     for (index, (text, records, cut)) in files.into_iter().enumerate() {
         let seen = summarize(text);
