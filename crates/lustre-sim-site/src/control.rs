@@ -10,6 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::disk::Disk;
 use crate::exit::{Exit, Result};
+use crate::pools::HOSTID_FILE;
 use crate::programs;
 use crate::site::{Site, VERSION_FILE};
 
@@ -60,7 +61,7 @@ enum Command {
         /// A Lustre version, such as 2.12.9 or 2.15.3
         version: String,
     },
-    /// Power off a host: kill its processes and discard its mounts and runtime parameters
+    /// Power off a host: kill its processes and discard its mounts, pools and runtime parameters
     PowerOff {
         #[arg(value_parser = name)]
         host: String,
@@ -74,7 +75,7 @@ fn name(text: &str) -> std::result::Result<String, &'static str> {
 
 pub fn run() -> Result {
     let Arguments { site: directory, command } = Arguments::parse();
-    for below in ["disks", "holds"] {
+    for below in ["disks", "partitions", "pools", "datasets", "holds"] {
         fs::create_dir_all(directory.join(below))?;
     }
     let mut site = Site::open(&directory.canonicalize()?)?;
@@ -111,12 +112,15 @@ pub fn run() -> Result {
 fn add_host(site: &mut Site, name: &str, nids: Vec<String>) -> io::Result<()> {
     let root = site.root(name);
     let program = std::env::current_exe()?;
-    for below in ["bin", "dev/disk/by-id", "sys/block", "proc/self", "run", "mnt"] {
+    for below in ["bin", "dev/disk/by-id", "sys/block", "proc/self", "proc/sys/kernel/spl", "run", "mnt"] {
         fs::create_dir_all(root.join(below))?;
     }
     link(&program, &site.directory.join("lustre-sim-site"))?;
     for (name, _) in programs::ALL {
         link(&program, &root.join("bin").join(name))?;
+    }
+    if !root.join(HOSTID_FILE).exists() {
+        fs::write(root.join(HOSTID_FILE), format!("{:x}\n", 0x007f_0101 + site.hosts.len()))?;
     }
     site.machine(name).nids = nids;
     site.save(name)
@@ -147,7 +151,7 @@ fn attach(site: &mut Site, host: &str, name: &str, serial: &str) -> io::Result<(
     site.save(host)
 }
 
-fn link(target: &Path, link: &Path) -> io::Result<()> {
+pub fn link(target: &Path, link: &Path) -> io::Result<()> {
     match link.read_link() {
         Ok(present) if present == target => return Ok(()),
         Ok(_) => fs::remove_file(link)?,
@@ -170,6 +174,12 @@ fn power_off(site: &mut Site, host: &str) -> io::Result<()> {
     let machine = site.machine(host);
     machine.mounts.clear();
     machine.values.clear();
+    machine.pools.clear();
+
+    // A real kernel reads the partition tables when it boots, but a mock host has no boot.
+    for serial in machine.devices.values().cloned().collect::<Vec<_>>() {
+        site.read_partitions(host, &serial)?;
+    }
     site.record_event(host, "power-off", "-", "-")?;
     site.save(host)
 }

@@ -1,6 +1,6 @@
 //! The content of a mock disk, stored as one JSON line at the start of a sparse file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
@@ -37,6 +37,8 @@ pub struct Disk {
     pub registered_with: Option<String>,
     /// The files that have an object on this target, as paths within their file system.
     pub objects: BTreeSet<String>,
+    /// The properties of a ZFS dataset, except those of Lustre.
+    pub properties: BTreeMap<String, String>,
 }
 
 /// The target's configuration, which Lustre stores in `CONFIGS/mountdata`.

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use crate::exit::{EX_SOFTWARE, Exit, Result};
+use crate::pools::dataset_serial;
 use crate::site::{STATE, Site};
 
 /// The limit on symlinks followed in one path, as in Linux.
@@ -58,8 +59,12 @@ impl Host {
         None
     }
 
-    /// Returns the serial of the disk that a device path refers to.
+    /// Returns the serial of the disk that a device path refers to, or of a dataset in an imported pool.
     pub fn serial(&self, site: &Site, path: &str) -> Option<String> {
+        if path.contains('/') && site.has_imported(&self.name, path) {
+            let serial = dataset_serial(path);
+            return site.disk_path(&serial).exists().then_some(serial);
+        }
         site.hosts.get(&self.name)?.devices.get(self.resolve(path)?.strip_prefix("/dev/")?).cloned()
     }
 }

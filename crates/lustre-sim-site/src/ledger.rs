@@ -40,6 +40,9 @@ impl Site {
                 &format!("{program} while it is mounted on {user}"),
             )?;
         }
+        for user in self.importers_of_disk(serial)? {
+            self.record_event(host, "VIOLATION", serial, &format!("{program} while {user} has its pool"))?;
+        }
         Ok(claim)
     }
 }

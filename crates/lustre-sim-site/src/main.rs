@@ -14,6 +14,7 @@ mod mgs;
 mod nids;
 mod options;
 mod parameters;
+mod pools;
 mod programs;
 mod site;
 

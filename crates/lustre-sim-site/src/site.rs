@@ -10,6 +10,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::Disk;
+use crate::pools::is_dataset;
 
 pub const STATE: &str = "state.json";
 /// The file, relative to a host's root, that overrides [`DEFAULT_VERSION`].
@@ -33,6 +34,8 @@ pub struct Machine {
     pub mounts: Vec<Mount>,
     /// Parameter values set since their device was started.
     pub values: BTreeMap<String, String>,
+    /// The imported ZFS pools, each with its property `cachefile`.
+    pub pools: BTreeMap<String, String>,
 }
 
 /// A mounted target or client.
@@ -70,6 +73,7 @@ impl Site {
     /// Saves the state and writes the host's mounts to its `/proc/self/mountinfo`.
     pub fn save(&self, host: &str) -> io::Result<()> {
         replace(&self.directory.join(STATE), &serde_json::to_string(&self.hosts)?)?;
+        self.write_pool_statistics(host)?;
         let mut lines = String::from("1 0 254:0 / / rw,relatime - ext4 /dev/root rw\n");
         for Mount { number, point, source, options, serial, .. } in self.mounts(host) {
             let id = number + 100;
@@ -139,8 +143,16 @@ impl Site {
             .find(|(host, mount)| mount.target.as_deref() == Some(name) && self.has_any_nid(host, nodes))
     }
 
+    /// Returns the file of a disk, a partition or a dataset.
     pub fn disk_path(&self, serial: &str) -> PathBuf {
-        self.directory.join("disks").join(serial)
+        let directory = if is_dataset(serial) {
+            "datasets"
+        } else if serial.contains("-part") {
+            "partitions"
+        } else {
+            "disks"
+        };
+        self.directory.join(directory).join(serial)
     }
 
     pub fn disk(&self, serial: &str) -> io::Result<Disk> {

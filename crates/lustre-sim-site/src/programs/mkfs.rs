@@ -1,10 +1,13 @@
-//! `mkfs.lustre` and `tunefs.lustre`, for ldiskfs (`lustre/utils/mkfs_lustre.c`).
+//! `mkfs.lustre` and `tunefs.lustre` (`lustre/utils/mkfs_lustre.c`), for ldiskfs and for datasets in an existing
+//! ZFS pool.
 
+use super::zfs;
 use crate::disk::{Disk, MDT, MGS, Mountdata, NEED_INDEX, NO_PRIMNODE, OST, UPDATE, VIRGIN, WRITECONF};
 use crate::exit::{EEXIST, EINVAL, ENODEV, ENOENT, Exit, Result, strerror};
 use crate::host::Host;
 use crate::nids::{canonical_node, split_nodes};
 use crate::options::Options;
+use crate::pools::{dataset_serial, is_dataset};
 use crate::site::Site;
 
 const MKFS_OPTIONS: &str = "mgs|G nomgs|N mdt|M ost|O fsname|L= index|i= mgsnode|mgsnid|m= failnode|failover|f= \
@@ -22,17 +25,18 @@ struct Invocation<'a> {
     options: Options,
     /// The device path as given on the command line.
     path: String,
+    is_zfs: bool,
 }
 
 pub fn mkfs(host: &Host, arguments: &[String]) -> Result {
     let call = Invocation::new("mkfs.lustre", MKFS_OPTIONS, host, arguments)?;
-    if call.options.value("backfstype").is_some_and(|kind| kind != "ldiskfs") {
-        return Err(Exit::unsupported("mkfs.lustre: --backfstype other than ldiskfs"));
+    if call.options.value("backfstype").is_some_and(|kind| kind != "ldiskfs" && kind != "zfs") {
+        return Err(Exit::unsupported("mkfs.lustre: --backfstype other than ldiskfs and zfs"));
     }
     let mut data = Mountdata { flags: NEED_INDEX | UPDATE | VIRGIN, ..Mountdata::default() };
     call.edit(&mut data)?;
     call.check(&data)?;
-    if host.resolve(&call.path).is_none() {
+    if !call.is_zfs && host.resolve(&call.path).is_none() {
         eprintln!("mkfs.lustre: {} apparently does not exist", call.path);
         return Err(call.fatal(ENOENT, "unable to prepare backend (2)"));
     }
@@ -49,6 +53,11 @@ pub fn mkfs(host: &Host, arguments: &[String]) -> Result {
             call.fatal(1, &format!("Device {} was previously formatted for lustre. {advice}", call.path))
         );
     }
+    if call.is_zfs {
+        drop(site);
+        return make_dataset(&call, data);
+    }
+
     let size = serial.as_ref().map_or(Ok(0), |serial| site.size(serial))?;
     call.print_unless_quiet(&format!("device size = {}MB", size >> 10));
     let Some(serial) = serial else { return Err(call.fatal(ENODEV, "mkfs failed 19")) };
@@ -74,6 +83,52 @@ pub fn mkfs(host: &Host, arguments: &[String]) -> Result {
     Ok(())
 }
 
+/// Creates a dataset and writes its properties, like `zfs_make_lustre` and `zfs_write_ldd` in
+/// `lustre/utils/libmount_utils_zfs.c`.
+fn make_dataset(call: &Invocation<'_>, data: Mountdata) -> Result {
+    let host = call.host;
+    let serial = dataset_serial(&call.path);
+    let label = data.label();
+    if !data.nodes("failover.node").is_empty() && host.site()?.hostid(&host.name) == 0 {
+        return Err(call.fatal(EINVAL, "spl_hostid not set. See mkfs.lustre(8)"));
+    }
+
+    host.wait_at_hold_point(&serial, "before-format")?;
+    let site = host.site()?;
+    if call.options.has("reformat") && host.serial(&site, &call.path).is_some() {
+        std::fs::remove_file(site.disk_path(&serial))?;
+        site.record_event(&host.name, "destroyed", &serial, &label)?;
+    }
+
+    let pool_name = call.path.split('/').next().unwrap_or_default();
+    if site.has_imported(&host.name, pool_name)
+        && let Some(mut pool) = site.pool(pool_name)?
+    {
+        pool.properties.insert("multihost".to_owned(), "on".to_owned());
+        site.save_pool(pool_name, &pool)?;
+    }
+
+    let options =
+        call.options.value("mkfsoptions").map(|options| format!("-o {options}")).unwrap_or_default();
+    let line = format!("-o canmount=off {options} {}", call.path);
+    call.print_unless_quiet(&format!("mkfs_cmd = zfs create {line}"));
+    let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    if let Err(Exit { message, .. }) = zfs::create(host, &site, &words) {
+        eprintln!("{message}");
+        return Err(call.fatal(1, &format!("Unable to create filesystem {} (256)", call.path)));
+    }
+    site.record_event(&host.name, "format-begun", &serial, &label)?;
+    let _claim = site.claim(&host.name, call.program, &serial)?;
+    drop(site);
+    host.wait_at_hold_point(&serial, "after-wipe")?;
+
+    let site = host.site()?;
+    site.change_disk(&serial, |disk| (disk.label, disk.mountdata) = (label.clone(), Some(data)))?;
+    site.record_event(&host.name, "formatted", &serial, &label)?;
+    drop(site);
+    host.wait_at_hold_point(&serial, "after-mountdata")
+}
+
 pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
     let call = Invocation::new("tunefs.lustre", TUNEFS_OPTIONS, host, arguments)?;
     let site = host.site()?;
@@ -94,6 +149,7 @@ pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
         call.print_unless_quiet("exiting because there is no change.");
         return Ok(());
     }
+    data.parameters.retain(|(_, value)| !call.is_zfs || !value.is_empty());
     call.check(&data)?;
     call.complete(&mut data);
     if call.is_dry_run() {
@@ -119,7 +175,13 @@ impl<'a> Invocation<'a> {
             Exit::new(code, format!("{message}\n{program}: exiting with {code} ({})", strerror(code)))
         })?;
         let problem = match options.operands.as_slice() {
-            [path] => return Ok(Self { program, host, path: path.clone(), options }),
+            [path] => {
+                let is_zfs = match options.value("backfstype") {
+                    Some(kind) => kind == "zfs",
+                    None => host.serial(&host.site()?, path).is_some_and(|serial| is_dataset(&serial)),
+                };
+                return Ok(Self { program, host, path: path.clone(), options, is_zfs });
+            }
             [] => format!(
                 "\n{program} FATAL: Not enough arguments - device name or pool/dataset name not specified."
             ),
@@ -154,8 +216,10 @@ impl<'a> Invocation<'a> {
                 "param" | "network" | "erase-param" => {
                     let split = value.split_once('=').unwrap_or((value, ""));
                     let (key, value) = if *name == "network" { (*name, value.as_str()) } else { split };
+                    let was_present = data.parameters.iter().any(|(present, _)| present == key);
                     data.parameters.retain(|(present, _)| present != key);
-                    if *name != "erase-param" {
+                    // On ZFS, an erased parameter stays in the list without a value (`zfs_erase_ldd`).
+                    if *name != "erase-param" || (self.is_zfs && was_present) {
                         data.parameters.push((key.to_owned(), value.to_owned()));
                     }
                     data.flags |= UPDATE;
@@ -241,7 +305,7 @@ impl<'a> Invocation<'a> {
             data.flags &= !NEED_INDEX;
             data.index = data.index.or(data.has(MDT).then_some(0));
         }
-        if data.mount_options.is_empty() {
+        if data.mount_options.is_empty() && !self.is_zfs {
             data.mount_options =
                 format!("{}errors=remount-ro", if data.has(OST) { "" } else { "user_xattr," });
         }
@@ -294,10 +358,11 @@ impl<'a> Invocation<'a> {
         let parameters: String =
             data.parameters.iter().flat_map(|(key, value)| [" ", key, "=", value]).collect();
         let Mountdata { fsname, flags, mount_options, comment, .. } = data;
+        let backend = if self.is_zfs { "zfs" } else { "ldiskfs" };
         let comment = if comment.is_empty() { String::new() } else { format!("Comment: {comment}\n") };
         self.print_unless_quiet(&format!(
             "\n   {title}:\nDevice:     {}\nTarget:     {target}\nIndex:      {index}\nLustre FS:  {fsname}\n\
-             Mount type: ldiskfs\nFlags:      {flags:#x}\n              ({names})\n\
+             Mount type: {backend}\nFlags:      {flags:#x}\n              ({names})\n\
              Persistent mount opts: {mount_options}\nParameters:{parameters}\n{comment}",
             self.path
         ));

@@ -6,6 +6,8 @@ mod lfs;
 mod mkfs;
 mod mount;
 mod system;
+mod zfs;
+mod zpool;
 
 use crate::exit::Result;
 use crate::host::Host;
@@ -16,8 +18,9 @@ pub const SHUTDOWN: &str = "run/shutdown";
 type Program = fn(&Host, &[String]) -> Result;
 
 /// The name and entry point of each program.
-pub const ALL: [(&str, Program); 13] = [
+pub const ALL: [(&str, Program); 17] = [
     ("blkid", system::blkid),
+    ("blockdev", system::blockdev),
     ("e2fsck", system::e2fsck),
     ("e2label", system::e2label),
     ("findmnt", system::findmnt),
@@ -29,5 +32,8 @@ pub const ALL: [(&str, Program); 13] = [
     ("realpath", system::realpath),
     ("systemctl", system::systemctl),
     ("tunefs.lustre", mkfs::tunefs),
+    ("udevadm", system::udevadm),
     ("umount", mount::umount),
+    ("zfs", zfs::run),
+    ("zpool", zpool::run),
 ];

@@ -10,6 +10,7 @@ use crate::host::Host;
 use crate::mgs::client_log;
 use crate::nids::{canonical_node, split_nodes};
 use crate::options::Options;
+use crate::pools::is_dataset;
 use crate::site::{Mount, Site};
 
 /// One invocation of `mount`.
@@ -147,7 +148,9 @@ impl Invocation<'_> {
         let flags = ["nosvc", "noscrub"].into_iter().filter(|flag| self.options.contains(flag));
         let flags: String = flags.flat_map(|flag| [",", flag]).collect();
         let place = if is_mgs { "mgs".to_owned() } else { format!("mgsnode={}", mgs_nodes.join(":")) };
-        let options = format!("svname={}{flags},{place},osd=osd-ldiskfs,{}", data.name(), data.mount_options);
+        let osd = if is_dataset(serial) { "zfs" } else { "ldiskfs" };
+        let options = format!("svname={}{flags},{place},osd=osd-{osd},{}", data.name(), data.mount_options);
+        let options = options.trim_end_matches(',').to_owned();
         let serial = Some(serial.to_owned());
         let fsname = data.fsname.clone();
         self.add(

@@ -8,6 +8,7 @@ use crate::disk::Disk;
 use crate::exit::{Exit, Result};
 use crate::host::Host;
 use crate::options::Options;
+use crate::pools::PARTITIONS;
 use crate::site::Site;
 
 const NO_FILE: &str = "No such file or directory";
@@ -21,14 +22,56 @@ pub fn blkid(host: &Host, arguments: &[String]) -> Result {
     let site = host.site()?;
     let serial =
         host.serial(&site, path).ok_or_else(|| Exit::new(2, format!("blkid: error: {path}: {NO_FILE}")))?;
-    let Disk { kind: Some(kind), label, .. } = site.disk(&serial)? else { return Err(Exit::new(2, "")) };
+    let Disk { kind, label, .. } = site.disk(&serial)?;
+    let partition_type = partition_type(&site, &serial)?;
+    if kind.is_none() && partition_type.is_none() {
+        return Err(Exit::new(2, ""));
+    }
+
     println!("DEVNAME={path}");
-    if !label.is_empty() {
+    if kind.is_some() && !label.is_empty() {
         let escape = |it: char| if " \\\"'$`<>".contains(it) { format!("\\{it}") } else { it.to_string() };
         println!("LABEL={}", label.chars().map(escape).collect::<String>());
     }
-    println!("{}TYPE={kind}", if matches!(kind.as_str(), "gpt" | "dos") { "PT" } else { "" });
+    if let Some(kind) = kind {
+        println!("{}TYPE={kind}", if matches!(kind.as_str(), "gpt" | "dos") { "PT" } else { "" });
+    }
+    if let Some(partition_type) = partition_type {
+        println!("PART_ENTRY_SCHEME=gpt\nPART_ENTRY_TYPE={partition_type}");
+    }
     Ok(())
+}
+
+/// Returns the GPT type of a partition whose disk still has its partition table.
+fn partition_type(site: &Site, serial: &str) -> Result<Option<&'static str>> {
+    let Some((disk, number)) = serial.split_once("-part") else { return Ok(None) };
+    if site.disk(disk)?.kind.as_deref() != Some("gpt") {
+        return Ok(None);
+    }
+    Ok(PARTITIONS.iter().find(|(known, _)| known.to_string() == number).map(|(_, kind)| *kind))
+}
+
+/// `blockdev --rereadpt DEVICE`.
+pub fn blockdev(host: &Host, arguments: &[String]) -> Result {
+    let options = Options::parse("blockdev", "rereadpt", arguments)?;
+    let mut site = host.site()?;
+    for path in &options.operands {
+        let missing = || Exit::new(1, format!("blockdev: cannot open {path}: {NO_FILE}"));
+        let serial = host.serial(&site, path).ok_or_else(missing)?;
+        if site.importers_of_disk(&serial)?.contains(&host.name.as_str()) {
+            return Err(Exit::new(1, "blockdev: ioctl error on BLKRRPART: Device or resource busy"));
+        }
+        site.read_partitions(&host.name, &serial)?;
+    }
+    Ok(())
+}
+
+/// `udevadm settle`. The links of a mock host are always complete.
+pub fn udevadm(_: &Host, arguments: &[String]) -> Result {
+    match arguments.first() {
+        Some(command) if command == "settle" => Ok(()),
+        _ => Err(Exit::unsupported("udevadm: any command other than settle")),
+    }
 }
 
 pub fn e2label(host: &Host, arguments: &[String]) -> Result {

@@ -24,7 +24,8 @@ pub struct Site {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub host: String,
-    /// `format-begun`, `labelled`, `formatted`, `registered`, `mounted`, `unmounted`, `tuned`, `checked`, `power-off`, `VIOLATION`.
+    /// `format-begun`, `labelled`, `formatted`, `registered`, `mounted`, `unmounted`, `tuned`, `checked`,
+    /// `imported`, `exported`, `destroyed`, `power-off`, `VIOLATION`.
     pub what: String,
     /// The disk's serial, or `-`.
     pub serial: String,
@@ -96,7 +97,7 @@ impl Site {
 
     /// Makes programs pause at a point of their work on a disk: `before-format`, `after-wipe`, `after-label`,
     /// `after-mountdata`, `before-registration`, `after-registration` (mounted, with the old label),
-    /// `before-tunefs` or `before-check`.
+    /// `before-tunefs`, `before-check`, or `after-commit` for a pool. The serial of a dataset is `POOL+NAME`.
     pub fn hold(&self, serial: &str, point: &str) {
         let _ = fs::remove_file(self.hold_file(serial, &format!("{point}.reached")));
         fs::write(self.hold_file(serial, point), "").expect("cannot write to the test directory");
