@@ -13,6 +13,7 @@ use coordinatool_ha_model::config::replication::{
 };
 use coordinatool_ha_model::config::{check_host, check_mode, difference, halo_state, load};
 use coordinatool_ha_model::file_system::draft::append;
+use coordinatool_ha_model::file_system::zfs::pool::NewPool;
 use coordinatool_ha_model::ocf::environment;
 use coordinatool_ha_model::state::record::State;
 
@@ -78,6 +79,10 @@ pub fn config(data: &[u8]) {
             assert!(config.resources.contains_key(&target.resource) && !target.hosts.is_empty());
             assert!(target.format.is_none() || system.nodes(target).len() == target.hosts.len());
         }
+    }
+    for pool in config.zpools.values() {
+        assert!(config.groups.contains_key(pool.name.as_str()));
+        assert!(NewPool::of(pool).is_none_or(|pool| !pool.arguments().contains(&"-f".to_owned())));
     }
     assert!(difference(config, config).is_empty());
     updated_file(&text);

@@ -29,3 +29,4 @@ mod parameters;
 mod stand_ins;
 mod steering;
 mod support;
+mod zfs;

@@ -88,7 +88,7 @@ pub enum FsOrder {
     },
     /// Run e2fsck on a stopped target
     ///
-    /// The check changes nothing unless you pass --repair.
+    /// The check changes nothing unless you pass --repair. For a target on ZFS, use `zpool scrub` instead.
     Check {
         /// Name of the target, such as scratch-OST0003
         target: String,

@@ -11,7 +11,7 @@ use coordinatool_cli_common::text::{hosts, one_line};
 use coordinatool_ha_io::config_files;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::File;
-use coordinatool_ha_model::file_system::draft::{Draft, append};
+use coordinatool_ha_model::file_system::draft::{Draft, PoolLayout, append};
 use coordinatool_ha_model::file_system::names::check_fsname;
 use coordinatool_ha_model::jobs::task::QUERY_TIME;
 use coordinatool_http_client::address::segment;
@@ -38,6 +38,10 @@ pub struct Discover {
     /// Main configuration file, next to which ha.d is located [default: as for `ctool ha validate`]
     #[arg(long, value_name = "FILE", requires = "devices")]
     pub config: Option<PathBuf>,
+    /// Put each target into a new ZFS pool. LAYOUT is the vdev of each OST and its number of disks, such as
+    /// raidz2:10, mirror:2 or stripe:1
+    #[arg(long, value_name = "LAYOUT", requires = "devices")]
+    pub zfs: Option<PoolLayout>,
     /// Print the draft without writing it
     #[arg(long, requires = "devices")]
     pub print: bool,
@@ -73,7 +77,11 @@ pub async fn discover(api: &Api, options: &Discover) -> Outcome {
 
 async fn devices(api: &Api, name: &str, options: &Discover) -> Result<Outcome, Outcome> {
     let hosts = hosts(&options.over_ssh.hosts).map_err(|error| Outcome::usage(&error))?;
-    let draft = fetch(api, name, &format!("devices&hosts={}", segment(&hosts.join(",")))).await?;
+    let source = match &options.zfs {
+        Some(layout) => format!("zfs_devices&layout={}", segment(&layout.to_string())),
+        None => "devices".to_owned(),
+    };
+    let draft = fetch(api, name, &format!("{source}&hosts={}", segment(&hosts.join(",")))).await?;
     print(&draft.text);
     if options.print {
         return Ok(Outcome::Done);

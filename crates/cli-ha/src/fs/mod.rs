@@ -34,9 +34,13 @@ pub enum FsSubcommand {
     /// hosts already have one. The others become OSTs. LNet must be up. Skipped devices are listed at the end,
     /// with the reason. The draft is written to ha.d/NAME.yaml and never overwrites a file. If the file system
     /// exists, the command prints additional OSTs, with indexes above all those in its file and on its MGS.
+    ///
+    /// With --zfs, each target gets a pool of its own, from disks that have the same size and the same hosts.
+    /// The pool of MDT0000 is a mirror of the two smallest disks, unless LAYOUT is a stripe.
     #[command(after_help = examples(&[
         ("Describe the targets that are mounted now", "ctool fs discover 'mds[1-2]' 'oss[1-4]' > ha.yaml"),
         ("Draft a new file system", "ctool fs discover --devices scratch"),
+        ("Draft it on ZFS", "ctool fs discover --devices scratch --zfs raidz2:10"),
         ("Add the free devices of two new servers", "ctool fs discover --devices scratch --append oss5 oss6"),
     ]))]
     Discover(Discover),
@@ -87,9 +91,9 @@ pub enum FsCommand {
     /// Add a running file system to the configuration
     ///
     /// The command drafts ha.d/NAME.yaml from the mounted targets, shows it, prompts, writes it and reloads
-    /// the manager. With --dry-run it only shows the draft. A target that already has a resource keeps it; a
-    /// ZFS target must have one beforehand. Every other target gets its current host as home, and may fail
-    /// over to the hosts that see its serial number under the same path. Nothing is changed on the servers.
+    /// the manager. With --dry-run it only shows the draft. A target that already has a resource keeps it.
+    /// Every other target gets its current host as home. It may fail over to the hosts that see its serial number
+    /// under the same path or, on ZFS, to its service nodes. Nothing is changed on the servers.
     Import(ImportOptions),
     #[command(flatten)]
     Order(commands::FsOrder),

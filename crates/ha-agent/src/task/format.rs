@@ -1,4 +1,4 @@
-//! Turns a blank device into a registered target. [`coordinatool_ha_model::file_system::format`] decides
+//! Turns a blank device, or a new ZFS dataset, into a registered target. [`coordinatool_ha_model::file_system::format`] decides
 //! whether that is safe.
 
 use std::time::Duration;
@@ -7,10 +7,11 @@ use coordinatool_ha_model::file_system::format;
 use coordinatool_ha_model::file_system::format::{
     Condition, Content, Format, FormatIntent, INDEX_IN_USE, Stage,
 };
+use coordinatool_ha_model::file_system::zfs::dataset;
 
 use super::devices::Devices;
 use super::step::Step;
-use super::{Failure, TaskPaths, capture};
+use super::{Failure, TaskPaths, capture, zfs};
 use crate::root::Root;
 use crate::task::{format_intents, signature};
 
@@ -22,18 +23,25 @@ const TUNEFS_TIMEOUT: Duration = Duration::from_secs(15);
 const NOT_FORMATTED: i32 = libc::ENODEV;
 
 /// Determines how far the creation of a target has progressed.
-pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Condition {
+pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Result<Condition, String> {
     match inspect(paths, wanted).await {
-        Ok((content, intent)) => format::examine(wanted, &content, intent.as_ref()),
-        Err(why) => Condition::Refused(why),
+        Ok((content, intent)) => Ok(format::examine(wanted, &content, intent.as_ref())),
+        // The pool may just be moving to another host, so the manager must ask again.
+        Err(why) if wanted.device.is_dataset() => Err(why),
+        Err(why) => Ok(Condition::Refused(why)),
     }
 }
 
 async fn inspect(paths: &TaskPaths, wanted: &Format) -> Result<(Content, Option<FormatIntent>), String> {
     let root = &paths.root;
+    if wanted.device.is_dataset() {
+        return zfs::dataset::inspect(root, wanted).await;
+    }
+
     let path = &wanted.device.path;
     root.await_device(path, Duration::MAX);
-    let devices = Devices::read(root)?;
+    let in_pools = zfs::disks_in_pools(root).await?;
+    let devices = Devices::read(root)?.with_pools(&in_pools);
     let block = devices.find(&wanted.device)?;
     if block.is_read_only {
         return Err(format!("{path} is read-only"));
@@ -82,10 +90,17 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result<(), Failu
         Condition::Refused(why) => return Err(why.into()),
     };
     let [before, after] = FormatIntent::around_mkfs(wanted, &content, intent.as_ref());
-    store(step, &before.format, before.stage)?;
+    if wanted.device.is_dataset() {
+        // The dataset and its intent are created together. `--reformat` destroys only this dataset.
+        let own = dataset::mkfs_arguments(wanted, after.stage);
+        let arguments = reformat.into_iter().chain(own.iter().chain([path]).map(String::as_str));
+        return step.run("mkfs.lustre", &arguments.collect::<Vec<_>>()).await;
+    }
+
+    store(step, &before.format, before.stage).await?;
     let arguments = reformat.into_iter().chain(wanted.arguments.iter().chain([path]).map(String::as_str));
     step.run("mkfs.lustre", &arguments.collect::<Vec<_>>()).await?;
-    if after == before { Ok(()) } else { store(step, &after.format, after.stage) }
+    if after == before { Ok(()) } else { store(step, &after.format, after.stage).await }
 }
 
 /// Mounts a newly formatted target for the first time, which registers it with the MGS.
@@ -100,7 +115,7 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), 
         Condition::Refused(why) => return Err(why.into()),
     };
     step.paths.root.make_mountpoint(mountpoint)?;
-    store(step, wanted, Stage::Mounting)?;
+    store(step, wanted, Stage::Mounting).await?;
     let is_taken =
         |result: &Result<(), Failure>| result.as_ref().is_err_and(|it| it.code == Some(INDEX_IN_USE));
     let mount = async |extra_option: Option<&str>| {
@@ -124,10 +139,13 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), 
     }
     let before = intent.map_or(Stage::Formatting, |intent| intent.stage);
     let stage = if result.is_ok() { Stage::Mounted } else { before.after_failed_mount(is_taken(&result)) };
-    let stored = store(step, wanted, stage);
+    let stored = store(step, wanted, stage).await;
     result.and(stored)
 }
 
-fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result<(), Failure> {
+async fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result<(), Failure> {
+    if format.device.is_dataset() {
+        return zfs::dataset::store(step, format, stage).await;
+    }
     Ok(format_intents::store(&step.paths.state, FormatIntent { format: format.clone(), stage })?)
 }

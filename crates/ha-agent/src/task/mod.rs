@@ -14,6 +14,7 @@ pub mod plugin;
 pub mod signature;
 mod step;
 mod survey;
+mod zfs;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -24,6 +25,7 @@ use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
+use coordinatool_ha_model::file_system::zfs::creation::{PoolChange, PoolQuery};
 use coordinatool_ha_model::ids::OrderId;
 use coordinatool_ha_model::jobs::task::{Change, MAX_ANSWER, Printed, Query, SECRETS, TASK};
 use coordinatool_ha_model::multi_mount::DiskQuery;
@@ -131,7 +133,7 @@ fn run_action(arguments: &[OsString]) -> Result<(), Failure> {
         Some("query") => Ok(print(&runtime.block_on(answer(&paths, task))?)?),
         Some("change") => {
             let step = Step::begin(&paths, order, secrets)?;
-            step.end(runtime.block_on(change(&step, parse(task)?)))
+            step.end(runtime.block_on(change(&step, task)))
         }
         _ => Err(usage_error().into()),
     }
@@ -146,9 +148,15 @@ async fn answer(paths: &TaskPaths, task: &str) -> Result<serde_json::Value, Stri
         return Ok(json!(multi_mount::report(&paths.root, disks).await));
     }
 
+    match serde_json::from_str(task) {
+        Ok(PoolQuery::PoolImports) => return Ok(json!(zfs::imports(&paths.root).await?)),
+        Ok(PoolQuery::PoolMembers(pool)) => return Ok(json!(zfs::members::examine(paths, &pool).await?)),
+        Err(_) => {}
+    }
+
     Ok(match parse(task)? {
         Query::Survey { signatures } => json!(survey::survey(&paths.root, signatures).await?),
-        Query::Examine(wanted) => json!(format::examine(paths, &wanted).await),
+        Query::Examine(wanted) => json!(format::examine(paths, &wanted).await?),
         Query::Lctl(arguments) => json!(lctl::read(&paths.root, &arguments).await?),
         Query::Output(order) => json!(output::read(&paths.state, order)?),
         Query::Plugin(action) => json!(plugin::plan(&paths.plugins, &action).await?),
@@ -167,8 +175,14 @@ fn print(answer: &serde_json::Value) -> Result<(), String> {
     output.write_all(text.as_bytes()).and_then(|()| output.flush()).map_err(|error| error.to_string())
 }
 
-async fn change(step: &Step<'_>, change: Change) -> Result<(), Failure> {
-    match change {
+async fn change(step: &Step<'_>, task: &str) -> Result<(), Failure> {
+    match serde_json::from_str(task) {
+        Ok(PoolChange::CreatePool(pool)) => return zfs::pool::create(step, &pool).await,
+        Ok(PoolChange::RereadPartitions(pool)) => return zfs::pool::reread_partitions(step, &pool).await,
+        Err(_) => {}
+    }
+
+    match parse(task)? {
         Change::Format(wanted) => format::format(step, &wanted).await,
         Change::FirstMount(wanted) => format::first_mount(step, &wanted).await,
         Change::Offline { device, label, work } => offline::work(step, &device, &label, &work).await,

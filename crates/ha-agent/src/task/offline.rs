@@ -11,7 +11,8 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::devices::Devices;
 use super::step::Step;
-use super::{Failure, TaskPaths};
+use super::{Failure, TaskPaths, zfs};
+use crate::root::Root;
 use crate::task::{format_intents, signature};
 
 /// Subdirectory of the state directory for the temporary mount points of job steps.
@@ -29,27 +30,38 @@ pub(super) async fn work(
 ) -> Result<(), Failure> {
     let root = &step.paths.root;
     let path = device.path.as_str();
-    root.await_device(path, Duration::MAX);
-    let devices = Devices::read(root)?;
-    if let Some(how) = devices.in_use(devices.find(device)?) {
-        return Err(format!("{path} is in use: {how}").into());
-    }
-    match signature::inspect_afresh(root, path).await?.0 {
-        Some(found) if is_label_of(&found.label, label) => {}
-        Some(found) => return Err(format!("{path} contains {found}, not the target {label}").into()),
-        None => {
-            return Err(format!(
-                "{path} has no file system signature: it is not the target {label}, or the target is damaged"
-            )
-            .into());
+    if device.is_dataset() {
+        let found = zfs::dataset::label_if_unused(root, path).await?;
+        if !is_label_of(&found, label) {
+            return Err(format!("{path} is the target {found}, not {label}").into());
         }
+    } else {
+        check_block_device(root, device, label).await?;
     }
+
     match work {
         OfflineWork::Tunefs(arguments) => {
             step.run("tunefs.lustre", &[&arguments[..], &[path.to_owned()]].concat()).await
         }
         OfflineWork::Check { repair } => check(step, path, *repair).await,
         OfflineWork::ReplaceNids(targets) => replace_nids(step, device, targets).await,
+    }
+}
+
+async fn check_block_device(root: &Root, device: &DeviceName, label: &str) -> Result<(), String> {
+    let path = device.path.as_str();
+    root.await_device(path, Duration::MAX);
+    let devices = Devices::read(root)?;
+    if let Some(how) = devices.in_use(devices.find(device)?) {
+        return Err(format!("{path} is in use: {how}"));
+    }
+
+    match signature::inspect_afresh(root, path).await?.0 {
+        Some(found) if is_label_of(&found.label, label) => Ok(()),
+        Some(found) => Err(format!("{path} contains {found}, not the target {label}")),
+        None => Err(format!(
+            "{path} has no file system signature: it is not the target {label}, or the target is damaged"
+        )),
     }
 }
 

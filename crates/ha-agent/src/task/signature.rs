@@ -57,6 +57,18 @@ pub(super) async fn inspect_afresh(root: &Root, path: &str) -> Result<(Option<Si
     inspect(root, path).await
 }
 
+/// Returns the signature that `blkid` finds, which may come from the page cache. Unlike [`inspect`], this cannot
+/// disturb a program that is formatting the device.
+pub(super) async fn probe(root: &Root, path: &str) -> Option<Signature> {
+    blkid(root, path).await.ok()?.0
+}
+
+/// Returns the type of a partition according to its disk's partition table, or `None` if it has no entry there.
+pub(super) async fn partition_type(root: &Root, path: &str) -> Result<Option<String>, String> {
+    let printed = capture(root, "blkid", &["-p", "-o", "export", path], BLKID_TIMEOUT).await?;
+    Ok(printed.output.lines().find_map(|line| line.strip_prefix("PART_ENTRY_TYPE=")).map(str::to_owned))
+}
+
 /// Returns whether the device is a partition created by the kernel or by `kpartx`.
 fn is_partition(root: &Root, path: &str) -> bool {
     root.device_number(Path::new(path)).is_some_and(|number| {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use coordinatool_ha_model::file_system::device::{Device, Survey};
 use tokio::sync::Semaphore;
 
-use super::capture;
 use super::devices::Devices;
+use super::{capture, zfs};
 use crate::root::Root;
 use crate::task::signature;
 
@@ -16,7 +16,8 @@ const LCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Surveys this server. Devices are opened only if `signatures` is set.
 pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey, String> {
-    let all = Devices::read(root)?;
+    let in_pools = zfs::disks_in_pools(root).await?;
+    let all = Devices::read(root)?.with_pools(&in_pools);
     let mut devices = all.listed();
     if signatures {
         root.program("blkid")?;

@@ -73,7 +73,8 @@ impl Engine {
     pub(super) fn forget_rewritten_nids(&mut self, now: Now, change: &Change) {
         let Change::Offline { device, work: OfflineWork::Tunefs(_), .. } = change else { return };
         let targets = self.config.file_systems.values().flat_map(|system| &system.targets);
-        let rewritten = targets.filter(|target| target.serial.as_ref() == Some(&device.serial));
+        let id = if device.is_dataset() { &device.path } else { &device.serial };
+        let rewritten = targets.filter(|target| target.storage_id() == Some(id));
         for target in rewritten.map(|target| target.name.clone()).collect::<Vec<_>>() {
             self.store_service_nodes(now, target, Vec::new());
         }

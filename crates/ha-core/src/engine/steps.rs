@@ -124,6 +124,10 @@ impl Engine {
                 }
                 continue;
             }
+            // Only its job mounts and unmounts a dataset that is not in service.
+            if self.groups.is_new(member) {
+                continue;
+            }
             if self.view().is_to_be_down(member) {
                 held = true;
                 if !self.view().children_are_down(member, host)

@@ -14,7 +14,7 @@ use coordinatool_ha_core::engine::Engine;
 use coordinatool_ha_model::command::Denied;
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::file_system::device::{HostSurvey, Survey, Surveys};
-use coordinatool_ha_model::file_system::draft::Registered;
+use coordinatool_ha_model::file_system::draft::{PoolLayout, Registered};
 use coordinatool_ha_model::file_system::names::check_fsname;
 use coordinatool_ha_model::file_system::site::Site;
 use coordinatool_ha_model::file_system::status::{FileSystemStatus, Listing, TargetState};
@@ -103,6 +103,9 @@ pub async fn devices(
 #[serde(rename_all = "snake_case")]
 enum Source {
     Devices,
+    /// Like `Devices`, with a ZFS pool for each target. An older manager rejects this value, whereas it would
+    /// ignore an additional parameter.
+    ZfsDevices,
     Mounted,
 }
 
@@ -113,6 +116,9 @@ pub struct Drafting {
     /// Restricts the draft to these hosts (comma-separated).
     #[serde(default)]
     hosts: String,
+    /// For [`Source::ZfsDevices`]: a [`PoolLayout`].
+    #[serde(default)]
+    layout: String,
 }
 
 /// `GET /api/v1/ha/file-systems/{name}/draft`
@@ -122,7 +128,15 @@ pub async fn draft(
     sent: Sent,
     asked: Result<UrlQuery<Drafting>, QueryRejection>,
 ) -> Answer {
-    let Drafting { from, hosts } = parameters(asked)?;
+    let Drafting { from, hosts, layout } = parameters(asked)?;
+    let layout = match from {
+        Source::ZfsDevices => Some(
+            layout
+                .parse::<PoolLayout>()
+                .map_err(|why| Problem::new(ErrorKind::InvalidRequest, format!("layout: {why}")))?,
+        ),
+        Source::Devices | Source::Mounted => None,
+    };
     let manager = &context.manager;
     check_fsname(&name).map_err(|rule| Problem::new(ErrorKind::InvalidRequest, rule))?;
     let active = manager.config().await?;
@@ -133,16 +147,18 @@ pub async fn draft(
     }
     let config = with_drafts(&context, sent, &active).await;
     let config = config.map_err(|errors| Problem { kind: ErrorKind::InvalidConfiguration, errors })?;
-    let surveys = surveys(manager, &active, from == Source::Devices, QUERY_TIME).await;
+    let surveys = surveys(manager, &active, from != Source::Mounted, QUERY_TIME).await;
     let site = Site { config: &config, surveys: &surveys };
     let log = registered(manager, site, &name).await;
     let log_warning = log
         .as_ref()
         .err()
         .map(|why| format!("cannot read the registered targets of {name} from the MGS: {why}"));
-    let made = match from {
-        Source::Devices => draft::from_devices(site, &name, &hosts, &log.unwrap_or_default()),
-        Source::Mounted => draft::from_mounted(site, &name, &log.unwrap_or_default()),
+    let log = log.unwrap_or_default();
+    let made = match (from, &layout) {
+        (Source::Mounted, _) => draft::from_mounted(site, &name, &log),
+        (_, Some(layout)) => draft::from_devices_on_zfs(site, &name, &hosts, &log, layout),
+        (_, None) => draft::from_devices(site, &name, &hosts, &log),
     };
     let mut made = made.map_err(|errors| Problem { kind: ErrorKind::Conflict, errors })?;
     made.warnings.extend(log_warning.filter(|_| made.extends || from == Source::Mounted));
@@ -223,6 +239,7 @@ pub(super) async fn with_drafts(
     };
     let mut config = active.clone();
     config.file_systems.extend(written.file_systems);
+    config.zpools.extend(written.zpools);
     config.resources.extend(written.resources);
     config.groups.extend(written.groups);
     Ok(config)

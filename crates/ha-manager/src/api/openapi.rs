@@ -124,8 +124,8 @@ const OPERATIONS: &[Operation] = &[
     read(
         "/api/v1/ha/file-systems/{name}/draft",
         "Generate a draft configuration for a file system, `from` the free devices of `hosts` or \
-             from the mounted targets",
-        &[("from", "devices mounted"), ("hosts", "string")],
+             from the mounted targets; `zfs_devices` puts the free devices into pools of the given `layout`",
+        &[("from", "devices zfs_devices mounted"), ("hosts", "string"), ("layout", "string")],
     ),
     command("/api/v1/ha/groups/{id}/manage", "Probe a group again and resume managing it"),
     command("/api/v1/ha/groups/{id}/unmanage", "Stop managing a group, without stopping its resources"),

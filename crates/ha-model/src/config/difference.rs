@@ -10,6 +10,7 @@ use super::model::{
 };
 use super::read::format_duration;
 use super::secrets::{PLACEHOLDER, may_be_secret};
+use crate::file_system::zfs::pool::{NewPool, Zpool};
 use crate::file_system::{FileSystem, Target};
 
 /// Returns one line per change, such as `+ host oss3` or `~ group pool1: failover_hosts oss2 -> oss2, oss3`.
@@ -27,6 +28,9 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     parts(&mut lines, "group", &old.groups, &new.groups, group, |group| format!(" ({})", places(group)));
     parts(&mut lines, "file system", &old.file_systems, &new.file_systems, file_system, |system| {
         format!(" ({} targets, MGS on {})", system.targets.len(), system.mgs.name)
+    });
+    parts(&mut lines, "zpool", &old.zpools, &new.zpools, zpool, |pool| {
+        format!(" ({} vdevs)", pool.vdevs.len())
     });
     if old.notify != new.notify {
         lines.push("~ notify: receivers or their settings changed".to_owned());
@@ -287,6 +291,17 @@ fn group(old: &Group, new: &Group) -> Vec<String> {
 
 /// Lists the changes of a file system. Changes of hosts, devices and mount points are listed under the
 /// resources and groups.
+fn zpool(old: &Zpool, new: &Zpool) -> Vec<String> {
+    let layout = |pool| list(NewPool::of(pool).map(|pool| pool.layout.join(" ")));
+    let serials =
+        |pool: &Zpool| list(pool.vdevs.iter().flat_map(|vdev| &vdev.disks).map(|disk| &disk.serial));
+
+    let mut all = Vec::new();
+    change(&mut all, "layout", layout(old), layout(new));
+    change(&mut all, "serials", serials(old), serials(new));
+    all
+}
+
 fn file_system(old: &FileSystem, new: &FileSystem) -> Vec<String> {
     let mut all = Vec::new();
     change(&mut all, "MGS on", &old.mgs.name, &new.mgs.name);

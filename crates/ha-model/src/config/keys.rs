@@ -30,6 +30,9 @@ pub const SECTIONS: &[&Section] = &[
     &CLONE,
     &FILE_SYSTEM,
     &TARGET,
+    &ZPOOL,
+    &VDEV,
+    &VDEV_DISK,
     &NOTIFY,
 ];
 
@@ -367,6 +370,7 @@ pub const FILE_SYSTEM: Section = Section {
         ("nids", "The NIDs of each host, as `lctl list_nids` prints them."),
         ("hsm", "The HSM daemons to drain before a planned stop of an MDT: `local`, or a list of hosts."),
         ("hsm_wait", "How long a planned stop of an MDT waits for running HSM requests. Default: 5m."),
+        ("zpools", "List of the ZFS pools that hold targets."),
         ("targets", "List of targets."),
     ],
 };
@@ -377,8 +381,14 @@ pub const TARGET: Section = Section {
     keys: &[
         ("name", "`MGT`, `MDTxxxx` or `OSTxxxx`, optionally prefixed with the file system's name."),
         ("mgs", "Whether this MDT is also the MGS. Default: false."),
-        ("hosts", "Hosts on which the target may run, starting with its home host."),
-        ("device", "Path of the target's block device. It must be the same on all of the target's hosts."),
+        (
+            "hosts",
+            "Hosts on which the target may run, starting with its home host. A dataset has those of its pool.",
+        ),
+        (
+            "device",
+            "Path of the target's block device, which must be the same on all of its hosts, or a ZFS dataset.",
+        ),
         ("serial", "WWN or serial number of the device."),
         ("mountpoint", "Mount point. Default: /mnt/lustre/ followed by the target's name."),
         ("mount_options", "Options for `mount -o`, used at every start."),
@@ -392,6 +402,44 @@ pub const TARGET: Section = Section {
         ("failures", "Same as `failures` of a resource."),
         ("auto_failback", "Same as `auto_failback` of a group."),
         ("prefers", "Same as `prefers` of a group."),
+    ],
+};
+
+/// A ZFS pool of a file system.
+pub const ZPOOL: Section = Section {
+    path: "file_systems[].zpools[]",
+    keys: &[
+        ("name", "Name of the pool, and of its resource and group."),
+        ("hosts", "Hosts that may import the pool, starting with its home host."),
+        ("vdevs", "List of vdevs from which the pool is created. Without it, the pool must exist."),
+        ("properties", "Properties for `zpool create -o`."),
+        ("import_directory", "Directory in which `zpool import` looks for the disks."),
+        ("operations", "Same as `operations` of a resource."),
+        ("failures", "Same as `failures` of a resource."),
+        ("auto_failback", "Same as `auto_failback` of a group."),
+        ("prefers", "Same as `prefers` of a group."),
+    ],
+};
+
+/// A vdev of a new pool.
+pub const VDEV: Section = Section {
+    path: "file_systems[].zpools[].vdevs[]",
+    keys: &[
+        ("class", "`data`, `special`, `dedup`, `log`, `cache` or `spare`. Default: data."),
+        (
+            "type",
+            "`stripe`, `mirror`, `raidz1` to `raidz3`, or a dRAID type. Optional for `cache` and `spare`.",
+        ),
+        ("disks", "List of disks."),
+    ],
+};
+
+/// A disk of a vdev.
+pub const VDEV_DISK: Section = Section {
+    path: "file_systems[].zpools[].vdevs[].disks[]",
+    keys: &[
+        ("device", "Path of the block device. It must be the same on all of the pool's hosts."),
+        ("serial", "WWN or serial number of the device."),
     ],
 };
 

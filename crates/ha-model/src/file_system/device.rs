@@ -53,6 +53,14 @@ pub struct Device {
     pub signature: Option<Signature>,
 }
 
+impl Device {
+    /// Returns whether this is a partition of the disk with this serial.
+    pub fn is_partition_of(&self, disk: &str) -> bool {
+        let number = self.serial.as_deref().and_then(|own| own.strip_prefix(disk)?.strip_prefix("-part"));
+        number.is_some_and(|number| number.parse::<u32>().is_ok())
+    }
+}
+
 /// The content type and label that `blkid` finds on a device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {

@@ -9,6 +9,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::device::{DeviceName, Signature};
+use super::zfs::dataset;
 use super::{FileSystem, Role, Target};
 
 /// The label of an MGT.
@@ -35,7 +36,7 @@ impl Format {
     /// Returns the specification of a target, or `None` unless it has `format: true`.
     pub fn of(system: &FileSystem, target: &Target) -> Option<Self> {
         let own = target.format.as_ref()?;
-        let serial = target.serial.clone()?;
+        let device = target.device_name()?;
         let mut arguments: Vec<String> = target.is_mgs.then(|| "--mgs".to_owned()).into_iter().collect();
         if target.role != Role::Mgt {
             let role = if target.role == Role::Mdt { "--mdt" } else { "--ost" };
@@ -43,9 +44,12 @@ impl Format {
             arguments.push(format!("--index={}", target.index));
         }
         arguments.extend(addresses(system, target));
+        if device.is_dataset() {
+            arguments.push(dataset::BACKEND_ARGUMENT.to_owned());
+        }
         arguments.extend(own.iter().cloned());
         Some(Self {
-            device: DeviceName { serial, path: target.device.clone() },
+            device,
             label: label(target).to_owned(),
             arguments,
             mountpoint: target.mountpoint.clone(),
@@ -66,9 +70,29 @@ pub fn addresses(system: &FileSystem, target: &Target) -> Vec<String> {
     mgs.chain(system.nodes(target).into_iter().map(|node| format!("--servicenode={node}"))).collect()
 }
 
+/// Returns the arguments with which `tunefs.lustre` replaces the addresses of a target.
+pub fn new_addresses(system: &FileSystem, target: &Target) -> Vec<String> {
+    if target.zpool().is_none() {
+        let erase = ["--erase-param=mgsnode", "--erase-param=failover.node"].map(String::from);
+        return erase.into_iter().chain(addresses(system, target)).collect();
+    }
+
+    // On ZFS, `--erase-param` leaves `mgsnode=` in the parameters, and `--mgsnode` would turn that into
+    // `mgsnode=:NID` (`zfs_erase_ldd` in `lustre/utils/libmount_utils_zfs.c`). `--param` replaces a value.
+    // `--servicenode` is still needed, because it also sets a flag.
+    let nodes = system.nodes(target).join(":");
+    let mut arguments = vec![format!("--servicenode={nodes}"), format!("--param=failover.node={nodes}")];
+    if target.is_mgs {
+        arguments.push("--erase-param=mgsnode".to_owned());
+    } else {
+        arguments.push(format!("--param=mgsnode={}", system.nodes(&system.mgs).join(":")));
+    }
+    arguments
+}
+
 /// Replaces the label's last `-` with `sign`. Lustre uses `:` before the first mount, and `=` after a
 /// writeconf.
-fn with_sign(label: &str, sign: char) -> String {
+pub(super) fn with_sign(label: &str, sign: char) -> String {
     label
         .rsplit_once('-')
         .map_or_else(|| label.to_owned(), |(system, target)| format!("{system}{sign}{target}"))

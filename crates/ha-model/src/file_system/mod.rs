@@ -11,11 +11,13 @@ pub mod parameters;
 pub mod service_nodes;
 pub mod site;
 pub mod status;
+pub mod zfs;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use self::device::DeviceName;
 use super::hsm::Hsm;
 use super::ids::{HostId, ResourceId};
 
@@ -80,10 +82,10 @@ pub struct Target {
     pub mountpoint: String,
     /// For `mount -o`. Empty for a target with a `resource`, which has its own parameters.
     pub mount_options: Vec<String>,
-    /// See [`device::Device::serial`]. Jobs never access the device of a target without a serial.
+    /// See [`device::Device::serial`]. Jobs never access a block device without a serial.
     pub serial: Option<String>,
     /// Set if the manager formats this target; holds the additional arguments for `mkfs.lustre`. Such a
-    /// target always has a serial, and is not started until a job has put it into service.
+    /// target has a serial or is a dataset, and is not started until a job has put it into service.
     pub format: Option<Vec<String>>,
 }
 
@@ -101,6 +103,18 @@ pub fn migration(ost: &str) -> (String, &'static str) {
 }
 
 impl Target {
+    /// Returns the value that records on which storage the target was put into service: its dataset, or the serial
+    /// of its block device.
+    pub fn storage_id(&self) -> Option<&String> {
+        if self.zpool().is_some() { Some(&self.device) } else { self.serial.as_ref() }
+    }
+
+    /// Returns the target's device as job steps name it, or `None` for a block device without a serial.
+    pub fn device_name(&self) -> Option<DeviceName> {
+        DeviceName::of_dataset(&self.device)
+            .or_else(|| Some(DeviceName { serial: self.serial.clone()?, path: self.device.clone() }))
+    }
+
     /// If both targets are MGSs, returns a host on which both can run. A server can run only one MGS
     /// (`server_start_mgs` in `lustre/target/tgt_mount.c`).
     pub(crate) fn contested_host(&self, other: &Self) -> Option<&HostId> {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::order::Setting;
 use super::status::{Control, Step};
 use super::task::Change;
+use crate::file_system::zfs::pool_in_key;
 use crate::ids::{HostId, ResourceId};
 
 /// The number of most recent steps that are kept per job.
@@ -49,6 +50,16 @@ impl Job {
         Self { object: object.to_string(), stage, goal, then: None, steps: Vec::new(), end: None }
     }
 
+    /// Describes the goal for an operator.
+    pub fn describe(&self) -> String {
+        match self.goal {
+            JobGoal::InService(_) if pool_in_key(&self.object).is_some() => {
+                "create or check, and keep imported".to_owned()
+            }
+            _ => self.goal.to_string(),
+        }
+    }
+
     /// Returns whether the goal is reached.
     pub fn is_done(&self) -> bool {
         self.end == Some(Ok(()))
@@ -64,7 +75,8 @@ impl Job {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobGoal {
-    /// The job's target in this file system is formatted, registered, and kept running.
+    /// The job's target in this file system is formatted, registered, and kept running. If the job's object is a
+    /// pool, that pool exists and is kept imported.
     InService(String),
     /// The resource is running.
     Running(ResourceId),

@@ -1,5 +1,7 @@
 //! Translates an operator's command into jobs.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use coordinatool_base::config::suggest::nearest;
 
 use super::job::{Fact, Job, JobGoal, Place};
@@ -7,10 +9,12 @@ use super::order::{JobOrder, ParameterOrder, Retirement, Setting};
 use super::task::{Change, OfflineWork};
 use crate::command::{Denied, DeniedKind};
 use crate::config::{Config, Group};
-use crate::file_system::device::DeviceName;
 use crate::file_system::format::Format;
+use crate::file_system::zfs::creation::PoolChange;
+use crate::file_system::zfs::pool::NewPool;
+use crate::file_system::zfs::pool_key;
 use crate::file_system::{FileSystem, Role, Target, format};
-use crate::ids::{CommandId, HostId};
+use crate::ids::{CommandId, HostId, ResourceId};
 use crate::state::State;
 
 /// The number of distinct values of [`Target::rank`].
@@ -78,7 +82,23 @@ pub fn plan(order: &JobOrder, config: &Config, state: &State) -> Result<Planned,
 
 /// Returns whether a target still needs a job to put it into service.
 pub fn is_new(target: &Target, state: &State) -> bool {
-    target.format.is_some() && state.in_service.get(&target.name) != target.serial.as_ref()
+    target.format.is_some() && state.in_service.get(&target.name) != target.storage_id()
+}
+
+/// Returns the names of the `zpools` that still need a job to put them into service: those that hold only new
+/// targets. The manager does not import such a pool, because another host may be using it.
+pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
+    let names = config.zpools.keys().map(String::as_str);
+    let mut new: BTreeSet<&str> =
+        names.filter(|name| !state.in_service.contains_key(&pool_key(name))).collect();
+    for target in config.file_systems.values().flat_map(|system| &system.targets) {
+        if let Some(pool) = config.zpool_of(target)
+            && !is_new(target, state)
+        {
+            new.remove(pool.name.as_str());
+        }
+    }
+    new
 }
 
 /// Returns the latest `ctool fs nids` command of a file system, if it has not written the new NIDs to all
@@ -129,13 +149,12 @@ fn stopped(target: &Target, stage: u32) -> Job {
 }
 
 fn offline(target: &Target, stage: u32, work: OfflineWork) -> Result<Job, Denied> {
-    let Some(serial) = target.serial.clone() else {
+    let Some(device) = target.device_name() else {
         return conflict(format!(
             "Cannot work on the device of {}: the target has no `serial` in the configuration.",
             target.name
         ));
     };
-    let device = DeviceName { serial, path: target.device.clone() };
     let change = Change::Offline { device, label: format::label(target).to_owned(), work };
     Ok(Job::new(
         &target.name,
@@ -213,8 +232,12 @@ impl<'a> Site<'a> {
     }
 
     fn is_stopped(&self, target: &Target) -> bool {
-        let group = self.config.resources.get(&target.resource).map(|resource| &resource.group);
-        self.state.stopped.contains(&target.resource)
+        self.is_resource_stopped(&target.resource)
+    }
+
+    fn is_resource_stopped(&self, id: &ResourceId) -> bool {
+        let group = self.config.resources.get(id).map(|resource| &resource.group);
+        self.state.stopped.contains(id)
             || group.and_then(|group| self.state.groups.get(group)).is_some_and(|flags| flags.stopped)
     }
 
@@ -246,16 +269,44 @@ impl<'a> Site<'a> {
         }
         let job = |target: &&Target| Job::new(&target.name, 0, JobGoal::InService(system.name.clone()));
         let mut planned = Planned::new(event, &system.name, new.iter().map(job).collect());
+        self.add_pools(&mut planned, system, &new);
         for target in new {
             let (Some(format), Some(home)) = (Format::of(system, target), target.hosts.first()) else {
                 continue;
             };
-            let serial = format.device.serial.clone();
-            planned.notes.push(format!("on {home}, if {serial} is blank: {}", Change::Format(format)));
+            let condition = match target.zpool() {
+                Some(pool) => format!("on the host of pool {pool}, if the dataset does not exist"),
+                None => format!("on {home}, if {} is blank", format.device.serial),
+            };
+            planned.notes.push(format!("{condition}: {}", Change::Format(format)));
         }
         Ok(planned.note(system.source().map(|source| {
             format!("mount the file system on clients with: mount -t lustre {source} DIRECTORY")
         })))
+    }
+
+    /// Adds a job for each new pool that holds one of the `targets`.
+    fn add_pools(&self, planned: &mut Planned, system: &FileSystem, targets: &[&Target]) {
+        let new = new_pools(self.config, self.state);
+        let pools = targets.iter().filter_map(|target| self.config.zpool_of(target));
+        let pools: BTreeMap<&str, _> = pools.map(|pool| (pool.name.as_str(), pool)).collect();
+
+        let mut jobs = Vec::new();
+        for (name, pool) in pools {
+            if !new.contains(name) {
+                planned.notes.push(format!("pool {name} is in service, and its disks stay as they are"));
+                continue;
+            }
+
+            jobs.push(Job::new(pool_key(name), 0, JobGoal::InService(system.name.clone())));
+            planned.notes.push(match (NewPool::of(pool), pool.hosts.first()) {
+                (Some(wanted), Some(home)) => {
+                    format!("on {home}, if all disks are blank: {}", PoolChange::CreatePool(wanted))
+                }
+                _ => format!("pool {name} must be imported on one of its hosts"),
+            });
+        }
+        planned.jobs.splice(..0, jobs);
     }
 
     fn extend(&self, system: &FileSystem) -> Result<Planned, Denied> {
@@ -303,14 +354,18 @@ impl<'a> Site<'a> {
         if let Some(host) = hosts.find(|host| !system.nids.contains_key(*host)) {
             return conflict(format!("The configuration of {} has no `nids` for {host}.", system.name));
         }
+        let mut pools = targets.iter().filter_map(|target| self.config.pool_resource(target));
+        if let Some(pool) = pools.find(|pool| self.is_resource_stopped(&pool.spec.id)) {
+            let pool = &pool.spec.id;
+            return conflict(format!("The pool of a target must be imported; run `ctool ha start {pool}`."));
+        }
+
         let mut jobs: Vec<Job> = targets.iter().map(|target| stopped(target, stop_stage(target))).collect();
         for (host, nids) in &system.nids {
             jobs.push(Job::new(host, RANKS, JobGoal::HasNids(nids.clone())));
         }
         for target in &targets {
-            let mut arguments =
-                ["--erase-param=mgsnode", "--erase-param=failover.node"].map(String::from).to_vec();
-            arguments.extend(format::addresses(system, target));
+            let mut arguments = format::new_addresses(system, target);
             arguments.extend((writeconf && target.role != Role::Mgt).then(|| "--writeconf".to_owned()));
             jobs.push(offline(target, RANKS + 1, OfflineWork::Tunefs(arguments))?);
         }
@@ -371,6 +426,12 @@ impl<'a> Site<'a> {
 
     fn check(&self, name: &str, repair: bool) -> Result<Planned, Denied> {
         let (_, target) = self.target(name)?;
+        if let Some(pool) = target.zpool() {
+            return conflict(format!(
+                "{name} is on ZFS, which has no offline check. Run `zpool scrub {pool}` on the host that has \
+                 imported the pool, and read the result with `zpool status {pool}`. The target can keep running."
+            ));
+        }
         if !self.is_stopped(target) {
             return conflict(format!(
                 "{name} must be stopped first; run `ctool ha stop {}`.",
@@ -389,9 +450,9 @@ impl<'a> Site<'a> {
     }
 
     /// Returns the groups that a site shutdown or start acts on, with their targets. It skips clones, which
-    /// stop with their hosts, groups that are configured as stopped, and groups with new targets.
+    /// stop with their hosts, groups that are configured as stopped, and groups that are not in service.
     fn groups(&self) -> impl Iterator<Item = (&'a Group, Vec<&'a Target>)> {
-        let mut targets = std::collections::BTreeMap::<_, Vec<&Target>>::new();
+        let mut targets = BTreeMap::<_, Vec<&Target>>::new();
         for (_, target) in self.targets() {
             let resource = self.config.resources.get(&target.resource);
             targets.entry(resource.map(|resource| &resource.group)).or_default().push(target);
@@ -400,7 +461,14 @@ impl<'a> Site<'a> {
             self.config.groups.values().filter(|group| group.clone_of.is_none() && !group.rules.is_stopped());
         let groups =
             groups.map(move |group| (&**group, targets.remove(&Some(&group.id)).unwrap_or_default()));
-        groups.filter(|(_, targets)| !targets.iter().any(|target| is_new(target, self.state)))
+        let new_pools = new_pools(self.config, self.state);
+        groups.filter_map(move |(group, mut targets)| {
+            // A pool that is in service runs without its new targets.
+            targets.retain(|target| target.zpool().is_none() || !is_new(target, self.state));
+            let is_new_group = new_pools.contains(group.id.as_str())
+                || targets.iter().any(|target| is_new(target, self.state));
+            if is_new_group { None } else { Some((group, targets)) }
+        })
     }
 
     /// Plans a site shutdown. Groups without targets stop first, because they may use a file system.
@@ -419,11 +487,22 @@ impl<'a> Site<'a> {
     fn start(&self, except: &[HostId]) -> Result<Planned, Denied> {
         let on = self.hosts_except(except)?.into_iter().map(|host| Job::new(host, 0, JobGoal::On));
         let stopped = self.groups().filter(|(group, _)| self.state.stopped_with_site.contains(&group.id));
-        let start = |(group, targets): (&Group, Vec<&Target>)| {
-            let stage = targets.into_iter().map(Target::rank).min().unwrap_or(RANKS);
-            Job::new(&group.id, stage + 1, JobGoal::Running(group.root.clone()))
-        };
-        let planned = Planned::new("site_start", "cluster", on.chain(stopped.map(start)).collect());
+
+        let mut jobs: Vec<Job> = on.collect();
+        for (group, targets) in stopped {
+            let stage = targets.iter().map(|target| target.rank()).min().unwrap_or(RANKS);
+            jobs.push(Job::new(&group.id, stage + 1, JobGoal::Running(group.root.clone())));
+
+            // The job of a pool is done once the pool is imported, so its targets need their own.
+            for target in targets {
+                let is_wanted = !self.state.stopped.contains(&target.resource)
+                    && !self.state.retired.contains(&target.name);
+                if target.resource != group.root && is_wanted {
+                    jobs.push(Job::new(&target.name, RANKS + 2, JobGoal::Running(target.resource.clone())));
+                }
+            }
+        }
+        let planned = Planned::new("site_start", "cluster", jobs);
         Ok(Planned { what: "site start".to_owned(), ..planned })
     }
 }

@@ -30,7 +30,10 @@ use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OrderId
 use super::ocf::Outcome;
 
 /// The protocol version. Both sides use the lower of their versions, down to [`OLDEST_VERSION`].
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
+/// The first version with tasks for ZFS pools and datasets ([`crate::file_system::zfs`]). They are never sent to an
+/// older agent.
+pub const CREATES_ZFS: u32 = 5;
 /// The first version with [`crate::multi_mount::DiskQuery`]. It is never sent to an older agent.
 pub const CHECKS_DISKS: u32 = 4;
 /// The first version with [`Action::Query`] and [`Action::Change`]. They are never sent to an older agent.

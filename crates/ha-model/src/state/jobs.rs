@@ -36,10 +36,10 @@ pub enum JobRecord {
     Control { command: CommandId, control: Control },
     /// The failed jobs of a command are retried.
     Retry { command: CommandId },
-    /// A newly formatted target is now managed: it is started and fails over.
+    /// A new target or pool is now managed: it is started and fails over.
     InService {
         target: String,
-        /// The serial of the target's device.
+        /// The serial of the target's device, or the name of the dataset or pool.
         serial: String,
     },
     /// A target was removed from its file system.

@@ -27,7 +27,7 @@ pub(super) struct Block {
     number: String,
     /// The result of [`Root::device_number`] for the device file.
     node: Option<String>,
-    path: String,
+    pub path: String,
     serial: Option<String>,
     size: u64,
     model: Option<String>,
@@ -97,7 +97,7 @@ pub(super) struct Devices<'a> {
     blocks: Vec<Block>,
     /// Each mount, with the index of its device in `blocks`.
     mounts: Vec<(Mount, Option<usize>)>,
-    /// Uses that are neither a mount nor a holder (swap, loop devices), with the index of the device in
+    /// Uses that are neither a mount nor a holder (swap, loop devices, ZFS pools), with the index of the device in
     /// `blocks`.
     other_uses: Vec<(usize, String)>,
 }
@@ -124,6 +124,22 @@ impl<'a> Devices<'a> {
         });
         all.other_uses = swaps.chain(loops).collect();
         Ok(all)
+    }
+
+    /// Adds the disks of imported ZFS pools, given as pairs of a pool and a path.
+    pub fn with_pools(mut self, disks: &[(String, String)]) -> Self {
+        // Resolve only paths in /dev. A pool may also use a file on a hung network file system.
+        for (pool, path) in disks.iter().filter(|(_, path)| path.starts_with("/dev/")) {
+            if let Some(index) = self.index_of(path) {
+                self.other_uses.push((index, format!("it belongs to the imported pool {pool}")));
+            }
+        }
+        self
+    }
+
+    /// Returns the partitions that the kernel has for a disk.
+    pub fn partitions_of(&self, disk: &Block) -> Vec<&Block> {
+        self.blocks.iter().filter(|block| block.disk.as_ref() == Some(&disk.name)).collect()
     }
 
     /// Returns all devices except the individual paths of multipath devices and the partitions of those

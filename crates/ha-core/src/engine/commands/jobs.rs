@@ -32,7 +32,7 @@ impl View<'_> {
             self.plan(now, Command::Reload { config: config.clone() })?;
         }
         let mut consequences: Vec<String> =
-            planned.jobs.iter().map(|job| format!("{}: {}", job.object, job.goal)).collect();
+            planned.jobs.iter().map(|job| format!("{}: {}", job.object, job.describe())).collect();
         consequences.extend(planned.notes);
         let secrets = if let JobOrder::Plugin { secrets, .. } = order { secrets } else { Secrets::new() };
         Ok(Plan {
@@ -153,7 +153,7 @@ impl View<'_> {
         let reason = stored.reason.clone();
         let progress = Progress::Running { doing: "retrying".to_owned() };
         Ok(Plan {
-            consequences: left().map(|job| format!("{}: {}", job.object, job.goal)).collect(),
+            consequences: left().map(|job| format!("{}: {}", job.object, job.describe())).collect(),
             records: vec![
                 Record::Job(JobRecord::Retry { command }),
                 Record::Command { id: command, what, by, reason, at: stored.at, progress },

@@ -14,6 +14,9 @@ use crate::engine::view::management::{conflict, not_found};
 impl View<'_> {
     /// Rejects a start or stop in a group that an operator or a job currently controls.
     fn require_managed(&self, verb: &str, target: &str, group: &GroupId) -> Result<(), Denied> {
+        if self.groups.is_new(&target.into()) {
+            return conflict(format!("Could not {verb} '{target}': it is not in service yet."));
+        }
         if self.is_managed(group) {
             return Ok(());
         }

@@ -6,17 +6,26 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::file_system::device::Survey;
 use coordinatool_ha_model::file_system::format::{Condition, Format};
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::file_system::zfs::creation::{Member, PoolQuery};
+use coordinatool_ha_model::file_system::zfs::imports::Imports;
+use coordinatool_ha_model::file_system::zfs::pool::NewPool;
+use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::jobs::task::{Printed, Query};
+use coordinatool_ha_model::protocol::Operation;
 
+use super::JobContext;
 use crate::engine::machine::Engine;
 use crate::engine::parts::answers::{Answer, Fresh, Topic};
 use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::operations::QueryOrigin;
 
+/// Answers about pools are read again after this time, because a pool can move while a job waits.
+const MAX_POOL_ANSWER_AGE: Duration = Duration::from_secs(60);
+
 impl Engine {
     pub(super) fn survey(&mut self, now: Now, host: &HostId, fresh: Fresh) -> Result<Arc<Survey>, Halt> {
-        match self.answer(now, host, Topic::Survey, &Query::Survey { signatures: false }, fresh)? {
+        let query = Query::Survey { signatures: false };
+        match self.answer(now, host, Topic::Survey, fresh, |name| query.operation(name))? {
             Some(Answer::Survey(survey)) => Ok(survey),
             _ => Err(Halt::Waits(format!("listing the devices of {host}"))),
         }
@@ -29,9 +38,16 @@ impl Engine {
         format: &Format,
         since: Mono,
     ) -> Result<Condition, Halt> {
-        let topic = Topic::Device(format.device.serial.clone());
+        let device = &format.device;
+        let topic = if device.is_dataset() {
+            self.await_zfs_agent(host)?;
+            Topic::Device(device.path.clone())
+        } else {
+            Topic::Device(device.serial.clone())
+        };
+
         let fresh = Fresh { since, age: Duration::MAX };
-        match self.answer(now, host, topic, &Query::Examine(format.clone()), fresh)? {
+        match self.answer(now, host, topic, fresh, |name| Query::Examine(format.clone()).operation(name))? {
             Some(Answer::Condition(condition)) => Ok(condition),
             _ => Err(Halt::Waits(format!("examining {} on {host}", format.device.path))),
         }
@@ -45,15 +61,40 @@ impl Engine {
         arguments: Vec<String>,
         fresh: Fresh,
     ) -> Result<Arc<Printed>, Halt> {
-        match self.answer(
-            now,
-            host,
-            Topic::Lctl(arguments.clone()),
-            &Query::Lctl(arguments.clone()),
-            fresh,
-        )? {
+        let topic = Topic::Lctl(arguments.clone());
+        match self.answer(now, host, topic, fresh, |name| Query::Lctl(arguments.clone()).operation(name))? {
             Some(Answer::Printed(printed)) => Ok(printed),
             _ => Err(Halt::Waits(format!("on {host}: lctl {}", arguments.join(" ")))),
+        }
+    }
+
+    /// Waits until a host's agent supports tasks on ZFS.
+    pub(super) fn await_zfs_agent(&self, host: &HostId) -> Result<(), Halt> {
+        self.view().zfs_task_obstacle(host).map_or(Ok(()), |why| Err(Halt::Waits(why)))
+    }
+
+    pub(super) fn pool_imports(&mut self, context: &JobContext, host: &HostId) -> Result<Arc<Imports>, Halt> {
+        self.await_zfs_agent(host)?;
+        let fresh = Fresh { since: context.since, age: MAX_POOL_ANSWER_AGE };
+        let operation = |name| PoolQuery::PoolImports.operation(name);
+        match self.answer(context.now, host, Topic::PoolImports, fresh, operation)? {
+            Some(Answer::Imports(imports)) => Ok(imports),
+            _ => Err(Halt::Waits(format!("listing the pools of {host}"))),
+        }
+    }
+
+    pub(super) fn pool_members(
+        &mut self,
+        context: &JobContext,
+        host: &HostId,
+        pool: &NewPool,
+    ) -> Result<Arc<[Member]>, Halt> {
+        self.await_zfs_agent(host)?;
+        let fresh = Fresh { since: context.since, age: MAX_POOL_ANSWER_AGE };
+        let operation = |name| PoolQuery::PoolMembers(pool.clone()).operation(name);
+        match self.answer(context.now, host, Topic::PoolMembers(pool.name.clone()), fresh, operation)? {
+            Some(Answer::Members(members)) if members.len() == pool.disks.len() => Ok(members),
+            _ => Err(Halt::Waits(format!("examining the pool's disks on {host}"))),
         }
     }
 
@@ -63,8 +104,8 @@ impl Engine {
         now: Now,
         host: &HostId,
         topic: Topic,
-        query: &Query,
         fresh: Fresh,
+        operation: impl FnOnce(ResourceId) -> Operation,
     ) -> Result<Option<Answer>, Halt> {
         if let Some(why) = self.view().task_obstacle(host) {
             return Err(Halt::Waits(why));
@@ -78,7 +119,7 @@ impl Engine {
         if is_due && self.answers.begin_query(host, &topic, now.mono) {
             // An agent runs one operation per name at a time, so queries that hang do not pile up.
             let name = format!("query {topic:?}").into();
-            self.send_query(host, query.operation(name), QueryOrigin::Jobs(topic, now.mono));
+            self.send_query(host, operation(name), QueryOrigin::Jobs(topic, now.mono));
         }
         failure.map_or(Ok(None), |(why, _)| Err(Halt::Waits(why)))
     }
@@ -94,6 +135,8 @@ impl Engine {
         let read = |text: String| match &topic {
             Topic::Survey => serde_json::from_str(&text).map(Answer::Survey),
             Topic::Device(_) => serde_json::from_str(&text).map(Answer::Condition),
+            Topic::PoolImports => serde_json::from_str(&text).map(Answer::Imports),
+            Topic::PoolMembers(_) => serde_json::from_str(&text).map(Answer::Members),
             Topic::Lctl(_) => serde_json::from_str(&text).map(Answer::Printed),
         };
         let answer = match outcome.map(read) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use coordinatool_ha_model::file_system::Target;
 use coordinatool_ha_model::file_system::names::is_same_nid;
 use coordinatool_ha_model::file_system::parameters::was_removed_already;
+use coordinatool_ha_model::file_system::zfs::pool_in_key;
 use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::jobs::job::{JobGoal, Place};
 use coordinatool_ha_model::jobs::task::Change;
@@ -29,7 +30,10 @@ impl Engine {
     pub(super) fn advance_to_goal(&mut self, context: &JobContext, goal: &JobGoal) -> Result<(), Halt> {
         let host = || HostId::from(context.object.as_str());
         match goal {
-            JobGoal::InService(system) => self.put_into_service(context, system),
+            JobGoal::InService(system) => match pool_in_key(&context.object) {
+                Some(pool) => self.put_pool_into_service(context, pool),
+                None => self.put_into_service(context, system),
+            },
             JobGoal::Running(resource) => {
                 self.keep_stopped(context, resource, false)?;
                 self.await_running(resource)
@@ -48,7 +52,7 @@ impl Engine {
         }
     }
 
-    fn group_for_job(&self, resource: &ResourceId) -> Result<GroupId, Halt> {
+    pub(super) fn group_for_job(&self, resource: &ResourceId) -> Result<GroupId, Halt> {
         let found = self.config.resources.get(resource).map(|resource| resource.group.clone());
         found.ok_or_else(|| Halt::Fails(format!("{resource} is no longer in the configuration")))
     }
@@ -186,17 +190,41 @@ impl Engine {
                         "{resource} was started while the job required it to be stopped"
                     )));
                 }
-                let group = self.config.groups.get(&group).cloned();
-                let mut hosts = group.iter().flat_map(|group| group.hosts());
-                let host = hosts.find(|host| self.may_host(resource, host).is_ok()).cloned();
-                let host = host.ok_or_else(|| Halt::Waits(format!("no host can run {resource}")))?;
-                let serial = change.device().map_or("", |device| &device.serial);
-                self.await_device(context, serial)?;
-                self.prove_unused(context, resource, serial, &host)?;
-                host
+                self.host_in_place_of(context, resource, change)?
             }
         };
         self.order_step(context, &host, change)
+    }
+
+    /// Chooses the host for a change to the device of a stopped target, and gathers the proofs for it.
+    fn host_in_place_of(
+        &mut self,
+        context: &JobContext,
+        resource: &ResourceId,
+        change: &Change,
+    ) -> Result<HostId, Halt> {
+        let serial = change.device().map_or("", |device| &device.serial);
+        if let Some(pool) = self.pool_of_resource(resource) {
+            self.await_device(context, serial)?;
+            let host = self.await_pool(&pool)?;
+            self.may_host(resource, &host)?;
+            self.prove_dataset_unused(context, resource, &pool, &host)?;
+            return Ok(host);
+        }
+
+        let group = self.config.groups.get(&self.group_for_job(resource)?).cloned();
+        let mut hosts = group.iter().flat_map(|group| group.hosts());
+        let host = hosts.find(|host| self.may_host(resource, host).is_ok()).cloned();
+        let host = host.ok_or_else(|| Halt::Waits(format!("no host can run {resource}")))?;
+        self.await_device(context, serial)?;
+        self.prove_unused(context, resource, serial, &host)?;
+        Ok(host)
+    }
+
+    /// Returns the resource that imports the pool of a target's resource, if there is one.
+    pub(super) fn pool_of_resource(&self, resource: &ResourceId) -> Option<ResourceId> {
+        let target = self.targets().find(|target| target.resource == *resource)?;
+        Some(self.config.pool_resource(target)?.spec.id.clone())
     }
 
     fn await_nids(&mut self, context: &JobContext, host: &HostId, wanted: &[String]) -> Result<(), Halt> {

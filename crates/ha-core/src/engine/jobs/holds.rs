@@ -1,11 +1,15 @@
 //! Groups that jobs hold. A group is held while its target is not yet in service, or while a change to its
 //! device is unfinished. A held group counts as unmanaged, except that it does not prevent the fencing of a
 //! host.
+//!
+//! A ZFS pool may hold targets that are in service. A new dataset therefore does not hold its group, but is only
+//! left out when the group starts.
 
 use std::collections::BTreeSet;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::file_system::Target;
+use coordinatool_ha_model::file_system::zfs::pool_key;
 use coordinatool_ha_model::ids::{GroupId, HostId};
 use coordinatool_ha_model::jobs::{plan, task};
 use coordinatool_ha_model::state::JobRecord;
@@ -15,20 +19,30 @@ use crate::engine::parts::resources::Definition;
 use crate::engine::timers::Timer;
 
 impl Engine {
-    fn targets(&self) -> impl Iterator<Item = &Target> {
+    pub(super) fn targets(&self) -> impl Iterator<Item = &Target> {
         self.config.file_systems.values().flat_map(|system| &system.targets)
     }
 
     pub(super) fn new_target_of(&self, group: &GroupId) -> Option<&Target> {
         let members = &self.config.groups.get(group).filter(|_| self.groups.is_held(group))?.members;
-        self.targets().find(|target| members.contains(&target.resource) && plan::is_new(target, &self.state))
+        let mut own = self.targets().filter(|target| members.contains(&target.resource));
+        own.find(|target| self.holds_its_group(target))
+    }
+
+    /// Returns whether the group of a target is held until the target or its pool is in service.
+    fn holds_its_group(&self, target: &Target) -> bool {
+        match self.config.pool_resource(target) {
+            Some(pool) => self.groups.is_new(&pool.spec.id),
+            None => plan::is_new(target, &self.state),
+        }
     }
 
     /// Updates the stored target data and the held groups after a configuration change.
     pub(in crate::engine) fn configure_file_systems(&mut self, now: Now) {
-        let names: BTreeSet<&String> = self.targets().map(|target| &target.name).collect();
+        let mut names: BTreeSet<String> = self.targets().map(|target| target.name.clone()).collect();
+        names.extend(self.config.zpools.keys().map(|pool| pool_key(pool)));
         let stored = self.state.in_service.keys().chain(&self.state.retired);
-        for target in stored.filter(|name| !names.contains(name)).cloned().collect::<BTreeSet<_>>() {
+        for target in stored.filter(|name| !names.contains(*name)).cloned().collect::<BTreeSet<_>>() {
             self.record_job(JobRecord::Forgotten { target });
         }
         self.answers.forget_conditions();
@@ -38,12 +52,22 @@ impl Engine {
 
     /// Recomputes which groups are held.
     pub(super) fn hold_groups(&mut self, now: Now) {
+        let new = self.new_zfs_resources().collect();
+        for resource in self.groups.set_new_resources(new) {
+            if let Some(group) = self.config.resources.get(&resource).map(|resource| resource.group.clone()) {
+                self.renew_proofs(now, &group);
+                self.groups.touch(group);
+            }
+        }
+
         let changed: BTreeSet<_> = self.operations.changes().values().map(|change| &change.name).collect();
         let is_changed = |serial: &String| changed.contains(&task::operation_on(serial));
         let held = self
             .targets()
             .filter(|target| {
-                plan::is_new(target, &self.state) || target.serial.as_ref().is_some_and(is_changed)
+                self.holds_its_group(target)
+                    || target.serial.as_ref().is_some_and(is_changed)
+                    || self.is_pool_being_changed(target)
             })
             .filter_map(|target| Some(self.config.resources.get(&target.resource)?.group.clone()));
         let held: BTreeSet<GroupId> = held.chain(self.groups_on_changed_devices()).collect();
@@ -51,6 +75,15 @@ impl Engine {
             self.renew_proofs(now, &group);
             self.groups.touch(group);
         }
+    }
+
+    /// Returns true if a step on the pool of a target, or on one of its datasets, is unfinished. Other servers may
+    /// have another pool of the same name.
+    fn is_pool_being_changed(&self, target: &Target) -> bool {
+        let Some(pool) = target.zpool() else { return false };
+        let name = task::operation_on(&pool_key(pool));
+        let mut changes = self.operations.changes().values();
+        changes.any(|change| change.name == name && target.hosts.contains(&change.host))
     }
 
     /// Returns true if a change to a resource's device is unfinished on a host. The host then remains a

@@ -7,6 +7,7 @@
 mod answers;
 mod goals;
 mod holds;
+mod new_pools;
 mod new_targets;
 mod proofs;
 

@@ -1,5 +1,6 @@
 //! Brings a new target from a blank device into service. The condition of the device, as reported by the home
-//! host, decides the next step.
+//! host, decides the next step. For a ZFS dataset, the host that has imported its pool takes the place of the home
+//! host.
 //!
 //! ```text
 //!   blank, unused ── format ──▶ formatted ── first mount ──▶ registered ──▶ in service
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use coordinatool_ha_model::file_system::format::{Condition, Format};
 use coordinatool_ha_model::file_system::names::is_same_nid;
+use coordinatool_ha_model::file_system::zfs::pool_of;
 use coordinatool_ha_model::file_system::{FileSystem, Role, Target, llog};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::plan;
@@ -42,6 +44,13 @@ impl Engine {
         let serial = format.device.serial.clone();
         self.await_device(context, &serial)?;
         self.check_has_no_other_device(target)?;
+
+        let pool = self.config.pool_resource(target).map(|pool| pool.spec.id.clone());
+        let home = &match &pool {
+            Some(pool) => self.await_pool(pool)?,
+            None => home.clone(),
+        };
+
         let condition = self.condition(context.now, home, &format, context.since)?;
         if target.is_mgs && !matches!(condition, Condition::Refused(_) | Condition::Registered) {
             self.check_is_first(&system, target)?;
@@ -50,6 +59,7 @@ impl Engine {
             Condition::Refused(why) => return Err(Halt::Fails(format!("{home}: {why}"))),
             Condition::Registered => {
                 self.record_event(context.now, "in_service", &target.name, Some(home), None);
+                let serial = target.storage_id().cloned().unwrap_or(serial);
                 self.record_job(JobRecord::InService { target: target.name.clone(), serial });
                 self.hold_groups(context.now);
                 self.touch_jobs(context.now);
@@ -57,6 +67,7 @@ impl Engine {
             }
             condition @ (Condition::Blank | Condition::Unused) => {
                 give_up_after(context, 1)?;
+                self.check_pool_of(context, target, home)?;
                 if condition == Condition::Blank {
                     self.check_partners(context, target, &format)?;
                     // Detect an index conflict before formatting, if the MGS is available.
@@ -77,7 +88,10 @@ impl Engine {
             }
         };
         self.may_host(&target.resource, home)?;
-        self.prove_unused(context, &target.resource, &serial, home)?;
+        match &pool {
+            Some(pool) => self.prove_dataset_unused(context, &target.resource, pool, home)?,
+            None => self.prove_unused(context, &target.resource, &serial, home)?,
+        }
         self.order_step(context, home, &change)
     }
 
@@ -132,7 +146,12 @@ impl Engine {
         Ok(())
     }
 
+    /// Returns the connected failover hosts that can examine a target's device.
     fn connected_partners<'a>(&self, target: &'a Target) -> Vec<&'a HostId> {
+        if target.zpool().is_some() {
+            return Vec::new();
+        }
+
         let is_up = |host: &&HostId| self.hosts.is_up(host);
         target.hosts.iter().skip(1).filter(is_up).collect()
     }
@@ -140,12 +159,15 @@ impl Engine {
     /// Rejects a new disk for a target that is already in service on another device. The MGS would not detect
     /// the swap if the new disk had this index before.
     fn check_has_no_other_device(&self, target: &Target) -> Result<(), Halt> {
-        self.state.in_service.get(&target.name).map_or(Ok(()), |serial| {
-            Err(Halt::Fails(format!(
-                "the target is already in service on the device with serial {serial}; restore that \
-                 serial in the file system's configuration file"
-            )))
-        })
+        let Some(stored) = self.state.in_service.get(&target.name) else { return Ok(()) };
+        let (place, key) = match pool_of(stored) {
+            Some(_) => ("in the dataset", "device"),
+            None => ("on the device with serial", "serial"),
+        };
+        Err(Halt::Fails(format!(
+            "the target is already in service {place} {stored}; restore that {key} in the file system's \
+             configuration file"
+        )))
     }
 
     /// Rejects a new MGS if another target of its file system is not new. An empty MGS has no record of
@@ -245,9 +267,19 @@ impl Engine {
     }
 }
 
+/// Like [`give_up_after_failures`], but also fails the job if its steps have no effect.
+fn give_up_after(context: &JobContext, failures: usize) -> Result<(), Halt> {
+    give_up_after_failures(context, failures)?;
+
+    if context.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 {
+        return Err(Halt::Fails("the job's steps report success, but the device does not change".to_owned()));
+    }
+    Ok(())
+}
+
 /// Fails the job if its last step failed and `failures` steps have failed in total. A step whose result was
 /// lost does not count as failed, because the device shows whether it took effect.
-fn give_up_after(context: &JobContext, failures: usize) -> Result<(), Halt> {
+pub(super) fn give_up_after_failures(context: &JobContext, failures: usize) -> Result<(), Halt> {
     let has_failed = |outcome: &Outcome| !outcome.succeeded() && *outcome != Outcome::Lost;
     let failed = context.ends.iter().filter(|end| has_failed(&end.outcome)).count();
     match context.ends.last() {
@@ -256,10 +288,6 @@ fn give_up_after(context: &JobContext, failures: usize) -> Result<(), Halt> {
                 && failed >= if last.was_killed() { MAX_STEP_ATTEMPTS } else { failures } =>
         {
             Err(Halt::Fails(last.to_string()))
-        }
-        // The steps report success, but the condition of the device does not change.
-        Some(_) if context.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 => {
-            Err(Halt::Fails("the job's steps report success, but the device does not change".to_owned()))
         }
         _ => Ok(()),
     }

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
 
@@ -19,6 +20,14 @@ use crate::engine::view::proofs::{Missing, OffProofState, ProofWindow};
 
 /// Connected hosts must list their devices again after this time.
 const MAX_SURVEY_AGE: Duration = Duration::from_secs(60);
+
+/// Whether the partitions that another host sees on a disk prevent a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Partitions {
+    AreForeign,
+    /// An earlier `zpool create` of the same job may have made them. They must be unused.
+    MayBeOwn,
+}
 
 /// Returns the most important of the collected reasons to halt: the first failure, or else the first wait.
 fn first_halt(halts: Vec<Halt>) -> Result<(), Halt> {
@@ -38,6 +47,54 @@ impl Engine {
         self.may_order_step(context, host)?;
         let mut halts: Vec<Halt> = self.await_surveys(context).err().into_iter().collect();
         halts.extend(self.prove_stopped(context, resource, host).err());
+        halts.extend(
+            self.prove_unused_elsewhere(context, resource, serial, host, Partitions::AreForeign).err(),
+        );
+        first_halt(halts)
+    }
+
+    /// Like [`Self::prove_unused`], for all disks of a pool. The pool may be imported on `host` already.
+    pub(super) fn prove_disks_unused(
+        &mut self,
+        context: &JobContext,
+        pool: &ResourceId,
+        disks: &[DeviceName],
+        host: &HostId,
+        partitions: Partitions,
+    ) -> Result<(), Halt> {
+        self.may_order_step(context, host)?;
+        let mut halts = Vec::from_iter(self.await_surveys(context).err());
+        halts.extend(self.prove_stopped_elsewhere(context, pool, host).err());
+        for disk in disks {
+            halts.extend(self.prove_unused_elsewhere(context, pool, &disk.serial, host, partitions).err());
+        }
+        first_halt(halts)
+    }
+
+    /// Gathers all proofs for a step on a dataset. Only a host that has imported the `pool` can use the dataset, so
+    /// the disks need no proofs.
+    pub(super) fn prove_dataset_unused(
+        &mut self,
+        context: &JobContext,
+        dataset: &ResourceId,
+        pool: &ResourceId,
+        host: &HostId,
+    ) -> Result<(), Halt> {
+        self.may_order_step(context, host)?;
+        let mut halts = Vec::from_iter(self.prove_stopped(context, dataset, host).err());
+        halts.extend(self.prove_stopped_elsewhere(context, pool, host).err());
+        first_halt(halts)
+    }
+
+    /// Gathers the proofs of all hosts except `host` that may see the disk with this serial.
+    fn prove_unused_elsewhere(
+        &mut self,
+        context: &JobContext,
+        resource: &ResourceId,
+        serial: &str,
+        host: &HostId,
+        partitions: Partitions,
+    ) -> Result<(), Halt> {
         let mut others = self.answers.hosts_seeing(serial);
         others.extend(
             self.resources
@@ -46,11 +103,18 @@ impl Engine {
                 .flat_map(|(_, definition)| definition.on.keys().cloned()),
         );
         others.retain(|other| other != host && self.hosts.contains_key(other));
-        halts.extend(others.iter().filter_map(|other| self.prove_unused_on(context, serial, other).err()));
-        first_halt(halts)
+        let halts =
+            others.iter().filter_map(|other| self.prove_unused_on(context, serial, other, partitions).err());
+        first_halt(halts.collect())
     }
 
-    fn prove_unused_on(&mut self, context: &JobContext, serial: &str, host: &HostId) -> Result<(), Halt> {
+    fn prove_unused_on(
+        &mut self,
+        context: &JobContext,
+        serial: &str,
+        host: &HostId,
+        partitions: Partitions,
+    ) -> Result<(), Halt> {
         if !self.hosts.is_up(host) {
             return self.prove_off(context.now, host, context.since);
         }
@@ -59,8 +123,15 @@ impl Engine {
             host,
             Fresh { since: context.since, age: self.config.settings.proof_age },
         )?;
-        let mut same = survey.devices.iter().filter(|device| device.serial.as_deref() == Some(serial));
-        match same.find_map(|device| Some((&device.path, device.in_use.as_ref()?))) {
+
+        // A disk with partitions always counts as in use. Its partitions also report any other use of the disk.
+        let mut same: Vec<_> =
+            survey.devices.iter().filter(|device| device.is_partition_of(serial)).collect();
+        if partitions == Partitions::AreForeign || same.is_empty() {
+            same = survey.devices.iter().filter(|device| device.serial.as_deref() == Some(serial)).collect();
+        }
+
+        match same.iter().find_map(|device| Some((&device.path, device.in_use.as_ref()?))) {
             Some((path, how)) => {
                 Err(Halt::Fails(format!("the target's device is in use on {host} as {path}: {how}")))
             }
@@ -111,15 +182,38 @@ impl Engine {
         resource: &ResourceId,
         target: &HostId,
     ) -> Result<(), Halt> {
+        self.gather_stopped_proofs(context, resource, target, |_| true)
+    }
+
+    /// Like [`Self::prove_stopped`], but the resource may be running on `target`.
+    fn prove_stopped_elsewhere(
+        &mut self,
+        context: &JobContext,
+        resource: &ResourceId,
+        target: &HostId,
+    ) -> Result<(), Halt> {
+        let is_needed = |missing: &Missing| !matches!(missing, Missing::Active(host, _) if host == target);
+        self.gather_stopped_proofs(context, resource, target, is_needed)
+    }
+
+    fn gather_stopped_proofs(
+        &mut self,
+        context: &JobContext,
+        resource: &ResourceId,
+        target: &HostId,
+        is_needed: impl Fn(&Missing) -> bool,
+    ) -> Result<(), Halt> {
         let now = context.now;
         let Some((definition, _)) = self.resources.definition_of(resource) else {
             return Err(Halt::Fails(format!("{resource} is no longer in the configuration")));
         };
-        let missing = self.view().missing_proofs(
+        let mut missing = self.view().missing_proofs(
             definition,
             target,
             ProofWindow { since: context.since, now: now.mono },
         );
+        missing.retain(is_needed);
+
         let mut halts = Vec::new();
         for missing in missing {
             let probing =

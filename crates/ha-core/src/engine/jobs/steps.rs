@@ -2,13 +2,15 @@
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::file_system::device::DeviceName;
+use coordinatool_ha_model::file_system::zfs::creation::PoolChange;
 use coordinatool_ha_model::ids::{CommandId, HostId, LinkId, OrderId, StorageName};
 use coordinatool_ha_model::jobs::job::Job;
 use coordinatool_ha_model::jobs::status::{Step, StepEnd};
 use coordinatool_ha_model::jobs::task;
 use coordinatool_ha_model::jobs::task::{Change, Secrets};
 use coordinatool_ha_model::ocf::Outcome;
-use coordinatool_ha_model::protocol::{Finished, Refusal, ToAgent, Unfinished};
+use coordinatool_ha_model::protocol::{Finished, Operation, Refusal, ResourceSpec, ToAgent, Unfinished};
 use coordinatool_ha_model::state::JobRecord;
 
 use super::JobContext;
@@ -30,20 +32,46 @@ impl Engine {
         change: &Change,
     ) -> Result<(), Halt> {
         self.may_order_step(context, host)?;
+        if change.device().is_some_and(DeviceName::is_dataset) {
+            self.await_zfs_agent(host)?;
+        }
+
         let secrets = self.jobs.get(&context.command).and_then(|open| open.secrets.as_ref());
         let name = format!("job {}-{}", context.command, context.index);
         let operation = change.operation(&name, secrets.unwrap_or(&Secrets::new()));
-        let name = operation.resource.id.clone();
-        let what = change.to_string();
+        let sent = self.send_step(context, host, operation, change.to_string());
+        self.forget_rewritten_nids(context.now, change);
+        sent
+    }
+
+    /// Like [`Self::order_step`], for a step on a pool.
+    pub(super) fn order_pool_step(
+        &mut self,
+        context: &JobContext,
+        host: &HostId,
+        change: &PoolChange,
+    ) -> Result<(), Halt> {
+        self.may_order_step(context, host)?;
+        self.await_zfs_agent(host)?;
+        self.send_step(context, host, change.operation(), change.to_string())
+    }
+
+    fn send_step(
+        &mut self,
+        context: &JobContext,
+        host: &HostId,
+        operation: Operation,
+        what: String,
+    ) -> Result<(), Halt> {
+        let unfinished = unfinished_change(host, &operation.resource);
         let doing = Halt::Waits(format!("on {host}: {what}"));
         let Some(order) = self.send_order(host, operation) else { return Err(doing) };
+
         let number = self.state.jobs.get(&context.command).map_or(0, |all| all.last_step) + 1;
         let step = Step { number, what, host: host.clone(), order, began: context.now.wall.0, end: None };
         self.record_job(JobRecord::Step { command: context.command, job: context.index, step });
-        self.forget_rewritten_nids(context.now, change);
         self.jobs.discard_proofs(context.command, context.index);
-        self.operations
-            .change_begun(order, UnfinishedChange { host: host.clone(), name, storage: storage_of(change) });
+        self.operations.change_begun(order, unfinished);
         self.hold_groups(context.now);
         Err(doing)
     }
@@ -80,7 +108,10 @@ impl Engine {
     /// Waits while any change to a device is unfinished, whichever job or manager began it.
     pub(super) fn await_device(&mut self, context: &JobContext, serial: &str) -> Result<(), Halt> {
         let name = task::operation_on(serial);
-        let Some(change) = self.operations.changes().values().find(|change| change.name == name) else {
+        let writes_to_it = |change: &&UnfinishedChange| {
+            change.name == name || change.members.iter().any(|member| member == serial)
+        };
+        let Some(change) = self.operations.changes().values().find(writes_to_it) else {
             return Ok(());
         };
         let host = change.host.clone();
@@ -125,11 +156,7 @@ impl Engine {
 
     /// Records an unfinished job step that an agent reports during the epoch registration.
     pub(in crate::engine) fn note_unfinished_step(&mut self, now: Now, host: &HostId, left: &Unfinished) {
-        let change =
-            left.resource.parameters.get(task::TASK).and_then(|text| serde_json::from_str(text).ok());
-        let storage = change.as_ref().and_then(storage_of);
-        let name = left.resource.id.clone();
-        self.operations.change_begun(left.order, UnfinishedChange { host: host.clone(), name, storage });
+        self.operations.change_begun(left.order, unfinished_change(host, &left.resource));
         self.hold_groups(now);
     }
 
@@ -204,6 +231,16 @@ impl Engine {
     }
 }
 
-fn storage_of(change: &Change) -> Option<StorageName> {
-    change.device().map(|device| StorageName::of_device(&device.path))
+/// Describes which devices the step with this resource writes to.
+fn unfinished_change(host: &HostId, step: &ResourceSpec) -> UnfinishedChange {
+    let task = step.parameters.get(task::TASK).map_or("", String::as_str);
+    let mut unfinished =
+        UnfinishedChange { host: host.clone(), name: step.id.clone(), storage: None, members: Vec::new() };
+
+    if let Ok(change) = serde_json::from_str::<Change>(task) {
+        unfinished.storage = change.device().map(|device| StorageName::of_device(&device.path));
+    } else if let Ok(change) = serde_json::from_str::<PoolChange>(task) {
+        unfinished.members = change.pool().disks.iter().map(|disk| disk.serial.clone()).collect();
+    }
+    unfinished
 }

@@ -7,6 +7,8 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::file_system::device::Survey;
 use coordinatool_ha_model::file_system::format::Condition;
+use coordinatool_ha_model::file_system::zfs::creation::Member;
+use coordinatool_ha_model::file_system::zfs::imports::Imports;
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::task::Printed;
 
@@ -14,8 +16,11 @@ use coordinatool_ha_model::jobs::task::Printed;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
     Survey,
-    /// The device with this serial.
+    /// The block device with this serial, or the dataset with this name.
     Device(String),
+    PoolImports,
+    /// The disks of the pool with this name.
+    PoolMembers(String),
     /// The output of `lctl` with these arguments.
     Lctl(Vec<String>),
 }
@@ -24,6 +29,8 @@ pub enum Topic {
 pub enum Answer {
     Survey(Arc<Survey>),
     Condition(Condition),
+    Imports(Arc<Imports>),
+    Members(Arc<[Member]>),
     Printed(Arc<Printed>),
     Failed(String),
 }
@@ -74,7 +81,9 @@ impl Answers {
     /// Discards the device conditions, because a new configuration may assign different targets to the
     /// devices.
     pub fn forget_conditions(&mut self) {
-        self.hosts.values_mut().for_each(|all| all.retain(|topic, _| !matches!(topic, Topic::Device(_))));
+        for all in self.hosts.values_mut() {
+            all.retain(|topic, _| !matches!(topic, Topic::Device(_) | Topic::PoolMembers(_)));
+        }
     }
 
     /// Clears the cache after the last command with jobs has finished.

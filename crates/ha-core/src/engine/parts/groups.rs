@@ -57,6 +57,8 @@ pub struct Groups {
     /// Groups that wait for another group to start or stop.
     held_back: BTreeSet<GroupId>,
     held_by_jobs: BTreeSet<GroupId>,
+    /// The resources of ZFS pools and datasets that are not in service.
+    new_resources: BTreeSet<ResourceId>,
     /// When a resource that failed on a host may be started there again.
     retries: BTreeMap<(ResourceId, HostId), Mono>,
 }
@@ -92,6 +94,12 @@ impl Groups {
     /// unfinished.
     pub fn is_held(&self, group: &GroupId) -> bool {
         self.held_by_jobs.contains(group)
+    }
+
+    /// Returns true for the resource of a ZFS pool or dataset that is not in service. Such a dataset is never
+    /// started, although the rest of its group is managed.
+    pub fn is_new(&self, resource: &ResourceId) -> bool {
+        self.new_resources.contains(resource)
     }
 
     pub fn retry_at(&self, resource: &ResourceId, host: &HostId) -> Option<Mono> {
@@ -215,6 +223,12 @@ impl Groups {
     pub fn hold_for_jobs(&mut self, held: BTreeSet<GroupId>) -> Vec<GroupId> {
         let before = std::mem::replace(&mut self.held_by_jobs, held);
         before.symmetric_difference(&self.held_by_jobs).cloned().collect()
+    }
+
+    /// Replaces the set behind [`Self::is_new`]. Returns the resources that have entered or left it.
+    pub fn set_new_resources(&mut self, new: BTreeSet<ResourceId>) -> Vec<ResourceId> {
+        let before = std::mem::replace(&mut self.new_resources, new);
+        before.symmetric_difference(&self.new_resources).cloned().collect()
     }
 
     pub fn delay_retry(&mut self, resource: ResourceId, host: HostId, until: Mono) {

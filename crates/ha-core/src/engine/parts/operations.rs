@@ -40,6 +40,8 @@ pub struct UnfinishedChange {
     pub name: ResourceId,
     /// The device by its path, which still identifies the target after a reload has dropped or changed its serial.
     pub storage: Option<StorageName>,
+    /// The serials of the disks of a pool that is being created.
+    pub members: Vec<String>,
 }
 
 /// All operations on connected hosts. Those of a host are forgotten when its connection ends.
@@ -110,7 +112,7 @@ impl Operations {
 
     /// Records that a job step has exited but left processes. An existing entry is kept, because it names the device.
     pub fn change_left_processes(&mut self, id: OrderId, host: HostId, name: ResourceId) {
-        self.changes.entry(id).or_insert(UnfinishedChange { host, name, storage: None });
+        self.changes.entry(id).or_insert(UnfinishedChange { host, name, storage: None, members: Vec::new() });
     }
 
     /// Removes a job step whose last process has exited. Returns false if the step was not known.

@@ -26,7 +26,7 @@ impl View<'_> {
                 (None, None) => (JobState::Pending, ""),
             };
             let object = job.object.clone();
-            let what = job.goal.to_string();
+            let what = job.describe();
             let steps = job.steps.clone();
             JobStatus { object, what, stage: job.stage, state, detail: detail.to_owned(), steps }
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::config::Settings;
 use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::protocol::RUNS_TASKS;
+use coordinatool_ha_model::protocol::{CREATES_ZFS, RUNS_TASKS};
 
 use super::View;
 use crate::engine::parts::fencing::PowerRun;
@@ -122,6 +122,19 @@ impl View<'_> {
             }
             Some(_) => None,
         }
+    }
+
+    /// Like [`Self::task_obstacle`], for a task on a ZFS pool or dataset.
+    pub fn zfs_task_obstacle(&self, id: &HostId) -> Option<String> {
+        if let Some(why) = self.task_obstacle(id) {
+            return Some(why);
+        }
+
+        let agent = self.hosts.get(id)?.agent.as_ref()?;
+        if agent.version < CREATES_ZFS {
+            return Some(format!("the agent on {id} is too old to run jobs on ZFS; upgrade and restart it"));
+        }
+        None
     }
 }
 

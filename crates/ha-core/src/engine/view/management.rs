@@ -110,8 +110,13 @@ impl View<'_> {
         !leaves && self.is_definition_managed(definition)
     }
 
-    /// Returns true if an operator has stopped this resource or one of its ancestors.
+    /// Returns true if an operator has stopped this resource or one of its ancestors, or if it is a dataset that
+    /// is not in service.
     pub fn is_to_be_down(&self, member: &ResourceId) -> bool {
+        if self.groups.is_new(member) && !self.config.groups.contains_key(member.as_str()) {
+            return true;
+        }
+
         let mut at = Some(member.clone());
         while let Some(name) = at {
             if self.state.stopped.contains(&name) {

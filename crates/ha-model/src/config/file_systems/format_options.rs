@@ -5,6 +5,7 @@
 
 use super::super::problem::sanitized;
 use super::super::read::{Field, Reader};
+use crate::file_system::zfs::dataset::MAX_MKFS_OPTIONS;
 
 const FLAGS: [&str; 2] = ["--quiet", "--verbose"];
 /// Only development versions from 2.17.55 on have this option (LU-20091).
@@ -36,8 +37,12 @@ const RESERVED_OPTIONS: [&str; 11] = [
 ];
 const RESERVED_ERROR: &str = "is not allowed: this setting is derived from `name`, `mgs`, `hosts` and `nids`";
 
-/// Returns the valid options and reports the others.
-pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
+/// Options that have no effect on a dataset. `--device-size` would also replace all `--mkfsoptions` (`zfs_mkfs_opts`
+/// in `lustre/utils/libmount_utils_zfs.c`).
+const LDISKFS_OPTIONS: [&str; 4] = ["--backfs-mount-opts", "--device-size", SKIP_MMP, "--stripe-count-hint"];
+
+/// Returns the valid options for a block device or a dataset, and reports the others.
+pub(super) fn read(reader: &mut Reader, field: &Field<'_>, is_dataset: bool) -> Vec<String> {
     let mut options = Vec::new();
     for (at, option) in reader.names(field) {
         if option == SKIP_MMP {
@@ -48,7 +53,7 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
                 "remove it: it also turns off the protection against a double mount".to_owned(),
             );
         }
-        match check(&option) {
+        match check(&option).and_then(|()| check_backend(&option, is_dataset)) {
             Ok(()) => options.push(option),
             Err(why) => reader.error(&at, format!("{} {why}", sanitized(&option))),
         }
@@ -71,7 +76,6 @@ fn check(option: &str) -> Result<(), String> {
             ));
         }
         _ if value.is_empty() => "needs a value in the same argument, after =",
-        "--backfstype" if value != "ldiskfs" => "is not supported: only ldiskfs can be formatted",
         "--param" if value.contains("mgsnode=") || value.contains("failover.node=") => RESERVED_ERROR,
         "--mkfsoptions" if value.split(' ').any(|word| word.starts_with("-L")) => RESERVED_ERROR,
         // `run_command` in `lustre/utils/mount_utils.c` passes this value to a shell.
@@ -79,6 +83,23 @@ fn check(option: &str) -> Result<(), String> {
         _ => return Ok(()),
     };
     Err(why.to_owned())
+}
+
+fn check_backend(option: &str, is_dataset: bool) -> Result<(), String> {
+    let (name, value) = option.split_once('=').unwrap_or((option, ""));
+    let backend = if is_dataset { "zfs" } else { "ldiskfs" };
+    match name {
+        "--backfstype" if value != backend => {
+            Err("does not match `device`: a path is formatted with ldiskfs, and a dataset with ZFS"
+                .to_owned())
+        }
+        _ if !is_dataset => Ok(()),
+        _ if LDISKFS_OPTIONS.contains(&name) => Err("is not supported on ZFS".to_owned()),
+        "--mkfsoptions" if value.len() > MAX_MKFS_OPTIONS => {
+            Err(format!("is longer than {MAX_MKFS_OPTIONS} bytes"))
+        }
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -103,7 +124,6 @@ mod tests {
             ("--mkfsoptions=-i $SIZE", "shell"),
             ("--comment", "after ="),
             ("--comment=a\nb", "control"),
-            ("--backfstype=zfs", "only ldiskfs"),
         ] {
             assert!(check(option).is_err_and(|why| why.contains(expected_text)), "{option}");
         }

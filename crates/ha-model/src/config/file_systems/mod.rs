@@ -7,11 +7,13 @@ mod format_options;
 mod hsm;
 mod mount_options;
 mod target;
+mod zpool;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use self::target::RawTarget;
+use self::target::{Placement, RawTarget};
+use self::zpool::RawPool;
 use super::groups::RawGroup;
 use super::host::Hosts;
 use super::order::Member;
@@ -19,11 +21,14 @@ use super::problem::sanitized;
 use super::read::{Field, Location, Reader};
 use super::resource::RawResource;
 use super::yaml::Node;
-use super::{Config, keys};
+use super::{Config, Resource, keys};
+use crate::file_system::device::DeviceName;
 use crate::file_system::names::{canonical_nid, check_fsname, is_nid};
+use crate::file_system::zfs::pool::Zpool;
 use crate::file_system::{FileSystem, Role, Target};
 use crate::hsm::Hsm;
 use crate::ids::{HostId, ResourceId};
+use crate::storage;
 
 /// A file system as written in the file.
 struct RawSystem {
@@ -32,6 +37,7 @@ struct RawSystem {
     shared: Option<(Location, String)>,
     nids: BTreeMap<HostId, Vec<String>>,
     hsm: Option<Hsm>,
+    pools: Vec<RawPool>,
     targets: Vec<RawTarget>,
     /// All targets were parsed, so a target that is absent from `targets` is really missing.
     is_complete: bool,
@@ -73,19 +79,23 @@ impl Systems {
                 targets.push(raw);
             }
         }
+        let pools = reader.list(&fields.get("zpools")).unwrap_or_default();
+        let pools = pools.into_iter().filter_map(|item| zpool::read(reader, item, hosts)).collect();
+
         let shared = fields.get("mgs");
         let system = RawSystem {
             shared: reader.optional_name(&shared).map(|name| (shared.at.clone(), name.to_owned())),
             nids: nids(reader, &fields.get("nids"), hosts),
             hsm: hsm::read(reader, &fields, name),
             is_complete: written == Some(targets.len()),
+            pools,
             targets,
             at: fields.at,
         };
         self.0.insert(name.to_owned(), system);
     }
 
-    /// Adds the resources generated from targets, records each target's role in its resource, and returns the
+    /// Adds the resources generated from pools and targets, records each target's role in its resource, and returns the
     /// generated groups.
     pub fn join(
         &mut self,
@@ -93,9 +103,16 @@ impl Systems {
         resources: &mut Vec<RawResource>,
         index: &mut BTreeMap<ResourceId, usize>,
     ) -> Vec<RawGroup> {
-        let mut groups = Vec::new();
+        let mut groups = self.join_pools(reader, resources, index);
+        let mut importers: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+        for (number, resource) in resources.iter().enumerate() {
+            if let (Some(pool), None) = (storage::pool(&resource.spec), storage::device(&resource.spec)) {
+                importers.entry(pool.to_owned()).or_default().push(number);
+            }
+        }
+
         for raw in self.0.values_mut().flat_map(|system| &mut system.targets) {
-            let Some((resource, group)) = raw.derived.take() else { continue };
+            let Some((resource, placement)) = raw.derived.take() else { continue };
             let id = resource.spec.id.clone();
             if let Some(first) = index.get(&id) {
                 let line = reader.line(&resources[*first].at, &raw.at);
@@ -104,10 +121,20 @@ impl Systems {
                 reader.error_with_hint(&raw.at.key("name"), message, hint);
                 continue;
             }
+
+            match placement {
+                Placement::OwnGroup(group) => groups.push(*group),
+                Placement::InPool(pool) => {
+                    let at = raw.at.key("device");
+                    if let Some(importer) = only_importer(reader, &at, &pool, &importers) {
+                        resources[importer].dependents.push((at, id.to_string()));
+                    }
+                }
+            }
             index.insert(id, resources.len());
             resources.push(resource);
-            groups.push(group);
         }
+
         for (name, system) in &self.0 {
             let shared = system.shared.as_ref().and_then(|(_, other)| self.0.get(other)?.own_mgs());
             let mgs = shared.and_then(|mgs| index.get(&mgs.resource).copied());
@@ -118,6 +145,72 @@ impl Systems {
             }
         }
         groups
+    }
+
+    /// Adds the resources of the pools, and returns their groups.
+    fn join_pools(
+        &mut self,
+        reader: &mut Reader,
+        resources: &mut Vec<RawResource>,
+        index: &mut BTreeMap<ResourceId, usize>,
+    ) -> Vec<RawGroup> {
+        let mut groups = Vec::new();
+        for raw in self.0.values_mut().flat_map(|system| &mut system.pools) {
+            let Some((resource, group)) = raw.derived.take() else { continue };
+            let id = resource.spec.id.clone();
+            if let Some(first) = index.get(&id) {
+                let line = reader.line(&resources[*first].at, &raw.at);
+                let hint = "a pool that already has a resource needs no entry in `zpools`".to_owned();
+                let message = format!("resource {id} is already defined in {line}");
+                reader.error_with_hint(&raw.at.key("name"), message, hint);
+                continue;
+            }
+
+            index.insert(id, resources.len());
+            resources.push(resource);
+            groups.push(group);
+        }
+        groups
+    }
+
+    /// Returns the pools of all file systems, by name.
+    pub fn zpools(&self) -> BTreeMap<String, Arc<Zpool>> {
+        let pools = self.0.values().flat_map(|system| &system.pools);
+        pools.map(|raw| (raw.pool.name.clone(), Arc::new(raw.pool.clone()))).collect()
+    }
+
+    /// Checks that each pool has a target, and that its disks belong to nothing else. `serials` has the locations of
+    /// the targets' serials.
+    fn check_pools(&self, reader: &mut Reader, config: &Config, mut serials: BTreeMap<String, Location>) {
+        let is_complete = reader.errors.is_empty();
+        let targets = self.0.values().flat_map(|system| &system.targets);
+        let used: BTreeSet<&String> =
+            targets.filter_map(|raw| Some(&config.zpool_of(&raw.target)?.name)).collect();
+        let mut users: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
+        for resource in config.resources.values() {
+            if let Some(device) = storage::device(&resource.spec) {
+                users.entry(device).or_default().push(resource);
+            }
+        }
+
+        for RawPool { at, pool, disks, .. } in self.0.values().flat_map(|system| &system.pools) {
+            if is_complete && !used.contains(&pool.name) {
+                let hint = format!("add a target with `device: {}/NAME` and without `hosts`", pool.name);
+                reader.error_with_hint(at, format!("pool {} holds no target", pool.name), hint);
+            }
+
+            for (at, DeviceName { serial, path }) in disks {
+                if let Some(line) = earlier_line(reader, &mut serials, serial.clone(), at) {
+                    reader.error(&at.key("serial"), format!("serial {serial} is already used in {line}"));
+                }
+
+                let mut users = users.get(path.as_str()).into_iter().flatten();
+                if let Some(user) = users.find(|user| config.hosts_of(user).any(|it| pool.hosts.contains(it)))
+                {
+                    reader.error(&at.key("device"), format!("{path} is the device of {}", user.spec.id));
+                }
+            }
+        }
     }
 
     /// Validates the file systems, individually and against each other, and returns them by name.
@@ -140,6 +233,7 @@ impl Systems {
                 reader.error(at, format!("resource {resource} already mounts the target in {line}"));
             }
         }
+        self.check_pools(reader, config, serials);
         self.check_one_mgs_per_host(reader);
         let build =
             |(name, system): (&String, _)| Some((name.clone(), self.build(reader, name, system)?.into()));
@@ -231,6 +325,24 @@ impl Systems {
 impl RawSystem {
     fn own_mgs(&self) -> Option<&Target> {
         self.targets.iter().map(|raw| &raw.target).find(|target| target.is_mgs)
+    }
+}
+
+/// Returns the index of the one resource that imports a pool. `importers` has these indexes by pool.
+fn only_importer(
+    reader: &mut Reader,
+    at: &Location,
+    pool: &str,
+    importers: &BTreeMap<String, Vec<usize>>,
+) -> Option<usize> {
+    match importers.get(pool).map(Vec::as_slice) {
+        Some([importer]) => Some(*importer),
+        Some(_) => {
+            let hint =
+                "define the target as a dependent of its pool's resource, and name its `resource` here";
+            reader.refuse(at, format!("several resources import a pool named {pool}"), Some(hint))
+        }
+        None => reader.refuse(at, format!("there is no pool {pool}"), Some("define it in `zpools`")),
     }
 }
 

@@ -9,6 +9,7 @@ use super::super::resource::{self, RawResource};
 use super::super::{Config, keys};
 use super::{format_options, mount_options};
 use crate::file_system::names::{parse_target, plain_serial, short_name};
+use crate::file_system::zfs::pool_of;
 use crate::file_system::{Role, Target};
 use crate::ids::HostId;
 use crate::protocol::ResourceSpec;
@@ -17,6 +18,8 @@ use crate::storage;
 /// Keys that configure the resource and group generated for a target. They conflict with `resource`.
 const GENERATED_RESOURCE_KEYS: [&str; 8] =
     ["hosts", "device", "mountpoint", "mount_options", "operations", "failures", "auto_failback", "prefers"];
+/// Keys that a dataset takes from its pool, or has no use for.
+const BLOCK_DEVICE_KEYS: [&str; 3] = ["serial", "auto_failback", "prefers"];
 /// Device names that the kernel assigns in discovery order, so they can differ between hosts and boots.
 const UNSTABLE_DEVICE_PREFIXES: [&str; 4] = ["/dev/sd", "/dev/vd", "/dev/nvme", "/dev/dm-"];
 
@@ -29,8 +32,15 @@ pub(super) struct RawTarget {
     pub resource_at: Option<Location>,
     /// Its hosts, device and mount point are empty until [`RawTarget::complete`] is called.
     pub target: Target,
-    /// The generated resource and group, until they are added to the configuration.
-    pub derived: Option<(RawResource, RawGroup)>,
+    /// The generated resource, until it is added to the configuration.
+    pub derived: Option<(RawResource, Placement)>,
+}
+
+/// The group to which the generated resource of a target belongs.
+pub(super) enum Placement {
+    OwnGroup(Box<RawGroup>),
+    /// The resource is a dependent of the resource that imports this pool.
+    InPool(String),
 }
 
 /// Parses a target. Returns `None` if it has no valid name.
@@ -89,21 +99,18 @@ fn role(reader: &mut Reader, field: &Field<'_>, system: &str) -> Option<(Role, u
 
 fn format(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
     let field = fields.get("format");
-    let options = format_options::read(reader, &fields.get("format_options"));
+    let is_dataset = pool(fields).is_some();
+    let options = format_options::read(reader, &fields.get("format_options"), is_dataset);
     if !reader.boolean(&field)? {
         return None;
     }
     if fields.has("resource") {
         let hint = "set `hosts` and `device` on the target, and remove its resource and group";
         reader.refuse(&field.at, "cannot format a target that has `resource`", Some(hint))
-    } else if fields.get("device").node.and_then(|node| node.text()).is_some_and(is_dataset) {
-        let hint = "create a ZFS target manually, and name its `resource` here";
-        reader.refuse(
-            &field.at,
-            "cannot format a ZFS dataset: only ldiskfs on a block device is supported",
-            Some(hint),
-        )
-    } else if !fields.has("serial") {
+    } else if is_dataset && fields.has("hosts") {
+        let hint = "remove `hosts`, and define the pool with its hosts in `zpools`";
+        reader.refuse(&field.at, "cannot format a ZFS dataset that has its own `hosts`", Some(hint))
+    } else if !is_dataset && !fields.has("serial") {
         let hint = "find the serial with `ctool fs discover --devices FSNAME`";
         reader.refuse(&field.at, "cannot format a device without its `serial`", Some(hint))
     } else {
@@ -111,16 +118,14 @@ fn format(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
     }
 }
 
-fn is_dataset(text: &str) -> bool {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/".contains(&byte);
-    text.starts_with(|first: char| first.is_ascii_alphabetic())
-        && text.contains('/')
-        && text.bytes().all(fits)
+/// Returns the pool of a target whose `device` is a dataset.
+fn pool<'a>(fields: &Field<'a>) -> Option<&'a str> {
+    pool_of(fields.get("device").node?.text()?)
 }
 
 /// Returns whether `text` is a normalized absolute path without white space or wildcards.
 /// `lustre/conf/resource/Lustre` passes its parameters to the shell unquoted.
-fn is_path(text: &str) -> bool {
+pub(super) fn is_path(text: &str) -> bool {
     let fits = |c: char| !c.is_whitespace() && !c.is_control() && !"*?[".contains(c);
     let parts = text.strip_prefix('/').map(|rest| rest.trim_end_matches('/').split('/'));
     text.len() < 4096
@@ -134,31 +139,16 @@ fn derive(
     name: &str,
     mount_options: &[String],
     all: &Hosts,
-) -> (RawResource, RawGroup) {
-    for key in ["hosts", "device"].into_iter().filter(|key| !fields.has(key)) {
-        let hint = "a target needs either `hosts` and `device`, or `resource`".to_owned();
-        reader.error_with_hint(&fields.at.key(key), "this required key is missing", hint);
-    }
-    let hosts = hosts(reader, &fields.get("hosts"), all);
+) -> (RawResource, Placement) {
     let field = fields.get("device");
     let device = reader.text_matching(&field, "is neither a plain absolute path nor a dataset", |text| {
-        is_path(text) || is_dataset(text)
+        is_path(text) || pool_of(text).is_some()
     });
-    if let Some(device) = device.filter(|_| hosts.len() > 1) {
-        if is_dataset(device) {
-            let hint = "define resources for the target and its pool, and name the target's `resource` here"
-                .to_owned();
-            reader.warn(
-                &field.at,
-                format!("no resource imports the pool of {device} during a failover"),
-                hint,
-            );
-        } else if UNSTABLE_DEVICE_PREFIXES.iter().any(|prefix| device.starts_with(prefix)) {
-            let message =
-                format!("{device} may refer to a different device on another host or after a reboot");
-            reader.warn(&field.at, message, "use its name in /dev/disk/by-id or /dev/mapper".to_owned());
-        }
-    }
+    let placement = match pool(fields) {
+        Some(pool) if !fields.has("hosts") => in_pool(reader, fields, pool),
+        _ => own_group(reader, fields, name, device, all),
+    };
+
     let mountpoint = reader.text_matching(&fields.get("mountpoint"), "is not a plain absolute path", is_path);
     let mut parameters = BTreeMap::from(
         [
@@ -176,12 +166,59 @@ fn derive(
     let spec = ResourceSpec { id: name.into(), kind: "lustre/Lustre".to_owned(), parameters };
     let mut raw = RawResource::new(fields.at.clone(), spec);
     resource::read_tuning(reader, fields, &mut raw);
-    let auto_failback = reader.boolean(&fields.get("auto_failback")).unwrap_or(false);
-    let group = RawGroup::plain(fields.at.key("name"), name.into(), hosts, auto_failback);
-    (raw, group.preferring(reader.names(&fields.get("prefers"))))
+    (raw, placement)
 }
 
-fn hosts(reader: &mut Reader, field: &Field<'_>, all: &Hosts) -> Vec<HostId> {
+fn in_pool(reader: &mut Reader, fields: &Field<'_>, pool: &str) -> Placement {
+    for key in BLOCK_DEVICE_KEYS.into_iter().filter(|key| fields.has(key)) {
+        reader
+            .error(&fields.get(key).at, "this key cannot be used with a dataset; configure its pool instead");
+    }
+    Placement::InPool(pool.to_owned())
+}
+
+fn own_group(
+    reader: &mut Reader,
+    fields: &Field<'_>,
+    name: &str,
+    device: Option<&str>,
+    all: &Hosts,
+) -> Placement {
+    for key in ["hosts", "device"].into_iter().filter(|key| !fields.has(key)) {
+        let hint = "a target needs either `hosts` and `device`, or `resource`".to_owned();
+        reader.error_with_hint(&fields.at.key(key), "this required key is missing", hint);
+    }
+
+    let hosts = hosts(reader, &fields.get("hosts"), all);
+    if let Some(device) = device
+        && hosts.len() > 1
+    {
+        let at = fields.get("device").at;
+        if pool_of(device).is_some() {
+            let hint = "remove `hosts`, and define the pool with its hosts in `zpools`".to_owned();
+            reader.warn(&at, format!("no resource imports the pool of {device} during a failover"), hint);
+        }
+        warn_if_unstable(reader, &at, device);
+    }
+    Placement::OwnGroup(Box::new(group(reader, fields, name, hosts)))
+}
+
+/// Generates the group of a target or pool.
+pub(super) fn group(reader: &mut Reader, fields: &Field<'_>, name: &str, hosts: Vec<HostId>) -> RawGroup {
+    let auto_failback = reader.boolean(&fields.get("auto_failback")).unwrap_or(false);
+    let group = RawGroup::plain(fields.at.key("name"), name.into(), hosts, auto_failback);
+    group.preferring(reader.names(&fields.get("prefers")))
+}
+
+/// Warns about a path that does not identify a shared device.
+pub(super) fn warn_if_unstable(reader: &mut Reader, at: &Location, device: &str) {
+    if UNSTABLE_DEVICE_PREFIXES.iter().any(|prefix| device.starts_with(prefix)) {
+        let message = format!("{device} may refer to a different device on another host or after a reboot");
+        reader.warn(at, message, "use its name in /dev/disk/by-id or /dev/mapper".to_owned());
+    }
+}
+
+pub(super) fn hosts(reader: &mut Reader, field: &Field<'_>, all: &Hosts) -> Vec<HostId> {
     if field.node.and_then(|node| node.items()).is_some_and(<[_]>::is_empty) {
         reader.error(&field.at, "the target has no host to run on");
     }
@@ -217,6 +254,10 @@ impl RawTarget {
             (None, Some(at)) => {
                 let known = config.resources.keys().map(|id| id.as_str());
                 reader.unknown(at, format!("there is no resource {id} in any group"), id.as_str(), known);
+            }
+            (None, None) if resource.is_none() && reader.errors.is_empty() => {
+                let message = format!("the resource that imports the pool of {id} is not in any group");
+                reader.error(&self.at.key("device"), message);
             }
             (None, None) => {}
         }

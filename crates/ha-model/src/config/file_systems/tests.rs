@@ -288,7 +288,7 @@ fn hosts_alone_are_valid_and_the_sample_file_system_loads() {
     assert!(load(hosts, "f").unwrap().warnings[0].message.contains("no groups"));
     let text = include_str!("../../../../../conf/ha.d/scratch.yaml.sample").to_owned();
     let loaded = load_with(hosts, "f", &[File { name: "scratch.yaml".to_owned(), text }]).unwrap();
-    assert_eq!(loaded.config.groups.len(), 3);
+    assert_eq!(loaded.config.groups.len(), 4);
 }
 
 #[test]
@@ -307,4 +307,66 @@ fn difference_lists_file_system_changes() {
     }
     let lines = difference(&load(MAIN, "f").unwrap().config, &old);
     assert!(lines.contains(&"+ file system work (2 targets, MGS on home-MDT0000)".to_owned()), "{lines:#?}");
+}
+
+const ON_ZFS: &str = "\
+name: z
+nids: {a: 10.0.0.1@tcp, b: 10.0.0.2@tcp}
+zpools:
+- name: meta
+  hosts: [a, b]
+  properties: {ashift: 12}
+  vdevs:
+  - {type: mirror, disks: [{device: /dev/mapper/d0, serial: s0}, {device: /dev/mapper/d1, serial: s1}]}
+  - {class: spare, disks: [{device: /dev/mapper/d2, serial: s2}]}
+targets:
+- {name: MGT, device: meta/mgt, format: true}
+- {name: MDT0000, device: meta/mdt, format: true}
+- {name: OST0000, device: tank/new, format: true}
+- {name: OST0001, hosts: a, device: /dev/mapper/o, serial: s3}
+";
+
+fn load_on_zfs(old: &str, new: &str) -> Result<Loaded, Vec<Problem>> {
+    load_with(MAIN, "ha.yaml", &[File { name: "z.yaml".to_owned(), text: ON_ZFS.replacen(old, new, 1) }])
+}
+
+#[test]
+fn datasets_join_the_group_of_their_pool() {
+    let Loaded { config, warnings, .. } = load_on_zfs("", "").unwrap();
+    assert_eq!(warnings, []);
+    assert_eq!(config.groups["meta"].members.join(" "), "meta z-MGT z-MDT0000");
+    assert_eq!(config.groups["pool"].members.join(" "), "pool mgs z-OST0000");
+    assert_eq!(config.resources["meta"].spec.kind, "heartbeat/ZFS");
+
+    let hosts: Vec<String> = config.file_systems["z"].targets.iter().map(|it| it.hosts.concat()).collect();
+    assert_eq!(hosts, ["ab", "ab", "ba", "a"]);
+}
+
+#[test]
+fn mistakes_in_pools_are_reported() {
+    for (old, new, expected) in [
+        ("serial: s2", "serial: s0", "serial s0 is already used in line 8"),
+        ("serial: s2", "serial: s3", "serial s3 is already used in line 14"),
+        ("/dev/mapper/d2", "/dev/mapper/o", "/dev/mapper/o is the device of z-OST0001"),
+        ("/dev/mapper/d2", "-f", "is not a plain absolute path"),
+        (", serial: s2", "", "serial: this required key is missing"),
+        ("type: mirror, ", "", "type: this required key is missing"),
+        ("type: mirror", "type: raidz2", "a raidz2 vdev needs 3 or more disks"),
+        ("type: mirror", "type: mirror, class: log", "at least one vdev of the class `data`"),
+        ("class: spare", "class: spare, type: mirror", "a spare vdev cannot have the type mirror"),
+        ("class: spare", "class: spares", "expected one of data, special"),
+        ("ashift: 12", "multihost: off", "the property multihost cannot be set here"),
+        ("ashift: 12", "-f: x", "is not a pool property"),
+        ("name: meta", "name: mirror0", "ZFS reserves"),
+        ("targets:", "- {name: idle, hosts: a}\ntargets:", "pool idle holds no target"),
+        ("targets:", "- {name: tank, hosts: a}\ntargets:", "several resources import a pool named tank"),
+        ("tank/new", "tnak/new", "there is no pool tnak"),
+        ("tank/new", "meta/mdt", "has the same device meta/mdt"),
+        ("tank/new", "tank/new, serial: s9", "this key cannot be used with a dataset"),
+        ("tank/new", "tank/new, format_options: [--device-size=1]", "is not supported on ZFS"),
+        ("serial: s3", "serial: s3, format_options: [--backfstype=zfs]", "does not match `device`"),
+    ] {
+        let problems = load_on_zfs(old, new).map(|_| ()).expect_err(new);
+        assert!(problems.iter().any(|it| it.to_string().contains(expected)), "{expected}: {problems:#?}");
+    }
 }

@@ -2,17 +2,17 @@
 
 use std::ops::Range;
 
-/// Returns `file` with the NIDs and targets of a draft that [extends](super::Draft::extends) it. The caller
+/// Returns `file` with the NIDs, pools and targets of a draft that [extends](super::Draft::extends) it. The caller
 /// must validate the result by loading it before writing it.
 ///
 /// # Errors
-/// Fails if the file writes `nids` or `targets` in flow style, with brackets or braces.
+/// Fails if the file writes `nids`, `zpools` or `targets` in flow style, with brackets or braces.
 pub fn append(file: &str, draft: &str) -> Result<String, String> {
     let end = if file.contains("\r\n") { "\r\n" } else { "\n" };
     let mut lines: Vec<String> = file.split_inclusive('\n').map(str::to_owned).collect();
     lines.last_mut().filter(|last| !last.ends_with('\n')).into_iter().for_each(|last| last.push_str(end));
     let draft: Vec<&str> = draft.lines().collect();
-    for key in ["nids:", "targets:"] {
+    for key in ["nids:", "zpools:", "targets:"] {
         let Some(added) = block(&draft, key) else { continue };
         if !lines
             .iter()

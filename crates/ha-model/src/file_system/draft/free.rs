@@ -14,6 +14,7 @@ const MIN_DEVICE_BYTES: u64 = 32_384 << 10;
 type DeviceViews<'a> = Vec<(&'a HostId, &'a Device)>;
 
 /// A device that may be formatted.
+#[derive(Clone)]
 pub(super) struct Free<'a> {
     pub serial: &'a str,
     pub device: &'a Device,
@@ -42,8 +43,13 @@ pub(super) fn find<'a>(site: Site<'a>, wanted: impl Fn(&HostId) -> bool) -> (Vec
         }
     }
     let targets = site.config.file_systems.values().flat_map(|system| &system.targets);
-    let serials: BTreeMap<&str, &str> =
-        targets.filter_map(|target| Some((target.serial.as_deref()?, &*target.name))).collect();
+    let mut serials: BTreeMap<&str, String> = targets
+        .filter_map(|target| Some((target.serial.as_deref()?, format!("target {}", target.name))))
+        .collect();
+    for pool in site.config.zpools.values() {
+        let disks = pool.vdevs.iter().flat_map(|vdev| &vdev.disks);
+        serials.extend(disks.map(|disk| (disk.serial.as_str(), format!("pool {}", pool.name))));
+    }
     // A device path identifies one resource, regardless of the host.
     let resources = site.config.resources.values();
     let mut paths: BTreeMap<&str, String> = resources
@@ -51,7 +57,7 @@ pub(super) fn find<'a>(site: Site<'a>, wanted: impl Fn(&HostId) -> bool) -> (Vec
         .collect();
     let mut free = Vec::new();
     for (serial, views) in all {
-        let of_target = serials.get(serial).map(|name| format!("it belongs to the target {name}"));
+        let of_target = serials.get(serial).map(|owner| format!("it belongs to the {owner}"));
         let of_path = || views.iter().find_map(|(_, device)| paths.get(&*device.path));
         let why = of_target
             .or_else(|| why_not(&views))

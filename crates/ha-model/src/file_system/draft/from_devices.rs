@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::free::{self, Free};
+use super::pools::{self, PoolLayout};
 use super::text::Text;
 use super::{Draft, Registered};
+use crate::file_system::device::Device;
 use crate::file_system::names::{MAX_INDEX, parse_target, short_name};
 use crate::file_system::site::Site;
 use crate::file_system::{FileSystem, Role};
@@ -21,26 +23,69 @@ pub fn from_devices(
     wanted: &[HostId],
     registered: &Registered,
 ) -> Result<Draft, Vec<String>> {
+    draft(site, name, wanted, registered, None)
+}
+
+/// Like [`from_devices`], with one new ZFS pool for each target.
+///
+/// # Errors
+/// Returns the reasons why no draft is possible, one per line.
+pub fn from_devices_on_zfs(
+    site: Site<'_>,
+    name: &str,
+    wanted: &[HostId],
+    registered: &Registered,
+    layout: &PoolLayout,
+) -> Result<Draft, Vec<String>> {
+    draft(site, name, wanted, registered, Some(layout))
+}
+
+fn draft(
+    site: Site<'_>,
+    name: &str,
+    wanted: &[HostId],
+    registered: &Registered,
+    layout: Option<&PoolLayout>,
+) -> Result<Draft, Vec<String>> {
     let old = site.config.file_systems.get(name).map(|system| &**system);
     if old.is_none() && site.mounts().any(|mount| mount.system == Some(name)) {
         return Err(vec![format!("{name} is already mounted; run `ctool fs import {name}` first")]);
     }
     let mut warnings = site.silences();
-    let (mut free, skipped) = free::find(site, |host| wanted.is_empty() || wanted.contains(host));
+    let (mut free, mut skipped) = free::find(site, |host| wanted.is_empty() || wanted.contains(host));
     if free.is_empty() {
         return Err([vec!["no device is free".to_owned()], warnings, skipped].concat());
     }
     free.sort_by_key(|one| (one.hosts.clone(), one.device.path.len(), &one.device.path));
-    let mut names = Vec::new();
-    let mut shared = None;
     if old.is_none() {
         // Prefer a shared disk for the MDT: on a local disk, one server's failure would stop the whole file
         // system.
         let smallest = (0..free.len()).min_by_key(|at| (free[*at].hosts.len() == 1, free[*at].device.size));
         free[..=smallest.unwrap_or(0)].rotate_right(1);
+    }
+
+    // From here on, the first disk of a pool stands for its target.
+    let mut pools = Vec::new();
+    if let Some(layout) = layout {
+        pools = match pools::arrange(free, layout, old.is_none(), &mut skipped) {
+            Ok(pools) => pools,
+            Err(why) => return Err([vec![why], warnings, skipped].concat()),
+        };
+        free = pools.iter().map(|pool| pool.disks[0].clone()).collect();
+    } else if old.is_some_and(|old| old.targets.iter().any(|target| target.zpool().is_some())) {
+        warnings
+            .push(format!("{name} has targets on ZFS, but these are ldiskfs; for ZFS, pass --zfs LAYOUT"));
+    }
+
+    let mut names = Vec::new();
+    let mut shared = None;
+    if old.is_none() {
         names.push(short_name(Role::Mdt, 0));
         shared = shared_mgs(site, &free[0].hosts, &mut warnings);
-        warnings.extend((free.len() == 1).then(|| format!("{name} has no OST: only one device is free")));
+        if free.len() == 1 {
+            let why = if layout.is_some() { "too few devices are free" } else { "only one device is free" };
+            warnings.push(format!("{name} has no OST: {why}"));
+        }
     }
     let first = old.map_or(0, |old| next_index(site, old, registered));
     names.extend((first..=MAX_INDEX).map(|index| short_name(Role::Ost, index)).take(free.len()));
@@ -70,7 +115,13 @@ pub fn from_devices(
         shared.iter().for_each(|owner| text.top("mgs", &owner.name));
     }
     text.nids(&nids);
-    targets(&mut text, site, names.iter().zip(&free), old.or(shared).is_none());
+    let hosts = balanced_hosts(site, &free);
+    let with_mgs = old.or(shared).is_none();
+    if layout.is_some() {
+        pools::write(&mut text, name, &names, &pools, &hosts, with_mgs);
+    } else {
+        targets(&mut text, &names, &free, &hosts, with_mgs);
+    }
     if !skipped.is_empty() {
         text.comments(
             ["Skipped devices:".to_owned()].into_iter().chain(skipped.iter().map(|line| format!("  {line}"))),
@@ -79,29 +130,40 @@ pub fn from_devices(
     Ok(Draft { text: text.0, warnings, extends: old.is_some() })
 }
 
-/// Writes the targets. Each target's home is the candidate host that has the fewest targets so far.
-fn targets<'a>(
-    text: &mut Text,
-    site: Site<'a>,
-    all: impl Iterator<Item = (&'a String, &'a Free<'a>)>,
-    with_mgs: bool,
-) {
+/// Returns the hosts of each new target. Its home is the candidate host that has the fewest targets so far.
+fn balanced_hosts(site: Site<'_>, free: &[Free<'_>]) -> Vec<Vec<HostId>> {
     let mut homes: BTreeMap<&HostId, usize> = BTreeMap::new();
     let present = site.config.file_systems.values().flat_map(|system| &system.targets);
     present.filter_map(|target| target.hosts.first()).for_each(|home| *homes.entry(home).or_default() += 1);
-    text.line("targets:");
-    for (number, (name, Free { serial, device, hosts, .. })) in all.enumerate() {
+
+    let mut all = Vec::new();
+    for Free { hosts, .. } in free {
         let home = (0..hosts.len()).min_by_key(|at| homes.get(hosts[*at])).unwrap_or(0);
         *homes.entry(hosts[home]).or_default() += 1;
-        let size = format!("{:.1} GiB", device.size as f64 / f64::from(1 << 30));
-        let alone = (hosts.len() == 1).then(|| "no failover".to_owned());
-        let about: Vec<_> = [Some(size), device.model.clone(), alone].into_iter().flatten().collect();
-        text.target(name, Some(&about.join(", ")), with_mgs && number == 0);
-        text.hosts(&hosts[home..].iter().chain(&hosts[..home]).copied().cloned().collect::<Vec<_>>());
+        all.push(hosts[home..].iter().chain(&hosts[..home]).copied().cloned().collect());
+    }
+    all
+}
+
+fn targets(text: &mut Text, names: &[String], free: &[Free<'_>], hosts: &[Vec<HostId>], with_mgs: bool) {
+    text.line("targets:");
+    for (number, ((name, Free { serial, device, .. }), hosts)) in
+        names.iter().zip(free).zip(hosts).enumerate()
+    {
+        text.target(name, Some(&describe(device, hosts)), with_mgs && number == 0);
+        text.hosts(hosts);
         text.key("device", &device.path);
         text.key("serial", serial);
         text.line("  format: true");
     }
+}
+
+/// Describes a device for a comment.
+pub(super) fn describe(device: &Device, hosts: &[HostId]) -> String {
+    let size = format!("{:.1} GiB", device.size as f64 / f64::from(1 << 30));
+    let alone = (hosts.len() == 1).then(|| "no failover".to_owned());
+    let about: Vec<_> = [Some(size), device.model.clone(), alone].into_iter().flatten().collect();
+    about.join(", ")
 }
 
 /// Returns a file system whose MGS may run on `hosts`, so that the new file system can share it. A server can

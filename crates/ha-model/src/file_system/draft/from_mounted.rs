@@ -5,11 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::text::Text;
 use super::{Draft, Registered};
+use crate::config::Resource;
 use crate::file_system::Role;
-use crate::file_system::names::short_name;
+use crate::file_system::names::{is_same_nid, short_name};
 use crate::file_system::service_nodes::ServiceNodes;
 use crate::file_system::site::{Mount, Site};
+use crate::file_system::zfs::pool_of;
 use crate::ids::HostId;
+use crate::multi_mount::Disk;
+use crate::storage;
 
 /// Drafts a file system that is mounted but not configured.
 ///
@@ -44,6 +48,8 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
     let nodes = service_nodes(site, name, &mounts, registered);
     warnings
         .extend(mounts.iter().flat_map(|mount| failover_warnings(site, mount, &mount.name(name), &nodes)));
+    let pools = undefined_pools(site, name, &mounts, &nodes);
+    warnings.extend(pools.iter().map(|(pool, hosts)| pool_warning(pool, hosts)));
 
     let mut text = Text::default();
     text.comments([
@@ -56,14 +62,27 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
     text.top("name", name);
     let mgs = site.mgs(name);
     mgs.and_then(|mgs| site.owner(&mgs)).iter().for_each(|owner| text.top("mgs", owner));
-    let hosts: BTreeSet<HostId> = mounts.iter().chain(&mgs).flat_map(|mount| site.hosts(mount)).collect();
+    let mut hosts: BTreeSet<HostId> = mounts.iter().chain(&mgs).flat_map(|mount| site.hosts(mount)).collect();
+    hosts.extend(pools.values().flatten().cloned());
+    let importers = mounts.iter().filter_map(|mount| importer(site, mount));
+    hosts.extend(importers.flat_map(|importer| site.config.hosts_of(importer)).cloned());
     let nids = hosts.iter().map(|host| (host, site.nids(host)));
     text.nids(&nids.filter(|(_, nids)| !nids.is_empty()).collect::<Vec<_>>());
+    if !pools.is_empty() {
+        text.line("zpools:");
+    }
+    for (pool, hosts) in &pools {
+        text.pool(pool, None, hosts);
+    }
+
     text.line("targets:");
     for mount in &mounts {
         text.target(&short_name(mount.role, mount.index), None, mount.is_mgs() && mount.role == Role::Mdt);
         if let Some(resource) = site.resource(mount) {
             text.key("resource", resource.spec.id.as_str());
+        } else if pool_of(&mount.target.device).is_some() {
+            text.key("device", &mount.target.device);
+            text.key("mountpoint", &mount.target.mountpoint);
         } else {
             let mut hosts = site.hosts(mount);
             hosts.retain(|host| !is_left_out(site, mount, &mount.name(name), host, &nodes));
@@ -80,18 +99,7 @@ fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
     if mounts.is_empty() {
         return vec![format!("no target of {name} is mounted")];
     }
-    let datasets =
-        mounts.iter().filter(|mount| !mount.target.device.starts_with('/') && site.resource(mount).is_none());
-    let dataset = |mount: &Mount<'_>| {
-        format!(
-            "{} is on ZFS ({}), so it needs a resource in ha.yaml that depends on its pool's \
-                 resource; `ctool fs discover {}` generates both",
-            mount.name(name),
-            mount.target.device,
-            mount.host
-        )
-    };
-    let mut all: Vec<String> = datasets.map(dataset).collect();
+    let mut all: Vec<String> = mounts.iter().filter_map(|mount| pool_obstacle(site, name, mount)).collect();
     if !mounts.iter().any(|mount| (mount.role, mount.index) == (Role::Mdt, 0)) {
         all.push(format!("{name}-MDT0000 is not mounted on any of the hosts"));
     }
@@ -106,6 +114,92 @@ fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
         Some(_) => {}
     }
     all
+}
+
+/// Returns the reason why the pool of a target without a resource cannot be added to the configuration.
+fn pool_obstacle(site: Site<'_>, name: &str, mount: &Mount<'_>) -> Option<String> {
+    let device = &mount.target.device;
+    if device.starts_with('/') || site.resource(mount).is_some() {
+        return None;
+    }
+
+    let manual = format!(
+        "define the pool and the target in ha.yaml; `ctool fs discover {}` generates both",
+        mount.host
+    );
+    let target = mount.name(name);
+    let Some(pool) = pool_of(device) else {
+        return Some(format!("{target} is on ZFS with the unusual name {device}; {manual}"));
+    };
+
+    // A pool's group moves all its targets, and its name must be unique.
+    for other in site.mounts().filter(|other| pool_of(&other.target.device) == Some(pool)) {
+        if other.host != mount.host {
+            return Some(format!(
+                "{} and {} each have a pool named {pool}; {manual}",
+                mount.host, other.host
+            ));
+        }
+        let is_own = site.targets(name).iter().any(|own| own.target == other.target);
+        if !is_own && site.resource(&other).is_none() {
+            return Some(format!("the pool of {target} also holds {}; {manual}", other.target.label));
+        }
+    }
+
+    if importer(site, mount).is_some() {
+        return None;
+    }
+    let mut resources = site.config.resources.values();
+    let user = resources.find(|other| Disk::of(&other.spec) == Some(Disk::Pool(pool.to_owned())))?;
+    Some(format!(
+        "{} uses a pool named {pool}, but nothing imports it on {}; {manual}",
+        user.spec.id, mount.host
+    ))
+}
+
+/// Returns the configured resource that imports the pool of a target.
+fn importer<'a>(site: Site<'a>, mount: &Mount<'_>) -> Option<&'a Resource> {
+    let pool = pool_of(&mount.target.device)?;
+    let mut resources = site.config.resources.values().map(AsRef::as_ref);
+    resources.find(|resource: &&Resource| {
+        storage::pool(&resource.spec) == Some(pool)
+            && site.config.hosts_of(resource).any(|host| host == mount.host)
+    })
+}
+
+/// Returns the pools that need an entry in `zpools`, with their hosts: the current one, and those that are service
+/// nodes of all targets in the pool.
+fn undefined_pools<'a>(
+    site: Site<'a>,
+    name: &str,
+    mounts: &[Mount<'a>],
+    nodes: &ServiceNodes,
+) -> BTreeMap<&'a str, Vec<HostId>> {
+    let mut pools = BTreeMap::new();
+    for mount in
+        mounts.iter().filter(|mount| site.resource(mount).is_none() && importer(site, mount).is_none())
+    {
+        let Some(pool) = pool_of(&mount.target.device) else { continue };
+        let others = site.answers().map(|(host, _)| host).filter(|host| *host != mount.host);
+        let hosts: &mut Vec<HostId> =
+            pools.entry(pool).or_insert_with(|| [mount.host].into_iter().chain(others).cloned().collect());
+
+        let registered = nodes.targets.get(&mount.name(name)).map_or(&[][..], Vec::as_slice);
+        let is_registered = |nid: &String| registered.iter().any(|other| is_same_nid(nid, other));
+        hosts.retain(|host| host == mount.host || site.nids(host).iter().any(is_registered));
+    }
+    pools
+}
+
+fn pool_warning(pool: &str, hosts: &[HostId]) -> String {
+    match hosts {
+        [_, others @ ..] if !others.is_empty() => format!(
+            "pool {pool} may fail over to its service nodes ({}); check that they see its disks, and that it has \
+             multihost=on and cachefile=none",
+            others.join(", ")
+        ),
+        _ => format!("pool {pool} cannot fail over: no other host is a service node of all its targets"),
+    }
 }
 
 /// Collects the NIDs of the hosts and the registered NIDs of the targets. For a separate MGT, it uses the MGS
@@ -136,7 +230,7 @@ fn is_left_out(site: Site<'_>, mount: &Mount<'_>, name: &str, host: &HostId, nod
 fn failover_warnings(site: Site<'_>, mount: &Mount<'_>, name: &str, nodes: &ServiceNodes) -> Vec<String> {
     let hosts = site.hosts(mount);
     let mut all = Vec::new();
-    if site.resource(mount).is_none() {
+    if site.resource(mount).is_none() && pool_of(&mount.target.device).is_none() {
         let serial = mount.target.serial.as_deref();
         all.extend(
             serial

@@ -4,6 +4,7 @@ mod append;
 mod free;
 mod from_devices;
 mod from_mounted;
+mod pools;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -12,8 +13,9 @@ use std::collections::BTreeMap;
 
 pub use append::append;
 pub use free::why_not;
-pub use from_devices::from_devices;
+pub use from_devices::{from_devices, from_devices_on_zfs};
 pub use from_mounted::from_mounted;
+pub use pools::PoolLayout;
 use serde::{Deserialize, Serialize};
 pub use text::scalar;
 

@@ -171,6 +171,30 @@ fn free_devices_become_a_file_system_that_loads() {
 }
 
 #[test]
+fn free_devices_become_pools_of_equal_disks() {
+    for (layout, devices, expected) in [
+        ("raidz1:3", "ab 1; ab 2 mib=1024; ab 3; ab 4 mib=1024; ab 5", "mirror 2 4, raidz1 1 3 5"),
+        ("mirror:2", "ab 1; ab 2; ab 3; bc 4; ab 5 mib=4096; bc 6", "mirror 1 2, mirror 4 6"),
+        ("stripe:1", "ab 1; ab 2 mib=1024; ab 3 mib=64", "stripe 2, stripe 1"),
+        ("mirror:2", "ab 1 mib=1024; ab 2; ab 3", "MDT0000 needs a mirror"),
+    ] {
+        let site = Site { config: &config(&[]), surveys: &surveys(devices) };
+        let found = match from_devices_on_zfs(site, "fs", &[], &Registered::new(), &layout.parse().unwrap()) {
+            Ok(draft) => {
+                let config = config(&[&draft.text]);
+                let vdevs = config.zpools.values().flat_map(|pool| &pool.vdevs).map(|vdev| {
+                    let serials: Vec<&str> = vdev.disks.iter().map(|disk| disk.serial.as_str()).collect();
+                    format!("{} {}", vdev.redundancy, serials.join(" "))
+                });
+                vdevs.collect::<Vec<_>>().join(", ")
+            }
+            Err(lines) => lines[0].split(',').next().unwrap().to_owned(),
+        };
+        assert_eq!(found, expected, "{layout}: {devices}");
+    }
+}
+
+#[test]
 fn mounted_targets_become_a_file_system_that_loads() {
     let mdt = "ba 1 label=fs-MDT0000";
     let both = "ab 1 label=fs-MDT0000 mgs";
@@ -187,7 +211,21 @@ fn mounted_targets_become_a_file_system_that_loads() {
             &[],
             both,
             "c - label=fs-OST0000 path=tank/x",
-            "refused: fs-OST0000 is on ZFS (tank/x), so it needs a resource in ha.yaml",
+            "refused: zfs uses a pool named tank, but nothing imports it on c",
+        ),
+        (&[], both, "c - label=fs-OST0000 path=p/x", "# pool p cannot fail over"),
+        (&[], both, "b - label=fs-OST0007 path=p/x", "# pool p may fail over to its service nodes (a)"),
+        (
+            &[],
+            both,
+            "c - label=fs-OST0000 path=p/x; b - label=fs-OST0001 path=p/y",
+            "each have a pool named p",
+        ),
+        (
+            &[],
+            both,
+            "c - label=fs-OST0000 path=p/x; c - label=new-OST0000 path=p/y",
+            "also holds new-OST0000",
         ),
         (&[], both, "c 1 path=/dev/sdb", "# fs-MDT0000 cannot fail over to c"),
         (&[], both, "c - label=fs-OST0000", "# fs-OST0000 has no serial"),

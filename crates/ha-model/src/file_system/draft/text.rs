@@ -43,6 +43,12 @@ impl Text {
         }
     }
 
+    /// Begins an entry of `zpools`.
+    pub fn pool(&mut self, name: &str, comment: Option<&str>, hosts: &[HostId]) {
+        self.target(&scalar(name), comment, false);
+        self.hosts(hosts);
+    }
+
     /// Begins an entry of `targets`.
     pub fn target(&mut self, name: &str, comment: Option<&str>, is_mgs: bool) {
         self.line(&format!(

@@ -1,0 +1,55 @@
+//! Tasks on ZFS pools and datasets. [`coordinatool_ha_model::file_system::zfs`] decides what is safe.
+
+pub(super) mod dataset;
+pub(super) mod members;
+pub(super) mod pool;
+
+use std::fs;
+use std::time::Duration;
+
+use coordinatool_ha_model::file_system::zfs::imports::{self, Imports};
+use coordinatool_ha_model::multi_mount::zfs::hostid;
+use coordinatool_system::block::entries;
+
+use super::capture;
+use crate::root::Root;
+
+/// `zpool` and `zfs` wait while any pool is being imported.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// Has a subdirectory for each imported pool.
+const POOL_STATISTICS: &str = "/proc/spl/kstat/zfs";
+
+/// Returns the hostid and the imported pools.
+pub(super) async fn imports(root: &Root) -> Result<Imports, String> {
+    let Ok(content) = fs::read_to_string(root.path("/proc/sys/kernel/spl/hostid")) else {
+        return Ok(Imports::default());
+    };
+
+    let output = read(root, "zpool", &imports::LIST_POOLS).await?;
+    let pools = imports::parse_pools(&output).ok_or("cannot parse the output of `zpool list`")?;
+    Ok(Imports { hostid: hostid(&content), pools })
+}
+
+/// Returns pairs of an imported pool and the path of one of its disks. The kernel shows neither a mount nor a holder
+/// for such a disk, and `blkid` may not recognize a cache or spare disk.
+pub(super) async fn disks_in_pools(root: &Root) -> Result<Vec<(String, String)>, String> {
+    let directory = root.path(POOL_STATISTICS);
+    let mut pools = entries(&directory);
+    pools.retain(|name| directory.join(name).is_dir());
+    if pools.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let output = read(root, "zpool", &imports::LIST_DISKS).await?;
+    let disks = imports::parse_disks(&output, &pools);
+    Ok(disks.into_iter().map(|(pool, path)| (pool.to_owned(), path.to_owned())).collect())
+}
+
+/// Runs a read-only command that must succeed, and returns its output.
+async fn read(root: &Root, program: &str, arguments: &[&str]) -> Result<String, String> {
+    let printed = capture(root, program, arguments, READ_TIMEOUT).await?;
+    if printed.code != 0 {
+        return Err(format!("`{program} {}` failed: {}", arguments.join(" "), printed.errors.trim()));
+    }
+    Ok(printed.output)
+}

@@ -1,0 +1,268 @@
+//! Brings a ZFS pool into service, and finds the host on which a job can work on one of its datasets.
+//!
+//! ```text
+//!   blank disks ── zpool create ──▶ imported ── partners read the partition tables ──▶ in service
+//! ```
+//!
+//! A pool without `vdevs` must be imported already. The manager does not import it, because the resource agent
+//! would force the import, and nothing shows yet that `multihost` would stop it.
+
+use std::sync::Arc;
+
+use coordinatool_ha_model::file_system::Target;
+use coordinatool_ha_model::file_system::zfs::creation::{self, MemberContent, PoolChange, PoolCondition};
+use coordinatool_ha_model::file_system::zfs::imports::{Imports, check_hostids};
+use coordinatool_ha_model::file_system::zfs::pool::{NewPool, Zpool};
+use coordinatool_ha_model::file_system::zfs::pool_key;
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::jobs::plan;
+use coordinatool_ha_model::state::JobRecord;
+use coordinatool_ha_model::status::Phase;
+
+use super::JobContext;
+use super::new_targets::give_up_after_failures;
+use super::proofs::Partitions;
+use crate::engine::machine::Engine;
+use crate::engine::parts::jobs::Halt;
+
+/// The steps that the job of a pool may take beyond one for each host. Crashes make it repeat steps.
+const SPARE_STEPS: usize = 4;
+
+/// The job of a pool.
+impl Engine {
+    pub(super) fn put_pool_into_service(&mut self, context: &JobContext, name: &str) -> Result<(), Halt> {
+        let Some(pool) = self.config.zpools.get(name).cloned() else {
+            return Err(Halt::Fails(format!("pool {name} is no longer in the configuration")));
+        };
+        if !self.groups.is_new(&name.into()) {
+            return self.await_running(&name.into());
+        }
+
+        self.await_device(context, &pool_key(name))?;
+        let importer = self.find_importer(context, &pool)?;
+        if let Some(wanted) = NewPool::of(&pool) {
+            self.create_pool(context, &pool, &wanted, importer.as_ref())?;
+        }
+        let Some(importer) = importer else {
+            return Err(Halt::Fails(format!(
+                "the pool is not imported on any of its connected hosts; import it on one of them with `zpool \
+                 import -o cachefile=none {name}`, or add `vdevs` to create it"
+            )));
+        };
+        self.check_pool_is_protected(context, name, &importer, &pool.hosts)?;
+
+        self.record_event(context.now, "in_service", name, Some(&importer), None);
+        self.record_job(JobRecord::InService { target: pool_key(name), serial: name.to_owned() });
+        self.hold_groups(context.now);
+        self.touch_jobs(context.now);
+        Err(Halt::Waits("the pool is in service; waiting for its group to run".to_owned()))
+    }
+
+    /// Takes the next step to create a pool. Returns `Ok` once it is imported, and all its hosts can find it.
+    fn create_pool(
+        &mut self,
+        context: &JobContext,
+        pool: &Zpool,
+        wanted: &NewPool,
+        importer: Option<&HostId>,
+    ) -> Result<(), Halt> {
+        let Some(home) = pool.hosts.first() else { return Ok(()) };
+        for disk in &wanted.disks {
+            self.await_device(context, &disk.serial)?;
+        }
+
+        let members = self.pool_members(context, home, wanted)?;
+        let partitions = match (creation::examine(&members), importer) {
+            (PoolCondition::Refused(why), _) => return Err(Halt::Fails(format!("{home}: {why}"))),
+            (PoolCondition::Created, Some(_)) => return self.share_pool(context, pool, wanted, &members),
+            (PoolCondition::Blank, None) => {
+                self.check_partners_see_blank_disks(context, pool, wanted)?;
+                Partitions::AreForeign
+            }
+            (PoolCondition::Interrupted | PoolCondition::Created, None) => Partitions::MayBeOwn,
+            (PoolCondition::Interrupted, Some(importer)) if importer == home => Partitions::MayBeOwn,
+            (PoolCondition::Blank | PoolCondition::Interrupted, Some(importer)) => {
+                return Err(Halt::Fails(format!(
+                    "a pool of this name is already imported on {importer}; to use that pool, remove `vdevs` \
+                     from the configuration"
+                )));
+            }
+        };
+
+        give_up_on_pool(context, pool)?;
+        let resource = ResourceId::from(pool.name.as_str());
+        self.may_host(&resource, home)?;
+        self.prove_disks_unused(context, &resource, &wanted.disks, home, partitions)?;
+        self.order_pool_step(context, home, &PoolChange::CreatePool(wanted.clone()))
+    }
+
+    fn check_partners_see_blank_disks(
+        &mut self,
+        context: &JobContext,
+        pool: &Zpool,
+        wanted: &NewPool,
+    ) -> Result<(), Halt> {
+        for host in pool.hosts.iter().skip(1) {
+            if !self.hosts.is_up(host) {
+                continue;
+            }
+
+            let members = self.pool_members(context, host, wanted)?;
+            if let Some(why) = members.iter().find_map(creation::Member::why_not_blank) {
+                return Err(Halt::Fails(format!("{host}: {why}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes sure that each failover host finds the disks of a created pool as its home host does. A host that is
+    /// off reads the partition tables when it boots.
+    fn share_pool(
+        &mut self,
+        context: &JobContext,
+        pool: &Zpool,
+        wanted: &NewPool,
+        at_home: &[creation::Member],
+    ) -> Result<(), Halt> {
+        for host in pool.hosts.iter().skip(1) {
+            if !self.hosts.is_up(host) {
+                self.prove_off(context.now, host, context.since)?;
+                continue;
+            }
+
+            let members = self.pool_members(context, host, wanted)?;
+            for (member, at_home) in members.iter().zip(at_home) {
+                // The disk may have been replaced since the pool was created.
+                if !matches!(at_home.content, MemberContent::Labelled | MemberContent::Prepared) {
+                    continue;
+                }
+
+                match &member.content {
+                    MemberContent::UnreadPartitions => {
+                        give_up_on_pool(context, pool)?;
+                        let change = PoolChange::RereadPartitions(wanted.clone());
+                        return self.order_pool_step(context, host, &change);
+                    }
+                    MemberContent::Unusable(why) => return Err(Halt::Fails(format!("{host}: {why}"))),
+                    content if *content == at_home.content => {}
+                    // The local disks of cloned virtual machines share a serial.
+                    _ => {
+                        return Err(Halt::Fails(format!(
+                            "{} does not show the new pool on {host}: that host sees a different disk with the \
+                             same serial, or reads stale data from a cache",
+                            member.path
+                        )));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that each host is off or has a hostid of its own. Returns the imports of the connected hosts.
+    fn check_hosts_of_pool<'a>(
+        &mut self,
+        context: &JobContext,
+        hosts: &'a [HostId],
+    ) -> Result<Vec<(&'a HostId, Arc<Imports>)>, Halt> {
+        let mut all = Vec::new();
+        for host in hosts {
+            if self.hosts.is_up(host) {
+                all.push((host, self.pool_imports(context, host)?));
+            } else {
+                self.prove_off(context.now, host, context.since)?;
+            }
+        }
+
+        check_hostids(all.iter().map(|(host, imports)| (*host, &**imports))).map_err(Halt::Fails)?;
+        Ok(all)
+    }
+
+    /// Returns the host that has imported a pool, if there is one.
+    fn find_importer(&mut self, context: &JobContext, pool: &Zpool) -> Result<Option<HostId>, Halt> {
+        let all = self.check_hosts_of_pool(context, &pool.hosts)?;
+        let mut importers = all.iter().filter(|(_, imports)| imports.pools.contains_key(&pool.name));
+        match (importers.next(), importers.next()) {
+            (Some((one, _)), Some((other, _))) => {
+                Err(Halt::Fails(format!("both {one} and {other} have imported a pool of this name")))
+            }
+            (first, _) => Ok(first.map(|(host, _)| (*host).clone())),
+        }
+    }
+
+    /// Checks that a pool that can fail over has `multihost`, and is in no cache file.
+    fn check_pool_is_protected(
+        &mut self,
+        context: &JobContext,
+        pool: &str,
+        importer: &HostId,
+        hosts: &[HostId],
+    ) -> Result<(), Halt> {
+        match self.pool_imports(context, importer)?.pools.get(pool) {
+            Some(_) if hosts.len() == 1 => Ok(()),
+            Some(imported) => imported.check_is_protected(pool, importer).map_err(Halt::Fails),
+            None => Err(Halt::Waits(format!("pool {pool} is not imported on {importer}"))),
+        }
+    }
+}
+
+/// Jobs on datasets.
+impl Engine {
+    /// Waits until the resource `pool` is running and its group has settled, and returns its host.
+    pub(super) fn await_pool(&self, pool: &ResourceId) -> Result<HostId, Halt> {
+        if self.groups.is_new(pool) {
+            let key = pool_key(pool.as_str());
+            if self.view().objects_with_open_jobs().any(|(object, _)| object == key) {
+                return Err(Halt::Waits(format!("waiting for {key}")));
+            }
+            return Err(Halt::Fails(format!("{key} is not in service")));
+        }
+
+        let group = self.group_for_job(pool)?;
+        if self.view().group_flags(&group).stopped || self.view().is_to_be_down(pool) {
+            return Err(Halt::Fails(format!("the target's pool is stopped; run `ctool ha start {pool}`")));
+        }
+
+        // A step holds the group, which must not delay the start of the pool's other targets.
+        let phase = self.groups.get(&group).map(|entry| entry.phase);
+        match self.resources.running_on(pool) {
+            Some(host) if matches!(phase, Some(Phase::Running | Phase::Partial)) => Ok(host.clone()),
+            Some(_) => Err(Halt::Waits(self.view().describe_group(&group))),
+            None => {
+                self.await_running(pool)?;
+                Err(Halt::Waits(self.view().describe_group(&group)))
+            }
+        }
+    }
+
+    /// Checks the pool of a target before its dataset is created on `host`. The pool may have been put into service
+    /// without a job, or changed since.
+    pub(super) fn check_pool_of(
+        &mut self,
+        context: &JobContext,
+        target: &Target,
+        host: &HostId,
+    ) -> Result<(), Halt> {
+        let Some(pool) = target.zpool() else { return Ok(()) };
+        self.check_hosts_of_pool(context, &target.hosts)?;
+        self.check_pool_is_protected(context, pool, host, &target.hosts)
+    }
+
+    /// Returns the resources of the pools and datasets that are not in service.
+    pub(super) fn new_zfs_resources(&self) -> impl Iterator<Item = ResourceId> {
+        let pools = plan::new_pools(&self.config, &self.state).into_iter().map(ResourceId::from);
+        let datasets = self.targets().filter(|target| target.zpool().is_some());
+        let new = datasets.filter(|target| plan::is_new(target, &self.state));
+        pools.chain(new.map(|target| target.resource.clone()))
+    }
+}
+
+fn give_up_on_pool(context: &JobContext, pool: &Zpool) -> Result<(), Halt> {
+    give_up_after_failures(context, 1)?;
+
+    let successes = context.ends.iter().filter(|end| end.outcome.succeeded()).count();
+    if successes >= pool.hosts.len() + SPARE_STEPS {
+        return Err(Halt::Fails("the job's steps report success, but the disks do not change".to_owned()));
+    }
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! Parses one entry of a file system's `zpools`.
+
+use std::collections::BTreeMap;
+
+use super::super::groups::RawGroup;
+use super::super::host::Hosts;
+use super::super::keys;
+use super::super::problem::sanitized;
+use super::super::read::{Field, Location, Reader};
+use super::super::resource::{self, RawResource};
+use super::target::{self, is_path};
+use crate::file_system::device::DeviceName;
+use crate::file_system::names::plain_serial;
+use crate::file_system::zfs::pool::{Redundancy, Vdev, VdevClass, Zpool, check_name};
+use crate::protocol::ResourceSpec;
+
+/// The properties that [`crate::file_system::zfs::pool::NewPool`] sets itself, or that would override those.
+const RESERVED_PROPERTIES: [&str; 6] = ["altroot", "cachefile", "comment", "multihost", "readonly", "tname"];
+
+/// A pool as written in the file.
+pub(super) struct RawPool {
+    pub at: Location,
+    pub pool: Zpool,
+    /// Each disk with its location.
+    pub disks: Vec<(Location, DeviceName)>,
+    /// The generated resource and group, until they are added to the configuration.
+    pub derived: Option<(RawResource, RawGroup)>,
+}
+
+/// Parses a pool. Returns `None` if it has no valid name.
+pub(super) fn read(reader: &mut Reader, item: Field<'_>, all_hosts: &Hosts) -> Option<RawPool> {
+    let fields = reader.fields(item, &keys::ZPOOL)?;
+    let name = reader.name(&fields.get("name"))?;
+    if let Err(rule) = check_name(name) {
+        return reader.refuse(&fields.get("name").at, format!("invalid name {name:?}: {rule}"), None);
+    }
+
+    if !fields.has("hosts") {
+        reader.error(&fields.at.key("hosts"), "this required key is missing");
+    }
+    let hosts = target::hosts(reader, &fields.get("hosts"), all_hosts);
+
+    let mut disks = Vec::new();
+    let mut vdevs = Vec::new();
+    for item in reader.list(&fields.get("vdevs")).unwrap_or_default() {
+        vdevs.extend(vdev(reader, item, &mut disks));
+    }
+    if fields.has("vdevs") && vdevs.iter().all(|vdev| vdev.class != VdevClass::Data) {
+        reader.error(&fields.get("vdevs").at, "a pool needs at least one vdev of the class `data`");
+    }
+    if hosts.len() > 1 {
+        for (at, disk) in &disks {
+            target::warn_if_unstable(reader, &at.key("device"), &disk.path);
+        }
+    }
+
+    let pool = Zpool { name: name.to_owned(), hosts, vdevs, properties: properties(reader, &fields) };
+    let derived = Some(derive(reader, &fields, &pool));
+    Some(RawPool { at: fields.at, pool, disks, derived })
+}
+
+fn vdev(reader: &mut Reader, item: Field<'_>, all_disks: &mut Vec<(Location, DeviceName)>) -> Option<Vdev> {
+    let fields = reader.fields(item, &keys::VDEV)?;
+    let class = class(reader, &fields.get("class"))?;
+
+    // There is no default for data: a forgotten line must not cost a pool its redundancy.
+    let field = fields.get("type");
+    let is_single = matches!(class, VdevClass::Cache | VdevClass::Spare);
+    let text = if is_single && field.node.is_none() { "stripe" } else { reader.name(&field)? };
+    let redundancy = match text.parse() {
+        Ok(redundancy) => redundancy,
+        Err(hint) => return reader.refuse(&field.at, format!("{text:?} is not a vdev type"), Some(hint)),
+    };
+    let is_allowed = match redundancy {
+        Redundancy::Stripe => true,
+        Redundancy::Mirror => !is_single,
+        Redundancy::Parity { .. } => !is_single && class != VdevClass::Log,
+    };
+    if !is_allowed {
+        reader.error(&field.at, format!("a {} vdev cannot have the type {redundancy}", class.name()));
+    }
+
+    let items = reader.list(&fields.get("disks")).unwrap_or_default();
+    if items.len() < redundancy.min_disks() {
+        let message = format!("a {redundancy} vdev needs {} or more disks", redundancy.min_disks());
+        reader.error(&fields.get("disks").at, message);
+    }
+
+    let mut disks = Vec::new();
+    for item in items {
+        let at = item.at.clone();
+        let Some(disk) = disk(reader, item) else { continue };
+        all_disks.push((at, disk.clone()));
+        disks.push(disk);
+    }
+    Some(Vdev { class, redundancy, disks })
+}
+
+fn class(reader: &mut Reader, field: &Field<'_>) -> Option<VdevClass> {
+    if field.node.is_none() {
+        return Some(VdevClass::Data);
+    }
+
+    let names = VdevClass::ALL.map(VdevClass::name).join(", ");
+    reader.value(field, format_args!("one of {names}"), |node| {
+        VdevClass::ALL.into_iter().find(|class| Some(class.name()) == node.text())
+    })
+}
+
+fn disk(reader: &mut Reader, item: Field<'_>) -> Option<DeviceName> {
+    let fields = reader.fields(item, &keys::VDEV_DISK)?;
+    let serial = reader.name(&fields.get("serial")).map(plain_serial);
+
+    let field = fields.get("device");
+    let path = reader.name(&field)?;
+    if !is_path(path) {
+        return reader.refuse(&field.at, format!("{path:?} is not a plain absolute path"), None);
+    }
+    Some(DeviceName { serial: serial?, path: path.to_owned() })
+}
+
+fn properties(reader: &mut Reader, fields: &Field<'_>) -> BTreeMap<String, String> {
+    let field = fields.get("properties");
+    if field.node.is_some() && !fields.has("vdevs") {
+        let hint = "change an existing pool with `zpool set`".to_owned();
+        reader.error_with_hint(&field.at, "properties are set only on a new pool, which has `vdevs`", hint);
+    }
+
+    let mut properties = BTreeMap::new();
+    for (name, (at, value)) in reader.texts(&field) {
+        let is_name = name.starts_with(|first: char| first.is_ascii_lowercase())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.:@".contains(&byte));
+        if !is_name || value.is_empty() || value.contains(char::is_control) {
+            reader
+                .error(&at, format!("\"{}={}\" is not a pool property", sanitized(&name), sanitized(&value)));
+        } else if RESERVED_PROPERTIES.contains(&name.as_str()) {
+            let hint = "every new pool gets multihost=on, cachefile=none and a comment".to_owned();
+            reader.error_with_hint(&at, format!("the property {name} cannot be set here"), hint);
+        } else {
+            properties.insert(name, value);
+        }
+    }
+    properties
+}
+
+/// Generates the resource that imports a pool, and its group.
+fn derive(reader: &mut Reader, fields: &Field<'_>, pool: &Zpool) -> (RawResource, RawGroup) {
+    let mut parameters = BTreeMap::from([("pool".to_owned(), pool.name.clone())]);
+    let directory = fields.get("import_directory");
+    if let Some(directory) = reader.text_matching(&directory, "is not a plain absolute path", is_path) {
+        parameters.insert("importargs".to_owned(), format!("-d {directory}"));
+    }
+
+    let spec = ResourceSpec { id: pool.name.as_str().into(), kind: "heartbeat/ZFS".to_owned(), parameters };
+    let mut resource = RawResource::new(fields.at.clone(), spec);
+    resource::read_tuning(reader, fields, &mut resource);
+
+    let group = target::group(reader, fields, &pool.name, pool.hosts.clone());
+    (resource, group)
+}

@@ -1,0 +1,141 @@
+//! Arranges free devices in ZFS pools, and writes those with their targets.
+
+use std::fmt;
+use std::str::FromStr;
+
+use super::free::Free;
+use super::from_devices::describe;
+use super::text::{Text, scalar};
+use crate::file_system::zfs::pool::{Redundancy, check_name};
+use crate::ids::HostId;
+
+/// `SPA_MINDEVSIZE` in OpenZFS's `include/sys/fs/zfs.h`, plus the room for the partitions of a whole disk.
+const MIN_DISK_BYTES: u64 = 80 << 20;
+/// The most disks that a RAID-Z or dRAID vdev can have.
+const MAX_DISKS: usize = 255;
+
+/// The single vdev of a drafted pool, written as `raidz2:10`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PoolLayout {
+    redundancy: Redundancy,
+    disks: usize,
+}
+
+impl FromStr for PoolLayout {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let malformed = || "expected a vdev type and a number of disks, such as raidz2:10".to_owned();
+        let (redundancy, disks) = text.rsplit_once(':').ok_or_else(malformed)?;
+        let disks: usize = disks.parse().map_err(|_| malformed())?;
+        let redundancy: Redundancy = redundancy.parse()?;
+
+        let min = redundancy.min_disks();
+        if !(min..=MAX_DISKS).contains(&disks) {
+            return Err(format!("a {redundancy} vdev has {min} to {MAX_DISKS} disks"));
+        }
+        Ok(Self { redundancy, disks })
+    }
+}
+
+impl fmt::Display for PoolLayout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.redundancy, self.disks)
+    }
+}
+
+/// A pool of a draft.
+pub(super) struct DraftedPool<'a> {
+    redundancy: Redundancy,
+    /// Never empty.
+    pub disks: Vec<Free<'a>>,
+}
+
+/// Arranges devices in pools whose disks have the same size and the same hosts. With `has_mdt`, the first device
+/// goes into the first pool, which is for the MDT. Adds a line to `skipped` for each device that is left over.
+pub(super) fn arrange<'a>(
+    mut free: Vec<Free<'a>>,
+    layout: &PoolLayout,
+    has_mdt: bool,
+    skipped: &mut Vec<String>,
+) -> Result<Vec<DraftedPool<'a>>, String> {
+    let small = free.extract_if(.., |one| one.device.size < MIN_DISK_BYTES);
+    skipped.extend(small.map(|one| skipped_line(&one, "it is too small for ZFS")));
+
+    let mut pools = Vec::new();
+    if has_mdt {
+        // An MDT reads and writes small blocks, for which RAID-Z is slow and wastes space.
+        let mdt_layout = match layout.redundancy {
+            Redundancy::Stripe => PoolLayout { redundancy: Redundancy::Stripe, disks: 1 },
+            _ => PoolLayout { redundancy: Redundancy::Mirror, disks: 2 },
+        };
+        let why =
+            "MDT0000 needs a mirror, but the smallest free device has no twin of the same size and hosts";
+        pools.push(take_pool(&mut free, &mdt_layout).ok_or(why)?);
+    }
+
+    while !free.is_empty() {
+        match take_pool(&mut free, layout) {
+            Some(pool) => pools.push(pool),
+            None => {
+                skipped.push(skipped_line(&free.remove(0), &format!("too few like it are left for {layout}")))
+            }
+        }
+    }
+    if pools.is_empty() {
+        return Err(format!("too few devices of the same size and hosts are free for {layout}"));
+    }
+    Ok(pools)
+}
+
+/// Removes the first device from `free`, together with enough like it for a pool.
+fn take_pool<'a>(free: &mut Vec<Free<'a>>, layout: &PoolLayout) -> Option<DraftedPool<'a>> {
+    let first = free.first()?.clone();
+    let is_alike = |other: &Free<'_>| other.hosts == first.hosts && other.device.size == first.device.size;
+    if free.iter().filter(|other| is_alike(other)).count() < layout.disks {
+        return None;
+    }
+
+    let disks = free.extract_if(.., |other| is_alike(other)).take(layout.disks).collect();
+    Some(DraftedPool { redundancy: layout.redundancy.clone(), disks })
+}
+
+fn skipped_line(free: &Free<'_>, why: &str) -> String {
+    let hosts: Vec<&str> = free.hosts.iter().map(|host| host.as_str()).collect();
+    format!("{} on {}: {why}", free.device.path, hosts.join(", "))
+}
+
+/// Writes one pool for each of the `targets`, and then the targets.
+pub(super) fn write(
+    text: &mut Text,
+    system: &str,
+    targets: &[String],
+    pools: &[DraftedPool<'_>],
+    hosts: &[Vec<HostId>],
+    with_mgs: bool,
+) {
+    text.line("zpools:");
+    for ((target, pool), hosts) in targets.iter().zip(pools).zip(hosts) {
+        let about = format!("{} x {}", pool.disks.len(), describe(pool.disks[0].device, hosts));
+        text.pool(&pool_name(system, target), Some(&about), hosts);
+        text.line("  vdevs:");
+        text.line(&format!("  - type: {}", scalar(&pool.redundancy.to_string())));
+        text.line("    disks:");
+        for Free { serial, device, .. } in &pool.disks {
+            text.line(&format!("    - {{device: {}, serial: {}}}", scalar(&device.path), scalar(serial)));
+        }
+    }
+
+    text.line("targets:");
+    for (number, target) in targets.iter().take(pools.len()).enumerate() {
+        text.target(target, None, with_mgs && number == 0);
+        text.key("device", &format!("{}/{}", pool_name(system, target), target.to_ascii_lowercase()));
+        text.line("  format: true");
+    }
+}
+
+/// Returns a name such as `scratch-ost0003-pool`, which cannot be mistaken for the name of its target.
+fn pool_name(system: &str, target: &str) -> String {
+    let name = format!("{system}-{}-pool", target.to_ascii_lowercase());
+    if check_name(&name).is_ok() { name } else { format!("fs-{name}") }
+}

@@ -1,0 +1,150 @@
+//! The pools that a host has imported, and whether they are safe to fail over.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::HostId;
+
+/// The arguments of the `zpool` command whose output [`parse_pools`] reads.
+pub const LIST_POOLS: [&str; 4] = ["list", "-H", "-o", "name,multihost,cachefile,comment"];
+/// The arguments of the `zpool` command whose output [`parse_disks`] reads.
+pub const LIST_DISKS: [&str; 2] = ["list", "-vHP"];
+
+/// The state of ZFS on one host.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Imports {
+    /// `None` if ZFS is not loaded. 0 means that the host has no hostid.
+    pub hostid: Option<u32>,
+    /// The imported pools, by name.
+    pub pools: BTreeMap<String, ImportedPool>,
+}
+
+/// The properties of an imported pool.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportedPool {
+    pub has_multihost: bool,
+    /// The pool is listed in a cache file, from which the host may import it when it boots.
+    pub is_cached: bool,
+    pub comment: String,
+}
+
+/// Parses the output of [`LIST_POOLS`]. Returns `None` if a line is not understood.
+pub fn parse_pools(output: &str) -> Option<BTreeMap<String, ImportedPool>> {
+    let mut pools = BTreeMap::new();
+    for line in output.lines() {
+        let [name, multihost, cachefile, comment] = line.splitn(4, '\t').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let pool = ImportedPool {
+            has_multihost: multihost == "on",
+            is_cached: cachefile != "none",
+            comment: comment.to_owned(),
+        };
+        pools.insert(name.to_owned(), pool);
+    }
+    Some(pools)
+}
+
+/// Parses the output of [`LIST_DISKS`] into pairs of a pool and the path of a disk.
+///
+/// Headings such as `logs` look like the line of a pool (`print_list_stats` in OpenZFS's `cmd/zpool/zpool_main.c`),
+/// so the caller passes the names of the `pools`.
+pub fn parse_disks<'a>(output: &'a str, pools: &[String]) -> Vec<(&'a str, &'a str)> {
+    let mut disks = Vec::new();
+    let mut pool = "";
+    for line in output.lines() {
+        let name = line.split('\t').find(|column| !column.is_empty()).unwrap_or_default();
+        if name.starts_with('/') {
+            disks.push((pool, name));
+        } else if !line.starts_with('\t') && pools.iter().any(|known| known == name) {
+            pool = name;
+        }
+    }
+    disks
+}
+
+/// Checks that each host has a hostid of its own. Otherwise `multihost` cannot tell the hosts apart, and
+/// `mkfs.lustre` refuses to run (`zfs_check_hostid` in `lustre/utils/libmount_utils_zfs.c`).
+///
+/// # Errors
+/// Returns the problem and its fix.
+pub fn check_hostids<'a>(hosts: impl IntoIterator<Item = (&'a HostId, &'a Imports)>) -> Result<(), String> {
+    let mut owners = BTreeMap::new();
+    for (host, imports) in hosts {
+        let hostid = match imports.hostid {
+            None => return Err(format!("ZFS is not loaded on {host}; run `modprobe zfs` there")),
+            Some(0) => return Err(format!("{host} has no hostid; run `zgenhostid` there")),
+            Some(hostid) => hostid,
+        };
+        if let Some(other) = owners.insert(hostid, host) {
+            return Err(format!(
+                "{other} and {host} have the same hostid {hostid:08x}; run `zgenhostid -f` on one of them while \
+                 it has no pool imported"
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl ImportedPool {
+    /// Checks that the pool `name`, which is imported on `host`, is safe to share with other hosts.
+    ///
+    /// # Errors
+    /// Returns the problem and its fix.
+    pub fn check_is_protected(&self, name: &str, host: &HostId) -> Result<(), String> {
+        if !self.has_multihost {
+            return Err(format!(
+                "pool {name} is not protected against a double import; run `zpool set multihost=on {name}` on \
+                 {host}"
+            ));
+        }
+        if self.is_cached {
+            return Err(format!(
+                "{host} would import pool {name} when it boots; run `zpool set cachefile=none {name}` there"
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disks_of_every_class_are_found() {
+        let output = "\
+tank\t960M\t130K\t960M\t-\t-\t0%\t0%\t1.00x\tONLINE\t-
+\tmirror-0\t960M\t130K\t960M\t-\t-\t0%\t0.01%\t-\tONLINE
+\t/dev/sdb1\t-\t-\t-\t-\t-\t-\t-\t-\tONLINE
+logs             -      -      -        -         -      -      -      -  -
+\t/dev/mapper/log\t-\t-\t-\t-\t-\t-\t-\t-\tONLINE
+spare\t-\t-
+\t/dev/sdd1\t-\t-\t-\t-\t-\t-\t-\t-\tAVAIL
+other\t960M
+\t/dev/sde1\t-
+";
+        let pools = ["tank", "other"].map(String::from);
+        assert_eq!(
+            parse_disks(output, &pools),
+            [
+                ("tank", "/dev/sdb1"),
+                ("tank", "/dev/mapper/log"),
+                ("tank", "/dev/sdd1"),
+                ("other", "/dev/sde1")
+            ]
+        );
+    }
+
+    #[test]
+    fn only_known_values_count_as_protection() {
+        let pools = parse_pools("a\ton\tnone\t-\nb\ton\t-\tmy\tpool\nc\t-\tnone\t-\n").unwrap();
+        let problem =
+            |name: &str| pools[name].check_is_protected(name, &"h0".into()).err().unwrap_or_default();
+        assert_eq!(problem("a"), "");
+        assert!(problem("b").contains("cachefile=none"));
+        assert!(problem("c").contains("multihost=on"));
+        assert_eq!(parse_pools("no pools available\n"), None);
+    }
+}
