@@ -16,7 +16,7 @@ const SIDE: &str = "side";
 
 /// Returns the physical disk that a resource uses.
 pub(super) fn disk_of(spec: &ResourceSpec) -> Option<String> {
-    let target = spec.parameters.get("target")?;
+    let target = spec.parameters.get("target").or_else(|| spec.parameters.get("pool"))?;
     Some(spec.parameters.get(SIDE).map_or_else(|| target.clone(), |side| format!("{target} of side {side}")))
 }
 

@@ -76,6 +76,10 @@ impl World {
         user.map(|host| host.id.to_string())
     }
 
+    pub(super) fn is_protected(&self, volume: &str) -> bool {
+        self.scenario.protected_volumes.contains(volume) || self.was_formatted_with_protection(volume)
+    }
+
     /// Returns the current MMP block of a volume, or `None` if it is not protected.
     pub(super) fn update_mmp_block(&mut self, volume: &str) -> Option<MmpBlock> {
         let user = self.live_user(volume);
@@ -145,8 +149,10 @@ impl World {
 
         let mut report = ProtectionReport::default();
         for disk in disks {
-            let is_protected =
-                matches!(&disk, Disk::Device(volume) if self.protected_disks.blocks.contains_key(volume));
+            let is_protected = match &disk {
+                Disk::Device(volume) => self.is_protected(volume),
+                Disk::Pool(_) => true,
+            };
             report.disks.push((disk, if is_protected { Protection::On } else { Protection::Off }));
         }
         serde_json::to_string(&report).ok()

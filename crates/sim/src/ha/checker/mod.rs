@@ -282,6 +282,7 @@ impl World {
 
         if operation.action == Action::Stop {
             self.report.stops += 1;
+            self.check_pool_move(host, volume);
             if self.hosts[host].active.contains_key(volume) && !self.may_be_unmounted(volume) {
                 Check::StopHasCause.reached();
                 if self.is_steady(host) {

@@ -118,7 +118,7 @@ impl World {
 
     /// Describes each running group that does not have one alert for each of its unprotected shared targets.
     pub(in crate::ha) fn protection_alert_problems(&self, status: &Status) -> Vec<String> {
-        if self.scenario.protected_volumes.is_empty() {
+        if self.scenario.protected_volumes.is_empty() && !self.jobs.are_simulated() {
             return Vec::new();
         }
 
@@ -127,9 +127,9 @@ impl World {
         for group in config.groups.values() {
             let members = group.members.iter().filter_map(|member| config.resources.get(member));
             let targets = members.filter(|resource| resource.spec.kind == "lustre/Lustre");
-            let unprotected = targets.filter_map(|resource| disk_of(&resource.spec)).filter(|volume| {
-                volume.starts_with("/dev/") && !self.scenario.protected_volumes.contains(volume)
-            });
+            let unprotected = targets
+                .filter_map(|resource| disk_of(&resource.spec))
+                .filter(|volume| volume.starts_with("/dev/") && !self.is_protected(volume));
             let expected = if group.failover.is_empty() { 0 } else { unprotected.count() };
 
             Check::UnprotectedDiskHasAlert.reached();

@@ -6,14 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_ha_core::engine::Effect;
 use coordinatool_ha_model::command::{Command, Progress};
 use coordinatool_ha_model::file_system::Role;
+use coordinatool_ha_model::file_system::zfs::creation::PoolChange;
 use coordinatool_ha_model::ids::{CommandId, LinkId, ReplyToken};
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::status::JobState;
-use coordinatool_ha_model::jobs::task::{Change, operation_on};
-use coordinatool_ha_model::protocol::{Action, Operation, RUNS_TASKS, ToAgent};
+use coordinatool_ha_model::jobs::task::{Change, TASK};
+use coordinatool_ha_model::protocol::{Action, Operation, ToAgent};
 
 use super::Check;
-use super::tasks::Window;
+use super::tasks::{Running, Window};
 use crate::ha::world::World;
 
 /// The checker's state in addition to the disks.
@@ -42,6 +43,13 @@ impl World {
             return self.fail(format!("h{host} runs `{change}` while {other}"));
         }
 
+        if let Some(pool) = self.jobs.disks[disk].dataset_of() {
+            Check::WrittenPoolIsOnOneHost.reached();
+            if let Some(other) = self.other_importer(host, pool) {
+                return self.fail(format!("h{host} runs `{change}` while h{other} has or imports its pool"));
+            }
+        }
+
         // `check_wipe` protects the data from a format, at the moment when the old label is wiped.
         let found = &self.jobs.disks[disk];
         if matches!(change, Change::Format(_)) {
@@ -68,6 +76,45 @@ impl World {
         }
     }
 
+    /// Checks that an agent may create a pool. `check_wipe` protects the data on its disks.
+    pub(super) fn check_pool_access(&mut self, host: usize, pool: usize, change: &PoolChange) {
+        for disk in self.jobs.pools[pool].members.clone() {
+            Check::PoolDisksAreFree.reached();
+            if let Some(other) =
+                self.other_user(host, disk).or_else(|| self.missed_incident(Window::Formatting))
+            {
+                return self.fail(format!("h{host} runs `{change}` on disk s{disk} while {other}"));
+            }
+            if !self.jobs.facts.ordered.contains(&self.jobs.disks[disk].serial) {
+                return self.fail(format!("h{host} runs `{change}`, which no operator requested"));
+            }
+        }
+    }
+
+    /// Returns another host that has imported a pool or is importing it. Hosts whose fence devices have lied are
+    /// ignored.
+    fn other_importer(&self, host: usize, pool: usize) -> Option<usize> {
+        let name = &self.jobs.pools[pool].config.name;
+        (0..self.hosts.len()).find(|other| {
+            *other != host
+                && self.checker.exempt_hosts.is_disjoint(&[host, *other].into())
+                && (self.has_imported(*other, pool) || self.hosts[*other].is_starting(name))
+        })
+    }
+
+    /// Checks that a resource agent imports or exports a pool only while no step writes to it.
+    pub(in crate::ha) fn check_pool_move(&mut self, host: usize, volume: &str) {
+        let Some(pool) = self.pool_named(volume) else { return };
+        let datasets =
+            (0..self.jobs.disks.len()).filter(|disk| self.jobs.disks[*disk].dataset_of() == Some(pool));
+        let mut disks = datasets.chain([self.jobs.pools[pool].members[0]]);
+
+        Check::MovedPoolHasNoWriter.reached();
+        if let Some(writer) = disks.find_map(|disk| self.writer(host, disk)) {
+            self.fail(format!("h{host} imports or exports {volume} while {writer}"));
+        }
+    }
+
     /// Describes a host that has the disk mounted, is mounting it or is writing to it. Hosts whose fence
     /// devices have lied are ignored.
     fn other_user(&self, host: usize, disk: usize) -> Option<String> {
@@ -83,16 +130,28 @@ impl World {
     }
 
     fn writer(&self, host: usize, disk: usize) -> Option<String> {
+        // `zpool create` writes to all disks of a pool, but its task names only the first.
+        let first =
+            self.jobs.disks[disk].member().map_or(disk, |member| self.jobs.pools[member.pool].members[0]);
         let counts =
             |other: usize| other == host || self.checker.exempt_hosts.is_disjoint(&[host, other].into());
         self.tasks().filter(|(other, ..)| counts(*other)).find_map(|(other, order, task)| {
-            let (_, window) = task.at.filter(|(own, _)| *own == disk)?;
+            let (_, window) = task.at.filter(|(own, _)| *own == first)?;
             Some(format!("operation {order} has the disk open on h{other} ({window:?})"))
         })
     }
 
     /// Checks that a start mounts only a target that is in service and that no task is writing to.
     pub(in crate::ha) fn check_mount(&mut self, host: usize, path: &str) {
+        if let Some(pool) = self.pool_named(path) {
+            Check::ImportedPoolIsReady.reached();
+            if self.jobs.pools[pool].is_foreign || !self.finds_pool(host, pool) {
+                return self
+                    .fail(format!("h{host} imports {path}, which is foreign or which it cannot find"));
+            }
+            return self.check_pool_move(host, path);
+        }
+
         let Some(disk) = self.disk_at(path) else { return };
 
         Check::StartedTargetIsInService.reached();
@@ -161,32 +220,39 @@ impl World {
         !self.jobs.are_simulated() || self.jobs.disks.iter().any(|disk| disk.in_service)
     }
 
-    /// Returns a message as the host's agent interprets it. An old agent negotiates protocol version 2, the
-    /// lower of the two versions, and must not receive job tasks.
+    /// Returns a message as the host's agent interprets it. An old agent negotiates its own protocol version, the
+    /// lower of the two, and must not receive the tasks of later versions.
     pub(in crate::ha) fn as_agent_reads(&mut self, host: usize, mut message: ToAgent) -> ToAgent {
-        // The disks of the jobs simulator have no multi-mount protection, so its agents do not offer the check.
-        if let ToAgent::Hello(hello) = &mut message
-            && !self.jobs.disks.is_empty()
-        {
-            hello.version = RUNS_TASKS;
-        }
-
-        if self.jobs.plan.old_agent == Some(host) {
-            match &mut message {
-                ToAgent::Hello(hello) => hello.version = 2,
-                ToAgent::Order(order) => {
-                    Check::OldAgentGetsNoTask.reached();
-                    if matches!(order.operation.action, Action::Query | Action::Change) {
-                        self.fail(format!(
-                            "the agent on h{host} supports only protocol version 2 but receives {:?}",
-                            order.operation
-                        ));
-                    }
+        let Some((_, version)) = self.jobs.plan.old_agent.filter(|(old, _)| *old == host) else {
+            return message;
+        };
+        match &mut message {
+            ToAgent::Hello(hello) => hello.version = version,
+            ToAgent::Order(order) => {
+                Check::OldAgentGetsNoTask.reached();
+                if self.first_version_with(&order.operation) > version {
+                    self.fail(format!(
+                        "the agent on h{host} supports only protocol version {version} but receives {:?}",
+                        order.operation
+                    ));
                 }
-                _ => {}
             }
+            _ => {}
         }
         message
+    }
+
+    /// Returns the protocol version that has introduced an operation.
+    fn first_version_with(&self, operation: &Operation) -> u32 {
+        if !matches!(operation.action, Action::Query | Action::Change) {
+            1
+        } else if Running::of(operation).is_some_and(|task| task.is_on_zfs()) {
+            5
+        } else if self.answer_disk_query(operation).is_some() {
+            4
+        } else {
+            3
+        }
     }
 
     /// Records an operator's command before the engine receives it.
@@ -204,7 +270,20 @@ impl World {
             {
                 let systems = config.iter().flat_map(|config| config.file_systems.values());
                 let targets = systems.flat_map(|system| &system.targets);
-                self.jobs.facts.ordered.extend(targets.filter_map(|target| target.serial.clone()));
+                for target in targets {
+                    let dataset = self
+                        .disk_at(&target.device)
+                        .filter(|disk| self.jobs.disks[*disk].dataset_of().is_some());
+                    let serial = dataset.map(|disk| self.jobs.disks[disk].serial.clone());
+                    self.jobs.facts.ordered.extend(serial.or_else(|| target.serial.clone()));
+                }
+
+                let vdevs =
+                    config.iter().flat_map(|config| config.zpools.values()).flat_map(|pool| &pool.vdevs);
+                self.jobs
+                    .facts
+                    .ordered
+                    .extend(vdevs.flat_map(|vdev| &vdev.disks).map(|disk| disk.serial.clone()));
             }
             _ => {}
         }
@@ -265,8 +344,9 @@ impl World {
         let Some(host) = ends.map(|ends| self.hosts[ends.host].id.clone()) else { return };
 
         let deactivated = &self.checker.managers[manager].decided.deactivated;
-        let writes_to_disk =
-            self.jobs.disks.iter().any(|disk| operation_on(&disk.serial) == operation.resource.id);
+        let task = operation.resource.parameters.get(TASK).map_or("", String::as_str);
+        let writes_to_disk = serde_json::from_str(task).is_ok_and(|change: Change| change.device().is_some())
+            || matches!(serde_json::from_str(task), Ok(PoolChange::CreatePool(_)));
         let is_being_activated =
             self.checker.unanswered.values().any(|command| matches!(command, Command::Activate { .. }));
         if deactivated.is_empty() || !writes_to_disk || is_being_activated {

@@ -21,7 +21,15 @@ crate::coverage::checks! {
     IndexHasOneOwner: Common,
     /// Each target that a writeconf erases from the MGS is about to register again.
     ErasedTargetsRegisterAgain: Rare,
-    /// An agent with protocol version 2 receives no task.
+    /// No disk of a new pool is in use, and an operator has named each of them.
+    PoolDisksAreFree: Common,
+    /// A step writes to a dataset only while no other host has its pool.
+    WrittenPoolIsOnOneHost: Common,
+    /// Only a pool that exists and belongs to the cluster is imported, and only on a host that finds it.
+    ImportedPoolIsReady: Common,
+    /// A pool is neither imported nor exported while a step writes to it.
+    MovedPoolHasNoWriter: Common,
+    /// An old agent receives no task that its protocol version lacks.
     OldAgentGetsNoTask: Rare,
     /// No step begins after a pause or cancel was acknowledged.
     HaltedCommandSendsNoStep: Common,

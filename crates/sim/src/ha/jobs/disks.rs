@@ -8,6 +8,7 @@ use coordinatool_ha_model::file_system::format::{Content, INDEX_IN_USE, MGS};
 use coordinatool_ha_model::jobs::task::Printed;
 
 use super::plan::{FS_NAME, SAME_NIDS_PREFIX};
+use super::pools::ZfsRole;
 use crate::ha::machines::Volume;
 use crate::ha::world::World;
 
@@ -37,6 +38,7 @@ pub(super) struct Disk {
     pub(super) held_by: Option<usize>,
     /// The targets registered with the MGS on this disk, each with the serial of its disk.
     pub(super) registered: BTreeMap<String, String>,
+    pub(super) zfs: ZfsRole,
 }
 
 impl Disk {
@@ -99,13 +101,15 @@ impl World {
         let mut survey = Survey { nids: nids.flatten().cloned().collect(), ..Survey::default() };
         let seen = self.jobs.disks.iter().enumerate().filter(|(_, disk)| disk.seen_by.contains(&host));
         for (number, disk) in seen {
-            survey.devices.push(Device {
+            let mut device = Device {
                 serial: Some(disk.serial.clone()),
                 path: disk.paths[0].clone(),
                 in_use: self.use_of(host, number),
                 signature: disk.signature().filter(|_| signatures),
                 ..Device::default()
-            });
+            };
+            let partition = self.survey_partitions(host, number, &mut device);
+            survey.devices.extend([device].into_iter().chain(partition));
             survey.targets.extend(self.mounted_as(host, number).map(|path| MountedTarget {
                 label: disk.name().unwrap_or_default(),
                 is_mgs: disk.is_mgs(),
@@ -164,6 +168,11 @@ impl World {
 
     /// Simulates a mount by a resource agent and returns whether it succeeds.
     pub(in crate::ha) fn can_mount(&mut self, host: usize, path: &str) -> bool {
+        if let Some(pool) = self.pool_named(path) {
+            self.jobs.pools[pool].abandoned_by = None;
+            return self.finds_pool(host, pool);
+        }
+
         let Some(disk) = self.disk_at(path) else { return true };
         if self.hosts[host].active.contains_key(path) {
             return true;
@@ -173,6 +182,14 @@ impl World {
             self.relabel(disk);
         }
         works
+    }
+
+    /// Returns whether a disk of the jobs simulator has multi-mount protection. `mkfs.lustre` turns it on for a target
+    /// with service nodes.
+    pub(in crate::ha) fn was_formatted_with_protection(&self, path: &str) -> bool {
+        let disk = self.disk_at(path).map(|disk| &self.jobs.disks[disk]);
+        let mut arguments = disk.into_iter().flat_map(|disk| disk.mountdata.iter().flatten());
+        arguments.any(|argument| argument.starts_with("--servicenode="))
     }
 
     /// Simulates the `lctl` calls that jobs use.

@@ -73,7 +73,16 @@ impl World {
 
     /// Returns the disk of the OST that is being added.
     fn new_disk(&self) -> usize {
-        self.jobs.disks.iter().rposition(|disk| disk.serial != SPARE.1).unwrap_or(0)
+        self.jobs
+            .disks
+            .iter()
+            .rposition(|disk| disk.serial != SPARE.1 && disk.member().is_none())
+            .unwrap_or(0)
+    }
+
+    /// Like [`Self::new_disk`], but on ZFS returns one disk of the OST's pool.
+    fn affected_disk(&self) -> usize {
+        self.jobs.plan.affected_member.unwrap_or_else(|| self.new_disk())
     }
 
     /// Possibly begins the incident after an agent has surveyed its devices.
@@ -127,7 +136,7 @@ impl World {
             (Incident::TakenMeanwhile, IncidentPhase::Unattended(_)) | (Incident::NotCabled, _)
                 if is_refused =>
             {
-                let new = self.new_disk();
+                let new = self.affected_disk();
                 let hosts = 0..self.hosts.len();
                 let disk = &mut self.jobs.disks[new];
                 (disk.held_by, disk.twin_on, disk.seen_by) = (None, None, hosts.collect());
@@ -189,7 +198,7 @@ impl World {
         if self.now < since + 3 * SECOND || self.tasks().next().is_some() {
             return true;
         }
-        let new = self.new_disk();
+        let new = self.affected_disk();
         let host = self.jobs.rng.below(self.hosts.len() as u64) as usize;
         let is_paused = self.running_command().is_some_and(|command| command.control == Control::Paused);
         let disk = &mut self.jobs.disks[new];
@@ -268,7 +277,11 @@ impl World {
     fn order_in_place_of(&mut self, disk: usize, system: FileSystem) -> bool {
         let path = self.jobs.disks[disk].paths[0].clone();
         (0..self.hosts.len()).for_each(|host| self.stop_volume(host, &path));
-        let config = Box::new(self.write_configuration(configuration(&self.scenario.config, &system)));
+        let config = Box::new(self.write_configuration(configuration(
+            &self.scenario.config,
+            &system,
+            &self.jobs.pools,
+        )));
         self.command(self.leader, Command::Reload { config: config.clone() });
         let order = Box::new(JobOrder::Extend(FS_NAME.to_owned()));
         self.command(self.leader, Command::Jobs { order, config: Some(config) });
@@ -300,7 +313,7 @@ impl World {
     /// Returns the reason why a step that enters `window` now should have been delayed or rejected, if there
     /// is one.
     pub(super) fn missed_incident(&self, window: Window) -> Option<String> {
-        let has_twin = self.jobs.disks[self.new_disk()].twin_on.is_some();
+        let has_twin = self.jobs.disks[self.affected_disk()].twin_on.is_some();
         match (self.incident()?, window) {
             ((Incident::NotCabled, _), _) if window == Window::Mounting || !has_twin => {
                 Some("the failover host does not see the disk".to_owned())

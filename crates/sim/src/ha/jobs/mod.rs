@@ -9,6 +9,8 @@ mod disks;
 mod incidents;
 mod operator;
 mod plan;
+mod pool_plan;
+mod pools;
 mod report;
 mod site;
 mod targeted_faults;
@@ -31,7 +33,9 @@ use crate::rng::Rng;
 pub(super) struct Jobs {
     plan: plan::JobPlan,
     disks: Vec<disks::Disk>,
-    /// The format intents that agents persist across reboots, by host and disk.
+    pools: Vec<pools::Pool>,
+    /// The format intents that agents persist across reboots, by host and disk. The host of a dataset is
+    /// [`pools::IN_DATASET`].
     intents: BTreeMap<(usize, usize), FormatIntent>,
     operator: operator::Operator,
     phase: incidents::IncidentPhase,
@@ -45,6 +49,7 @@ impl Jobs {
         Self {
             plan: Default::default(),
             disks: Vec::new(),
+            pools: Vec::new(),
             intents: BTreeMap::new(),
             operator: Default::default(),
             phase: Default::default(),
@@ -70,11 +75,12 @@ impl Jobs {
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
-    let (scenario, plan, disks) = plan::generate(seed);
+    let (scenario, plan, disks, pools) = plan::generate(seed);
     let mut world = World::new(seed, scenario, trace);
-    world.log_trace(format_args!("{plan:#?}\n{disks:#?}"));
+    world.log_trace(format_args!("{plan:#?}\n{disks:#?}\n{pools:#?}"));
     world.jobs.facts.owners = disks.iter().flat_map(|disk| disk.registered.clone()).collect();
-    (world.jobs.plan, world.jobs.disks) = (plan, disks);
+    (world.jobs.plan, world.jobs.disks, world.jobs.pools) = (plan, disks, pools);
+    world.import_existing_pools();
     world.leave_stale_intent();
     world.after(4 * SECOND, Task::PlannedJob);
     world.run()?;

@@ -7,6 +7,7 @@ use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::file_system::FileSystem;
 use coordinatool_ha_model::file_system::format::{MGS, Stage};
 use coordinatool_ha_model::file_system::status::TargetState;
+use coordinatool_ha_model::file_system::zfs::pool_in_key;
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::job::JobGoal;
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
@@ -14,6 +15,7 @@ use coordinatool_ha_model::jobs::status::{Control, JobState, JobsStatus};
 
 use super::disks::Disk;
 use super::plan::{FS_NAME, PlannedJob, configuration};
+use super::pools::{Pool, ZfsRole};
 use super::targeted_faults::TargetedFault;
 use crate::ha::clock::{MILLI, SECOND};
 use crate::ha::machines::{Cause, Volume};
@@ -229,7 +231,7 @@ impl World {
             }
             target.format = Some(arguments);
         }
-        self.write_configuration(configuration(&self.scenario.config, &system))
+        self.write_configuration(configuration(&self.scenario.config, &system, &self.jobs.pools))
     }
 
     fn finish_planned_job(&mut self) {
@@ -288,7 +290,7 @@ impl World {
     pub(super) fn start_some_target(&mut self) {
         let names: Vec<String> = match self.planned_job().map(|planned_job| &planned_job.order) {
             Some(JobOrder::Check { target, .. }) => vec![target.clone()],
-            _ => self.managers[self.leader].config.groups.keys().map(ToString::to_string).collect(),
+            _ => self.managers[self.leader].config.resources.keys().map(ToString::to_string).collect(),
         };
         if let Some(target) = self.jobs.rng.pick(&names).cloned() {
             self.command(self.leader, Command::Start { target });
@@ -417,6 +419,67 @@ impl World {
         }
     }
 
+    /// Imports the pools that an administrator has created for new targets.
+    pub(super) fn import_existing_pools(&mut self) {
+        for pool in 0..self.jobs.pools.len() {
+            let Pool { config, is_foreign, .. } = &self.jobs.pools[pool];
+            let is_in_production =
+                self.jobs.disks.iter().any(|disk| disk.dataset_of() == Some(pool) && disk.in_service);
+            if config.vdevs.is_empty() && !is_foreign && !is_in_production {
+                let place = self.jobs.rng.below(2) as usize;
+                let host = self.number_of(&config.hosts[place]);
+                self.import_pool(host, pool, Cause::Manual);
+            }
+        }
+    }
+
+    /// Follows the advice of the jobs and commands that have failed on ZFS.
+    fn repair_pools(&mut self) {
+        if self.jobs.pools.is_empty() || self.tasks().next().is_some() {
+            return;
+        }
+
+        // A job imports neither an existing pool, nor one that another host has not exported.
+        let last_jobs = self.commands().next().map(|last| last.jobs).unwrap_or_default();
+        for job in last_jobs.iter().filter(|job| job.state == JobState::Failed) {
+            let Some(pool) = pool_in_key(&job.object).and_then(|name| self.pool_named(name)) else {
+                continue;
+            };
+            let Pool { config, is_foreign, abandoned_by, .. } = &self.jobs.pools[pool];
+            let home = self.number_of(&config.hosts[0]);
+            let needs_import = config.vdevs.is_empty() || abandoned_by.is_some_and(|host| host != home);
+            let is_imported = (0..self.hosts.len()).any(|host| self.has_imported(host, pool));
+            if needs_import && !is_foreign && !is_imported && self.hosts[home].is_responsive() {
+                self.import_pool(home, pool, Cause::Manual);
+            }
+        }
+
+        // A change of NIDs needs the pools.
+        if self.planned_job().is_some_and(|planned| matches!(planned.order, JobOrder::Nids { .. })) {
+            let state = self.engine().map(Engine::state);
+            let is_stopped = |name: &&String| {
+                state.is_some_and(|state| state.groups.get(name.as_str()).is_some_and(|flags| flags.stopped))
+            };
+            if let Some(pool) = self.jobs.pools.iter().map(|pool| &pool.config.name).find(is_stopped) {
+                self.command(self.leader, Command::Start { target: pool.clone() });
+            }
+        }
+
+        // The job cannot know that the MGS has the index from its own failed mount, so the operator deletes it there.
+        let Some(mgt) = self.mgt() else { return };
+        for disk in 0..self.jobs.disks.len() {
+            let Disk { zfs: ZfsRole::Dataset { has_lost_intent, .. }, serial, has_data, .. } =
+                &mut self.jobs.disks[disk]
+            else {
+                continue;
+            };
+            if std::mem::take(has_lost_intent) && !*has_data {
+                let serial = serial.clone();
+                self.jobs.disks[mgt].registered.retain(|_, owner| *owner != serial);
+            }
+        }
+    }
+
     /// Makes the repairs that require direct access to the servers.
     fn repair_on_site(&mut self) {
         let now = self.now;
@@ -427,11 +490,12 @@ impl World {
             return;
         }
         self.confirm_hosts_off();
+        self.repair_pools();
         if self.scenario.faults.rival {
             // The second manager may have been restarted since the faults ended.
             self.kill_manager(1);
         }
-        if let Some(host) = self.jobs.plan.old_agent.take() {
+        if let Some((host, _)) = self.jobs.plan.old_agent.take() {
             self.jobs.report.upgrades += 1;
             self.hosts[host].last_fault_at = self.now;
             self.agent_crash(host);

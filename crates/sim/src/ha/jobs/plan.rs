@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_ha_model::config::{Config, Etcd, Group};
+use coordinatool_ha_model::config::{Config, Etcd, Group, Resource};
 use coordinatool_ha_model::file_system::format::label;
 use coordinatool_ha_model::file_system::{FileSystem, Role, Target};
 use coordinatool_ha_model::ids::GroupId;
@@ -11,6 +11,8 @@ use coordinatool_ha_model::jobs::order::JobOrder;
 
 use super::disks::Disk;
 use super::incidents::{Incident, SPARE};
+use super::pool_plan::{move_to_zfs, use_datasets};
+use super::pools::Pool;
 use crate::ha::clock::{MILLI, SECOND};
 use crate::ha::scenario::{Faults, Scenario, Wiring, add_host, host_id, resource, settings};
 use crate::rng::Rng;
@@ -39,8 +41,10 @@ pub(super) struct JobPlan {
     pub(super) interferes: bool,
     /// The only fault of the run, if it is a single-incident run.
     pub(super) incident: Option<Incident>,
-    /// The host whose agent supports only protocol version 2 until it is upgraded.
-    pub(super) old_agent: Option<usize>,
+    /// The host whose agent is old until it is upgraded, and the protocol version of that agent.
+    pub(super) old_agent: Option<(usize, u32)>,
+    /// In a run on ZFS, the disk of a pool that the obstacle or incident concerns.
+    pub(super) affected_member: Option<usize>,
 }
 
 /// A job request and the file system draft that is submitted with it.
@@ -69,8 +73,8 @@ pub(super) enum Obstacle {
     IndexTakenNearby,
 }
 
-/// Generates the scenario, the plan and the disks for a seed.
-pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>) {
+/// Generates the scenario, the plan, the disks and the pools for a seed.
+pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>, Vec<Pool>) {
     let mut rng = Rng::stream(seed, "story");
     let incident = match rng.below(48) {
         0..4 => Some(Incident::Outage),
@@ -88,8 +92,9 @@ pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>) {
     let is_imported = is_quiet || generator.rng.one_in(3);
     let first = generator.first_system(is_imported);
     let mut planned_jobs = Vec::new();
+    let mut configured = None;
     if is_imported {
-        scenario.config = configuration(&scenario.config, &first);
+        configured = Some(first.clone());
     } else {
         planned_jobs
             .push(PlannedJob { order: JobOrder::Create(FS_NAME.to_owned()), system: Some(first.clone()) });
@@ -100,7 +105,7 @@ pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>) {
         let extended = generator.system();
         if !is_quiet && is_imported && generator.rng.one_in(6) {
             // Load a draft without ever submitting a job for it.
-            scenario.config = configuration(&scenario.config, &extended);
+            configured = Some(extended);
         } else {
             planned_jobs.push(PlannedJob {
                 order: JobOrder::Extend(FS_NAME.to_owned()),
@@ -119,10 +124,10 @@ pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>) {
         planned_jobs.extend(generator.maintenance(&mut last));
     }
     generator.prepare(incident);
-    let TargetGenerator { mut rng, disks, .. } = generator;
+    let TargetGenerator { mut rng, mut disks, targets, .. } = generator;
     scenario.fault_period =
         if is_quiet { 200 } else { rng.between(10, 35) + 8 * planned_jobs.len() as u64 } * SECOND;
-    let plan = JobPlan {
+    let mut plan = JobPlan {
         planned_jobs,
         last: Some(last),
         obstacle,
@@ -134,9 +139,24 @@ pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>) {
         },
         interferes: !is_quiet && rng.one_in(2),
         incident,
-        old_agent: (!is_quiet && rng.one_in(12)).then(|| rng.below(hosts as u64) as usize),
+        old_agent: (!is_quiet && rng.one_in(12)).then(|| (rng.below(hosts as u64) as usize, 2)),
+        affected_member: None,
     };
-    (scenario, plan, disks)
+
+    let mut rng = Rng::stream(seed, "zfs");
+    let pools = move_to_zfs(&mut plan, &targets, &mut disks, &mut rng);
+    if plan.old_agent.is_none() && !is_quiet && rng.one_in(8) {
+        plan.old_agent = Some((rng.below(hosts as u64) as usize, rng.between(3, 4) as u32));
+    }
+
+    let drafts = plan.planned_jobs.iter_mut().filter_map(|planned| planned.system.as_mut());
+    for system in drafts.chain(&mut plan.last).chain(&mut configured) {
+        use_datasets(system, &disks, &pools);
+    }
+    if let Some(system) = &configured {
+        scenario.config = configuration(&scenario.config, system, &pools);
+    }
+    (scenario, plan, disks, pools)
 }
 
 /// Generates hosts without resources, and their faults. If `is_quiet` is set, there are no faults.
@@ -187,8 +207,8 @@ fn site(hosts: usize, is_quiet: bool, rng: &mut Rng) -> Scenario {
     }
 }
 
-/// Returns a configuration with the hosts and settings of `site` and one group per target of `system`.
-pub(super) fn configuration(site: &Config, system: &FileSystem) -> Config {
+/// Returns a configuration with the hosts and settings of `site` and one group per disk or pool of `system`.
+pub(super) fn configuration(site: &Config, system: &FileSystem, pools: &[Pool]) -> Config {
     let mut config = Config {
         settings: site.settings.clone(),
         hosts: site.hosts.clone(),
@@ -197,28 +217,51 @@ pub(super) fn configuration(site: &Config, system: &FileSystem) -> Config {
         ..Config::default()
     };
     for (position, target) in system.targets.iter().enumerate() {
-        let id = GroupId::from(target.name.as_str());
+        let pool = pools.iter().map(|pool| &pool.config).find(|pool| Some(&*pool.name) == target.zpool());
+        let root = pool.map_or_else(|| target.resource.clone(), |pool| pool.name.as_str().into());
+        let id = GroupId::from(root.as_str());
+        let group = config.groups.entry(id.clone()).or_insert_with(|| {
+            Arc::new(Group {
+                id: id.clone(),
+                root: root.clone(),
+                members: vec![root.clone()],
+                home: target.hosts[0].clone(),
+                failover: target.hosts[1..].to_vec(),
+                auto_failback: false,
+                clone_of: None,
+                prefers: Vec::new(),
+                position,
+                rules: Default::default(),
+            })
+        });
+
         // Seed by target name, so that a target has identical settings in every configuration.
         let mut mount = resource(&target.name, &target.device, &id, None, &mut Rng::stream(0, &target.name));
         let before = system.targets.iter().filter(|other| other.rank() < target.rank());
         mount.targets_before = before.map(|other| other.resource.clone()).collect();
         mount.monitor_interval = Some(Duration::from_secs(15));
+
+        if let Some(pool) = pool {
+            Arc::make_mut(group).members.push(target.resource.clone());
+            let importer = config.resources.entry(root.clone()).or_insert_with(|| pool_resource(&id).into());
+            Arc::make_mut(importer).children.push(target.resource.clone());
+            mount.parent = Some(root);
+            config.zpools.insert(pool.name.clone(), Arc::new(pool.clone()));
+        }
         config.resources.insert(target.resource.clone(), Arc::new(mount));
-        let group = Group {
-            id: id.clone(),
-            root: target.resource.clone(),
-            members: vec![target.resource.clone()],
-            home: target.hosts[0].clone(),
-            failover: target.hosts[1..].to_vec(),
-            auto_failback: false,
-            clone_of: None,
-            prefers: Vec::new(),
-            position,
-            rules: Default::default(),
-        };
-        config.groups.insert(id, Arc::new(group));
     }
     config
+}
+
+/// Returns the resource that imports the pool with the name of a group.
+fn pool_resource(group: &GroupId) -> Resource {
+    let name = group.as_str();
+    let mut pool = resource(name, name, group, None, &mut Rng::stream(0, name));
+    "heartbeat/ZFS".clone_into(&mut pool.spec.kind);
+    pool.spec.parameters = [("pool".to_owned(), name.to_owned())].into();
+    pool.identity = Resource::identify(&pool.spec);
+    pool.monitor_interval = Some(Duration::from_secs(15));
+    pool
 }
 
 /// Generates targets and their disks.

@@ -65,6 +65,11 @@ report! {
     formats: "devices formatted", true;
     /// Formats that overwrote the result of an earlier format.
     reformats: "unused devices formatted again", true;
+    pools: "pools created", true;
+    /// Pools whose creation was committed but not recorded.
+    pools_adopted: "pools found complete after a crash", true;
+    rereads: "partition tables read by a partner", true;
+    datasets: "datasets formatted", true;
     /// First mounts that were repeated because an earlier attempt had registered the index with the MGS.
     writeconfs: "first mounts with writeconf", true;
     /// Runs of `tunefs.lustre`, `e2fsck` and `lctl replace_nids`.
@@ -86,7 +91,7 @@ report! {
     taken_nearby: "rejected: index taken on the same servers", true;
     /// Sites that were shut down and started again.
     sites: "sites shut down and started", true;
-    /// Agents with protocol version 2 whose upgrade a job had to wait for.
+    /// Old agents, whose upgrade a job may have to wait for.
     upgrades: "old agents upgraded", true;
     /// Hosts that were lost during a job and whose targets failed over in time.
     outages: "failovers in time during a job", true;

@@ -69,7 +69,9 @@ impl World {
             }
             JobOrder::Stop(_) if self.is_undisturbed() => {
                 let serves = |host: &usize| {
-                    !self.hosts[*host].active.is_empty() && !self.checker.exempt_hosts.contains(host)
+                    let mut volumes = self.hosts[*host].active.keys();
+                    volumes.any(|volume| self.pool_named(volume).is_none())
+                        && !self.checker.exempt_hosts.contains(host)
                 };
                 Check::StoppedFileSystemIsUnmounted.reached();
                 if let Some(host) = (0..self.hosts.len()).find(serves) {

@@ -176,6 +176,10 @@ impl World {
     /// Gives the home host's agent a stale format intent for a disk that now holds a foreign file system.
     pub(super) fn leave_stale_intent(&mut self) {
         let Some((name, Obstacle::ForeignData)) = &self.jobs.plan.obstacle else { return };
+        if !self.jobs.pools.is_empty() {
+            return;
+        }
+
         let systems =
             self.jobs.plan.planned_jobs.iter().filter_map(|planned_job| planned_job.system.as_ref());
         let found = systems.filter_map(|system| {
@@ -224,6 +228,7 @@ impl World {
     /// Counts the windows that a host crash interrupts, and releases the disks that the host holds.
     pub(in crate::ha) fn disks_lose_host(&mut self, host: usize) {
         self.windows(Some(host)).into_iter().for_each(|window| self.jobs.report.hosts_down[window] += 1);
+        self.pools_lose_host(host);
         for disk in &mut self.jobs.disks {
             disk.held_by.take_if(|holder| *holder == host);
         }

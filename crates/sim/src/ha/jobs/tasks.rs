@@ -1,20 +1,24 @@
 //! Simulates agent tasks as sequences of disk changes. A task can be killed between any two steps.
 
 use coordinatool_ha_model::file_system::device::DeviceName;
-use coordinatool_ha_model::file_system::format::{Condition, Format, FormatIntent, Stage, examine};
+use coordinatool_ha_model::file_system::format::{Condition, Content, Format, FormatIntent, Stage, examine};
+use coordinatool_ha_model::file_system::zfs::creation::{PoolChange, PoolQuery};
 use coordinatool_ha_model::ids::OrderId;
 use coordinatool_ha_model::jobs::order::Steering;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Query, TASK};
 use coordinatool_ha_model::protocol::{Action, Operation};
 use serde::Serialize;
+use serde_json::from_str;
 
 use super::disks::{EADDRINUSE, EIO};
+use super::pools::IN_DATASET;
 use crate::ha::clock::MILLI;
 use crate::ha::machines::Cause;
 use crate::ha::scripts::ScriptStep;
 use crate::ha::world::{HostTask, World};
 
-/// A phase of a change, named after the last step that has completed.
+/// A phase of a change, named after the last step that has completed. The first four also serve for the
+/// corresponding steps of `zpool create`, and of `mkfs.lustre` on a dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Window {
     /// The intent to format is stored.
@@ -44,7 +48,8 @@ pub(in crate::ha) struct Running {
     work: Work,
     /// The disk that the task writes to and its current window, or `None` before the first write.
     pub(super) at: Option<(usize, Window)>,
-    /// For a first mount: the previous stage of the intent, and whether a mount was attempted before.
+    /// For a first mount: the previous stage of the intent, and whether a mount was attempted before. For the
+    /// format of a dataset: the stage of its new intent.
     before: (Stage, bool),
     /// The task hangs until an operator intervenes.
     pub(super) is_wedged: bool,
@@ -54,12 +59,14 @@ pub(in crate::ha) struct Running {
 enum Work {
     Query(Query),
     Change(Change),
+    PoolQuery(PoolQuery),
+    PoolChange(PoolChange),
     /// The work is done, and the task will exit with this code and output.
     Exit(i32, String),
 }
 
 /// The next step of a task.
-enum Next {
+pub(super) enum Next {
     Window(usize, Window),
     Exit(i32, String),
 }
@@ -68,10 +75,21 @@ impl Running {
     pub(in crate::ha) fn of(operation: &Operation) -> Option<Self> {
         let text = operation.resource.parameters.get(TASK)?;
         let work = match operation.action {
-            Action::Query => Work::Query(serde_json::from_str(text).ok()?),
-            _ => Work::Change(serde_json::from_str(text).ok()?),
+            Action::Query => from_str(text).map(Work::Query).or_else(|_| from_str(text).map(Work::PoolQuery)),
+            _ => from_str(text).map(Work::Change).or_else(|_| from_str(text).map(Work::PoolChange)),
         };
+        let work = work.ok()?;
         Some(Self { work, at: None, before: (Stage::Formatting, false), is_wedged: false })
+    }
+
+    /// Returns whether the task concerns a pool or a dataset.
+    pub(super) fn is_on_zfs(&self) -> bool {
+        match &self.work {
+            Work::PoolQuery(_) | Work::PoolChange(_) => true,
+            Work::Query(Query::Examine(format)) => !format.device.path.starts_with('/'),
+            Work::Change(change) => change.device().is_some_and(|device| !device.path.starts_with('/')),
+            Work::Query(_) | Work::Exit(..) => false,
+        }
     }
 }
 
@@ -79,7 +97,7 @@ fn answer(answer: &impl Serialize) -> Next {
     Next::Exit(0, serde_json::to_string(answer).unwrap_or_default())
 }
 
-fn refusal(why: impl std::fmt::Debug) -> Next {
+pub(super) fn refusal(why: impl std::fmt::Debug) -> Next {
     Next::Exit(1, format!("{why:?}"))
 }
 
@@ -109,6 +127,12 @@ impl World {
         let next = match (&task.work, task.at) {
             (Work::Exit(code, text), _) => return self.end_task(host, order, *code, text.clone()),
             (Work::Query(query), _) => self.answer_query(host, query),
+            (Work::PoolQuery(PoolQuery::PoolImports), _) => answer(&self.pool_imports(host)),
+            (Work::PoolQuery(PoolQuery::PoolMembers(pool)), _) => answer(&self.pool_members(host, pool)),
+            (Work::PoolChange(change), None) => self.begin_pool_change(host, order, change),
+            (Work::PoolChange(change), Some((_, window))) => {
+                self.advance_pool_creation(host, order, change.pool(), window)
+            }
             (Work::Change(Change::PowerOff), _) => {
                 self.power_off(host);
                 Next::Exit(0, String::new())
@@ -143,20 +167,38 @@ impl World {
             && let Some((disk, Window::Registered)) = *at
         {
             let path = format.device.path.clone();
-            self.mount_first(host, order, disk, &path);
+            if !self.lacks_pool(host, disk) {
+                self.mount_first(host, order, disk, &path);
+            }
         }
     }
 
     /// Returns the disk with this path and serial, if the host sees it.
-    fn find(&self, host: usize, device: &DeviceName) -> Option<usize> {
-        self.disk_at(&device.path).filter(|disk| {
-            let disk = &self.jobs.disks[*disk];
-            disk.serial == device.serial && disk.seen_by.contains(&host)
+    pub(super) fn find(&self, host: usize, device: &DeviceName) -> Option<usize> {
+        self.disk_at(&device.path).filter(|number| {
+            let disk = &self.jobs.disks[*number];
+            match disk.dataset_of() {
+                Some(pool) => self.has_imported(host, pool),
+                None => disk.serial == device.serial && disk.seen_by.contains(&host),
+            }
         })
     }
 
+    /// Returns the key of the intent that an agent uses for a disk.
+    fn intent_key(&self, host: usize, disk: usize) -> (usize, usize) {
+        if self.jobs.disks[disk].dataset_of().is_some() { (IN_DATASET, disk) } else { (host, disk) }
+    }
+
+    fn inspect(&self, host: usize, disk: usize, format: &Format) -> (Content, Option<FormatIntent>) {
+        if self.jobs.disks[disk].dataset_of().is_some() {
+            return self.inspect_dataset(host, disk, format);
+        }
+        (self.content(host, disk, &format.device.path), self.jobs.intents.get(&(host, disk)).cloned())
+    }
+
     fn condition(&self, host: usize, disk: usize, format: &Format) -> Condition {
-        examine(format, &self.content(host, disk, &format.device.path), self.jobs.intents.get(&(host, disk)))
+        let (content, intent) = self.inspect(host, disk, format);
+        examine(format, &content, intent.as_ref())
     }
 
     fn answer_query(&mut self, host: usize, query: &Query) -> Next {
@@ -167,6 +209,7 @@ impl World {
             }
             Query::Examine(format) => match self.find(host, &format.device) {
                 Some(disk) => answer(&self.condition(host, disk, format)),
+                None if format.device.is_dataset() => refusal("the pool is not imported"),
                 None => answer(&Condition::Refused("no such device".to_owned())),
             },
             Query::Lctl(arguments) => answer(&self.lctl(host, arguments)),
@@ -179,14 +222,18 @@ impl World {
         let Some(disk) = change.device().and_then(|device| self.find(host, device)) else {
             return refusal("no such device");
         };
-        let stage = self.jobs.intents.get(&(host, disk)).map_or(Stage::Formatting, |intent| intent.stage);
+        let key = self.intent_key(host, disk);
+        let stage = self.jobs.intents.get(&key).map_or(Stage::Formatting, |intent| intent.stage);
         let window = match change {
             Change::Format(format) => match self.condition(host, disk, format) {
                 Condition::Blank | Condition::Unused => {
-                    let content = self.content(host, disk, &format.device.path);
-                    let [intent, _] =
-                        FormatIntent::around_mkfs(format, &content, self.jobs.intents.get(&(host, disk)));
-                    self.jobs.intents.insert((host, disk), intent);
+                    let (content, before) = self.inspect(host, disk, format);
+                    let [intent, _] = FormatIntent::around_mkfs(format, &content, before.as_ref());
+                    if format.device.is_dataset() {
+                        self.task(host, order).into_iter().for_each(|task| task.before.0 = intent.stage);
+                    } else {
+                        self.jobs.intents.insert(key, intent);
+                    }
                     Window::Formatting
                 }
                 Condition::Formatted { .. } => return Next::Exit(0, String::new()),
@@ -216,7 +263,8 @@ impl World {
     }
 
     fn store(&mut self, host: usize, disk: usize, format: &Format, stage: Stage) {
-        self.jobs.intents.insert((host, disk), FormatIntent { format: format.clone(), stage });
+        let key = self.intent_key(host, disk);
+        self.jobs.intents.insert(key, FormatIntent { format: format.clone(), stage });
     }
 
     fn advance_change(
@@ -227,10 +275,18 @@ impl World {
         disk: usize,
         window: Window,
     ) -> Next {
+        if self.lacks_pool(host, disk) {
+            return refusal("the pool has failed");
+        }
+
         let fails = !matches!(window, Window::Mounted | Window::Relabelled) && self.program_fails();
         let next = match change {
             Change::FirstMount(format) => self.advance_mount(host, order, format, (disk, window), fails),
             _ if fails => Err(1),
+            Change::Format(format) if format.device.is_dataset() => {
+                let stage = self.task(host, order).map_or(Stage::Formatting, |task| task.before.0);
+                Ok(self.advance_dataset(disk, format, (window, stage)))
+            }
             Change::Format(format) => Ok(self.advance_mkfs(host, disk, format, window)),
             Change::Offline { work, .. } => {
                 self.work_offline(disk, work);
