@@ -6,6 +6,7 @@ mod daemon;
 mod failover;
 #[cfg(feature = "ha")]
 mod ha;
+mod imperative_recovery;
 mod lustre;
 mod policy;
 pub(super) mod round_trip;
@@ -28,6 +29,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
     if let Some(manager) = &facts.manager {
         findings.extend(ha::findings(manager, &facts.certificates, facts.now));
     }
+    findings.extend(imperative_recovery::findings(&facts.imperative_recovery));
     findings.extend(certificates::findings(&facts.certificates, facts.now));
     findings
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 use coordinatool_base::duration::span;
 use coordinatool_system::program::{self, Keep, RunError};
 
+use super::imperative_recovery::{self, RecoveryState};
+
 /// An unprivileged user's `PATH` often lacks `/usr/sbin`.
 const LCTL_PATHS: [&str; 2] = ["lctl", "/usr/sbin/lctl"];
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
@@ -172,6 +174,13 @@ impl Lctl {
             logs.by_mdt.insert(mdt.to_owned(), self.print_log(mdt).await?);
         }
         Ok(logs)
+    }
+
+    /// Returns the state of imperative recovery for each file system whose MGS runs on this host.
+    pub async fn imperative_recovery(&self) -> BTreeMap<String, RecoveryState> {
+        // The check of Lustre's version reports an `lctl` that is missing or hangs.
+        let output = self.run(&["get_param", "mgs.MGS.live.*"]).await;
+        output.map(|output| imperative_recovery::parse(&output.stdout)).unwrap_or_default()
     }
 
     async fn print_log(&self, name: &str) -> Result<String, String> {

@@ -1,10 +1,11 @@
 //! Gathers the facts about a site. All queries have a timeout, and only the test of `buckets` writes anything.
 
 pub(super) mod buckets;
+pub(super) mod imperative_recovery;
 pub(super) mod lustre;
 mod services;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -16,6 +17,7 @@ use coordinatool_tls::mover::files::certificates;
 use coordinatool_tls::mover::{Asking, Credentials};
 use coordinatool_tls::pki::peer::Facts as CertificateFacts;
 
+use self::imperative_recovery::RecoveryState;
 use self::lustre::{Lctl, Mdts, MgsLogs};
 pub(super) use self::services::Service;
 use super::worker::{Job, ProbeResult, Worker};
@@ -47,6 +49,8 @@ pub(super) struct Facts {
     pub policy_engines: Vec<Service<PolicyStatus>>,
     /// `None` with `--only hsm`.
     pub manager: Option<Service<ManagerStatus>>,
+    /// By file system. Empty with `--only hsm`, and on every host but the MGS.
+    pub imperative_recovery: BTreeMap<String, RecoveryState>,
     pub certificates: Vec<Certificate>,
 }
 
@@ -171,8 +175,10 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
     }
 
     let mut manager = None;
+    let mut imperative_recovery = BTreeMap::new();
     if options.includes(Part::Ha) {
         manager = Some(services::manager(options).await?);
+        imperative_recovery = lctl.imperative_recovery().await;
     }
     if let (Some(server), Some(hsm), Some(manager)) = (&options.daemon.remote.server, &mut hsm, &mut manager)
         && matches!((&hsm.daemon, &*manager), (Service::NoSign, Service::NoSign))
@@ -189,6 +195,7 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
         buckets,
         policy_engines,
         manager,
+        imperative_recovery,
         certificates: read_certificates(options, &settings),
     })
 }
