@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, FailurePolicy, Resource};
-use coordinatool_ha_model::status::{HostState, Phase};
+use coordinatool_ha_model::status::{HostState, Phase, Severity};
 
 use super::harness::{Harness, pair};
 use crate::engine::LostState;
@@ -217,6 +217,29 @@ fn a_resource_that_fails_everywhere_is_retried_with_backoff() {
     let log = harness.log.clone();
     harness.run(Duration::from_secs(3700));
     assert_eq!(harness.log, log);
+}
+
+/// This models a pool whose disks the surviving host does not see.
+#[test]
+fn a_failover_that_keeps_failing_is_a_critical_alert() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").codes.insert(("start", "pool0".into()), 1);
+    harness.crash("h0");
+    harness.until("pool0 has failed too often", |harness| count(harness, "start pool0 h1") > 4);
+
+    let has_alert = |harness: &Harness| {
+        let alerts = harness.status().alerts;
+        alerts.iter().any(|alert| alert.object == "pool0" && alert.severity == Severity::Critical)
+    };
+    for _ in 0..60 {
+        assert!(has_alert(&harness), "{:?}", harness.status().alerts);
+        harness.run(Duration::from_secs(1));
+    }
+
+    harness.host("h1").codes.clear();
+    harness.submit(Command::Clear { target: None }).unwrap();
+    harness.runs_on("h1", "h1");
+    assert!(!has_alert(&harness));
 }
 
 /// Earlier failures on one host must not turn a crash of the other host into an outage.

@@ -23,7 +23,7 @@ impl View<'_> {
             alerts.extend(self.fencing_alerts(now, id, host));
             alerts.extend(self.setup_alerts(id, host));
         }
-        alerts.extend(self.group_alerts());
+        alerts.extend(self.group_alerts(now));
         alerts.extend(self.multi_mount_alerts());
         alerts.sort();
         alerts
@@ -143,9 +143,22 @@ impl View<'_> {
         alerts
     }
 
-    fn group_alerts(&self) -> Vec<Alert> {
+    fn group_alerts(&self, now: Now) -> Vec<Alert> {
         let mut alerts = Vec::new();
         for (id, group) in self.groups.iter() {
+            // Such a group is down just like one that has failed on all of its hosts.
+            if matches!(group.phase, Phase::Planned | Phase::Starting)
+                && let Some((resource, failure)) = self.failure_on_remaining_hosts(now, id)
+            {
+                let text = format!(
+                    "{resource} failed on every available host (last failure: {} on {}: {})",
+                    failure.action, failure.host, failure.what
+                );
+                let alert = Alert::new(AlertKind::GroupFailed, id.as_str(), text, group.since);
+                alerts.push(alert.with_command(Some(format!("ctool ha clear {id}"))));
+                continue;
+            }
+
             let kind = match group.phase {
                 Phase::Frozen => AlertKind::GroupFrozen,
                 // The refusal has its own alert.

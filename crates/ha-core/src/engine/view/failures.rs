@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::ocf::Recovery;
 use coordinatool_ha_model::status::Failure;
 
@@ -64,6 +64,26 @@ impl View<'_> {
     pub fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
         self.state.failures.contains_key(resource)
             && group.hosts().all(|host| self.is_exhausted(now, resource, host).is_some())
+    }
+
+    /// Returns a member of a group that is not running and has failed too often on every available host, with
+    /// its last failure. This is what a failover looks like if the surviving host cannot start the group.
+    pub fn failure_on_remaining_hosts(&self, now: Now, id: &GroupId) -> Option<(&ResourceId, &Failure)> {
+        let group = self.config.groups.get(id)?;
+        for member in &group.members {
+            let Some(failure) = self.counting_failures(now, member).last() else { continue };
+            let available: Vec<&HostId> =
+                group.hosts().filter(|host| self.is_available(group, host).is_ok()).collect();
+
+            let has_failed = |host: &&HostId| {
+                let is_running = self.resources.known(member, host).is_some_and(|known| known.is_running());
+                !is_running && self.is_exhausted(now, member, host).is_some()
+            };
+            if !available.is_empty() && available.iter().all(has_failed) {
+                return Some((member, failure));
+            }
+        }
+        None
     }
 
     /// Returns until when a resource stays stopped because it has a configuration error or has reached its
