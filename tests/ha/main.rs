@@ -13,4 +13,5 @@ mod managers;
 mod multi_mount;
 mod operators;
 mod own_agents;
+mod pools;
 mod resource_agents;

@@ -12,6 +12,7 @@ use coordinatool_system::program;
 use coordinatool_system::program::RunError;
 
 use super::mounts::Mount;
+use super::pools::{self, PoolState};
 use super::root::Root;
 use super::runner::environment;
 
@@ -21,7 +22,7 @@ const ZPOOL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns `None` if it is not in use.
 pub async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
     if let Some(pool) = storage::pool(resource)
-        && let Some(how) = pool_in_use(pool).await
+        && let Some(how) = pool_in_use(root, pool).await
     {
         return Some(how);
     }
@@ -73,7 +74,16 @@ pub fn path_of(device: &str) -> PathBuf {
     }
 }
 
-async fn pool_in_use(pool: &str) -> Option<String> {
+async fn pool_in_use(root: &Root, pool: &str) -> Option<String> {
+    match pools::state(root, pool) {
+        Some(PoolState::NotImported) => None,
+        Some(PoolState::Suspended) => Some(format!("pool {pool} is imported (SUSPENDED)")),
+        Some(PoolState::Imported(health)) => Some(format!("pool {pool} is imported ({health})")),
+        None => listed_pool(pool).await,
+    }
+}
+
+async fn listed_pool(pool: &str) -> Option<String> {
     let mut command = program::command("zpool");
     command.args(["list", "-H", "-o", "name,health"]).env_clear().envs(environment());
     let pools = match program::output(&mut command, ZPOOL_TIMEOUT).await {

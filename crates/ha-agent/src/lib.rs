@@ -27,6 +27,7 @@ pub mod mounts;
 mod multi_mount;
 pub mod options;
 mod orphans;
+mod pools;
 mod process;
 mod root;
 mod runner;

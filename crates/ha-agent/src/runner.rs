@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use coordinatool_ha_core::agent::Event;
 use coordinatool_ha_model::config::Resource;
 use coordinatool_ha_model::ids::{HostId, OrderId};
+use coordinatool_ha_model::multi_mount::Disk;
 use coordinatool_ha_model::ocf::{Outcome, environment as ocf};
 use coordinatool_ha_model::protocol::{Action, Operation, ResourceSpec};
 use coordinatool_ha_model::{jobs, process};
@@ -24,6 +25,7 @@ use super::exec_in;
 use super::isolation::Isolation;
 use super::main_processes::MainProcesses;
 use super::multi_mount::DiskBeforeStart;
+use super::pools::{self, PoolState};
 use super::root::Root;
 use super::script::{MetadataCache, Script};
 use super::task::{Answer, TaskPaths};
@@ -162,21 +164,28 @@ impl Runner {
 
     async fn execute(&self, order: OrderId, operation: &Operation, prepared: &Prepared) -> (Outcome, String) {
         let Prepared { ref script, timeout, .. } = *prepared;
+        if let Some(reason) = why_stop_would_hang(&self.paths.root, operation) {
+            return (Outcome::Exited(1), reason);
+        }
+
         let (mut child, errors, answer) = match self.spawn(order, operation, script, timeout) {
             Ok(spawned) => spawned,
             Err(error) => return (Outcome::NotRun(error.to_string()), error.to_string()),
         };
         let mut tail = Output::new(Keep::Last(MAX_STDERR_BYTES));
-        let deadline = tokio::time::Instant::now() + timeout;
-        let ended = tokio::time::timeout_at(deadline, async {
+        let exit = async {
             tokio::select! {
                 status = child.wait() => return status,
                 // Standard error may be closed long before the process exits.
                 () = read_all(&errors, &mut tail) => {}
             }
             child.wait().await
-        });
-        let ended = ended.await.ok();
+        };
+        let ended = tokio::select! {
+            biased;
+            status = exit => Some(status),
+            () = expire(&self.paths.root, &operation.resource, timeout) => None,
+        };
         let outcome = match ended {
             Some(Ok(status)) => outcome(status),
             Some(Err(error)) => Outcome::NotRun(error.to_string()),
@@ -266,6 +275,27 @@ impl Runner {
             tracing::warn!(%order, "the operation's process is still alive after SIGKILL; it is stuck in the kernel");
         }
     }
+}
+
+/// Waits until an operation on `resource` has timed out.
+async fn expire(root: &Root, resource: &ResourceSpec, timeout: Duration) {
+    match Disk::of(resource) {
+        Some(Disk::Pool(_)) => pools::expire(root, timeout).await,
+        Some(Disk::Device(_)) | None => tokio::time::sleep(timeout).await,
+    }
+}
+
+/// Returns a reason if the operation stops a suspended pool or a target in one.
+///
+/// An unmount or export waits for the pool's last writes, and cannot be killed. Failing at once lets the manager
+/// fence the host without waiting out the stop timeout.
+fn why_stop_would_hang(root: &Root, operation: &Operation) -> Option<String> {
+    let (Action::Stop, Some(Disk::Pool(pool))) = (operation.action, Disk::of(&operation.resource)) else {
+        return None;
+    };
+
+    let is_suspended = pools::state(root, &pool) == Some(PoolState::Suspended);
+    is_suspended.then(|| format!("pool {pool} is suspended, so an unmount or export would never finish"))
 }
 
 /// Waits for a target's device and creates its mount point, if `make_mountpoint` is set. The host may have

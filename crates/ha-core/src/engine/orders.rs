@@ -5,6 +5,7 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Resource;
 use coordinatool_ha_model::ids::{HostId, LinkId, OrderId, ResourceId};
+use coordinatool_ha_model::multi_mount::{Disk, zfs};
 use coordinatool_ha_model::ocf::{Outcome, Recovery};
 use coordinatool_ha_model::protocol::{Action, Finished, Operation, Order, Refusal, ToAgent, Unfinished};
 
@@ -268,7 +269,14 @@ impl Engine {
     /// Returns the longest time that an operation may take before its host is fenced: its timeout, the time
     /// to kill it, and `unfinished_limit`.
     fn max_duration(&self, definition: DefinitionId, action: Action) -> Duration {
-        let timeout = self.timeout_of(definition, action).map_or(UNKNOWN_TIMEOUT, Duration::from_millis);
+        let mut timeout = self.timeout_of(definition, action).map_or(UNKNOWN_TIMEOUT, Duration::from_millis);
+
+        // The agent postpones the timeout while ZFS is importing pools.
+        let disk = self.resources.get(&definition).and_then(|entry| Disk::of(&entry.spec));
+        if matches!(disk, Some(Disk::Pool(_))) {
+            timeout = timeout.saturating_add(zfs::MAX_IMPORT_DELAY);
+        }
+
         timeout.saturating_add(KILL_TIME).saturating_add(self.config.settings.unfinished_limit)
     }
 

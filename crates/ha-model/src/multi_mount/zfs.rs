@@ -3,7 +3,44 @@
 //! `zpool import` watches a pool that another hostid has imported, and fails if that host is still writing, also
 //! with `-f` (`spa_activity_check` in OpenZFS's `module/zfs/spa.c`).
 
+use std::time::Duration;
+
 use super::{DiskUsage, DiskUser, Protection};
+
+/// The longest time for which imports can postpone the timeout of an operation on a pool or dataset. With the
+/// defaults of ZFS, it is enough for a failover of 20 pools that are imported one after another.
+pub const MAX_IMPORT_DELAY: Duration = Duration::from_secs(600);
+
+/// The timeout of an operation on a pool or dataset. All times count from the start of the operation.
+///
+/// During a failover, the operation can wait for the imports of all other pools. Killing it would only make the
+/// imports start over, or stop a healthy target. The timeout therefore begins again whenever an import makes
+/// progress. An import that hangs makes none.
+#[derive(Debug)]
+pub struct ImportAwareTimeout {
+    timeout: Duration,
+    last_change: Duration,
+    last_progress: Option<Vec<u8>>,
+}
+
+impl ImportAwareTimeout {
+    pub fn new(timeout: Duration) -> Self {
+        Self { timeout, last_change: Duration::ZERO, last_progress: None }
+    }
+
+    /// Records the content of `/proc/spl/kstat/zfs/import_progress` at the time `now`.
+    pub fn observe(&mut self, now: Duration, progress: Vec<u8>) {
+        if self.last_progress.as_ref().is_some_and(|last| *last != progress) {
+            self.last_change = now;
+        }
+        self.last_progress = Some(progress);
+    }
+
+    /// Returns the time at which the operation times out, unless an import makes further progress.
+    pub fn expiry(&self) -> Duration {
+        self.last_change.min(MAX_IMPORT_DELAY).saturating_add(self.timeout)
+    }
+}
 
 /// Parses the output of `zpool get -H -o value multihost POOL`.
 pub fn protection(output: &str) -> Option<Protection> {
@@ -58,6 +95,20 @@ mod tests {
             "no such pool available",
         ] {
             assert_eq!(other_user(&format!("cannot import 'tank': {message}\n")), None, "{message}");
+        }
+    }
+
+    #[test]
+    fn a_timeout_counts_from_the_last_progress_of_an_import() {
+        let limit = MAX_IMPORT_DELAY.as_secs();
+        for (progress_until, expected) in [(0, 60), (100, 160), (10 * limit, limit + 60)] {
+            let mut timeout = ImportAwareTimeout::new(Duration::from_secs(60));
+            let mut now = 0;
+            while Duration::from_secs(now) < timeout.expiry() {
+                timeout.observe(Duration::from_secs(now), now.min(progress_until).to_string().into_bytes());
+                now += 1;
+            }
+            assert_eq!(now, expected, "progress until {progress_until} s");
         }
     }
 
