@@ -27,6 +27,9 @@ pub enum Verdict {
     Withhold {
         status: i32,
     },
+    /// Tell only the coordinator that the MDT has forgotten a restore. A restarted MDT delivers it again with the
+    /// same cookie at any moment, and a completion would then fail that delivery.
+    Forgotten,
     Report {
         mdt_errno: i32,
         status: i32,
@@ -51,6 +54,10 @@ pub fn judge(action: Action, error: &Error, circumstances: Circumstances) -> Ver
         Error::Changed => EBUSY,
         Error::Lustre { errno, .. } | Error::Other { errno, .. } => errno,
     };
+    let is_forgotten = status == ENOENT && (stop == Some(Stop::Forgotten) || mdt_reply == ENOENT);
+    if action == Action::Restore && is_forgotten && coordinator_completes {
+        return Verdict::Forgotten;
+    }
     if action == Action::Restore && error.is_loss() && mdt_reply == 0 && coordinator_completes {
         return Verdict::Withhold { status };
     }
@@ -82,6 +89,7 @@ mod tests {
         let damaged = &Error::Damaged(String::new());
         let full = &Error::Full(String::new());
         let cancelled = &Error::Cancelled;
+        let not_found = &Error::Other { errno: ENOENT, message: String::new() };
         for (action, error, circumstances, verdict) in [
             (Restore, damaged, normal, Verdict::Withhold { status: EBADMSG }),
             (Restore, damaged, Circumstances::default(), report(EBADMSG, EBADMSG)),
@@ -94,6 +102,12 @@ mod tests {
             (Archive, full, stopped(Stop::Revoked), Verdict::Return),
             (Archive, cancelled, stopped(Stop::Returned), Verdict::Return),
             (Archive, cancelled, stopped(Stop::Forgotten), report(ENOENT, ENOENT)),
+            (Restore, cancelled, stopped(Stop::Forgotten), Verdict::Forgotten),
+            // The MDT has delivered the restore again since it denied knowing it.
+            (Restore, not_found, stopped(Stop::Forgotten), Verdict::Forgotten),
+            (Restore, not_found, Circumstances { mdt_reply: ENOENT, ..normal }, Verdict::Forgotten),
+            // The file was deleted, and the MDT is waiting for the completion.
+            (Restore, not_found, normal, report(ENOENT, ENOENT)),
             (Restore, cancelled, stopped(Stop::Cancelled), report(ENOSYS, ECANCELED)),
             (
                 Restore,

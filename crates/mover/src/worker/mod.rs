@@ -188,7 +188,13 @@ impl<'a> Worker<'a> {
     /// Like [`Self::check_assigned`], and also fails if the request has ended on the MDT.
     fn check_active(&self) -> Result<()> {
         self.attempt.control.check()?;
-        self.query_mdt().or_cannot("confirm the request with the MDT")?;
+
+        let reply = self.query_mdt();
+        if reply.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::ENOENT)) {
+            self.attempt.stop(Stop::Forgotten);
+        }
+        reply.or_cannot("confirm the request with the MDT")?;
+
         self.check_assigned()
     }
 
@@ -221,6 +227,10 @@ impl<'a> Worker<'a> {
             Verdict::Withhold { status } => {
                 tracing::error!("{action} of {fid} failed: {error}");
                 Event::Withheld(self.end(status))
+            }
+            Verdict::Forgotten => {
+                tracing::warn!("{action} of {fid} stopped: the MDT no longer has the request");
+                Event::Ended(End { unheard: true, ..self.end(libc::ENOENT) })
             }
             Verdict::Report { mdt_errno, status } => {
                 match (status, error) {
