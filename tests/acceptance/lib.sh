@@ -356,8 +356,8 @@ run_scenario() {
 	depth=$BASH_SUBSHELL
 	trap '((BASH_SUBSHELL > depth)) || echo "FAILED: $BASH_COMMAND (${BASH_SOURCE[*]##*/}: lines $LINENO ${BASH_LINENO[*]})"' ERR
 	prepare_mdts
-	# The claim file of a daemon that an interrupted run has killed would raise an alert in this scenario.
-	rm -f "$mount"/.coordinatool/host=*
+	# The files of a daemon that an earlier scenario or run has killed would raise an alert in this scenario.
+	rm -f "$mount"/.coordinatool/host=* "$mount"/.coordinatool/predecessors/*
 	lfs mkdir -i 0 "$directory"
 	chmod 755 "$directory"
 	cd "$directory" || exit

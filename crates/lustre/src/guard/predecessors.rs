@@ -42,9 +42,7 @@ impl StoredPredecessor {
     pub fn list(mount: &Mount) -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
         for entry in Dir::read_from(open_directory(mount)?)? {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy();
-            all.extend(name.split_once('@').and_then(|(uuid, host)| Self::new(uuid, host)));
+            all.extend(Self::parse(&entry?.file_name().to_string_lossy()));
         }
         Ok(all)
     }
@@ -60,6 +58,11 @@ impl StoredPredecessor {
         unlink(&open_directory(mount)?, &self.file_name())
     }
 
+    fn parse(file_name: &str) -> Option<Self> {
+        let (uuid, host) = file_name.split_once('@')?;
+        Self::new(uuid, host)
+    }
+
     fn file_name(&self) -> String {
         format!("{}@{}", self.uuid, self.host)
     }
@@ -68,4 +71,17 @@ impl StoredPredecessor {
 /// Opens the directory, and creates it if it is missing.
 pub(super) fn open_directory(mount: &Mount) -> io::Result<OwnedFd> {
     open_trusted_directory(mount, &format!("{GUARD_DIRECTORY}/predecessors"), Mode::from_raw_mode(0o755))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_format_of_the_file_name_is_read() {
+        let name = include_str!("../../../../tests/data/formats/predecessor-1.txt").trim_end();
+        let stored = StoredPredecessor::parse(name).unwrap();
+        assert_eq!((stored.uuid(), stored.host()), ("f9fbacc4-bfe5-4c58-8e3f-29756cefcc45", "hsm1.site"));
+        assert_eq!(stored.file_name(), name);
+    }
 }
