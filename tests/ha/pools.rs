@@ -59,6 +59,6 @@ fn a_suspended_pool_fails_over_without_waiting_for_the_stop_timeout() {
     cluster.behave("tank.probe.h0", &["code 1"]);
 
     cluster.wait_placed(&[("tank", "h1")]);
-    assert_eq!(cluster.fenced(), ["h0"]);
+    assert_eq!(cluster.fenced(), ["h0 off"]);
     assert_eq!(cluster.count("stop", "tank", "h0"), 0);
 }

@@ -39,7 +39,7 @@ read_cluster() {
 	done
 }
 
-# Sets `targets` to the MDTs and OSTs, and `group_of`, `home_of` and `partner_of` for each.
+# Sets `targets` to the MGT, MDTs and OSTs, and `group_of`, `home_of` and `partner_of` for each.
 read_targets() {
 	local -A listing
 	local item target host
@@ -96,7 +96,8 @@ check_targets_are_mounted_once() {
 		# lctl fails on a server that has booted and has not loaded Lustre yet.
 		devices=$(on "$server" "lctl dl 2>/dev/null || test ! -d /sys/module/obdclass")
 		for target in "${targets[@]}"; do
-			if [[ $devices == *" $target-osd "* ]]; then mounted+="$target on $server"$'\n'; fi
+			# The devices of a separate MGT are not named after the file system.
+			if [[ $devices == *" ${target/#$fsname-MGT/MGS}-osd "* ]]; then mounted+="$target on $server"$'\n'; fi
 		done
 	done
 

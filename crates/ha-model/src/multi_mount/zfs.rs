@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::{DiskUsage, DiskUser, Protection};
 
 /// The longest time for which imports can postpone the timeout of an operation on a pool or dataset. With the
-/// defaults of ZFS, it is enough for a failover of 20 pools that are imported one after another.
-pub const MAX_IMPORT_DELAY: Duration = Duration::from_secs(600);
+/// defaults of ZFS, it is enough for a failover of 24 pools that are imported one after another, in 50 s each.
+pub const MAX_IMPORT_DELAY: Duration = Duration::from_secs(20 * 60);
 
 /// The timeout of an operation on a pool or dataset. All times count from the start of the operation.
 ///
