@@ -168,7 +168,7 @@ async fn run_subcommand(api: &Api, command: Command, script: CompletionScript) -
         Command::Fs(command) => return fs::run(api, command).await,
         Command::Site(order) => return fs::commands::site(api, order).await,
         Command::Validate(options) => return validate::run_with(api, &options).await,
-        Command::Discover(options) => return fs::drafts::discover(api, &options).await,
+        Command::Discover(options) => return fs::drafts::discover(api, &options, None).await,
         Command::Import(options) => return import::run(&options),
         Command::Completion { shell, halo } => {
             print(&script(shell, if halo { "halo" } else { program_name() }));

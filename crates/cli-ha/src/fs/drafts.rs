@@ -38,16 +38,21 @@ pub struct Discover {
     /// Main configuration file, next to which ha.d is located [default: as for `ctool ha validate`]
     #[arg(long, value_name = "FILE", requires = "devices")]
     pub config: Option<PathBuf>,
-    /// Put each target into a new ZFS pool. LAYOUT is the vdev of each OST and its number of disks, such as
-    /// raidz2:10, mirror:2 or stripe:1
-    #[arg(long, value_name = "LAYOUT", requires = "devices")]
-    pub zfs: Option<PoolLayout>,
     /// Print the draft without writing it
     #[arg(long, requires = "devices")]
     pub print: bool,
     /// Add the new OSTs to the file of an existing file system
     #[arg(long, requires = "devices", conflicts_with = "print")]
     pub append: bool,
+}
+
+/// Options of `ctool fs discover` that its older form `ha discover` lacks.
+#[derive(Debug, Args)]
+pub struct BackendOptions {
+    /// Put each target into a new ZFS pool. LAYOUT is the vdev of each OST and its number of disks, such as
+    /// raidz2:10, mirror:2 or stripe:1
+    #[arg(long, value_name = "LAYOUT", requires = "devices")]
+    pub zfs: Option<PoolLayout>,
 }
 
 /// Options of `ctool fs import`.
@@ -68,16 +73,21 @@ fn fsname(text: &str) -> Result<String, &'static str> {
 }
 
 /// Runs `fs discover`: through the manager with `--devices`, and otherwise over ssh.
-pub async fn discover(api: &Api, options: &Discover) -> Outcome {
+pub async fn discover(api: &Api, options: &Discover, zfs: Option<&PoolLayout>) -> Outcome {
     match &options.devices {
-        Some(name) => devices(api, name, options).await.unwrap_or_else(|outcome| outcome),
+        Some(name) => devices(api, name, options, zfs).await.unwrap_or_else(|outcome| outcome),
         None => discover::run(&options.over_ssh, false).await,
     }
 }
 
-async fn devices(api: &Api, name: &str, options: &Discover) -> Result<Outcome, Outcome> {
+async fn devices(
+    api: &Api,
+    name: &str,
+    options: &Discover,
+    zfs: Option<&PoolLayout>,
+) -> Result<Outcome, Outcome> {
     let hosts = hosts(&options.over_ssh.hosts).map_err(|error| Outcome::usage(&error))?;
-    let source = match &options.zfs {
+    let source = match zfs {
         Some(layout) => format!("zfs_devices&layout={}", segment(&layout.to_string())),
         None => "devices".to_owned(),
     };

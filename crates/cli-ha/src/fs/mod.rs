@@ -9,7 +9,7 @@ use clap::Subcommand;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::examples;
 
-use self::drafts::{Discover, ImportOptions};
+use self::drafts::{BackendOptions, Discover, ImportOptions};
 use crate::Outcome;
 use crate::param::{self, ParamOptions};
 use crate::storage::{self, StorageOptions};
@@ -43,7 +43,12 @@ pub enum FsSubcommand {
         ("Draft it on ZFS", "ctool fs discover --devices scratch --zfs raidz2:10"),
         ("Add the free devices of two new servers", "ctool fs discover --devices scratch --append oss5 oss6"),
     ]))]
-    Discover(Discover),
+    Discover {
+        #[command(flatten)]
+        options: Discover,
+        #[command(flatten)]
+        backend: BackendOptions,
+    },
 
     /// Show, set and unset Lustre parameters, and find manual changes
     ///
@@ -63,7 +68,9 @@ pub enum FsSubcommand {
 pub async fn run_subcommand(api: &Api, command: FsSubcommand) -> Outcome {
     match command {
         FsSubcommand::Common(command) => run(api, command).await,
-        FsSubcommand::Discover(options) => drafts::discover(api, &options).await,
+        FsSubcommand::Discover { options, backend } => {
+            drafts::discover(api, &options, backend.zfs.as_ref()).await
+        }
         FsSubcommand::Param(options) => param::run(api, options).await,
         FsSubcommand::Storage(options) => storage::run(api, options).await,
     }
