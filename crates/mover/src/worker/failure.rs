@@ -54,7 +54,7 @@ pub fn judge(action: Action, error: &Error, circumstances: Circumstances) -> Ver
         Error::Changed => EBUSY,
         Error::Lustre { errno, .. } | Error::Other { errno, .. } => errno,
     };
-    let is_forgotten = status == ENOENT && (stop == Some(Stop::Forgotten) || mdt_reply == ENOENT);
+    let is_forgotten = status != ECANCELED && (stop == Some(Stop::Forgotten) || mdt_reply == ENOENT);
     if action == Action::Restore && is_forgotten && coordinator_completes {
         return Verdict::Forgotten;
     }
@@ -93,7 +93,7 @@ mod tests {
         for (action, error, circumstances, verdict) in [
             (Restore, damaged, normal, Verdict::Withhold { status: EBADMSG }),
             (Restore, damaged, Circumstances::default(), report(EBADMSG, EBADMSG)),
-            (Restore, damaged, Circumstances { mdt_reply: ENOENT, ..normal }, report(EBADMSG, EBADMSG)),
+            (Restore, damaged, Circumstances { mdt_reply: ENOENT, ..normal }, Verdict::Forgotten),
             (Restore, damaged, Circumstances { lease_expired: true, ..normal }, Verdict::Return),
             (Restore, &Error::Unavailable(String::new()), normal, report(ENODEV, ENODEV)),
             (Remove, &Error::Missing(String::new()), normal, report(ENOENT, ENOENT)),

@@ -229,7 +229,7 @@ impl<'a> Worker<'a> {
                 Event::Withheld(self.end(status))
             }
             Verdict::Forgotten => {
-                tracing::warn!("{action} of {fid} stopped: the MDT no longer has the request");
+                tracing::warn!("{action} of {fid} stopped, and the MDT no longer has the request: {error}");
                 Event::Ended(End { unheard: true, ..self.end(libc::ENOENT) })
             }
             Verdict::Report { mdt_errno, status } => {
