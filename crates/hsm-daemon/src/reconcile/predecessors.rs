@@ -121,11 +121,11 @@ impl Predecessors {
     }
 
     /// Returns the predecessors whose registration no listing has shown to be gone.
-    pub(super) fn possibly_registered(&self) -> Vec<StoredPredecessor> {
+    pub(super) fn possibly_registered(&self, archive_ids: &[u32]) -> Vec<StoredPredecessor> {
         let list = self.0.list.lock();
         list.iter()
             .filter(|known| matches!(known.registration, Registration::Unknown | Registration::Present))
-            .filter_map(|known| StoredPredecessor::new(known.uuid.as_deref()?, &known.host))
+            .filter_map(|known| StoredPredecessor::new(known.uuid.as_deref()?, &known.host, archive_ids))
             .collect()
     }
 

@@ -29,7 +29,9 @@ pub(super) async fn follow(intake: &Intake) {
 
 /// Returns only with an error.
 async fn load_and_update(intake: &Intake, mount: &CurrentMount) -> io::Result<()> {
-    let mut stored = on_thread(mount, StoredPredecessor::list).await?;
+    let archive_ids = intake.state.lock().archive_ids.clone();
+    let served = archive_ids.clone();
+    let mut stored = on_thread(mount, move |mount| StoredPredecessor::list(mount, &served)).await?;
 
     // This daemon's registration has replaced any other on its own mount.
     let own_uuid = intake.client_uuid();
@@ -39,7 +41,7 @@ async fn load_and_update(intake: &Intake, mount: &CurrentMount) -> io::Result<()
     }
 
     loop {
-        let mut current = intake.predecessors.possibly_registered();
+        let mut current = intake.predecessors.possibly_registered(&archive_ids);
         current.retain(is_other_mount);
 
         for new in current.iter().filter(|predecessor| !stored.contains(predecessor)) {

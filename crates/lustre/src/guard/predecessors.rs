@@ -3,7 +3,7 @@
 //! Up to Lustre 2.17.0, an MDT can send requests to the mount of a dead daemon for as long as that mount exists
 //! (`libcfs_kkuc_group_put` in obdclass/kernelcomm.c). Every later daemon must adopt them, not only the next one.
 //!
-//! Each entry is an empty file named `UUID@HOST`. The files have their own directory, because a change waits for the
+//! Each entry is an empty file named like a claim. The files have their own directory, because a change waits for the
 //! eviction of a silent client that has listed it. In the claims' directory, that would block the failover's checks.
 
 use std::io;
@@ -11,38 +11,38 @@ use std::os::fd::OwnedFd;
 
 use rustix::fs::{Dir, Mode, OFlags};
 
-use super::claim::{is_uuid, sanitize};
+use super::claim::Claim;
 use super::directory::{open_trusted_directory, unlink};
 use crate::GUARD_DIRECTORY;
 use crate::mount::Mount;
 
 /// A daemon that did not stop cleanly.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StoredPredecessor {
-    uuid: String,
-    host: String,
-}
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredPredecessor(Claim);
 
 impl StoredPredecessor {
-    /// Returns `None` if `uuid` cannot be that of a client mount.
-    pub fn new(uuid: &str, host: &str) -> Option<Self> {
-        is_uuid(uuid).then(|| Self { uuid: uuid.to_owned(), host: sanitize(host) })
+    /// Returns `None` if `uuid` cannot be that of a client mount. `archive_ids` are those of the daemon that adopts
+    /// the predecessor's requests.
+    pub fn new(uuid: &str, host: &str, archive_ids: &[u32]) -> Option<Self> {
+        let mut claim = Claim::new(host, 0, archive_ids, String::new());
+        claim.set_client(Some(uuid.to_owned()));
+        claim.client().is_some().then_some(Self(claim))
     }
 
     /// Returns the UUID under which the MDTs list the daemon's mount.
     pub fn uuid(&self) -> &str {
-        &self.uuid
+        self.0.client().unwrap_or_default()
     }
 
     pub fn host(&self) -> &str {
-        &self.host
+        self.0.host()
     }
 
-    /// Returns all stored predecessors. Files with other names are ignored.
-    pub fn list(mount: &Mount) -> io::Result<Vec<Self>> {
+    /// Returns the stored predecessors of a daemon that serves `archive_ids`. Files with other names are ignored.
+    pub fn list(mount: &Mount, archive_ids: &[u32]) -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
         for entry in Dir::read_from(open_directory(mount)?)? {
-            all.extend(Self::parse(&entry?.file_name().to_string_lossy()));
+            all.extend(Self::parse(&entry?.file_name().to_string_lossy(), archive_ids));
         }
         Ok(all)
     }
@@ -58,13 +58,14 @@ impl StoredPredecessor {
         unlink(&open_directory(mount)?, &self.file_name())
     }
 
-    fn parse(file_name: &str) -> Option<Self> {
-        let (uuid, host) = file_name.split_once('@')?;
-        Self::new(uuid, host)
+    fn parse(file_name: &str, archive_ids: &[u32]) -> Option<Self> {
+        let claim = Claim::parse(file_name)?;
+        let reader = Claim::new("", 0, archive_ids, String::new());
+        (claim.client().is_some() && claim.overlaps(&reader)).then_some(Self(claim))
     }
 
     fn file_name(&self) -> String {
-        format!("{}@{}", self.uuid, self.host)
+        self.0.file_name()
     }
 }
 
@@ -80,8 +81,12 @@ mod tests {
     #[test]
     fn the_first_format_of_the_file_name_is_read() {
         let name = include_str!("../../../../tests/data/formats/predecessor-1.txt").trim_end();
-        let stored = StoredPredecessor::parse(name).unwrap();
+        let stored = StoredPredecessor::parse(name, &[2, 3]).unwrap();
         assert_eq!((stored.uuid(), stored.host()), ("f9fbacc4-bfe5-4c58-8e3f-29756cefcc45", "hsm1.site"));
         assert_eq!(stored.file_name(), name);
+        assert_eq!(StoredPredecessor::new(stored.uuid(), "hsm1.site", &[1, 2]), Some(stored));
+
+        // A daemon for other archives must not take a healthy daemon on that mount for its predecessor.
+        assert_eq!(StoredPredecessor::parse(name, &[3]), None);
     }
 }
