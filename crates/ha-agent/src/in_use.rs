@@ -27,6 +27,12 @@ pub async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
         return Some(how);
     }
     let mount = mounted(root, resource).await?;
+
+    // A dataset that is mounted as an ordinary file system is not a Lustre target. `lustre/Lustre` could never
+    // unmount it, which would get the host fenced. The pool's own resource keeps other hosts away from it.
+    if resource.kind == "lustre/Lustre" && mount.kind == "zfs" {
+        return None;
+    }
     Some(format!("{} is mounted on {}", mount.source, mount.point))
 }
 
@@ -109,6 +115,25 @@ mod tests {
 42 28 0:63 / /home rw - nfs 10.8.0.5:/home rw
 43 28 0:64 / /tmp rw - tmpfs tank/ost2 rw
 ";
+
+    #[tokio::test]
+    async fn an_ordinary_mount_of_a_dataset_is_not_a_running_target() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root(directory.path().to_owned());
+        std::fs::create_dir_all(root.path("/proc/self")).unwrap();
+        let mounts = format!("{MOUNTS}44 28 0:65 / /tank/home rw - zfs tank/home rw\n");
+        std::fs::write(root.path("/proc/self/mountinfo"), mounts).unwrap();
+
+        for (kind, dataset, expected) in [
+            ("lustre/Lustre", "tank/ost1", true),
+            ("lustre/Lustre", "tank/home", false),
+            ("site/dataset", "tank/home", true),
+        ] {
+            let parameters = [("target".to_owned(), dataset.to_owned())].into();
+            let resource = ResourceSpec { id: "r".into(), kind: kind.to_owned(), parameters };
+            assert_eq!(in_use(&root, &resource).await.is_some(), expected, "{kind} {dataset}");
+        }
+    }
 
     #[test]
     fn mount_is_found_under_any_device_name() {

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 
 use harness::ha::{Cluster, Disk, Shape};
 
@@ -302,6 +303,32 @@ fn a_disk_that_was_reused_after_a_failed_creation_is_refused() {
     site.sign(&format!("{}-part1", disks[1].serial), "xfs", "backup");
     assert_refused(&cluster, "fs create fs --yes", "contains backup (xfs)");
     assert_eq!(site.count("format-begun", &disks[1].serial), 1);
+}
+
+#[test]
+fn a_disk_that_a_failed_creation_left_blank_is_examined_like_any_other() {
+    let (cluster, disks) = with_disks::<2>(slow_detection());
+    let site = cluster.site();
+    write(&cluster, &pool("tank", ON_H0, &MIRROR, &disks), &[("MDT0000", "tank/mdt")]);
+    site.fail_at(&disks[0].serial, "after-wipe");
+    assert_refused(&cluster, "fs create fs --yes", "Input/output error");
+    site.release(&disks[0].serial, "after-wipe");
+
+    let disk = fs::File::options().write(true).open(site.directory().join("disks").join(&disks[1].serial));
+    disk.unwrap().write_all_at(b"data without a signature", 65536).unwrap();
+    assert_refused(&cluster, "fs create fs --yes", "has data in its first MiB");
+}
+
+#[test]
+fn a_target_that_lacks_format_does_not_put_a_new_pool_into_service() {
+    let (cluster, disks) = with_disks::<2>(slow_detection());
+    write(&cluster, &pool("tank", ON_H0, &MIRROR, &disks), &[("MDT0000", "tank/mdt")]);
+    let path = cluster.directory().join("ha.d/fs.yaml");
+    fs::write(&path, fs::read_to_string(&path).unwrap() + "- {name: OST0000, device: tank/ost}\n").unwrap();
+
+    cluster.site().sign(&disks[0].serial, "xfs", "backup");
+    assert_refused(&cluster, "fs create fs --yes", "contains backup (xfs)");
+    assert_eq!(cluster.happened("failed", "tank"), 0);
 }
 
 #[test]

@@ -24,6 +24,11 @@ const NOT_FORMATTED: i32 = libc::ENODEV;
 
 /// Determines how far the creation of a target has progressed.
 pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Result<Condition, String> {
+    // `zpool` does not respond during a failover. That says nothing about the device, so the manager must ask again.
+    if !wanted.device.is_dataset() {
+        zfs::disks_in_pools(&paths.root).await?;
+    }
+
     match inspect(paths, wanted).await {
         Ok((content, intent)) => Ok(format::examine(wanted, &content, intent.as_ref())),
         // The pool may just be moving to another host, so the manager must ask again.

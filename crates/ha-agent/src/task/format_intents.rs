@@ -49,6 +49,13 @@ pub(super) fn load(state: &Path, serial: &str) -> Result<Option<FormatIntent>, S
     }
 }
 
+/// Deletes a stored format intent, and returns once that is durable.
+pub(super) fn delete(state: &Path, serial: &str) -> Result<(), String> {
+    let path = path(state, serial);
+    let deleted = std::fs::remove_file(&path).and_then(|()| File::open(state.join(DIRECTORY))?.sync_all());
+    deleted.map_err(|error| format!("cannot delete the format record {}: {error}", path.display()))
+}
+
 /// Stores a format intent, and returns once it is durable.
 pub(super) fn store(state: &Path, intent: FormatIntent) -> Result<(), String> {
     let path = path(state, &intent.format.device.serial);

@@ -92,8 +92,10 @@ pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
     let mut new: BTreeSet<&str> =
         names.filter(|name| !state.in_service.contains_key(&pool_key(name))).collect();
     for target in config.file_systems.values().flat_map(|system| &system.targets) {
+        // A target may lack `format` by mistake. That does not show that a pool with `vdevs` has been created.
         if let Some(pool) = config.zpool_of(target)
             && !is_new(target, state)
+            && (target.format.is_some() || pool.vdevs.is_empty())
         {
             new.remove(pool.name.as_str());
         }

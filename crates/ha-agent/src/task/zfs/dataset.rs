@@ -15,7 +15,9 @@ pub(in crate::task) async fn inspect(
     wanted: &Format,
 ) -> Result<(Content, Option<FormatIntent>), String> {
     let name = &wanted.device.path;
-    let Some(properties) = properties(root, name).await? else { return Ok((Content::default(), None)) };
+    let Some(properties) = properties(root, name, "local").await? else {
+        return Ok((Content::default(), None));
+    };
 
     // The mount table has the mount point without symbolic links.
     let mut point = mount_point(root, name)?;
@@ -32,7 +34,10 @@ pub(in crate::task) async fn label_if_unused(root: &Root, name: &str) -> Result<
         return Err(format!("{name} is in use: mounted on {point}"));
     }
 
-    let properties = properties(root, name).await?.ok_or_else(|| format!("there is no dataset {name}"))?;
+    // The properties of a target that was copied with `zfs send` have the source `received`.
+    let properties = properties(root, name, "local,received")
+        .await?
+        .ok_or_else(|| format!("there is no dataset {name}"))?;
     let label = dataset::label(&properties).ok_or_else(|| format!("{name} is not a Lustre target"))?;
     Ok(label.to_owned())
 }
@@ -42,8 +47,9 @@ pub(in crate::task) async fn store(step: &Step<'_>, format: &Format, stage: Stag
     step.run("zfs", &["set", &dataset::intent_property(format, stage), &format.device.path]).await
 }
 
-/// Returns the properties of a dataset, or `None` if it does not exist. Fails if its pool is not imported.
-async fn properties(root: &Root, name: &str) -> Result<Option<Properties>, String> {
+/// Returns the properties of a dataset that have one of the `sources`, or `None` if it does not exist. Fails if its
+/// pool is not imported.
+async fn properties(root: &Root, name: &str, sources: &str) -> Result<Option<Properties>, String> {
     // `zfs get` has the same exit code for a missing dataset as for any other error, so list the parent's children.
     let mut parent = String::new();
     for part in name.split('/') {
@@ -61,7 +67,7 @@ async fn properties(root: &Root, name: &str) -> Result<Option<Properties>, Strin
     }
 
     let output =
-        read(root, "zfs", &["get", "-H", "-s", "local", "-o", "property,value", "all", name]).await?;
+        read(root, "zfs", &["get", "-H", "-s", sources, "-o", "property,value", "all", name]).await?;
     Ok(Some(dataset::parse_properties(&output)))
 }
 

@@ -116,8 +116,23 @@ async fn run_create(step: &Step<'_>, pool: &NewPool) -> Result<(), Failure> {
     arguments.extend(pool.arguments());
 
     store(step, pool, Stage::Formatting)?;
-    step.run("zpool", &arguments).await?;
+    if let Err(failure) = step.run("zpool", &arguments).await {
+        forget_untouched_disks(step, pool).await?;
+        return Err(failure);
+    }
     store(step, pool, Stage::Mounted)
+}
+
+/// Deletes the intents of the disks that a failed `zpool create` has left blank. Someone else may use these disks
+/// before the next attempt, which would take that data for the remains of this one.
+async fn forget_untouched_disks(step: &Step<'_>, pool: &NewPool) -> Result<(), String> {
+    let members = members::examine(step.paths, pool).await?;
+    for (disk, member) in pool.disks.iter().zip(members) {
+        if member.content == MemberContent::Blank {
+            format_intents::delete(&step.paths.state, &disk.serial)?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks that no other disk belongs to a pool of the same name. The resource agent imports a pool by its name, and

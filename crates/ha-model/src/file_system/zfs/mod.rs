@@ -18,7 +18,8 @@ use crate::storage;
 pub fn pool_of(device: &str) -> Option<&str> {
     let (pool, _) = device.split_once('/')?;
     let is_dataset = pool.starts_with(|first: char| first.is_ascii_alphabetic())
-        && device.bytes().all(|byte| is_name_byte(byte) || byte == b'/');
+        && device.bytes().all(|byte| is_name_byte(byte) || byte == b'/')
+        && device.split('/').all(|part| !["", ".", ".."].contains(&part));
     if is_dataset { Some(pool) } else { None }
 }
 
