@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::FileExt as _;
+use std::process::Command;
 
 use harness::ha::{Cluster, Disk, Shape};
 
@@ -79,9 +80,12 @@ fn create_by_hand(cluster: &Cluster, options: &str, disk: &Disk) {
 #[test]
 fn from_empty_disks_to_a_client_an_extension_and_a_failover() {
     let (mut cluster, disks) = with_disks::<6>(fast_detection());
-    let discover =
-        format!("discover --devices fs --zfs raidz1:3 --config {}", cluster.configuration().display());
-    let draft = cluster.run_client(&discover);
+    let mut discover = Command::new(cluster.program("ctool"));
+    discover.args(["fs", "discover", "--devices", "fs", "--zfs", "raidz1:3", "--config"]);
+    discover.arg(cluster.configuration()).env("COORDINATOOL_HA_SOCKET", cluster.socket());
+    let output = discover.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let draft = String::from_utf8(output.stdout).unwrap();
     assert!(draft.contains(&format!("{} on h0, h1: too few like it", disks[5].path)), "{draft}");
 
     let plan = cluster.run_client("fs create fs --dry-run");

@@ -43,6 +43,7 @@ pub enum FsSubcommand {
         ("Draft it on ZFS", "ctool fs discover --devices scratch --zfs raidz2:10"),
         ("Add the free devices of two new servers", "ctool fs discover --devices scratch --append oss5 oss6"),
     ]))]
+    #[group(skip)]
     Discover {
         #[command(flatten)]
         options: Discover,

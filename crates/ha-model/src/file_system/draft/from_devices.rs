@@ -60,7 +60,11 @@ fn draft(
     if old.is_none() {
         // Prefer a shared disk for the MDT: on a local disk, one server's failure would stop the whole file
         // system.
-        let smallest = (0..free.len()).min_by_key(|at| (free[*at].hosts.len() == 1, free[*at].device.size));
+        let smallest = (0..free.len()).min_by_key(|at| {
+            let Free { hosts, device, .. } = &free[*at];
+            let is_too_small = layout.is_some() && device.size < pools::MIN_DISK_BYTES;
+            (is_too_small, hosts.len() == 1, device.size)
+        });
         free[..=smallest.unwrap_or(0)].rotate_right(1);
     }
 

@@ -10,7 +10,7 @@ use crate::file_system::zfs::pool::{Redundancy, check_name};
 use crate::ids::HostId;
 
 /// `SPA_MINDEVSIZE` in OpenZFS's `include/sys/fs/zfs.h`, plus the room for the partitions of a whole disk.
-const MIN_DISK_BYTES: u64 = 80 << 20;
+pub(super) const MIN_DISK_BYTES: u64 = 80 << 20;
 /// The most disks that a RAID-Z or dRAID vdev can have.
 const MAX_DISKS: usize = 255;
 
