@@ -100,7 +100,8 @@ fn from_empty_disks_to_a_client_an_extension_and_a_failover() {
     assert_refused(&cluster, "fs check fs-OST0000 --yes", "zpool scrub fs-ost0000-pool");
 
     let added = [cluster.add_disk(1, ON_H0), cluster.add_disk(1, ON_H0)];
-    cluster.run_client(&format!("{discover} --append"));
+    let output = discover.arg("--append").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
     cluster.run_client("fs extend fs --yes");
     assert_formatted_once(&cluster, disks.iter().chain(&added));
     cluster.mount_client("fs");
