@@ -251,7 +251,8 @@ impl Tree {
         // A write lease is granted only to the sole opener.
         let path = self.by_fid(fid);
         let Ok(file) = File::options().read(true).write(true).open(&path) else {
-            return File::open(&path).is_ok();
+            // The MDT rejects the release of a directory before it looks at its openers.
+            return !path.is_dir() && File::open(&path).is_ok();
         };
         !super::lease::is_sole_opener(file.as_fd())
     }
