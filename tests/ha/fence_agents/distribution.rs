@@ -168,8 +168,9 @@ impl Bmc {
                 ("cipher", "3"),
                 ("username", "admin"),
                 ("password", password),
-                // Keep the fence agent's own wait short; the test is about the manager's verification.
-                ("power_timeout", "1"),
+                // Keep the fence agent's own wait short; the test is about the manager's verification. This
+                // also limits each run of `ipmitool`, which can take more than a second on a busy machine.
+                ("power_timeout", "5"),
                 ("power_wait", "0"),
             ],
         )
