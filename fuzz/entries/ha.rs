@@ -80,9 +80,9 @@ pub fn config(data: &[u8]) {
             assert!(target.format.is_none() || system.nodes(target).len() == target.hosts.len());
         }
     }
-    for pool in config.zpools.values() {
+    for pool in config.zpools() {
         assert!(config.groups.contains_key(pool.name.as_str()));
-        assert!(NewPool::of(pool).is_none_or(|pool| !pool.arguments().contains(&"-f".to_owned())));
+        assert!(NewPool::of(&pool).is_none_or(|pool| !pool.arguments().contains(&"-f".to_owned())));
     }
     assert!(difference(config, config).is_empty());
     updated_file(&text);

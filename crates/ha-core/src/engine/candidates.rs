@@ -26,7 +26,7 @@ impl Engine {
         for resource in self.config.resources.values().cloned().collect::<Vec<_>>() {
             let group = self.config.groups.get(&resource.group).filter(|group| !group.rules.floats);
             let hosts: Vec<HostId> = group.into_iter().flat_map(|group| group.hosts()).cloned().collect();
-            let spec = Arc::new(resource.spec.clone());
+            let spec = Arc::new(resource.definition());
             self.resources.configure(&spec, &resource.identity, &hosts);
             for host in &hosts {
                 self.add_candidate(&spec, &resource.identity, host);

@@ -27,7 +27,7 @@ impl View<'_> {
             consequences.extend(self.consequences_for_group(group, &after));
         }
         for (id, resource) in &new.resources {
-            if self.config.resources.get(id).is_some_and(|old| old.spec != resource.spec) {
+            if self.config.resources.get(id).is_some_and(|old| old.definition() != resource.definition()) {
                 consequences.push(format!(
                     "the definition of {id} changes; the new definition starts only after the old \
                          one is proven stopped on all hosts"

@@ -239,7 +239,6 @@ pub(super) async fn with_drafts(
     };
     let mut config = active.clone();
     config.file_systems.extend(written.file_systems);
-    config.zpools.extend(written.zpools);
     config.resources.extend(written.resources);
     config.groups.extend(written.groups);
     Ok(config)

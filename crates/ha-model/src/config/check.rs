@@ -126,7 +126,8 @@ fn check_duplicate_resources(reader: &mut Reader, config: &Config, places: &Loca
         let users = || storage.iter().filter_map(|storage| by_storage.get(storage)).flatten().copied();
         let mounts = |resource: &Resource| EXCLUSIVE_KINDS.contains(&resource.spec.kind.as_str());
         let is_same = |other: &&Resource| {
-            (mounts(other) && mounts(resource)) || Resource::differ_only_in_mount(&other.spec, &resource.spec)
+            (mounts(other) && mounts(resource))
+                || Resource::differ_only_in_mount(&other.definition(), &resource.definition())
         };
         let identical = by_identity.get(&resource.identity).into_iter().flatten().copied();
         let same = identical.chain(users().filter(is_same)).find(|other| !is_apart(other));

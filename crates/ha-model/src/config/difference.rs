@@ -29,7 +29,7 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     parts(&mut lines, "file system", &old.file_systems, &new.file_systems, file_system, |system| {
         format!(" ({} targets, MGS on {})", system.targets.len(), system.mgs.name)
     });
-    parts(&mut lines, "zpool", &old.zpools, &new.zpools, zpool, |pool| {
+    parts(&mut lines, "zpool", &zpools_by_name(old), &zpools_by_name(new), zpool, |pool| {
         format!(" ({} vdevs)", pool.vdevs.len())
     });
     if old.notify != new.notify {
@@ -232,9 +232,13 @@ fn values<V: PartialEq>(
 fn resource(old: &Resource, new: &Resource) -> Vec<String> {
     let mut all = Vec::new();
     change(&mut all, "kind", &old.spec.kind, &new.spec.kind);
-    values(&mut all, "parameter", &old.spec.parameters, &new.spec.parameters, |name, text| {
-        shown_text(name, text)
-    });
+    values(
+        &mut all,
+        "parameter",
+        &old.definition().parameters,
+        &new.definition().parameters,
+        |name, text| shown_text(name, text),
+    );
     change(&mut all, "group", &old.group, &new.group);
     let parent = |resource: &Resource| resource.parent.as_ref().map(ToString::to_string).unwrap_or_default();
     change(&mut all, "depends on", parent(old), parent(new));
@@ -291,6 +295,10 @@ fn group(old: &Group, new: &Group) -> Vec<String> {
 
 /// Lists the changes of a file system. Changes of hosts, devices and mount points are listed under the
 /// resources and groups.
+fn zpools_by_name(config: &Config) -> BTreeMap<String, Arc<Zpool>> {
+    config.zpools().map(|pool| (pool.name.clone(), Arc::new(pool))).collect()
+}
+
 fn zpool(old: &Zpool, new: &Zpool) -> Vec<String> {
     let layout = |pool| list(NewPool::of(pool).map(|pool| pool.layout.join(" ")));
     let serials =

@@ -160,7 +160,6 @@ fn read<'a>(
         let clones = clones::read(reader, &fields.get("clones"), &hosts);
         (config.groups, config.resources) =
             groups::read(reader, &groups, of_targets, clones, &hosts, raw, &mut index);
-        config.zpools = systems.zpools();
         config.file_systems = systems.resolve(reader, &config);
     }
     config.hosts = hosts.all;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use coordinatool_base::config::Permission;
 
 use crate::file_system::FileSystem;
-use crate::file_system::zfs::pool::Zpool;
 use crate::ids::{GroupId, HostId, Identity, ResourceId};
 use crate::process::Check;
 use crate::protocol::ResourceSpec;
@@ -29,8 +28,6 @@ pub struct Config {
     pub groups: BTreeMap<GroupId, Arc<Group>>,
     /// File systems by name. Their targets are also in `resources`.
     pub file_systems: BTreeMap<String, Arc<FileSystem>>,
-    /// The `zpools` of all file systems, by name. Each is also in `resources` and `groups`.
-    pub zpools: BTreeMap<String, Arc<Zpool>>,
     /// The receivers of notifications.
     pub notify: Vec<Arc<Notify>>,
     /// Set if etcd is configured: the whole configuration as JSON, without comments and `x-` keys. The next

@@ -9,6 +9,7 @@ use super::order::Member;
 use super::problem::sanitized;
 use super::read::{Field, Location, Names, Reader};
 use super::settings::monitor_failures;
+use crate::file_system::zfs::attribute::ZPOOL_ATTRIBUTE;
 use crate::ids::ResourceId;
 use crate::ocf::environment::{MAX_PARAMETERS, is_file_name, is_parameter, is_value};
 use crate::protocol::ResourceSpec;
@@ -185,6 +186,11 @@ fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<S
             reader.error_with_hint(&at, "invalid parameter name", hint);
         } else if name == INSTANCE_HOST {
             reader.error(&at, "this parameter is reserved for clone instances and cannot be configured");
+        } else if name == ZPOOL_ATTRIBUTE {
+            reader.error(
+                &at,
+                "this parameter is reserved for the entries of `zpools` and cannot be configured",
+            );
         } else if !is_value(&value) {
             reader.error(&at, "this value is too long or contains a null byte");
         } else {

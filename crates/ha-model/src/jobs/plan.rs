@@ -88,7 +88,7 @@ pub fn is_new(target: &Target, state: &State) -> bool {
 /// Returns the names of the `zpools` that still need a job to put them into service: those that hold only new
 /// targets. The manager does not import such a pool, because another host may be using it.
 pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
-    let names = config.zpools.keys().map(String::as_str);
+    let names = config.zpool_names();
     let mut new: BTreeSet<&str> =
         names.filter(|name| !state.in_service.contains_key(&pool_key(name))).collect();
     for target in config.file_systems.values().flat_map(|system| &system.targets) {
@@ -291,11 +291,11 @@ impl<'a> Site<'a> {
     fn add_pools(&self, planned: &mut Planned, system: &FileSystem, targets: &[&Target]) {
         let new = new_pools(self.config, self.state);
         let pools = targets.iter().filter_map(|target| self.config.zpool_of(target));
-        let pools: BTreeMap<&str, _> = pools.map(|pool| (pool.name.as_str(), pool)).collect();
+        let pools: BTreeMap<String, _> = pools.map(|pool| (pool.name.clone(), pool)).collect();
 
         let mut jobs = Vec::new();
-        for (name, pool) in pools {
-            if !new.contains(name) {
+        for (name, pool) in &pools {
+            if !new.contains(name.as_str()) {
                 planned.notes.push(format!("pool {name} is in service, and its disks stay as they are"));
                 continue;
             }

@@ -40,7 +40,7 @@ impl Engine {
     /// Updates the stored target data and the held groups after a configuration change.
     pub(in crate::engine) fn configure_file_systems(&mut self, now: Now) {
         let mut names: BTreeSet<String> = self.targets().map(|target| target.name.clone()).collect();
-        names.extend(self.config.zpools.keys().map(|pool| pool_key(pool)));
+        names.extend(self.config.zpool_names().map(pool_key));
         let stored = self.state.in_service.keys().chain(&self.state.retired);
         for target in stored.filter(|name| !names.contains(*name)).cloned().collect::<BTreeSet<_>>() {
             self.record_job(JobRecord::Forgotten { target });

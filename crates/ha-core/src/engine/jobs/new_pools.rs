@@ -31,7 +31,7 @@ const SPARE_STEPS: usize = 4;
 /// The job of a pool.
 impl Engine {
     pub(super) fn put_pool_into_service(&mut self, context: &JobContext, name: &str) -> Result<(), Halt> {
-        let Some(pool) = self.config.zpools.get(name).cloned() else {
+        let Some(pool) = self.config.zpool(name) else {
             return Err(Halt::Fails(format!("pool {name} is no longer in the configuration")));
         };
         if !self.groups.is_new(&name.into()) {

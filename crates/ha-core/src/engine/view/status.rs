@@ -154,7 +154,7 @@ impl View<'_> {
             resources.push(ResourceStatus {
                 id: member.clone(),
                 kind: resource.spec.kind.clone(),
-                parameters: without_secrets(&resource.spec.parameters),
+                parameters: without_secrets(&resource.definition().parameters),
                 parent: resource.parent.clone(),
                 depth,
                 on: on.unwrap_or_default(),

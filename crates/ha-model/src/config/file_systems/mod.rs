@@ -24,7 +24,6 @@ use super::yaml::Node;
 use super::{Config, Resource, keys};
 use crate::file_system::device::DeviceName;
 use crate::file_system::names::{canonical_nid, check_fsname, is_nid};
-use crate::file_system::zfs::pool::Zpool;
 use crate::file_system::{FileSystem, Role, Target};
 use crate::hsm::Hsm;
 use crate::ids::{HostId, ResourceId};
@@ -173,19 +172,13 @@ impl Systems {
         groups
     }
 
-    /// Returns the pools of all file systems, by name.
-    pub fn zpools(&self) -> BTreeMap<String, Arc<Zpool>> {
-        let pools = self.0.values().flat_map(|system| &system.pools);
-        pools.map(|raw| (raw.pool.name.clone(), Arc::new(raw.pool.clone()))).collect()
-    }
-
     /// Checks that each pool has a target, and that its disks belong to nothing else. `serials` has the locations of
     /// the targets' serials.
     fn check_pools(&self, reader: &mut Reader, config: &Config, mut serials: BTreeMap<String, Location>) {
         let is_complete = reader.errors.is_empty();
         let targets = self.0.values().flat_map(|system| &system.targets);
-        let used: BTreeSet<&String> =
-            targets.filter_map(|raw| Some(&config.zpool_of(&raw.target)?.name)).collect();
+        let used: BTreeSet<String> =
+            targets.filter_map(|raw| Some(config.zpool_of(&raw.target)?.name)).collect();
         let mut users: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
         for resource in config.resources.values() {
             if let Some(device) = storage::device(&resource.spec) {

@@ -151,7 +151,9 @@ fn derive(reader: &mut Reader, fields: &Field<'_>, pool: &Zpool) -> (RawResource
         parameters.insert("importargs".to_owned(), format!("-d {directory}"));
     }
 
-    let spec = ResourceSpec { id: pool.name.as_str().into(), kind: "heartbeat/ZFS".to_owned(), parameters };
+    let mut spec =
+        ResourceSpec { id: pool.name.as_str().into(), kind: "heartbeat/ZFS".to_owned(), parameters };
+    pool.attach_to(&mut spec);
     let mut resource = RawResource::new(fields.at.clone(), spec);
     resource::read_tuning(reader, fields, &mut resource);
 

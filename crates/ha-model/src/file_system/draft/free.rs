@@ -42,11 +42,12 @@ pub(super) fn find<'a>(site: Site<'a>, wanted: impl Fn(&HostId) -> bool) -> (Vec
             None => record_skipped(&[(host, device)], "it has no serial".to_owned()),
         }
     }
+    let pools: Vec<_> = site.config.zpools().collect();
     let targets = site.config.file_systems.values().flat_map(|system| &system.targets);
     let mut serials: BTreeMap<&str, String> = targets
         .filter_map(|target| Some((target.serial.as_deref()?, format!("target {}", target.name))))
         .collect();
-    for pool in site.config.zpools.values() {
+    for pool in &pools {
         let disks = pool.vdevs.iter().flat_map(|vdev| &vdev.disks);
         serials.extend(disks.map(|disk| (disk.serial.as_str(), format!("pool {}", pool.name))));
     }

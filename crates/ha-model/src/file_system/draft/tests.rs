@@ -182,7 +182,7 @@ fn free_devices_become_pools_of_equal_disks() {
         let found = match from_devices_on_zfs(site, "fs", &[], &Registered::new(), &layout.parse().unwrap()) {
             Ok(draft) => {
                 let config = config(&[&draft.text]);
-                let vdevs = config.zpools.values().flat_map(|pool| &pool.vdevs).map(|vdev| {
+                let vdevs = config.zpools().flat_map(|pool| pool.vdevs).map(|vdev| {
                     let serials: Vec<&str> = vdev.disks.iter().map(|disk| disk.serial.as_str()).collect();
                     format!("{} {}", vdev.redundancy, serials.join(" "))
                 });

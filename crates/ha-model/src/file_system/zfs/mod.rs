@@ -5,6 +5,7 @@
 //! pool. `mkfs.lustre` is never given a disk, because it would run `zpool create -f` (`zfs_make_lustre` in
 //! `lustre/utils/libmount_utils_zfs.c`).
 
+pub mod attribute;
 pub mod creation;
 pub mod dataset;
 pub mod imports;
@@ -66,8 +67,8 @@ impl Config {
     }
 
     /// Returns the entry in `zpools` that a target belongs to.
-    pub fn zpool_of(&self, target: &Target) -> Option<&pool::Zpool> {
-        let pool = self.zpools.get(target.zpool()?)?;
+    pub fn zpool_of(&self, target: &Target) -> Option<pool::Zpool> {
+        let pool = self.zpool(target.zpool()?)?;
         let resource = self.pool_resource(target)?;
         if resource.spec.id.as_str() == pool.name { Some(pool) } else { None }
     }

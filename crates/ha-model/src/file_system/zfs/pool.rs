@@ -11,7 +11,7 @@ use crate::file_system::device::DeviceName;
 use crate::ids::HostId;
 
 /// An entry of `zpools`. Its resource and its group have the pool's name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zpool {
     pub name: String,
     /// The hosts that may import the pool, starting with its home host.
@@ -23,7 +23,7 @@ pub struct Zpool {
 }
 
 /// A group of disks in a pool.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vdev {
     pub class: VdevClass,
     pub redundancy: Redundancy,
@@ -31,7 +31,7 @@ pub struct Vdev {
 }
 
 /// What a pool uses a vdev for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum VdevClass {
     Data,
     Special,
@@ -58,7 +58,7 @@ impl VdevClass {
 }
 
 /// How the disks of a vdev protect each other.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Redundancy {
     /// Each disk is a vdev of its own.
     Stripe,

@@ -278,12 +278,8 @@ impl World {
                     self.jobs.facts.ordered.extend(serial.or_else(|| target.serial.clone()));
                 }
 
-                let vdevs =
-                    config.iter().flat_map(|config| config.zpools.values()).flat_map(|pool| &pool.vdevs);
-                self.jobs
-                    .facts
-                    .ordered
-                    .extend(vdevs.flat_map(|vdev| &vdev.disks).map(|disk| disk.serial.clone()));
+                let vdevs = config.iter().flat_map(|config| config.zpools()).flat_map(|pool| pool.vdevs);
+                self.jobs.facts.ordered.extend(vdevs.flat_map(|vdev| vdev.disks).map(|disk| disk.serial));
             }
             _ => {}
         }

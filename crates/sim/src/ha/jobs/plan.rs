@@ -245,8 +245,8 @@ pub(super) fn configuration(site: &Config, system: &FileSystem, pools: &[Pool]) 
             Arc::make_mut(group).members.push(target.resource.clone());
             let importer = config.resources.entry(root.clone()).or_insert_with(|| pool_resource(&id).into());
             Arc::make_mut(importer).children.push(target.resource.clone());
+            pool.attach_to(&mut Arc::make_mut(importer).spec);
             mount.parent = Some(root);
-            config.zpools.insert(pool.name.clone(), Arc::new(pool.clone()));
         }
         config.resources.insert(target.resource.clone(), Arc::new(mount));
     }
