@@ -3,10 +3,12 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
 //! stable names.
 
+pub mod alert;
 pub mod api_error;
 pub mod commit;
 pub mod config;
 pub mod duration;
+pub mod error;
 pub mod host_name;
 pub mod json;
 pub mod prometheus;

@@ -1,0 +1,68 @@
+//! The alert that the HSM daemon, the HA manager, the policy engine and the web UI have in common.
+//!
+//! Each service has its own enum of kinds and of suggested actions. A client that handles the alerts of all services
+//! reads them as `Alert<String, serde_json::Value>`.
+//!
+//! In JSON, a service adds the fields of its released alert format to the same object. That is why the severity is
+//! called `level` there: the released `severity` has different values in different services.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A condition that needs an administrator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Alert<Kind, Action> {
+    pub id: AlertId,
+    pub kind: Kind,
+    #[serde(rename = "level")]
+    pub severity: Severity,
+    /// The affected object, such as a host, a mover or a rule. Empty if the alert concerns the whole service.
+    pub subject: String,
+    /// When the condition began or was first seen, in milliseconds since the Unix epoch.
+    pub started_ms: i64,
+    /// The problem and its consequence, for people. It can change while the alert lasts.
+    pub text: String,
+    /// What fixes the problem or shows more about it. Its `Display` is a command line.
+    pub suggested_action: Option<Action>,
+}
+
+/// Identifies an alert of one service for as long as it lasts, even if its text or severity changes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct AlertId(String);
+
+impl AlertId {
+    /// `kind` is the kind's name in JSON.
+    pub fn new(kind: &str, subject: &str) -> Self {
+        Self(format!("{kind}/{subject}"))
+    }
+
+    /// Tells apart several alerts with the same kind and subject.
+    #[must_use]
+    pub fn with_detail(self, detail: &str) -> Self {
+        Self(format!("{}/{detail}", self.0))
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for AlertId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// How urgent an alert is. The most urgent sorts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Users are affected, or data is at risk.
+    Critical,
+    /// The service is degraded, or will fail unless somebody acts.
+    Warning,
+    /// Worth knowing, but nothing needs to be done.
+    Info,
+}
