@@ -3,7 +3,7 @@
 //! The name under which this program is invoked selects its behavior. As `lustre-sim-site` it builds the site
 //! ([`control`]). Through a symlink in a host's `bin` directory it acts as that program on that host
 //! ([`programs`]). There is no daemon; all state is in files ([`site`], [`disk`]). Messages and exit codes
-//! match Lustre 2.17, and paths in comments refer to Lustre's source tree.
+//! match the host's Lustre version, and paths in comments refer to Lustre's source tree.
 
 mod control;
 mod disk;

@@ -24,7 +24,7 @@ const TUNABLES: [(&str, &str); 12] = [
     ("lod", "stripecount=1 stripesize=4194304 qos_threshold_rr=17% qos_prio_free=91%"),
     (
         "obdfilter",
-        "brw_size=4 degraded=0 no_create=0 sync_journal=0 job_cleanup_interval=600 recovery_time_soft=300 \
+        "brw_size=4 degraded=0 sync_journal=0 job_cleanup_interval=600 recovery_time_soft=300 \
          recovery_time_hard=900",
     ),
     ("osd-ldiskfs", "read_cache_enable=1 writethrough_cache_enable=1"),
@@ -122,6 +122,9 @@ impl Tree {
             self.parameters.insert(format!("{osd}/{directory}/enabled"), parameter);
         }
         if !is_mdt {
+            let switch = if site.version_numbers(host) < [2, 16, 0] { "no_precreate" } else { "no_create" };
+            let parameter = Parameter { value: "0".to_owned(), is_writable: true };
+            self.parameters.insert(format!("{own}/{switch}"), parameter);
             return self.add_usage(site, &own, serial);
         }
         self.add_device("mdd", name.clone());

@@ -8,6 +8,7 @@ use harness::ha::Site;
 
 const SESSION: &str = include_str!("../../data/lustre/mkfs-mount-params.txt");
 const EDGE_CASES: &str = include_str!("../../data/lustre/server-edge-cases.txt");
+const EDGE_CASES_2_15: &str = include_str!("../../data/lustre/server-2.15.txt");
 const PARTNERS: &str = "--servicenode=192.168.77.1@tcp --servicenode=192.168.77.2@tcp";
 const OST: &str = "mkfs.lustre --ost --fsname=testfs0 --mgsnode=192.168.77.1@tcp";
 
@@ -124,20 +125,38 @@ fn site_of_edge_cases() -> (Site, TestDirectory) {
 #[test]
 fn failures_and_empty_results_match_a_real_lustre() {
     let (site, _directory) = site_of_edge_cases();
+    assert_replays(&site, EDGE_CASES);
+}
+
+#[test]
+fn failures_match_a_real_lustre_2_15() {
+    let (site, _directory) = site_of_edge_cases();
+    site.set_version("s1", "2.15.8");
+    site.add_disk("ost1", 1000, &["s1:vdg"]);
+    site.make_directory("s1", "/srv/vdg");
+    site.run("s1", "mkfs.lustre --ost --index=1 --fsname=testfs --mgsnode=192.168.77.1@tcp /dev/vdg");
+    site.run("s1", "mount -t lustre /dev/vdg /srv/vdg");
+
+    run_script(&site, "s1: lctl --device MGS llog_print params => [exit 2]");
+    assert_replays(&site, EDGE_CASES_2_15);
+}
+
+/// Runs the commands of a recorded session, and compares their output with the recording.
+fn assert_replays(site: &Site, recording: &str) {
     // `lfs find` repeats its error for each directory entry, and `mkfs.lustre` parses its options twice.
     let without_repeats = |text: &str| {
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
         lines.dedup();
         lines
     };
-    let session = format!("\n{EDGE_CASES}");
+    let session = format!("\n{recording}");
     let steps: Vec<&str> = session.split("\n$ ").skip(1).collect();
-    assert_eq!(steps.len(), EDGE_CASES.matches("\n[exit ").count());
+    assert_eq!(steps.len(), recording.matches("\n[exit ").count());
     let mut differences = Vec::new();
     for step in steps {
         let (line, real) = step.split_once('\n').unwrap();
         let (host, command) = line.split_once(": ").unwrap();
-        let mock = run_line(&site, host, command);
+        let mock = run_line(site, host, command);
         if without_repeats(&mock) != without_repeats(real) {
             differences.push(format!("$ {line}\n-- real:\n{real}\n-- mock:\n{mock}"));
         }

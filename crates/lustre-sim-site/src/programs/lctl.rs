@@ -16,9 +16,6 @@ use crate::site::Site;
 /// `llog_print` fetches this many records at a time (`jt_llog_print_iter`).
 const RECORDS_PER_BATCH: usize = 64;
 
-/// The last line that `lctl` prints after any failed device lookup.
-const NO_DEVICES: &str = "Reader error: 'No devices found' at 0";
-
 /// One invocation of `lctl`.
 struct Lctl<'a> {
     site: Site,
@@ -32,7 +29,7 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
             if device.trim_start_matches('$') != "MGS" || lctl.mgs().is_err() {
                 return Err(Exit::new(
                     1,
-                    format!("No device found for name {device}: Invalid argument\n{NO_DEVICES}"),
+                    lctl.lookup_error(format!("No device found for name {device}: Invalid argument")),
                 ));
             }
             rest
@@ -109,8 +106,22 @@ impl Lctl<'_> {
         mount.map(|mount| mount.mgs.clone()).ok_or_else(|| {
             let first =
                 "No device found for name MGS: Invalid argument\nThis command must be run on the MGS.";
-            Exit::new(Errno::NODEV.raw_os_error(), format!("{first}\n{own_line}{NO_DEVICES}"))
+            Exit::new(Errno::NODEV.raw_os_error(), self.lookup_error(format!("{first}\n{own_line}")))
         })
+    }
+
+    /// Completes the message of a failed device lookup. Newer versions use netlink, and add its error.
+    fn lookup_error(&self, message: String) -> String {
+        let message = message.trim_end();
+        if self.is_before([2, 16, 0]) {
+            message.to_owned()
+        } else {
+            format!("{message}\nReader error: 'No devices found' at 0")
+        }
+    }
+
+    fn is_before(&self, version: [u32; 3]) -> bool {
+        self.site.version_numbers(self.host) < version
     }
 
     fn list_devices(&self) -> Result {
@@ -151,7 +162,16 @@ impl Lctl<'_> {
                     Some(it) => println!("{name}={}", it.value),
                 }
             }
-            if found.is_empty() { Err(no_parameter(command, pattern)) } else { Ok(()) }
+            if !found.is_empty() {
+                return Ok(());
+            }
+
+            let mut error = no_parameter(command, pattern);
+            if command == "list_param" && self.is_before([2, 16, 0]) {
+                error.message +=
+                    &format!("\nerror: list_param: listing '{pattern}': {}", strerror(error.code));
+            }
+            Err(error)
         })
     }
 
@@ -174,15 +194,19 @@ impl Lctl<'_> {
         }
         // Every failure is printed, but only the last assignment determines the exit code.
         let mut result = Ok(());
+        let repeats_errors = !self.is_before([2, 16, 0]);
         for operand in &options.operands {
             let (name, value) = split(operand)?;
             result =
                 self.set_here(&name, &value, options.has("no-name")).map_err(|Exit { code, message }| {
-                    eprintln!(
-                        "{message}\nerror: set_param: setting '{}'='{value}': {}",
-                        path_of(&name),
-                        strerror(code)
-                    );
+                    eprintln!("{message}");
+                    if repeats_errors {
+                        eprintln!(
+                            "error: set_param: setting '{}'='{value}': {}",
+                            path_of(&name),
+                            strerror(code)
+                        );
+                    }
                     Exit::new(code, "")
                 });
         }
@@ -196,7 +220,7 @@ impl Lctl<'_> {
         let logs = self.site.disk(&mgs)?.mgs;
         if name.starts_with("llite.") && conf_param::SQUASH.iter().any(|leaf| name.ends_with(leaf)) {
             return Err(Exit::errno(Errno::INVAL, FAILED));
-        } else if delete && !logs.has_setting(PARAMS, name) {
+        } else if delete && !logs.has_setting(PARAMS, name) && self.refuses_to_delete_nothing() {
             return Err(Exit::errno(Errno::NOENT, FAILED));
         }
         let devices = name.split_once('.').map_or("", |(_, rest)| rest);
@@ -241,13 +265,18 @@ impl Lctl<'_> {
         // Quota settings go into all logs, and `mgs_write_log_direct_all` ignores logs that lack the setting.
         let is_missing =
             settings.first().is_some_and(|(log, setting)| !logs.has_setting(log, &setting.pattern));
-        if delete && is_missing && !operand.contains(".quota.") {
+        if delete && is_missing && !operand.contains(".quota.") && self.refuses_to_delete_nothing() {
             return Err(failed(Errno::NOENT));
         }
         for (log, setting) in settings {
             self.publish(&mgs, &log, &setting, delete)?;
         }
         Ok(())
+    }
+
+    /// Returns whether deleting a setting that does not exist fails (`mgs_wlp_lcfg` in `lustre/mgs/mgs_llog.c`).
+    fn refuses_to_delete_nothing(&self) -> bool {
+        !self.is_before([2, 17, 0])
     }
 
     /// Writes a setting to a log. Every host that reads the log applies a new value immediately. Deleting a
@@ -268,7 +297,8 @@ impl Lctl<'_> {
     fn print_log(&self, options: &Options) -> Result {
         let [log] = options.operands.as_slice() else { return Err(usage("llog_print")) };
         let logs = self.site.disk(&self.mgs()?)?.mgs;
-        if log != PARAMS && !logs.logs.contains_key(log) {
+        // The log `params` is also missing until the first `set_param -P`.
+        if !logs.logs.contains_key(log) {
             return Err(Exit::errno(Errno::NOENT, format_args!("{log}: OBD_IOC_LLOG_PRINT failed")));
         }
         let limit = |name, default| options.value(name).and_then(|text| text.parse().ok()).unwrap_or(default);

@@ -146,7 +146,7 @@ impl Client {
                     .map(|tree| tree.matching(&pattern).any(|(_, it)| it.value == value))
             };
             if !has(mds, format!("osp.{}.{{active,max_create_count}}", mgs::proxy(mdt, &ost.name)), "0")?
-                && !has(oss, format!("obdfilter.{}.no_create", ost.name), "1")?
+                && !has(oss, format!("obdfilter.{}.{{no_create,no_precreate}}", ost.name), "1")?
             {
                 open.push((ost, serial));
             }
