@@ -43,6 +43,10 @@ at_max_is() { # VALUE: on every server
 	for server in "${servers[@]}"; do equal "$(on "$server" "lctl get_param -n at_max")" "$1" || return; done
 }
 
+reports_manual_at_max() { # VALUE
+	on "${servers[-1]}" "lctl set_param at_max=$1" && prints "at_max is $1 on" param diff
+}
+
 scenario_param() {
 	ctool fs show "$fsname" || skip "no HA manager on this host has $fsname in its configuration"
 	param() { ctool fs param "$@" --fs "$fsname"; }
@@ -53,8 +57,9 @@ scenario_param() {
 	eventually at_max_is $((before + 7))
 	prints 'acceptance test' param get at_max
 	never_prints at_max param diff
-	on "${servers[-1]}" "lctl set_param at_max=$((before + 9))"
-	prints "at_max is $((before + 9)) on" param diff
+	# A server reads the MGS's new record 5 to 10 s later (mgc_requeue_thread in lustre/mgc/mgc_request.c), and that
+	# overwrites a manual value once.
+	eventually reports_manual_at_max $((before + 9))
 	param unset at_max
 	eventually at_max_is "$before"
 	never_prints at_max param diff
