@@ -1,7 +1,9 @@
 //! Types and text formats that all of coordinatool's programs share. Pure: no I/O, clocks or threads.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
+
+#![warn(unreachable_pub)]
 
 pub mod alert;
 pub mod api_error;
@@ -12,10 +14,12 @@ pub mod error;
 pub mod host_name;
 pub mod json;
 pub mod prometheus;
+pub mod size;
 pub mod sockets;
 pub mod text;
 pub mod time;
 pub mod wwid;
 
-/// The version and, if the build knew it, the commit: `0.1.0 (1234567890ab)`. Machine-readable output has the version alone.
+/// The version and, if the build knew it, the commit: `0.1.0 (1234567890ab)`. Machine-readable output has
+/// the version alone.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("COORDINATOOL_COMMIT_SHOWN"));

@@ -1,6 +1,7 @@
-//! Sanitizes untrusted text for output.
+//! Formats sizes, counts and untrusted text for output.
 
-/// Joins the lines of a text and replaces control characters, so that the result is safe to print on a terminal.
+/// Joins the lines of a text and replaces control characters, so that the result is safe to print on a
+/// terminal.
 pub fn one_line(text: &str) -> String {
     let parts: Vec<&str> = text.lines().map(str::trim).filter(|part| !part.is_empty()).collect();
     parts.join("; ").replace(char::is_control, " ")
@@ -9,13 +10,13 @@ pub fn one_line(text: &str) -> String {
 /// Formats a byte count with a binary unit, like `ls -h`.
 pub fn size(bytes: u64) -> String {
     let mut value = bytes as f64;
-    let mut units = ["B", "KiB", "MiB", "GiB", "TiB"].into_iter();
-    let mut unit = units.next().unwrap_or_default();
-    for next in units.chain(["PiB"]) {
+    let mut unit = "B";
+    for larger_unit in ["KiB", "MiB", "GiB", "TiB", "PiB"] {
         if value < 1024.0 {
             break;
         }
-        (value, unit) = (value / 1024.0, next);
+        value /= 1024.0;
+        unit = larger_unit;
     }
     if unit == "B" || value >= 10.0 { format!("{value:.0} {unit}") } else { format!("{value:.1} {unit}") }
 }

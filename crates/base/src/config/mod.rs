@@ -17,7 +17,10 @@ pub use host::{THIS_HOST, instead_of};
 pub use keys::{KEYS, Key, Owner};
 pub use permission::Permission;
 pub use reader::{Line, LineKind, decode, lines};
-pub use value::{Verbosity, parse_int, parse_limit, parse_port, parse_size, parse_switch};
+pub use value::{
+    NumberError, Verbosity, parse_days, parse_int, parse_limit, parse_millis, parse_number, parse_port,
+    parse_seconds, parse_size, parse_switch,
+};
 
 /// The path that is used when neither `-c` nor `COORDINATOOL_CONF` is given. A missing file at this path is
 /// not an error.

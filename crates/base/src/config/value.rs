@@ -1,7 +1,10 @@
-//! Parsers for configuration values: numbers, sizes, ports, switches and log levels.
+//! Parsers for configuration values: numbers, sizes, times, ports, switches and log levels.
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
+
+use crate::{duration, size};
 
 /// The log level. Each `-v` raises it by one step, and each `-q` lowers it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -89,34 +92,99 @@ fn strtol(text: &str) -> Option<(i128, &str)> {
     Some((if negative { -number } else { number }, &digits[end..]))
 }
 
+/// The reason why a value is not a number or a time in the range of its key.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NumberError {
+    #[error("`{text}` is not a whole number from {min} to {max}")]
+    NotInRange { text: String, min: u64, max: u64 },
+    #[error("`{text}` is not a whole number from {min} to {max}: unexpected `{rest}` after the number")]
+    TrailingText { text: String, min: u64, max: u64, rest: String },
+    /// The value is a duration with a unit, but is out of range or is not a multiple of the key's unit.
+    #[error("`{text}` is not a whole number of {unit} from {min} to {max}")]
+    TimeNotInRange { text: String, min: u64, max: u64, unit: &'static str },
+}
+
 /// Parses a whole number from `min` to `max`, in C notation: decimal, `0x` hexadecimal or octal.
-pub fn parse_int(text: &str, min: u64, max: u64) -> Result<u64, String> {
-    let range = || format!("`{text}` is not a whole number from {min} to {max}");
-    let (number, rest) = strtol(text).ok_or_else(range)?;
-    if !rest.trim().is_empty() {
-        return Err(format!("{}: unexpected `{}` after the number", range(), rest.trim()));
+pub fn parse_number(text: &str, min: u64, max: u64) -> Result<u64, NumberError> {
+    let not_in_range = || NumberError::NotInRange { text: text.to_owned(), min, max };
+    let (number, rest) = strtol(text).ok_or_else(not_in_range)?;
+    let rest = rest.trim();
+    if !rest.is_empty() {
+        return Err(NumberError::TrailingText { text: text.to_owned(), min, max, rest: rest.to_owned() });
     }
-    let number = u64::try_from(number).map_err(|_| range())?;
-    if (min..=max).contains(&number) { Ok(number) } else { Err(range()) }
+    u64::try_from(number).ok().filter(|number| (min..=max).contains(number)).ok_or_else(not_in_range)
+}
+
+/// [`parse_number`] with its released signature.
+pub fn parse_int(text: &str, min: u64, max: u64) -> Result<u64, String> {
+    parse_number(text, min, max).map_err(|error| error.to_string())
+}
+
+/// Parses the value of a key that ends in `_ms`: a number of milliseconds, or a duration with a unit. The
+/// result, `min` and `max` are in milliseconds.
+pub fn parse_millis(text: &str, min: u64, max: u64) -> Result<u64, NumberError> {
+    parse_time(text, min, max, Duration::from_millis(1), "milliseconds")
+}
+
+/// Like [`parse_millis`], for a key that ends in `_sec`.
+pub fn parse_seconds(text: &str, min: u64, max: u64) -> Result<u64, NumberError> {
+    parse_time(text, min, max, Duration::from_secs(1), "seconds")
+}
+
+/// Like [`parse_millis`], for a key that ends in `_days`.
+pub fn parse_days(text: &str, min: u64, max: u64) -> Result<u64, NumberError> {
+    parse_time(text, min, max, Duration::from_secs(86_400), "days")
+}
+
+fn parse_time(
+    text: &str,
+    min: u64,
+    max: u64,
+    unit: Duration,
+    unit_name: &'static str,
+) -> Result<u64, NumberError> {
+    // A number without a unit is in the unit of its key, not in seconds.
+    let has_unit = text.contains(|c: char| c.is_ascii_alphabetic());
+    let nanos = match duration::parse(text) {
+        Some(time) if has_unit => time.as_nanos(),
+        _ => return parse_number(text, min, max),
+    };
+
+    match u64::try_from(nanos / unit.as_nanos()) {
+        Ok(count) if nanos.is_multiple_of(unit.as_nanos()) && (min..=max).contains(&count) => Ok(count),
+        _ => Err(NumberError::TimeNotInRange { text: text.to_owned(), min, max, unit: unit_name }),
+    }
 }
 
 /// Validates a port number or a service name, which is resolved later. Rejects numbers above 65535, because
 /// the C library would truncate them to a different port.
 pub fn parse_port(text: &str) -> Result<String, String> {
-    let number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if text.is_empty() {
-        Err("the port must not be empty".to_owned())
-    } else if number && text.parse::<u16>().is_err() || text.contains([' ', '\t', '=', '"', '\'', ',']) {
-        Err(format!("`{text}` is not a port: use 1 to 65535, or the name of a service"))
-    } else {
-        Ok(text.to_owned())
+        return Err("the port must not be empty".to_owned());
     }
+
+    let is_too_large = text.bytes().all(|byte| byte.is_ascii_digit()) && text.parse::<u16>().is_err();
+    let has_separator = text.contains([' ', '\t', '=', '"', '\'', ',']);
+    if is_too_large || has_separator {
+        return Err(format!("`{text}` is not a port: use 1 to 65535, or the name of a service"));
+    }
+    Ok(text.to_owned())
 }
 
-/// Parses a size below 4 GiB: a number with an optional suffix K, M or G (powers of 1024).
+/// Parses a size below 4 GiB, in the grammar of [`size::parse`] or in C notation with the suffix K, M or G.
 pub fn parse_size(text: &str) -> Result<u32, String> {
-    let size = parse_scaled(text).and_then(|bytes| u32::try_from(bytes).ok());
-    size.ok_or_else(|| format!("`{text}` is not a size: use a number with an optional K, M or G, below 4G"))
+    let bytes = match parse_scaled(text) {
+        Some(bytes) => Some(bytes),
+        // `010K` is octal, so `010KiB` must not be decimal.
+        None if has_octal_prefix(text) => None,
+        None => size::parse(text).ok().map(i128::from),
+    };
+    let bytes = bytes.and_then(|bytes| u32::try_from(bytes).ok());
+    bytes.ok_or_else(|| format!("`{text}` is not a size: use a number with an optional K, M or G, below 4G"))
+}
+
+fn has_octal_prefix(text: &str) -> bool {
+    matches!(text.trim_start_matches('+').as_bytes(), [b'0', b'0'..=b'9', ..])
 }
 
 /// Parses `on` or `off`, or their synonyms `yes`/`no`, `true`/`false` and `1`/`0`.
@@ -128,7 +196,8 @@ pub fn parse_switch(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Parses a limit such as `max_archive`: a number in the format of [`parse_size`], or -1 for no limit.
+/// Parses a limit such as `max_archive`: a number in C notation with an optional K, M or G, or -1 for no
+/// limit.
 pub fn parse_limit(text: &str) -> Result<Option<u32>, String> {
     let wrong =
         || format!("`{text}` is not a limit: use a number with an optional K, M or G, or -1 for no limit");
@@ -139,6 +208,7 @@ pub fn parse_limit(text: &str) -> Result<Option<u32>, String> {
     }
 }
 
+/// Parses a number in C notation with an optional suffix K, M or G (powers of 1024).
 fn parse_scaled(text: &str) -> Option<i128> {
     let (number, rest) = strtol(text)?;
     let scale = match rest.trim() {
@@ -194,7 +264,31 @@ mod tests {
         for (text, want) in limits {
             assert_eq!(parse_limit(text).ok(), want, "{text}");
         }
-        assert!(parse_size("10kB").is_err());
+    }
+
+    #[test]
+    fn sizes_have_the_common_grammar_and_keep_c_notation() {
+        for (text, bytes) in
+            [("10kB", 10 << 10), ("1.5GiB", 3 << 29), ("0.5M", 1 << 19), ("010K", 8 << 10), ("0x1B", 27)]
+        {
+            assert_eq!(parse_size(text), Ok(bytes), "{text}");
+        }
+        for text in ["4GiB", "010KiB", "09", "10kb/s"] {
+            assert!(parse_size(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_without_a_unit_has_the_unit_of_its_key() {
+        for (text, millis) in [("1500", 1500), ("010", 8), ("0x1d", 29), ("1.5s", 1500), ("10min", 600_000)] {
+            assert_eq!(parse_millis(text, 1, 600_000), Ok(millis), "{text}");
+        }
+        for text in ["1.5", "0s", "11min", "0.5ms", "1 parsec"] {
+            assert!(parse_millis(text, 1, 600_000).is_err(), "{text}");
+        }
+        assert_eq!(parse_seconds("1h", 0, 3600), Ok(3600));
+        assert_eq!(parse_days("2weeks", 1, 400), Ok(14));
+        assert!(matches!(parse_days("6m", 0, 400), Err(NumberError::TimeNotInRange { .. })));
     }
 
     #[test]
