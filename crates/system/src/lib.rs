@@ -4,7 +4,10 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 pub mod accept;
+pub mod atomic_file;
 pub mod block;
 pub mod clock;
 pub mod fence_path;

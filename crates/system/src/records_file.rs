@@ -1,10 +1,12 @@
 //! An append-only file of records that can be replaced atomically for compaction. Data that was reported as
 //! stored survives any later crash or I/O error.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+
+use crate::atomic_file::{PendingFile, open_parent};
 
 /// An open records file.
 #[derive(Debug)]
@@ -15,7 +17,7 @@ pub struct RecordsFile {
     directory: File,
     file: File,
     /// The length of the durable content, in bytes.
-    good: u64,
+    durable_bytes: u64,
     /// The file was renamed into place, but the directory is not synced yet, so a crash could bring back the
     /// previous file.
     rename_unsynced: bool,
@@ -27,12 +29,16 @@ impl RecordsFile {
     /// # Errors
     /// Fails if the content cannot be made durable.
     pub fn create(path: &Path, bytes: &[u8]) -> io::Result<Self> {
-        let directory =
-            File::open(path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")))?;
-        let file = write_temporary(path, bytes)?;
-        fs::rename(temporary_path(path), path)?;
+        let directory = open_parent(path)?;
+        let file = write_and_rename(path, bytes)?;
         directory.sync_all()?;
-        Ok(Self { path: path.to_owned(), directory, file, good: bytes.len() as u64, rename_unsynced: false })
+        Ok(Self {
+            path: path.to_owned(),
+            directory,
+            file,
+            durable_bytes: bytes.len() as u64,
+            rename_unsynced: false,
+        })
     }
 
     /// Appends `bytes` and syncs the file.
@@ -44,15 +50,16 @@ impl RecordsFile {
             self.directory.sync_all()?;
             self.rename_unsynced = false;
         }
+
         // Truncate any partial data from an earlier failure. This also discards pages that the kernel marked
         // clean after it reported the failure, so that this attempt writes them again.
-        self.file.set_len(self.good)?;
+        self.file.set_len(self.durable_bytes)?;
         let written = self.file.write_all(bytes).and_then(|()| self.file.sync_data());
         if let Err(error) = written {
-            let _ = self.file.set_len(self.good);
+            let _ = self.file.set_len(self.durable_bytes);
             return Err(error);
         }
-        self.good += bytes.len() as u64;
+        self.durable_bytes += bytes.len() as u64;
         Ok(())
     }
 
@@ -61,9 +68,11 @@ impl RecordsFile {
     /// # Errors
     /// After an error, later appends go to whichever of the two files is at the path.
     pub fn replace(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let file = write_temporary(&self.path, bytes)?;
-        fs::rename(temporary_path(&self.path), &self.path)?;
-        (self.file, self.good, self.rename_unsynced) = (file, bytes.len() as u64, true);
+        self.file = write_and_rename(&self.path, bytes)?;
+        self.durable_bytes = bytes.len() as u64;
+
+        // If this sync fails, `append` repeats it before it reports anything as stored.
+        self.rename_unsynced = true;
         self.directory.sync_all()?;
         self.rename_unsynced = false;
         Ok(())
@@ -71,7 +80,7 @@ impl RecordsFile {
 
     /// Returns the length of the durable content, in bytes.
     pub fn length(&self) -> u64 {
-        self.good
+        self.durable_bytes
     }
 
     pub fn path(&self) -> &Path {
@@ -79,22 +88,19 @@ impl RecordsFile {
     }
 }
 
-fn temporary_path(path: &Path) -> PathBuf {
-    path.with_extension("new")
-}
-
-fn write_temporary(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let new = temporary_path(path);
-    // A crash may have left a temporary file.
-    super::files::remove_if_there(&new)?;
-    let mut file = OpenOptions::new().create_new(true).append(true).mode(0o600).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    Ok(file)
+/// Puts a synced file with this content at `path`. The caller must sync the directory.
+fn write_and_rename(path: &Path, bytes: &[u8]) -> io::Result<File> {
+    let pending =
+        PendingFile::open(path, path.with_extension("new"), File::options().append(true).mode(0o600))?;
+    pending.file().write_all(bytes)?;
+    pending.file().sync_all()?;
+    pending.rename()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// Returns a file that can be written but not synced.
