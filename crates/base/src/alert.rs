@@ -1,10 +1,10 @@
 //! The alert that the HSM daemon, the HA manager, the policy engine and the web UI have in common.
 //!
-//! Each service has its own enum of kinds and of suggested actions. A client that handles the alerts of all services
-//! reads them as `Alert<String, serde_json::Value>`.
+//! Each service has its own enum of kinds and of suggested actions. A client that handles the alerts of all
+//! services reads them as `Alert<String, serde_json::Value>`.
 //!
-//! In JSON, a service adds the fields of its released alert format to the same object. That is why the severity is
-//! called `level` there: the released `severity` has different values in different services.
+//! In JSON, a service adds the fields of its released alert format to the same object. That is why the
+//! severity is called `level` there: the released `severity` has different values in different services.
 
 use std::fmt;
 

@@ -1,7 +1,8 @@
 //! Holds effects back until their commit is durable, so that no peer sees a change that a crash could undo.
 //!
-//! There is no I/O and no clock here, so the daemons and the simulators run the same code. `coordinatool_hsm_core::commit` and
-//! `coordinatool_ha_core::engine::CommitGate` decide which effect waits for which commit.
+//! There is no I/O and no clock here, so the daemons and the simulators run the same code.
+//! `coordinatool_hsm_core::commit` and `coordinatool_ha_core::engine::CommitGate` decide which effect waits
+//! for which commit.
 
 use std::collections::VecDeque;
 
@@ -67,7 +68,8 @@ impl<T> Gate<T> {
         self.held.push_back((commit, item));
     }
 
-    /// Queues an effect until `commit` is durable. `commit` is 0 if the step that caused the effect stored nothing.
+    /// Queues an effect until `commit` is durable. `commit` is 0 if the step that caused the effect stored
+    /// nothing.
     #[must_use = "the coordinator has to release the state of an undelivered effect"]
     #[inline]
     pub fn route<P>(&mut self, commit: u64, effect: T, fsname: &str, peers: &mut P) -> Option<T::Undelivered>
@@ -84,7 +86,10 @@ impl<T> Gate<T> {
 
     /// Removes and returns the oldest item if its commit is durable and `ready` accepts it.
     pub fn release(&mut self, ready: impl FnOnce(&T) -> bool) -> Option<T> {
-        self.held.front().filter(|(commit, item)| *commit <= self.durable && ready(item))?;
+        let (commit, oldest) = self.held.front()?;
+        if *commit > self.durable || !ready(oldest) {
+            return None;
+        }
         self.held.pop_front().map(|(_, item)| item)
     }
 }

@@ -6,39 +6,48 @@
 /// where JSON has them and upper-case hexadecimal digits otherwise. All other characters are written
 /// unchanged.
 pub fn push_string(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.push(b'"');
     // Fast path: most strings are printable ASCII and need no escaping.
     if bytes.iter().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')) {
-        out.push(b'"');
         out.extend_from_slice(bytes);
-        return out.push(b'"');
+    } else {
+        push_escaped(out, &String::from_utf8_lossy(bytes));
     }
-    let text = String::from_utf8_lossy(bytes);
+    out.push(b'"');
+}
+
+fn push_escaped(out: &mut Vec<u8>, text: &str) {
+    const HEX_DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+
     let bytes = text.as_bytes();
-    out.push(b'"');
-    let mut start = 0;
-    for (i, byte) in bytes.iter().enumerate() {
-        let short = match byte {
-            b'"' => b'"',
-            b'\\' => b'\\',
-            0x08 => b'b',
-            0x0c => b'f',
-            b'\n' => b'n',
-            b'\r' => b'r',
-            b'\t' => b't',
-            0..0x20 => b'u',
-            _ => continue,
-        };
-        out.extend_from_slice(&bytes[start..i]);
-        out.extend_from_slice(&[b'\\', short]);
-        if short == b'u' {
-            const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-            let digit = |nibble: u8| DIGITS[usize::from(nibble & 15)];
-            out.extend_from_slice(&[b'0', b'0', digit(byte >> 4), digit(*byte)]);
+    let mut copied = 0;
+    for (index, byte) in bytes.iter().enumerate() {
+        let Some(letter) = escape_letter(*byte) else { continue };
+        out.extend_from_slice(&bytes[copied..index]);
+        copied = index + 1;
+
+        out.extend_from_slice(&[b'\\', letter]);
+        if letter == b'u' {
+            let high = HEX_DIGITS[usize::from(byte >> 4)];
+            let low = HEX_DIGITS[usize::from(byte & 15)];
+            out.extend_from_slice(&[b'0', b'0', high, low]);
         }
-        start = i + 1;
     }
-    out.extend_from_slice(&bytes[start..]);
-    out.push(b'"');
+    out.extend_from_slice(&bytes[copied..]);
+}
+
+/// Returns the character that follows the backslash, or `None` if the byte needs no escape.
+fn escape_letter(byte: u8) -> Option<u8> {
+    match byte {
+        b'"' | b'\\' => Some(byte),
+        0x08 => Some(b'b'),
+        0x0c => Some(b'f'),
+        b'\n' => Some(b'n'),
+        b'\r' => Some(b'r'),
+        b'\t' => Some(b't'),
+        0..0x20 => Some(b'u'),
+        _ => None,
+    }
 }
 
 /// Appends an integer in decimal.

@@ -57,8 +57,8 @@ impl Page {
         self.value(&[], value);
     }
 
-    /// Adds a histogram to the current family. `counts` is not cumulative: it has one entry for each of the upper
-    /// `bounds`, and a last one for larger observations.
+    /// Adds a histogram to the current family. `counts` is not cumulative: it has one entry for each of the
+    /// upper `bounds`, and a last one for larger observations.
     pub fn histogram(&mut self, labels: Labels<'_>, bounds: &[f64], counts: &[u64], sum: f64) {
         let mut total = 0;
         for (index, count) in counts.iter().enumerate() {
@@ -121,7 +121,8 @@ mod tests {
         page.histogram(&[("action", "archive")], &[0.1, 5.0], &[2, 0, 1], 61.5);
         let want = "# HELP s Times.\n# TYPE s histogram\n\
             s_bucket{action=\"archive\",le=\"0.1\"} 2\ns_bucket{action=\"archive\",le=\"5\"} 2\n\
-            s_bucket{action=\"archive\",le=\"+Inf\"} 3\ns_sum{action=\"archive\"} 61.5\ns_count{action=\"archive\"} 3\n";
+            s_bucket{action=\"archive\",le=\"+Inf\"} 3\ns_sum{action=\"archive\"} 61.5\n\
+            s_count{action=\"archive\"} 3\n";
         assert_eq!(page.finish(), want);
     }
 }

@@ -4,7 +4,8 @@
 pub const DIRECTORY: &str = "/run/coordinatool";
 /// The API socket of the HA manager.
 pub const HA_SOCKET: &str = "/run/coordinatool/ha.sock";
-/// The API socket of an HSM daemon is in [`DIRECTORY`]. Its name is this prefix, the file system's name and `.sock`.
+/// The API socket of an HSM daemon is in [`DIRECTORY`]. Its name is this prefix, the file system's name and
+/// `.sock`.
 pub const HSM_PREFIX: &str = "hsm-";
 /// The same for a policy engine.
 pub const POLICY_PREFIX: &str = "policy-";

@@ -9,12 +9,18 @@ pub fn plain_wwid(text: &str) -> Option<String> {
     let text = text.trim().to_ascii_lowercase();
     let prefixes = ["naa.", "eui.", "wwn-0x", "0x"];
     let digits = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(&text);
-    let digits = digits.replace([':', '-', ' '], "");
-    let digits = digits.strip_prefix(['2', '3']).filter(|_| digits.len() % 2 == 1).unwrap_or(&digits);
+    let mut digits = digits.replace([':', '-', ' '], "");
+
+    // A WWID has an even number of digits, and can itself start with 2 or 3.
+    let has_type_digit = digits.len() % 2 == 1 && digits.starts_with(['2', '3']);
+    if has_type_digit {
+        digits.remove(0);
+    }
+
+    let is_wwid = [16, 24, 32].contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     // Disks without an id report all zeros.
-    let is_number =
-        digits.bytes().all(|byte| byte.is_ascii_hexdigit()) && digits.contains(|digit| digit != '0');
-    (is_number && [16, 24, 32].contains(&digits.len())).then(|| digits.to_owned())
+    let is_zero = digits.bytes().all(|byte| byte == b'0');
+    if is_wwid && !is_zero { Some(digits) } else { None }
 }
 
 #[cfg(test)]

@@ -46,7 +46,8 @@ impl Error {
     }
 }
 
-/// The kind is always [`io::ErrorKind::Other`], so that callers can tell these errors from a failure to connect.
+/// The kind is always [`io::ErrorKind::Other`], so that callers can tell these errors from a failure to
+/// connect.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         match (&error, error.source()) {
@@ -146,7 +147,8 @@ mod tests {
 
     const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\npong";
 
-    /// Connects to a mock server that sends one of `responses` for each request with a length, and then closes.
+    /// Connects to a mock server that sends one of `responses` for each request with a length, and then
+    /// closes.
     async fn connect(responses: &'static [&'static str]) -> Connection {
         let (client, mut server) = tokio::io::duplex(4096);
         tokio::spawn(async move {

@@ -53,6 +53,8 @@ impl Caller {
         if uid.is_root() {
             return Self { name: "root (uid 0)".to_owned(), access: Some(Access::Admin) };
         }
+
+        // If the directory server hangs, only the caller's primary group counts.
         let primary = Gid::from_raw(peer.gid());
         let found = tokio::task::spawn_blocking(move || local_socket::user(uid));
         let (name, mut member_of) = match tokio::time::timeout(USER_LOOKUP_TIMEOUT, found).await {
@@ -79,8 +81,10 @@ fn access(owns: bool, member_of: &[Gid], groups: Groups) -> Option<Access> {
     let is_in = |group: Option<Gid>| group.is_some_and(|group| member_of.contains(&group));
     if owns || is_in(groups.admin) {
         Some(Access::Admin)
+    } else if is_in(groups.read_only) {
+        Some(Access::ReadOnly)
     } else {
-        is_in(groups.read_only).then_some(Access::ReadOnly)
+        None
     }
 }
 

@@ -50,42 +50,53 @@ impl Operation {
     }
 
     fn describe(&self) -> Value {
-        let in_path = self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-        let parameter = |name: &str, place: &str, kind: &str| {
-            let required = place == "path";
-            json!({"name": name, "in": place, "required": required, "schema": schema(kind)})
-        };
-        let parameters: Vec<Value> = in_path
-            .map(|name| parameter(name, "path", "string"))
-            .chain(self.query.iter().map(|(name, kind)| parameter(name, "query", kind)))
-            .collect();
-        let mut described = json!({
+        let mut operation = json!({
             "summary": self.summary,
-            "parameters": parameters,
-            "responses": {
-                "200": {"description": "Success: the requested data, the result of the action, or the planned \
-                     consequences of a dry run"},
-                "default": {"description": "400 invalid request, 403 forbidden, 404 not found, 409 not possible in the \
-                     current state or without `force`, 422 invalid body or configuration, 503 \
-                     unavailable or stopping"},
-            },
+            "parameters": self.parameters(),
+            "responses": self.responses(),
         });
-        // HALO's routes return their errors as plain text.
-        if self.path.starts_with("/api/") {
-            described["responses"]["default"]["content"] =
-                json!({"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}});
-        }
+
         if !self.body.is_empty() {
             let properties: Map<String, Value> =
                 self.body.iter().map(|(name, kind)| ((*name).to_owned(), schema(kind))).collect();
-            described["requestBody"] = json!({"content": {"application/json": {"schema": {
-                "type": "object", "additionalProperties": false, "properties": properties,
-            }}}});
+            let body = json!({"type": "object", "additionalProperties": false, "properties": properties});
+            operation["requestBody"] = json!({"content": {"application/json": {"schema": body}}});
         }
+        operation
+    }
+
+    /// Describes the `{NAME}` segments of the path, and then the query parameters.
+    fn parameters(&self) -> Vec<Value> {
+        let in_path =
+            self.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}')).map(
+                |name| json!({"name": name, "in": "path", "required": true, "schema": schema("string")}),
+            );
+        let in_query = self.query.iter().map(
+            |(name, kind)| json!({"name": name, "in": "query", "required": false, "schema": schema(kind)}),
+        );
+        in_path.chain(in_query).collect()
+    }
+
+    fn responses(&self) -> Value {
+        let success = "Success: the requested data, the result of the action, or the planned consequences \
+                       of a dry run";
+        let failure = "400 invalid request, 403 forbidden, 404 not found, 409 not possible in the current \
+                       state or without `force`, 422 invalid body or configuration, 503 unavailable or \
+                       stopping";
+        let mut responses = json!({"200": {"description": success}, "default": {"description": failure}});
+
+        // HALO's routes return their errors as plain text.
+        if self.path.starts_with("/api/") {
+            responses["default"]["content"] =
+                json!({"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}});
+        }
+
         if self.accepted {
-            described["responses"]["202"] = json!({"description": "Accepted: `command` is the id of the command, and `consequences` lists its effects"});
+            let accepted =
+                "Accepted: `command` is the id of the command, and `consequences` lists its effects";
+            responses["202"] = json!({"description": accepted});
         }
-        described
+        responses
     }
 }
 
@@ -100,7 +111,11 @@ fn error_schema() -> Value {
         "type": "object",
         "required": ["errors", "kind", "response", "success"],
         "properties": {
-            "errors": {"type": "array", "items": {"type": "string"}, "description": "Human-readable messages. They can change in any version."},
+            "errors": {
+                "type": "array",
+                "items": {"type": "string"},
+                "description": "Human-readable messages. They can change in any version.",
+            },
             "kind": {"type": "string", "enum": kinds, "description": "Stable. Later versions can add kinds."},
             "response": {"type": "null"},
             "success": {"const": false},

@@ -21,6 +21,24 @@ pub struct Grant {
     paths: Option<&'static [&'static str]>,
 }
 
+/// The reason why a [`Grant`] does not allow a request. `holder` lists the names in the certificate.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("the certificate of {holder} allows only {}", allowed.join(", "))]
+    OtherPath { holder: String, allowed: &'static [&'static str] },
+    #[error(
+        "this action requires the role {required}, but the certificate of {holder} is limited to the role \
+         {granted}"
+    )]
+    RoleTooLow { holder: String, required: Permission, granted: Permission },
+    #[error("the header {USER} must name the user on whose behalf the request is made")]
+    NoUser,
+    #[error("the web UI may only perform actions under /api/v1")]
+    OutsideApi,
+    #[error("this action must be confirmed by typing {object:?} (sent in the header {CONFIRM})")]
+    NotConfirmed { object: String },
+}
+
 impl Grant {
     /// Creates a grant for the API of `subject`, which is the name of the cluster or of the file system.
     pub fn new(permission: Permission, subject: &str) -> Self {
@@ -44,48 +62,57 @@ impl Grant {
         method: &Method,
         path: &str,
         headers: &HeaderMap,
-    ) -> Result<String, String> {
-        if let Some(paths) = self.paths {
-            if !paths.contains(&path) {
-                return Err(format!("the certificate of {peer} allows only {}", paths.join(", ")));
+    ) -> Result<String, Refusal> {
+        if let Some(allowed) = self.paths {
+            if !allowed.contains(&path) {
+                return Err(Refusal::OtherPath { holder: peer.to_string(), allowed });
             }
             return Ok(format!("{peer} (certificate)"));
         }
-        let parts: Vec<&str> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
-        let needed =
-            if matches!(*method, Method::GET | Method::HEAD) { Permission::Read } else { needed(&parts) };
-        if needed > self.permission {
-            return Err(format!(
-                "this action requires the role {needed}, but the certificate of {peer} is limited \
-                     to the role {}",
-                self.permission
-            ));
+
+        let segments: Vec<&str> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
+        let only_reads = matches!(*method, Method::GET | Method::HEAD);
+        let required = if only_reads { Permission::Read } else { required_permission(&segments) };
+        if required > self.permission {
+            return Err(Refusal::RoleTooLow { holder: peer.to_string(), required, granted: self.permission });
         }
-        if !matches!(peer.role, Some(Role::Web | Role::Manager)) || needed == Permission::Read {
-            return Ok(format!("{peer} (certificate)"));
+
+        // A standby manager and the web UI act for a user, whom the history must name.
+        match peer.role {
+            Some(Role::Manager) if !only_reads => Ok(format!("{} (through a standby)", user(headers)?)),
+            Some(Role::Web) if !only_reads => {
+                let user = user(headers)?;
+                let object = self.object_of_action(&segments)?;
+                if required == Permission::Administer && header(headers, CONFIRM) != Some(object) {
+                    return Err(Refusal::NotConfirmed { object: object.to_owned() });
+                }
+                Ok(format!("{user} (through {peer})"))
+            }
+            _ => Ok(format!("{peer} (certificate)")),
         }
-        let header = |name| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
-        let is_name =
-            |name: &&str| (1..=MAX_USER_BYTES).contains(&name.len()) && !name.contains(char::is_control);
-        let user = header(USER).filter(is_name).ok_or_else(|| {
-            format!("the header {USER} must name the user on whose behalf the request is made")
-        })?;
-        if peer.role == Some(Role::Manager) {
-            return Ok(format!("{user} (through a standby)"));
-        }
-        let object = match *parts {
-            ["ha", "hosts" | "file-systems" | "targets", name, _, ..] => name,
-            ["policy", "rules", name, _] => name,
-            ["ha" | "hsm" | "policy", ..] => &self.subject,
-            _ => return Err("the web UI may only perform actions under /api/v1".to_owned()),
-        };
-        if needed == Permission::Administer && header(CONFIRM) != Some(object) {
-            return Err(format!(
-                "this action must be confirmed by typing {object:?} (sent in the header {CONFIRM})"
-            ));
-        }
-        Ok(format!("{user} (through {peer})"))
     }
+
+    /// Returns the name that a user of the web UI types to confirm the action at this path.
+    fn object_of_action<'a>(&'a self, segments: &[&'a str]) -> Result<&'a str, Refusal> {
+        match *segments {
+            ["ha", "hosts" | "file-systems" | "targets", name, _, ..] => Ok(name),
+            ["policy", "rules", name, _] => Ok(name),
+            ["ha" | "hsm" | "policy", ..] => Ok(&self.subject),
+            _ => Err(Refusal::OutsideApi),
+        }
+    }
+}
+
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    // `HeaderValue::to_str` would reject names that are not ASCII.
+    std::str::from_utf8(headers.get(name)?.as_bytes()).ok()
+}
+
+/// Returns the user on whose behalf a request is made.
+fn user(headers: &HeaderMap) -> Result<&str, Refusal> {
+    header(headers, USER)
+        .filter(|name| (1..=MAX_USER_BYTES).contains(&name.len()) && !name.contains(char::is_control))
+        .ok_or(Refusal::NoUser)
 }
 
 /// Returns the reason for refusing a certificate whose role gives no access to an API.
@@ -95,7 +122,7 @@ pub fn no_role(peer: &Peer) -> String {
 
 /// Returns the permission that an action under `/api/v1` requires. Paths that are not listed, or are spelled
 /// differently, require the highest permission.
-fn needed(path: &[&str]) -> Permission {
+fn required_permission(path: &[&str]) -> Permission {
     match path {
         ["ha", "groups", _, "manage" | "unmanage" | "move" | "start" | "stop" | "clear" | "maintenance"]
         | ["ha", "hosts", _, "activate" | "deactivate" | "leave" | "failback" | "clear" | "maintenance"]
@@ -128,7 +155,7 @@ mod tests {
         let grant = Grant::new(Read, "lustre");
         let refusal = grant.admit(&peer(Role::ReadOnly), &Method::POST, "/api/v1/ha/stop", &HeaderMap::new());
         assert_eq!(
-            refusal.unwrap_err(),
+            refusal.unwrap_err().to_string(),
             "this action requires the role operator, but the certificate of p is limited to the role viewer"
         );
     }

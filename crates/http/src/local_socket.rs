@@ -25,24 +25,18 @@ pub fn bind(path: &Path, group: Option<Gid>) -> io::Result<UnixListener> {
         let text = format!("the path of a socket must not exceed {MAX_PATH_BYTES} bytes");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
+
     if let Some(directory) = path.parent() {
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
     }
-    match std::fs::symlink_metadata(path) {
-        Ok(found) if found.file_type().is_socket() => match UnixStream::connect(path) {
-            Ok(owner) => return Err(io::Error::new(io::ErrorKind::AddrInUse, taken_by(owner))),
-            Err(_) => std::fs::remove_file(path)?,
-        },
-        Ok(_) => {
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the path exists and is not a socket"));
-        }
-        Err(_) => {}
-    }
+    remove_stale_socket(path)?;
+
     // Restrict the umask, so that no other user can connect between bind and chmod.
-    let mask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
+    let previous_umask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
     let bound = UnixListener::bind(path);
-    rustix::process::umask(mask);
-    let bound = bound?;
+    rustix::process::umask(previous_umask);
+    let listener = bound?;
+
     let mode = match group {
         Some(group) => {
             chown(path, None, Some(group.as_raw()))?;
@@ -51,7 +45,19 @@ pub fn bind(path: &Path, group: Option<Gid>) -> io::Result<UnixListener> {
         None => 0o600,
     };
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
-    Ok(bound)
+    Ok(listener)
+}
+
+/// Removes a socket that a killed process has left behind. Fails if anything else is at the path.
+fn remove_stale_socket(path: &Path) -> io::Result<()> {
+    let Ok(metadata) = std::fs::symlink_metadata(path) else { return Ok(()) };
+    if !metadata.file_type().is_socket() {
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the path exists and is not a socket"));
+    }
+    match UnixStream::connect(path) {
+        Ok(owner) => Err(io::Error::new(io::ErrorKind::AddrInUse, taken_by(owner))),
+        Err(_) => std::fs::remove_file(path),
+    }
 }
 
 /// Binds the socket of an API. Any runtime can serve it later.

@@ -10,7 +10,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use coordinatool_system::rate_limited_log::RateLimitedLog;
 use coordinatool_tls::pki::{Endpoint, Paths, Peer, Role, Trust};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 
 use super::caller::{Caller, refuse};
 use super::envelope::Problem;
@@ -22,8 +22,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// the manager's heartbeats.
 const ACCEPT_DELAY: Duration = Duration::from_millis(5);
 
-/// Decides what the holder of a certificate may do. It is called for each request, so that a reload also applies to open
-/// connections.
+/// Decides what the holder of a certificate may do. It is called for each request, so that a reload also
+/// applies to open connections.
 pub trait Rules: Clone + Send + Sync + 'static {
     /// Returns the decision for one request of `peer`.
     fn decide(&self, peer: &Peer) -> impl Future<Output = Decision> + Send;
@@ -79,38 +79,41 @@ impl Listener {
             Ok(socket) => socket,
             Err(error) => return tracing::error!("cannot serve the API over TLS: {error}"),
         };
+
+        // Any host can cause a failed handshake, so the warnings have a rate limit.
         let warnings = Rc::new(RateLimitedLog::default());
         let mut clients = clients(socket);
         loop {
             let (stream, from, slot) = clients.accept().await;
-            let router = router.clone();
-            let rules = rules.clone();
-            let endpoint = self.endpoint.clone();
+            let serving = serve_client(stream, self.endpoint.clone(), router.clone(), rules.clone());
             let warnings = warnings.clone();
             tokio::task::spawn_local(async move {
-                let _ = stream.set_nodelay(true);
-                let handshake =
-                    tokio::time::timeout(HANDSHAKE_TIMEOUT, endpoint.accept_any_role(stream)).await;
-                match handshake.unwrap_or_else(|late| Err(late.into())) {
-                    Ok((stream, peer)) => {
-                        serve_stream(
-                            stream,
-                            router.layer(middleware::from_fn_with_state((rules, peer), guard::<R>)),
-                        )
-                        .await
-                    }
-                    Err(error) => {
-                        warnings.log(format_args!("the API refused a TLS connection from {from}: {error}"))
-                    }
+                if let Err(error) = serving.await {
+                    warnings.log(format_args!("the API refused a TLS connection from {from}: {error}"));
                 }
                 drop(slot);
             });
+
             tokio::time::sleep(ACCEPT_DELAY).await;
         }
     }
 }
 
-async fn guard<R: Rules>(
+/// Serves the requests of one connection. Fails only if the TLS handshake fails.
+async fn serve_client<R: Rules>(
+    stream: TcpStream,
+    endpoint: Endpoint,
+    router: Router,
+    rules: R,
+) -> io::Result<()> {
+    let _ = stream.set_nodelay(true);
+    let (stream, peer) = tokio::time::timeout(HANDSHAKE_TIMEOUT, endpoint.accept_any_role(stream)).await??;
+    serve_stream(stream, router.layer(middleware::from_fn_with_state((rules, peer), authorize::<R>))).await;
+    Ok(())
+}
+
+/// Middleware that applies the rules to a request, and passes the caller's role and name to the handler.
+async fn authorize<R: Rules>(
     State((rules, peer)): State<(R, Peer)>,
     mut request: Request,
     next: Next,
@@ -118,22 +121,26 @@ async fn guard<R: Rules>(
     if let Some(role) = peer.role {
         request.extensions_mut().insert(role);
     }
+
     let grant = match rules.decide(&peer).await {
-        Decision::Grant(grant) => Ok(grant),
-        Decision::Refuse(why) => Err(why),
+        Decision::Grant(grant) => grant,
+        Decision::Refuse(reason) => return log_and_refuse(&peer, request, reason).await,
         Decision::Public => return next.run(request).await,
         Decision::Unavailable(problem) => return problem.into_response(),
     };
-    match grant
-        .and_then(|grant| grant.admit(&peer, request.method(), request.uri().path(), request.headers()))
-    {
+
+    match grant.admit(&peer, request.method(), request.uri().path(), request.headers()) {
         Ok(name) => {
             request.extensions_mut().insert(ConnectInfo(Caller::named(name)));
             next.run(request).await
         }
-        Err(why) => {
-            tracing::warn!(caller = %peer, method = %request.method(), path = request.uri().path(), "request refused: {why}");
-            refuse(request, why).await
-        }
+        Err(refusal) => log_and_refuse(&peer, request, refusal.to_string()).await,
     }
+}
+
+async fn log_and_refuse(peer: &Peer, request: Request, reason: String) -> Response {
+    let method = request.method();
+    let path = request.uri().path();
+    tracing::warn!(caller = %peer, %method, path, "request refused: {reason}");
+    refuse(request, reason).await
 }

@@ -90,16 +90,15 @@ where
 /// Reads the whole request body before the handler runs.
 async fn with_whole_body(request: Request, next: Next) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
-    let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY_BYTES)).await;
-    let late = |_| {
-        Problem::new(
-            ErrorKind::RequestTimeout,
-            format!("the request body did not arrive within {BODY_TIMEOUT:?}"),
-        )
-    };
-    let bytes = read.map_err(late)?.map_err(|_| {
-        let error = format!("the request body is longer than {MAX_BODY_BYTES} bytes, or is incomplete");
-        Problem::new(ErrorKind::BodyTooLarge, error)
-    })?;
-    Ok(next.run(Request::from_parts(head, Body::from(bytes))).await)
+    match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY_BYTES)).await {
+        Ok(Ok(bytes)) => Ok(next.run(Request::from_parts(head, Body::from(bytes))).await),
+        Ok(Err(_)) => {
+            let error = format!("the request body is longer than {MAX_BODY_BYTES} bytes, or is incomplete");
+            Err(Problem::new(ErrorKind::BodyTooLarge, error))
+        }
+        Err(_) => {
+            let error = format!("the request body did not arrive within {BODY_TIMEOUT:?}");
+            Err(Problem::new(ErrorKind::RequestTimeout, error))
+        }
+    }
 }

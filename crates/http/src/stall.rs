@@ -14,7 +14,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stream whose writes fail if they are blocked for too long. This frees the client's slot, of which there
 /// are few.
 #[derive(Debug)]
-pub struct WriteTimeout<S> {
+pub(crate) struct WriteTimeout<S> {
     inner: S,
     timeout: Duration,
     /// The timer that runs while a write is blocked.
@@ -23,7 +23,7 @@ pub struct WriteTimeout<S> {
 
 impl<S> WriteTimeout<S> {
     /// Wraps a stream with the default timeout.
-    pub fn new(inner: S) -> Self {
+    pub(crate) fn new(inner: S) -> Self {
         Self { inner, timeout: WRITE_TIMEOUT, waiting: None }
     }
 

@@ -118,7 +118,10 @@ impl AddressLimit {
         self.open.retain(|_, counter| Arc::strong_count(counter) > 1);
         let counter = self.open.entry(address).or_default();
         let open_slots = Arc::strong_count(counter) - 1;
-        (open_slots < self.max_per_address).then(|| AddressSlot { _reference: Arc::clone(counter) })
+        if open_slots >= self.max_per_address {
+            return None;
+        }
+        Some(AddressSlot { _reference: Arc::clone(counter) })
     }
 }
 

@@ -32,8 +32,8 @@ pub fn entries(directory: &Path) -> Vec<String> {
     names
 }
 
-/// Makes the next read of a device come from the disk. While any process has a device open, Linux keeps its cached
-/// pages, even if another server has written to it.
+/// Makes the next read of a device come from the disk. While any process has a device open, Linux keeps its
+/// cached pages, even if another server has written to it.
 pub fn drop_cache(device: &File) -> io::Result<()> {
     // This skips every page that is in use at the moment, even if only by the kernel's memory management.
     fadvise(device, 0, None, Advice::DontNeed)?;

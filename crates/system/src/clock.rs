@@ -47,9 +47,9 @@ impl Clock {
 
     /// Waits until `at`, or forever if `at` is [`Mono::MAX`].
     pub async fn sleep_until(self, at: Mono) {
-        match self.instant(at).filter(|_| at != Mono::MAX) {
-            Some(at) => tokio::time::sleep_until(at.into()).await,
-            None => std::future::pending().await,
+        match self.instant(at) {
+            Some(instant) if at != Mono::MAX => tokio::time::sleep_until(instant.into()).await,
+            _ => std::future::pending().await,
         }
     }
 }

@@ -48,10 +48,12 @@ impl Logging {
     pub fn start(verbosity: Verbosity) -> Self {
         LINES.get_or_init(|| spawn_writer(io::stderr()));
         let (filter, handle) = reload::Layer::new(targets(verbosity));
+
         // See no-color.org.
         let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let colors = io::stderr().is_terminal() && !plain;
         let layer = fmt::layer().with_writer(|| Lines).with_target(false).with_ansi(colors);
+
         let journal = std::env::var_os("JOURNAL_STREAM").is_some();
         let registry = tracing_subscriber::registry();
         let started = if journal {
@@ -139,6 +141,8 @@ fn flushed(lines: &SyncSender<WriterMessage>) -> bool {
     let until = Instant::now() + FLUSH_TIMEOUT;
     let (sender, done) = channel();
     let mut message = WriterMessage::Flush(sender);
+
+    // A blocking send would have no timeout, so retry while the queue is full.
     while let Err(error) = lines.try_send(message) {
         match error {
             TrySendError::Full(same) if Instant::now() < until => message = same,

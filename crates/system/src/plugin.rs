@@ -25,8 +25,10 @@ pub fn is_plugin(name: &str) -> bool {
 pub fn check_permissions(path: &Path) -> Result<(), String> {
     let failed = |error| format!("{}: {error}", path.display());
     let real = path.canonicalize().map_err(failed)?;
-    let folders = [path.parent(), real.parent()].into_iter().flatten();
-    for one in folders.chain([&*real]) {
+
+    // Whoever can write to the directory of the link or of its target can replace the plugin.
+    let directories = [path.parent(), real.parent()].into_iter().flatten();
+    for one in directories.chain([&*real]) {
         let metadata = fs::metadata(one).map_err(failed)?;
         if ![0, rustix::process::geteuid().as_raw()].contains(&metadata.uid()) {
             return Err(format!("{} belongs to another user; fix this with chown root", one.display()));

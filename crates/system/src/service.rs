@@ -37,10 +37,12 @@ pub fn main<O>(
     let options = match parsed {
         Ok(options) => options,
         Err(error) => {
+            // clap also returns `--help` and `--version` as errors, which it prints to standard output.
             let _ = error.print();
             return if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
         }
     };
+
     let _flush = logging::Flush;
     let _logging = Logging::start(match verbose(&options) {
         0 => Verbosity::Normal,
@@ -48,14 +50,24 @@ pub fn main<O>(
         _ => Verbosity::Debug,
     });
     logging::exit_on_panic();
+
     match run(&options) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::User(problems)) => {
-            problems.iter().for_each(|problem| eprintln!("{name}: {problem}"));
+        Err(failure) => report(name, failure),
+    }
+}
+
+/// Prints a failure and returns its exit code.
+fn report(program: &str, failure: Failure) -> ExitCode {
+    match failure {
+        Failure::User(problems) => {
+            for problem in problems {
+                eprintln!("{program}: {problem}");
+            }
             ExitCode::from(EXIT_USAGE)
         }
-        Err(Failure::System(error)) => {
-            eprintln!("{name}: {error}");
+        Failure::System(error) => {
+            eprintln!("{program}: {error}");
             ExitCode::FAILURE
         }
     }

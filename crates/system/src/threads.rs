@@ -20,8 +20,9 @@ pub fn spawn<T: Send + 'static>(
 
 /// Makes the kernel list the current thread under the name of its process.
 ///
-/// A Lustre client builds job ids from the calling thread's name (`jobid_interpret_string`, obdclass/jobid.c). With
-/// their own names, our threads would appear in the servers' statistics as many unknown programs.
+/// A Lustre client builds job ids from the calling thread's name (`jobid_interpret_string`,
+/// obdclass/jobid.c). With their own names, our threads would appear in the servers' statistics as many
+/// unknown programs.
 pub fn use_process_name() {
     // A failure, for example without /proc, affects only those statistics.
     if let Ok(name) = std::fs::read("/proc/self/comm") {
@@ -31,9 +32,9 @@ pub fn use_process_name() {
 
 /// Starts a thread that may end at any time, and detaches it.
 ///
-/// Dropping the handle of a thread that is just ending can crash the process, because `pthread_detach` then reads
-/// the stack that the thread has freed (glibc bug 19951). So this thread outlives its handle. For the same reason,
-/// join a scoped thread instead of dropping its handle.
+/// Dropping the handle of a thread that is just ending can crash the process, because `pthread_detach` then
+/// reads the stack that the thread has freed (glibc bug 19951). So this thread outlives its handle. For the
+/// same reason, join a scoped thread instead of dropping its handle.
 ///
 /// # Errors
 /// Fails if the thread cannot be created.

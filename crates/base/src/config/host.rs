@@ -32,7 +32,7 @@ pub fn listener(tcp: &str, port: u16) -> Option<u32> {
     tcp.lines().find_map(|line| {
         let columns: Vec<&str> = line.split_ascii_whitespace().take(8).collect();
         let [_, local, _, "0A", _, _, _, user] = columns.as_slice() else { return None };
-        here.iter().any(|address| address == local).then(|| user.parse().ok())?
+        if here.iter().any(|address| address == local) { user.parse().ok() } else { None }
     })
 }
 
@@ -61,11 +61,12 @@ mod tests {
         let line = |address: [u8; 4], port: &str, state: &str, user: u32| {
             let address = u32::from_ne_bytes(address);
             format!(
-                "   0: {address:08X}:{port} 00000000:0000 {state} 00000000:00000000 00:00000000 00000000 {user:5}        \
-                 0 1 1 0 100 0 0 10 0\n"
+                "   0: {address:08X}:{port} 00000000:0000 {state} 00000000:00000000 00:00000000 00000000 \
+                 {user:5}        0 1 1 0 100 0 0 10 0\n"
             )
         };
-        let head = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n";
+        let head = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  \
+                    timeout inode\n";
         let tcp = [
             head.to_owned(),
             line([127, 0, 0, 1], "1403", "01", 7),

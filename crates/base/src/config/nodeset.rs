@@ -9,6 +9,34 @@ const MAX_HOSTS: usize = 100_000;
 /// The maximum nesting depth of parentheses.
 const MAX_DEPTH: usize = 32;
 
+/// The reason why a text is not a host set.
+#[derive(Debug, thiserror::Error)]
+enum SyntaxError {
+    #[error("{0:?} is not a number, or is too large")]
+    Number(String),
+    #[error("{0:?} is not a valid range")]
+    Range(String),
+    #[error("unexpected text {0:?}")]
+    UnexpectedText(String),
+    #[error("missing closing parenthesis")]
+    UnclosedParenthesis,
+    #[error("missing closing bracket")]
+    UnclosedBracket,
+    #[error("node groups (@NAME) are not supported")]
+    NodeGroup,
+    #[error("the host set has more than {MAX_HOSTS} hosts")]
+    TooManyHosts,
+}
+
+/// An operator that combines two host sets.
+#[derive(Debug, Clone, Copy)]
+enum Operator {
+    Union,
+    Difference,
+    Intersection,
+    SymmetricDifference,
+}
+
 /// A number in a host name, with its width: `1`, `01` and `001` are different values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Number {
@@ -17,8 +45,8 @@ struct Number {
 }
 
 impl Number {
-    fn read(text: &str) -> Result<Self, String> {
-        let value = text.parse().map_err(|_| format!("{text:?} is not a number, or is too large"))?;
+    fn read(text: &str) -> Result<Self, SyntaxError> {
+        let value = text.parse().map_err(|_| SyntaxError::Number(text.to_owned()))?;
         Ok(Self { digits: text.len(), value })
     }
 
@@ -69,6 +97,15 @@ impl NodeSet {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    fn combine(&mut self, operator: Operator, other: Self) {
+        match operator {
+            Operator::Union => self.0.extend(other.0),
+            Operator::Difference => self.0 = &self.0 - &other.0,
+            Operator::Intersection => self.0 = &self.0 & &other.0,
+            Operator::SymmetricDifference => self.0 = &self.0 ^ &other.0,
+        }
+    }
 }
 
 /// Parses `oss[1-4,7]`, `oss[01-40/2]` and `rack[1-2]n[1-8]`, combined with these operators: `,` or a space
@@ -77,9 +114,7 @@ impl std::str::FromStr for NodeSet {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut reader = Reader { rest: text };
-        let set = reader.expression(0)?;
-        if reader.rest.is_empty() { Ok(set) } else { Err(format!("unexpected text {:?}", reader.rest)) }
+        Reader { rest: text }.whole_text().map_err(|error| error.to_string())
     }
 }
 
@@ -101,67 +136,85 @@ impl<'a> Reader<'a> {
         rest.is_some()
     }
 
-    fn expression(&mut self, depth: usize) -> Result<NodeSet, String> {
-        let mut all = BTreeSet::new();
-        let mut operator = Some(',');
-        self.take_while(char::is_whitespace);
-        while !self.rest.is_empty() && !self.rest.starts_with(')') {
-            let Some(join) = operator else { return Err(format!("unexpected text {:?}", self.rest)) };
-            let NodeSet(next) = if self.take('(') {
-                let inner = if depth < MAX_DEPTH { self.expression(depth + 1)? } else { NodeSet::default() };
-                if !self.take(')') {
-                    return Err("missing closing parenthesis".to_owned());
-                }
-                inner
-            } else {
-                self.hosts()?
-            };
-            all = match join {
-                '&' => &all & &next,
-                '^' => &all ^ &next,
-                '!' | '-' => &all - &next,
-                _ => {
-                    all.extend(next);
-                    all
-                }
-            };
-            operator = self.operator();
-        }
-        Ok(NodeSet(all))
+    fn whole_text(mut self) -> Result<NodeSet, SyntaxError> {
+        let set = self.expression(0)?;
+        if self.rest.is_empty() { Ok(set) } else { Err(SyntaxError::UnexpectedText(self.rest.to_owned())) }
     }
 
-    fn operator(&mut self) -> Option<char> {
-        let blanks = self.take_while(char::is_whitespace);
-        let next = self.rest.chars().next()?;
-        let is_minus = next == '-' && !blanks.is_empty() && self.rest[1..].starts_with(char::is_whitespace);
-        if matches!(next, ',' | '&' | '!' | '^') || is_minus {
-            self.rest = self.rest[1..].trim_start();
-            return Some(next);
+    /// Parses operands and operators up to the end or a closing parenthesis. All operators have the same
+    /// precedence, and apply from left to right.
+    fn expression(&mut self, depth: usize) -> Result<NodeSet, SyntaxError> {
+        let mut set = NodeSet::default();
+        let mut next_operator = Some(Operator::Union);
+        self.take_while(char::is_whitespace);
+
+        while !self.rest.is_empty() && !self.rest.starts_with(')') {
+            let Some(operator) = next_operator else {
+                return Err(SyntaxError::UnexpectedText(self.rest.to_owned()));
+            };
+            set.combine(operator, self.operand(depth)?);
+            next_operator = self.operator();
         }
-        (!blanks.is_empty()).then_some(' ')
+        Ok(set)
+    }
+
+    /// Parses a host pattern, or an expression in parentheses.
+    fn operand(&mut self, depth: usize) -> Result<NodeSet, SyntaxError> {
+        if !self.take('(') {
+            return self.hosts();
+        }
+        // The limit keeps the recursion from overflowing the stack.
+        let inner = if depth < MAX_DEPTH { self.expression(depth + 1)? } else { NodeSet::default() };
+        if self.take(')') { Ok(inner) } else { Err(SyntaxError::UnclosedParenthesis) }
+    }
+
+    fn operator(&mut self) -> Option<Operator> {
+        let follows_space = !self.take_while(char::is_whitespace).is_empty();
+        let operator = match self.rest.chars().next()? {
+            ',' => Operator::Union,
+            '!' => Operator::Difference,
+            '&' => Operator::Intersection,
+            '^' => Operator::SymmetricDifference,
+            // Without spaces on both sides, a hyphen is part of a name.
+            '-' if follows_space && self.rest[1..].starts_with(char::is_whitespace) => Operator::Difference,
+            _ if follows_space => return Some(Operator::Union),
+            _ => return None,
+        };
+        self.rest = self.rest[1..].trim_start();
+        Some(operator)
+    }
+
+    /// Parses a range that is not part of a name, such as `1-3`, which needs no brackets. Consumes nothing if
+    /// the input starts with anything else.
+    fn bare_range(&mut self) -> Option<NodeSet> {
+        let mut ahead = Reader { rest: self.rest };
+        let text = ahead.take_while(|c| c.is_ascii_digit() || c == '-' || c == '/');
+        let is_whole_operand = ahead.rest.is_empty()
+            || ahead.rest.starts_with([',', '&', '!', '^', '(', ')'])
+            || ahead.rest.starts_with(char::is_whitespace);
+        if !is_whole_operand || !text.starts_with(|c: char| c.is_ascii_digit()) {
+            return None;
+        }
+        let numbers = range(text).ok()?;
+
+        self.rest = ahead.rest;
+        let pattern = Pattern { texts: vec![String::new()], ends_with_text: false };
+        Some(NodeSet(numbers.into_iter().map(|number| (pattern.clone(), vec![number])).collect()))
     }
 
     /// Parses one host pattern, such as `rack[1-2]n[1-8]`.
-    fn hosts(&mut self) -> Result<NodeSet, String> {
-        let begin = self.rest;
-        // A range that is not part of a name, such as `1-3`, needs no brackets.
-        let bare = self.take_while(|c| c.is_ascii_digit() || c == '-' || c == '/');
-        let ends = self.rest.is_empty()
-            || self.rest.starts_with([',', '&', '!', '^', '(', ')'])
-            || self.rest.starts_with(char::is_whitespace);
-        if ends
-            && bare.starts_with(|c: char| c.is_ascii_digit())
-            && let Ok(numbers) = range(bare)
-        {
-            let pattern = Pattern { texts: vec![String::new()], ends_with_text: false };
-            return Ok(NodeSet(numbers.into_iter().map(|number| (pattern.clone(), vec![number])).collect()));
+    fn hosts(&mut self) -> Result<NodeSet, SyntaxError> {
+        if let Some(set) = self.bare_range() {
+            return Ok(set);
         }
-        self.rest = begin;
 
+        // Texts and numbers alternate. Each combination of the numbers is one host.
+        let start = self.rest;
         let mut pattern = Pattern::default();
-        let mut all = vec![Vec::new()];
+        let mut combinations = vec![Vec::new()];
         loop {
             let text = self.take_while(|c| c.is_alphabetic() || "-_./+:".contains(c));
+            // Only the first number of a name needs no text before it.
             let numbers =
                 if text.is_empty() && !pattern.texts.is_empty() { Vec::new() } else { self.numbers()? };
             if !text.is_empty() || !numbers.is_empty() {
@@ -171,35 +224,31 @@ impl<'a> Reader<'a> {
                 pattern.ends_with_text = !text.is_empty();
                 break;
             }
-            check_host_count(all.len().saturating_mul(numbers.len()))?;
-            let with = |before: &Vec<Number>, number: &Number| [&before[..], &[*number]].concat();
-            all = all
-                .iter()
-                .flat_map(|before| numbers.iter().map(move |number| with(before, number)))
-                .collect();
+            combinations = append_each(&combinations, &numbers)?;
+        }
+
+        if start.starts_with('@') {
+            return Err(SyntaxError::NodeGroup);
         }
         if pattern.texts.is_empty() {
-            return Err(if begin.starts_with('@') {
-                "node groups (@NAME) are not supported".to_owned()
-            } else {
-                format!("unexpected text {begin:?}")
-            });
+            return Err(SyntaxError::UnexpectedText(start.to_owned()));
         }
-        Ok(NodeSet(all.into_iter().map(|numbers| (pattern.clone(), numbers)).collect()))
+        Ok(NodeSet(combinations.into_iter().map(|numbers| (pattern.clone(), numbers)).collect()))
     }
 
     /// Parses a number (`12`) or bracketed ranges (`1[2-4]`, which equals `[12-14]`). Returns an empty list
     /// if the input starts with neither.
-    fn numbers(&mut self) -> Result<Vec<Number>, String> {
+    fn numbers(&mut self) -> Result<Vec<Number>, SyntaxError> {
         let before = self.take_while(|c| c.is_ascii_digit());
         if !self.take('[') {
             return if before.is_empty() { Ok(Vec::new()) } else { Ok(vec![Number::read(before)?]) };
         }
         let ranges = self.take_while(|c| c != ']');
         if !self.take(']') {
-            return Err("missing closing bracket".to_owned());
+            return Err(SyntaxError::UnclosedBracket);
         }
         let behind = self.take_while(|c| c.is_ascii_digit());
+
         let mut numbers = Vec::new();
         for part in ranges.split(',') {
             for number in range(part)? {
@@ -212,33 +261,47 @@ impl<'a> Reader<'a> {
 }
 
 /// Expands a range such as `7`, `1-4`, `01-40` or `1-9/2`.
-fn range(text: &str) -> Result<Vec<Number>, String> {
+fn range(text: &str) -> Result<Vec<Number>, SyntaxError> {
     let (ends, step) = text.split_once('/').unwrap_or((text, "1"));
     let (from, to) = ends.split_once('-').unwrap_or((ends, ends));
     let from = Number::read(from)?;
     let to = Number::read(to)?;
     let step = Number::read(step)?.value;
-    let zeros = from.begins_with_zeros() || to.begins_with_zeros();
-    if from.value > to.value || step == 0 || zeros && from.digits != to.digits {
-        return Err(format!("{text:?} is not a valid range"));
+
+    let is_padded = from.begins_with_zeros() || to.begins_with_zeros();
+    if from.value > to.value || step == 0 || (is_padded && from.digits != to.digits) {
+        return Err(SyntaxError::Range(text.to_owned()));
     }
     check_host_count(usize::try_from((to.value - from.value) / step).unwrap_or(usize::MAX))?;
+
     let number = |value: u64| Number { digits: from.digits.max(value.to_string().len()), value };
     Ok((from.value..=to.value).step_by(step as usize).map(number).collect())
 }
 
-fn check_host_count(hosts: usize) -> Result<(), String> {
-    if hosts > MAX_HOSTS { Err(format!("the host set has more than {MAX_HOSTS} hosts")) } else { Ok(()) }
+/// Returns each of the `combinations`, followed by each of the `numbers`.
+fn append_each(combinations: &[Vec<Number>], numbers: &[Number]) -> Result<Vec<Vec<Number>>, SyntaxError> {
+    check_host_count(combinations.len().saturating_mul(numbers.len()))?;
+    let mut longer = Vec::new();
+    for combination in combinations {
+        longer.extend(numbers.iter().map(|number| [&combination[..], &[*number]].concat()));
+    }
+    Ok(longer)
+}
+
+fn check_host_count(hosts: usize) -> Result<(), SyntaxError> {
+    if hosts > MAX_HOSTS { Err(SyntaxError::TooManyHosts) } else { Ok(()) }
 }
 
 /// Formats the set with ranges: `oss[1-4],mds1`.
 impl fmt::Display for NodeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A product has a set of numbers for each place in a pattern. At first, each host is its own product.
         let mut products: BTreeMap<&Pattern, Vec<Vec<BTreeSet<Number>>>> = BTreeMap::new();
         for (pattern, numbers) in &self.0 {
             let one = numbers.iter().map(|number| BTreeSet::from([*number])).collect();
             products.entry(pattern).or_default().push(one);
         }
+
         let mut comma = "";
         for (pattern, mut products) in products {
             // Fold the last number first, to prefer `rack1n[1-4]` to `rack[1-4]n1`.
@@ -375,7 +438,9 @@ mod tests {
 
         /// Formatting a set and parsing the result gives the same set.
         #[test]
-        fn folding_loses_nothing(names in proptest::collection::vec("[a-b]?0?[0-9]{1,2}(-0?[0-9])?c?", 0..12)) {
+        fn folding_loses_nothing(
+            names in proptest::collection::vec("[a-b]?0?[0-9]{1,2}(-0?[0-9])?c?", 0..12)
+        ) {
             let set: NodeSet = names.join(",").parse().unwrap();
             proptest::prop_assert_eq!(set.to_string().parse::<NodeSet>().unwrap(), set);
         }

@@ -57,22 +57,27 @@ pub fn decode(content: &[u8]) -> Cow<'_, [u8]> {
 pub fn lines(text: &[u8]) -> impl Iterator<Item = Line<'_>> {
     // Some editors write a UTF-8 byte order mark.
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
-    let end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
-    text.split(move |byte| *byte == end).enumerate().filter_map(|(index, bytes)| {
-        let number = index + 1;
-        let Some(line) = std::str::from_utf8(bytes).ok().filter(|line| !line.contains('\0')) else {
-            let comment = bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'#');
-            return (!comment).then_some(Line { number, kind: LineKind::NotText });
-        };
-        let line = line.trim_matches(SPACES);
-        if line.is_empty() || line.starts_with('#') {
-            return None;
-        }
-        let (key, rest) = split(line);
-        let value = without_comment(rest.trim_matches(SPACES));
-        let kind = if value.is_empty() { LineKind::Bare { key } } else { LineKind::Pair { key, value } };
-        Some(Line { number, kind })
-    })
+    let line_end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
+    text.split(move |byte| *byte == line_end)
+        .enumerate()
+        .filter_map(|(index, bytes)| Some(Line { number: index + 1, kind: parse_line(bytes)? }))
+}
+
+/// Returns `None` for a blank line or a comment.
+fn parse_line(bytes: &[u8]) -> Option<LineKind<'_>> {
+    let line = match std::str::from_utf8(bytes) {
+        Ok(line) if !line.contains('\0') => line.trim_matches(SPACES),
+        // A comment may have any encoding.
+        _ if bytes.trim_ascii_start().starts_with(b"#") => return None,
+        _ => return Some(LineKind::NotText),
+    };
+    if line.is_empty() || line.starts_with('#') {
+        return None;
+    }
+
+    let (key, rest) = split(line);
+    let value = without_comment(rest.trim_matches(SPACES));
+    Some(if value.is_empty() { LineKind::Bare { key } } else { LineKind::Pair { key, value } })
 }
 
 /// Splits a line into the key and the rest, dropping an `=` or `:` between them.
@@ -128,7 +133,8 @@ mod tests {
     /// The C version 0.4 fails on indented lines, because it reads their value from the wrong offset.
     #[test]
     fn indented_lines_crlf_and_a_missing_last_newline_are_read() {
-        let text = b"\xef\xbb\xbfhost a\r\n\r\n  # no\n\t port\t 5124  \n\nArchive_On_Hosts tag=n0  m0 m1\nbare\n\xff x\n#\xff\nlast 1";
+        let text = b"\xef\xbb\xbfhost a\r\n\r\n  # no\n\t port\t 5124  \n\n\
+            Archive_On_Hosts tag=n0  m0 m1\nbare\n\xff x\n#\xff\nlast 1";
         let got: Vec<_> = lines(text).collect();
         let want = [
             pair(1, "host", "a"),

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption, verify_server_name};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore};
@@ -62,9 +61,9 @@ impl Credentials {
 /// # Errors
 /// Fails if `host` is neither a DNS name nor an IP address.
 pub fn server_name(host: &str) -> Result<ServerName<'static>, String> {
-    let host = host.trim_end_matches('.').to_owned();
-    let shown = host.clone();
-    ServerName::try_from(host).map_err(|_| format!("`{shown}` is neither a host name nor an IP address"))
+    let host = host.trim_end_matches('.');
+    ServerName::try_from(host.to_owned())
+        .map_err(|_| format!("`{host}` is neither a host name nor an IP address"))
 }
 
 /// Explains a TLS error to the administrator who configured this client.
@@ -73,26 +72,8 @@ pub fn explain(error: &rustls::Error) -> String {
         rustls::Error::InvalidMessage(_) => {
             format!("the server did not respond with TLS (is this the plain port?): {error}")
         }
-        rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
-            "the server does not have this client's pre-shared key, or does not accept certificates"
-                .to_owned()
-        }
-        rustls::Error::AlertReceived(
-            alert @ (AlertDescription::AccessDenied
-            | AlertDescription::BadCertificate
-            | AlertDescription::CertificateExpired
-            | AlertDescription::CertificateRequired
-            | AlertDescription::CertificateUnknown
-            | AlertDescription::DecryptError
-            | AlertDescription::UnknownCA
-            | AlertDescription::UnsupportedCertificate),
-        ) => format!(
-            "the server rejected this client's certificate or key ({alert:?}); see the server's log \
-             for the reason"
-        ),
-        rustls::Error::AlertReceived(alert) => {
-            format!("the server closed the TLS connection with the alert {alert:?}")
-        }
+        rustls::Error::AlertReceived(alert) => explain_alert(*alert),
+        // `Other` holds the reason from this crate's own checks. rustls would print it in its debug form.
         rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
             format!("the server's certificate is not valid: {}", reason.0)
         }
@@ -100,6 +81,28 @@ pub fn explain(error: &rustls::Error) -> String {
             format!("the server's certificate is not valid: {reason}")
         }
         error => error.to_string(),
+    }
+}
+
+fn explain_alert(alert: AlertDescription) -> String {
+    match alert {
+        // The ALPN name selects the pre-shared key or certificates.
+        AlertDescription::NoApplicationProtocol => {
+            "the server does not have this client's pre-shared key, or does not accept certificates"
+                .to_owned()
+        }
+        AlertDescription::AccessDenied
+        | AlertDescription::BadCertificate
+        | AlertDescription::CertificateExpired
+        | AlertDescription::CertificateRequired
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::DecryptError
+        | AlertDescription::UnknownCA
+        | AlertDescription::UnsupportedCertificate => format!(
+            "the server rejected this client's certificate or key ({alert:?}); see the server's log \
+             for the reason"
+        ),
+        _ => format!("the server closed the TLS connection with the alert {alert:?}"),
     }
 }
 
@@ -124,16 +127,12 @@ fn certificate_config(authority: &Path, certificate: &Path, key: &Path) -> Resul
     for root in files::certificates(authority)? {
         roots.add(root).map_err(|error| FileError::new(authority, error))?;
     }
+
     let chain = files::certificates(certificate)?;
-    let text = files::read_key(key)?;
-    let private = PrivateKeyDer::from_pem_slice(text.as_bytes())
-        .map_err(|error| FileError::new(key, format!("not a private key: {error}")))?;
-    let own = CertifiedKey::from_der(chain, private, &provider).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => {
-            FileError::new(key, format!("the key does not match the certificate {}", certificate.display()))
-        }
-        error => FileError::new(key, error),
-    })?;
+    let private_key = files::private_key(key)?;
+    let own = CertifiedKey::from_der(chain, private_key, &provider)
+        .map_err(|error| files::key_error(key, certificate, error))?;
+
     let config = builder(&provider)
         .map_err(|error| FileError::new(certificate, error))?
         .dangerous()

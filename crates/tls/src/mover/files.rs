@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Larger files are rejected.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -46,6 +46,23 @@ fn read_open(path: &Path, file: File) -> Result<String, FileError> {
 /// and the group can read it.
 pub fn read_key(path: &Path) -> Result<String, FileError> {
     read_open(path, open_private(path, 0o037)?.0)
+}
+
+/// Reads and parses the private key of a certificate; see [`read_key`].
+pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
+    let text = read_key(path)?;
+    PrivateKeyDer::from_pem_slice(text.as_bytes())
+        .map_err(|error| FileError::new(path, format!("not a private key: {error}")))
+}
+
+/// Explains why rustls rejected the pair of a private key and a certificate.
+pub(crate) fn key_error(key: &Path, certificate: &Path, error: rustls::Error) -> FileError {
+    match error {
+        rustls::Error::InconsistentKeys(_) => {
+            FileError::new(key, format!("the key does not match the certificate {}", certificate.display()))
+        }
+        error => FileError::new(key, error),
+    }
 }
 
 /// Opens a file whose mode has none of the `forbidden` bits.

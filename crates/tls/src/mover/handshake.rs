@@ -54,7 +54,7 @@ where
     C: Fn(&CertificateDer<'_>, &ServerName<'_>) -> Result<(), rustls::Error> + Send + Sync,
 {
     /// Creates a verifier that trusts the authorities in `roots`.
-    pub fn new(roots: Arc<RootCertStore>, provider: Arc<CryptoProvider>, check: C) -> Self {
+    pub(crate) fn new(roots: Arc<RootCertStore>, provider: Arc<CryptoProvider>, check: C) -> Self {
         Self { roots, provider, check }
     }
 }
@@ -114,7 +114,7 @@ impl OnlyThisKey {
         Self { public, provider }
     }
 
-    fn shown(&self, key: &CertificateDer<'_>) -> Result<(), rustls::Error> {
+    fn check_key(&self, key: &CertificateDer<'_>) -> Result<(), rustls::Error> {
         if key.as_ref() == self.public.as_ref() {
             return Ok(());
         }
@@ -130,10 +130,10 @@ macro_rules! raw_key_signatures {
         fn verify_tls13_signature(
             &self,
             message: &[u8],
-            shown: &CertificateDer<'_>,
+            presented: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            let key = SubjectPublicKeyInfoDer::from(shown.as_ref());
+            let key = SubjectPublicKeyInfoDer::from(presented.as_ref());
             let algorithms = &self.provider.signature_verification_algorithms;
             verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
         }
@@ -155,11 +155,11 @@ impl ClientCertVerifier for OnlyThisKey {
 
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.shown(shown).map(|()| ClientCertVerified::assertion())
+        self.check_key(presented).map(|()| ClientCertVerified::assertion())
     }
 
     raw_key_signatures!();
@@ -168,13 +168,13 @@ impl ClientCertVerifier for OnlyThisKey {
 impl ServerCertVerifier for OnlyThisKey {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _intermediates: &[CertificateDer<'_>],
         _server_name: &ServerName<'_>,
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.shown(shown).map(|()| ServerCertVerified::assertion())
+        self.check_key(presented).map(|()| ServerCertVerified::assertion())
     }
 
     raw_key_signatures!();

@@ -57,5 +57,6 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// The prefix of the local socket that speaks the mover protocol: `mover-FSNAME.sock` in the default socket directory.
+/// The prefix of the local socket that speaks the mover protocol: `mover-FSNAME.sock` in the default socket
+/// directory.
 pub const PREFIX: &str = "mover-";

@@ -11,6 +11,7 @@
 //! The file contains one line of base64 that encodes at least 32 random bytes. Lines that begin with `#` are
 //! skipped.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -45,6 +46,26 @@ const ID: &[u8] = b"key id";
 const PKCS8_ED25519: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
+/// The reason why the content of a key file is unusable. No variant includes the key.
+#[derive(Debug, thiserror::Error)]
+enum KeyError {
+    #[error("the file contains no key; create one with `ctool psk new FILE`")]
+    Missing,
+    #[error("the file contains more than one key")]
+    Several,
+    /// The decoder's error is dropped, because it names a byte of the key.
+    #[error("the key is not one line of base64")]
+    NotBase64,
+    #[error("the key has {0} bytes, but must have {BYTES} to {MAX_KEY_BYTES}")]
+    Length(usize),
+    #[error("the key is not random: it has too few distinct bytes")]
+    NotRandom,
+    #[error("cannot derive TLS keys from the pre-shared key")]
+    Derivation,
+    #[error(transparent)]
+    SigningKey(#[from] rustls::Error),
+}
+
 /// The id and the two signing keys that are derived from a key file.
 #[derive(Clone)]
 pub struct Psk {
@@ -67,50 +88,37 @@ impl Psk {
     /// includes its content.
     pub fn read(path: &Path) -> Result<Self, FileError> {
         let text = files::read_secret(path)?;
-        Self::parse(&text).map_err(|what| FileError::new(path, what))
+        Self::decode(&text).map_err(|error| FileError::new(path, error))
     }
 
     /// Parses the content of a key file. Error messages never include the key.
     pub fn parse(text: &str) -> Result<Self, String> {
+        Self::decode(text).map_err(|error| error.to_string())
+    }
+
+    fn decode(text: &str) -> Result<Self, KeyError> {
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let line = lines.next().ok_or("the file contains no key; create one with `ctool psk new FILE`")?;
+        let line = lines.next().ok_or(KeyError::Missing)?;
         if lines.next().is_some() {
-            return Err("the file contains more than one key".to_owned());
+            return Err(KeyError::Several);
         }
-        let secret = STANDARD.decode(line).map_err(|_| "the key is not one line of base64".to_owned())?;
+        let secret = STANDARD.decode(line).map_err(|_| KeyError::NotBase64)?;
         Self::derive(&secret)
     }
 
-    fn derive(secret: &[u8]) -> Result<Self, String> {
+    fn derive(secret: &[u8]) -> Result<Self, KeyError> {
         if !(BYTES..=MAX_KEY_BYTES).contains(&secret.len()) {
-            return Err(format!(
-                "the key has {} bytes, but must have {BYTES} to {MAX_KEY_BYTES}",
-                secret.len()
-            ));
+            return Err(KeyError::Length(secret.len()));
         }
-        let mut seen = [false; 256];
-        secret.iter().for_each(|byte| seen[usize::from(*byte)] = true);
-        if seen.iter().filter(|seen| **seen).count() < MIN_DISTINCT_BYTES {
-            return Err("the key is not random: it has too few distinct bytes".to_owned());
+        let distinct_bytes: BTreeSet<&u8> = secret.iter().collect();
+        if distinct_bytes.len() < MIN_DISTINCT_BYTES {
+            return Err(KeyError::NotRandom);
         }
-        let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(secret);
-        let expand = |info: &[u8]| -> Result<[u8; 32], String> {
-            let mut out = [0; 32];
-            let info = [info];
-            let derived = extracted.expand(&info, hkdf::HKDF_SHA256);
-            derived
-                .and_then(|derived| derived.fill(&mut out))
-                .map_err(|_| "cannot derive TLS keys from the pre-shared key".to_owned())?;
-            Ok(out)
-        };
-        let key = |info: &[u8]| -> Result<Arc<dyn SigningKey>, String> {
-            let mut document = PKCS8_ED25519.to_vec();
-            document.extend_from_slice(&expand(info)?);
-            let document = PrivatePkcs8KeyDer::from(document);
-            rustls::crypto::ring::sign::any_eddsa_type(&document).map_err(|error| error.to_string())
-        };
-        let id = expand(ID)?[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-        Ok(Self { id, server: key(SERVER)?, client: key(CLIENT)? })
+
+        // Each value is derived with its own label, so the public id reveals nothing about the keys.
+        let master = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(secret);
+        let id = expand(&master, ID)?[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+        Ok(Self { id, server: signing_key(&master, SERVER)?, client: signing_key(&master, CLIENT)? })
     }
 
     /// Returns the key's id, which is not secret: 16 hexadecimal digits.
@@ -144,6 +152,21 @@ impl Psk {
     }
 }
 
+fn expand(master: &hkdf::Prk, label: &[u8]) -> Result<[u8; 32], KeyError> {
+    let mut bytes = [0; 32];
+    master
+        .expand(&[label], hkdf::HKDF_SHA256)
+        .and_then(|derived| derived.fill(&mut bytes))
+        .map_err(|_| KeyError::Derivation)?;
+    Ok(bytes)
+}
+
+fn signing_key(master: &hkdf::Prk, label: &[u8]) -> Result<Arc<dyn SigningKey>, KeyError> {
+    let mut document = PKCS8_ED25519.to_vec();
+    document.extend_from_slice(&expand(master, label)?);
+    Ok(rustls::crypto::ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(document))?)
+}
+
 fn public(key: &Arc<dyn SigningKey>) -> Result<SubjectPublicKeyInfoDer<'static>, rustls::Error> {
     let public = key
         .public_key()
@@ -166,7 +189,8 @@ pub fn create(path: &Path) -> Result<String, FileError> {
     let mut secret = [0; BYTES];
     let random = ring::rand::SystemRandom::new();
     random.fill(&mut secret).map_err(|_| FileError::new(path, "cannot get random bytes from the system"))?;
-    let psk = Psk::derive(&secret).map_err(|what| FileError::new(path, what))?;
+    let psk = Psk::derive(&secret).map_err(|error| FileError::new(path, error))?;
+
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
     let text = format!("# coordinatool pre-shared key {}\n{}\n", psk.id(), STANDARD.encode(secret));
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;

@@ -44,13 +44,15 @@ impl Session {
                 return Err(rustls::Error::General(error.to_string()));
             }
             let state = self.tls.process_new_packets()?;
-            let room = plain.len() + state.plaintext_bytes_to_read();
-            plain.reserve(room - plain.len());
+
+            // `WouldBlock` means that all decrypted data has been read.
+            plain.reserve(state.plaintext_bytes_to_read());
             match self.tls.reader().read_to_end(plain) {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(rustls::Error::General(error.to_string())),
             }
+
             if bytes.len() == before {
                 // rustls consumes no more input after the peer's close_notify.
                 return Ok(());

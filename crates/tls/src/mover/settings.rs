@@ -48,44 +48,55 @@ pub enum Asking {
     Anybody,
 }
 
+/// The reason why a value of a TLS key is invalid.
+#[derive(Debug, thiserror::Error)]
+enum InvalidValue {
+    #[error("`{0}` is neither `on` nor `off`")]
+    Switch(String),
+    #[error("the port must not be empty")]
+    EmptyPort,
+    #[error("`{0}` is not an absolute path")]
+    RelativePath(String),
+}
+
 impl ClientSettings {
     /// Applies the value of a configuration key. Returns `None` if the key is not a TLS setting.
     pub fn set(&mut self, key: &str, value: &str) -> Option<Result<(), String>> {
-        let place = match key {
-            "tls" => {
-                let on = match value.to_ascii_lowercase().as_str() {
-                    "on" => true,
-                    "off" => false,
-                    _ => return Some(Err(format!("`{value}` is neither `on` nor `off`"))),
-                };
-                self.tls = on;
-                return Some(Ok(()));
-            }
-            "tls_port" if value.is_empty() => return Some(Err("the port must not be empty".to_owned())),
+        let result = match key {
+            "tls" => parse_on_or_off(value).map(|is_on| self.tls = is_on),
+            "tls_port" if value.is_empty() => Err(InvalidValue::EmptyPort),
             "tls_port" => {
                 value.clone_into(&mut self.port);
-                return Some(Ok(()));
+                Ok(())
+            }
+            "tls_server_name" if value.is_empty() => {
+                self.server_name = None;
+                Ok(())
             }
             "tls_server_name" => {
-                let name = Some(value.to_owned()).filter(|name| !name.is_empty());
-                let checked = name.as_deref().map_or(Ok(()), |name| server_name(name).map(drop));
-                self.server_name = name;
-                return Some(checked);
+                self.server_name = Some(value.to_owned());
+                return Some(server_name(value).map(drop));
             }
-            "tls_ca" => &mut self.authority,
-            "tls_cert" => &mut self.certificate,
-            "tls_key" => &mut self.key,
-            "psk_file" => &mut self.psk,
-            "psk_admin_file" => &mut self.psk_admin,
-            "psk_read_only_file" => &mut self.psk_read_only,
-            _ => return None,
+            _ => {
+                let setting = self.path_setting(key)?;
+                parse_path(value).map(|path| *setting = path)
+            }
         };
-        if !value.is_empty() && !value.starts_with('/') {
-            return Some(Err(format!("`{value}` is not an absolute path")));
+
+        Some(result.map_err(|error| error.to_string()))
+    }
+
+    /// Returns the setting for a key whose value is a path.
+    fn path_setting(&mut self, key: &str) -> Option<&mut Option<PathBuf>> {
+        match key {
+            "tls_ca" => Some(&mut self.authority),
+            "tls_cert" => Some(&mut self.certificate),
+            "tls_key" => Some(&mut self.key),
+            "psk_file" => Some(&mut self.psk),
+            "psk_admin_file" => Some(&mut self.psk_admin),
+            "psk_read_only_file" => Some(&mut self.psk_read_only),
+            _ => None,
         }
-        // An empty value unsets a path from the configuration file.
-        *place = Some(PathBuf::from(value)).filter(|_| !value.is_empty());
-        Some(Ok(()))
     }
 
     /// Returns the credentials to use, or `None` if TLS is off. A certificate takes precedence over
@@ -97,28 +108,54 @@ impl ClientSettings {
         if !self.tls {
             return Ok(None);
         }
+
         let parts = [("tls_ca", &self.authority), ("tls_cert", &self.certificate), ("tls_key", &self.key)];
         if let [Some(authority), Some(certificate), Some(key)] = parts.map(|(_, path)| path.clone()) {
             return Ok(Some(Credentials::Certificate { authority, certificate, key }));
         }
-        let psk = match asking {
-            Asking::Mover => self.psk.clone(),
-            Asking::Anybody => {
-                let all = [&self.psk_admin, &self.psk, &self.psk_read_only].into_iter().flatten();
-                let readable = all.clone().find(|path| File::open(path).is_ok());
-                // If no file is readable, return the first one, so that loading it reports the error.
-                readable.or_else(|| all.clone().next()).cloned()
-            }
-        };
+
+        // Some but not all of the three keys are a mistake, which a pre-shared key must not hide.
         let missing: Vec<&str> =
             parts.iter().filter(|(_, path)| path.is_none()).map(|(key, _)| *key).collect();
-        match psk {
-            Some(path) if missing.len() == 3 => Ok(Some(Credentials::Key(path))),
-            _ if missing.len() < 3 => Err(format!(
+        if missing.len() < parts.len() {
+            return Err(format!(
                 "`tls on`: a certificate needs tls_ca, tls_cert and tls_key; missing: {}",
                 missing.join(", ")
-            )),
-            _ => Err("`tls on` needs tls_ca, tls_cert and tls_key, or psk_file".to_owned()),
+            ));
         }
+
+        match self.psk_file(asking) {
+            Some(path) => Ok(Some(Credentials::Key(path.clone()))),
+            None => Err("`tls on` needs tls_ca, tls_cert and tls_key, or psk_file".to_owned()),
+        }
+    }
+
+    fn psk_file(&self, asking: Asking) -> Option<&PathBuf> {
+        if asking == Asking::Mover {
+            return self.psk.as_ref();
+        }
+        let mut by_privilege = [&self.psk_admin, &self.psk, &self.psk_read_only].into_iter().flatten();
+        let readable = by_privilege.clone().find(|path| File::open(path).is_ok());
+        // If no file is readable, return the first one, so that loading it reports the error.
+        readable.or_else(|| by_privilege.next())
+    }
+}
+
+fn parse_on_or_off(value: &str) -> Result<bool, InvalidValue> {
+    match value.to_ascii_lowercase().as_str() {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err(InvalidValue::Switch(value.to_owned())),
+    }
+}
+
+/// An empty value gives `None`, so that it can unset a path from the configuration file.
+fn parse_path(value: &str) -> Result<Option<PathBuf>, InvalidValue> {
+    if value.is_empty() {
+        Ok(None)
+    } else if value.starts_with('/') {
+        Ok(Some(value.into()))
+    } else {
+        Err(InvalidValue::RelativePath(value.to_owned()))
     }
 }

@@ -1,13 +1,14 @@
 //! A minimal certificate authority for sites that have none. It consists of a directory with a certificate
 //! and a key.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use coordinatool_system::atomic_file;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
@@ -19,6 +20,8 @@ use crate::mover::files;
 /// Certificates are backdated by this much, to tolerate clocks that are behind.
 const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
+const KEY_MODE: u32 = 0o600;
+const CERTIFICATE_MODE: u32 = 0o644;
 
 /// A certificate authority that is stored in a directory as `ca.crt` and `ca.key`.
 pub struct Authority {
@@ -72,6 +75,7 @@ impl Authority {
     pub fn create(directory: &Path, cluster: &str) -> Result<Self, Error> {
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
         made.map_err(|error| Error::file(directory, error))?;
+
         let from = SystemTime::now() - CLOCK_SKEW_ALLOWANCE;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("{cluster} coordinatool CA"));
@@ -81,12 +85,13 @@ impl Authority {
         params.not_after = (from + 3653 * DAY).into();
         let key = KeyPair::generate().map_err(Error::other)?;
         let certificate = params.self_signed(&key).map_err(Error::other)?;
+
         let paths = Self::paths(directory);
         if paths.certificate.exists() {
             return Err(Error::Exists(paths.certificate));
         }
-        write(&paths.key, &key.serialize_pem(), 0o600, false)?;
-        write(&paths.certificate, &certificate.pem(), 0o644, false)?;
+        create_file(&paths.key, &key.serialize_pem(), KEY_MODE)?;
+        create_file(&paths.certificate, &certificate.pem(), CERTIFICATE_MODE)?;
         Ok(Self { directory: directory.to_owned(), issuer: Issuer::new(params, key) })
     }
 
@@ -108,46 +113,27 @@ impl Authority {
     ///
     /// Fails if either file exists. With [`Request::renew`], fails if neither exists.
     pub fn issue(&self, request: &Request) -> Result<Paths, Error> {
-        let name = &request.name;
-        let as_file = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':');
-        if !name.bytes().all(as_file) || name.starts_with(['.', '-']) || name == "ca" {
-            return Err(Error::Name(name.clone()));
+        if !is_usable_as_file_name(&request.name) {
+            return Err(Error::Name(request.name.clone()));
         }
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, name.as_str());
-        for name in std::iter::once(name).chain(&request.other_names) {
-            params.subject_alt_names.push(alternative_name(name)?);
-        }
-        params.subject_alt_names.extend(request.addresses.iter().copied().map(SanType::IpAddress));
-        let uri = request.role.uri().try_into().map_err(Error::other)?;
-        params.subject_alt_names.push(SanType::URI(uri));
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.use_authority_key_identifier_extension = true;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = match request.role {
-            Role::Agent => vec![ExtendedKeyUsagePurpose::ServerAuth],
-            Role::Server => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
-            Role::Manager | Role::Admin | Role::Mover | Role::ReadOnly | Role::Web => {
-                vec![ExtendedKeyUsagePurpose::ClientAuth]
-            }
-        };
-        params.not_before = request.from.into();
-        params.not_after = (request.from + request.valid).into();
+        let parameters = certificate_parameters(request)?;
         let key = KeyPair::generate().map_err(Error::other)?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(Error::other)?;
-        let paths = Paths::in_directory(&self.directory, name);
-        if !request.renew
-            && let Some(there) = [&paths.certificate, &paths.key].into_iter().find(|path| path.exists())
-        {
-            return Err(Error::Exists(there.clone()));
+        let certificate = parameters.signed_by(&key, &self.issuer).map_err(Error::other)?;
+
+        // Check both files first, so that a refusal leaves no half of a pair. For a renewal, one existing
+        // file is enough, so that an incomplete pair can be repaired.
+        let paths = Paths::in_directory(&self.directory, &request.name);
+        let existing = [&paths.certificate, &paths.key].into_iter().find(|path| path.exists());
+        match existing {
+            Some(path) if !request.renew => return Err(Error::Exists(path.clone())),
+            // A mistyped name must not create a new certificate.
+            None if request.renew => return Err(Error::NothingToRenew(paths.certificate)),
+            _ => {}
         }
-        // A mistyped name must not create a new certificate. One existing file is enough, so that an
-        // incomplete pair can be renewed.
-        if request.renew && !paths.certificate.exists() && !paths.key.exists() {
-            return Err(Error::NothingToRenew(paths.certificate));
-        }
-        write(&paths.key, &key.serialize_pem(), 0o600, request.renew)?;
-        write(&paths.certificate, &certificate.pem(), 0o644, request.renew)?;
+
+        let write = if request.renew { replace_file } else { create_file };
+        write(&paths.key, &key.serialize_pem(), KEY_MODE)?;
+        write(&paths.certificate, &certificate.pem(), CERTIFICATE_MODE)?;
         Ok(paths)
     }
 
@@ -155,6 +141,41 @@ impl Authority {
     pub fn paths(directory: &Path) -> Paths {
         Paths::in_directory(directory, "ca")
     }
+}
+
+/// Returns whether `NAME.crt` is a plain file in the authority's directory, and not the authority's own.
+fn is_usable_as_file_name(name: &str) -> bool {
+    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':'))
+        && !name.starts_with(['.', '-'])
+        && name != "ca"
+}
+
+fn certificate_parameters(request: &Request) -> Result<CertificateParams, Error> {
+    let mut params = CertificateParams::default();
+    params.not_before = request.from.into();
+    params.not_after = (request.from + request.valid).into();
+
+    // The holder's names and role.
+    params.distinguished_name.push(DnType::CommonName, request.name.as_str());
+    for name in std::iter::once(&request.name).chain(&request.other_names) {
+        params.subject_alt_names.push(alternative_name(name)?);
+    }
+    params.subject_alt_names.extend(request.addresses.iter().copied().map(SanType::IpAddress));
+    let role_uri = request.role.uri().try_into().map_err(Error::other)?;
+    params.subject_alt_names.push(SanType::URI(role_uri));
+
+    // The key cannot sign certificates, and works only on the side of a connection that the role needs.
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = match request.role {
+        Role::Agent => vec![ExtendedKeyUsagePurpose::ServerAuth],
+        Role::Server => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
+        Role::Manager | Role::Admin | Role::Mover | Role::ReadOnly | Role::Web => {
+            vec![ExtendedKeyUsagePurpose::ClientAuth]
+        }
+    };
+    Ok(params)
 }
 
 fn alternative_name(name: &str) -> Result<SanType, Error> {
@@ -167,25 +188,14 @@ fn alternative_name(name: &str) -> Result<SanType, Error> {
     if is_name { Ok(SanType::DnsName(dns)) } else { Err(wrong()) }
 }
 
-/// Writes a file atomically. Unless `replace` is set, fails if the file exists.
-fn write(path: &Path, text: &str, mode: u32, replace: bool) -> Result<(), Error> {
-    let failed = |error| Error::file(path, error);
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{}", std::process::id()));
-    let temporary = PathBuf::from(name);
-    let written = (|| {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        if replace { fs::rename(&temporary, path) } else { fs::hard_link(&temporary, path) }
-    })();
-    if !replace || written.is_err() {
-        let _ = fs::remove_file(&temporary);
-    }
-    match written {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(Error::Exists(path.to_owned())),
-        written => written.map_err(failed)?,
-    }
-    let directory = path.parent().unwrap_or(Path::new("."));
-    File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)
+/// Writes a file atomically. Fails if the file exists.
+fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
+    atomic_file::create(path, text.as_bytes(), mode).map_err(|error| match error.kind() {
+        ErrorKind::AlreadyExists => Error::Exists(path.to_owned()),
+        _ => Error::file(path, error),
+    })
+}
+
+fn replace_file(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
+    atomic_file::replace(path, text.as_bytes(), mode).map_err(|error| Error::file(path, error))
 }

@@ -1,5 +1,6 @@
 //! A TLS endpoint that reloads its certificates when their files change.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -34,22 +35,23 @@ struct Shared {
 #[derive(Debug)]
 struct Current {
     identity: Identity,
-    /// The stamp of the files at the last attempt to load them, whether or not it succeeded.
-    stamp: Stamp,
+    /// The versions of the files at the last attempt to load them, whether or not it succeeded.
+    versions: FileVersions,
     /// The error that prevented loading the current files.
     failed: Option<String>,
 }
 
 /// The modification time and inode of each file; `None` for a missing file.
-type Stamp = [Option<(SystemTime, u64)>; 3];
+type FileVersions = [Option<(SystemTime, u64)>; 3];
 
 impl Endpoint {
     /// Loads the files. Fails if the certificate has a role other than `role`. A certificate without a role
     /// is accepted here; the peer decides whether to trust it.
     pub fn open(role: Role, paths: Paths, trust: Trust) -> Result<Self, Error> {
-        // Take the stamp before reading the files, so that a change in between is detected on the next check.
-        let stamp = stamp(&paths);
-        let current = Current { identity: load(role, &paths)?, stamp, failed: None };
+        // Take the versions before reading the files, so that a change in between is detected on the next
+        // check.
+        let versions = file_versions(&paths);
+        let current = Current { identity: load(role, &paths)?, versions, failed: None };
         Ok(Self(Arc::new(Shared { role, paths, trust, current: Mutex::new(current) })))
     }
 
@@ -59,7 +61,8 @@ impl Endpoint {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = self.fresh().await?.server_config(&self.0.trust).map_err(io::Error::other)?;
+        let config =
+            self.refreshed_identity().await?.server_config(&self.0.trust).map_err(io::Error::other)?;
         accept(config, stream).await
     }
 
@@ -69,7 +72,11 @@ impl Endpoint {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = self.fresh().await?.server_config_for(|_| Ok(())).map_err(io::Error::other)?;
+        let config = self
+            .refreshed_identity()
+            .await?
+            .server_config_for(|_| Ok::<(), Infallible>(()))
+            .map_err(io::Error::other)?;
         accept(config, stream).await
     }
 
@@ -82,7 +89,11 @@ impl Endpoint {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = self.fresh().await?.client_config(expected, &self.0.trust).map_err(io::Error::other)?;
+        let config = self
+            .refreshed_identity()
+            .await?
+            .client_config(expected, &self.0.trust)
+            .map_err(io::Error::other)?;
         connect(config, stream).await
     }
 
@@ -91,13 +102,14 @@ impl Endpoint {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        connect(self.fresh().await?.api_client_config(host).map_err(io::Error::other)?, stream).await
+        connect(self.refreshed_identity().await?.api_client_config(host).map_err(io::Error::other)?, stream)
+            .await
     }
 
     /// Returns the configuration for connecting to a third-party server, such as etcd, with standard host
     /// name verification.
     pub async fn foreign_client_config(&self) -> io::Result<rustls::ClientConfig> {
-        self.fresh().await?.foreign_client_config().map_err(io::Error::other)
+        self.refreshed_identity().await?.foreign_client_config().map_err(io::Error::other)
     }
 
     /// Returns the certificate and key that are in use.
@@ -120,13 +132,15 @@ impl Endpoint {
 
     /// Reloads the files if they have changed. Blocks on disk I/O.
     pub fn refresh(&self) {
-        let now = stamp(&self.0.paths);
-        if now == self.current().stamp {
+        let now = file_versions(&self.0.paths);
+        if now == self.current().versions {
             return;
         }
+
+        // Read the files without the lock, so that a hung disk does not block connections.
         let loaded = load(self.0.role, &self.0.paths);
         let mut current = self.current();
-        current.stamp = now;
+        current.versions = now;
         match loaded {
             Ok(identity) => {
                 current.identity = identity;
@@ -143,7 +157,7 @@ impl Endpoint {
         }
     }
 
-    async fn fresh(&self) -> io::Result<Identity> {
+    async fn refreshed_identity(&self) -> io::Result<Identity> {
         let endpoint = self.clone();
         // File access can hang, and must not block the caller's thread.
         let refreshed = tokio::task::spawn_blocking(move || {
@@ -195,7 +209,7 @@ fn load(role: Role, paths: &Paths) -> Result<Identity, Error> {
     }
 }
 
-fn stamp(paths: &Paths) -> Stamp {
+fn file_versions(paths: &Paths) -> FileVersions {
     use std::os::unix::fs::MetadataExt;
 
     [&paths.authority, &paths.certificate, &paths.key].map(|path| {
@@ -207,5 +221,5 @@ fn stamp(paths: &Paths) -> Stamp {
 fn peer(certificates: Option<&[rustls::pki_types::CertificateDer<'_>]>) -> io::Result<Peer> {
     let certificate = certificates.and_then(|all| all.first());
     let certificate = certificate.ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
-    Ok(Facts::of(certificate).map_err(io::Error::other)?.peer)
+    Ok(Facts::parse(certificate).map_err(io::Error::other)?.peer)
 }

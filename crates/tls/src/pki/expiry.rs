@@ -18,7 +18,7 @@ pub struct Expiry {
 impl Expiry {
     /// Reads the expiry of a DER certificate, if it can be parsed.
     pub fn of(certificate: &[u8]) -> Option<Self> {
-        Facts::of(certificate).ok().as_ref().map(Self::from)
+        Facts::parse(certificate).ok().as_ref().map(Self::from)
     }
 
     /// Returns whether the certificate has expired or expires within 30 days.

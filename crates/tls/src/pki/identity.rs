@@ -6,16 +6,15 @@ use std::time::SystemTime;
 
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use super::peer::{Facts, Peer, Trust};
+use super::peer::{Facts, Peer, Rejection, Trust};
 use super::verify::SignedClients;
 use super::{Error, Expiry, Paths};
-use crate::mover::files::{certificates, read_key};
+use crate::mover::files;
 use crate::mover::handshake::{SignedServers, refused};
 
 /// Disables session resumption and early data, so that every connection is fully authenticated.
@@ -47,32 +46,30 @@ impl Identity {
     /// Loads the files. Errors name the file. An expired certificate is accepted, because it may be renewed
     /// while the program runs; [`Identity::warnings`] reports it.
     pub fn load(paths: &Paths) -> Result<Self, Error> {
-        let provider = crate::mover::provider();
-        let authorities = certificates(&paths.authority)?;
-        let chain = certificates(&paths.certificate)?;
-        let key = read_key(&paths.key)?;
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-            .map_err(|error| Error::file(&paths.key, format!("not a private key: {error}")))?;
+        let authorities = files::certificates(&paths.authority)?;
+        let chain = files::certificates(&paths.certificate)?;
+        let private_key = files::private_key(&paths.key)?;
+
         let mut roots = RootCertStore::empty();
         let mut expiries = Vec::new();
         for authority in &authorities {
             roots.add(authority.clone()).map_err(|error| Error::file(&paths.authority, error))?;
-            let facts = Facts::of(authority).map_err(|error| Error::file(&paths.authority, error))?;
+            let facts = Facts::parse(authority).map_err(|error| Error::file(&paths.authority, error))?;
             expiries.push((paths.authority.display().to_string(), Expiry::from(&facts)));
         }
-        let [own, ..] = chain.as_slice() else {
+
+        // The first certificate is this side's own. Intermediate certificates follow it.
+        let Some(own) = chain.first() else {
             return Err(Error::file(&paths.certificate, "the file contains no certificate"));
         };
-        let facts = Facts::of(own).map_err(|error| Error::file(&paths.certificate, error))?;
+        let facts = Facts::parse(own).map_err(|error| Error::file(&paths.certificate, error))?;
         expiries.push((paths.certificate.display().to_string(), Expiry::from(&facts)));
-        let key = CertifiedKey::from_der(chain, key, &provider).map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => Error::file(
-                &paths.key,
-                format!("the key does not match the certificate {}", paths.certificate.display()),
-            ),
-            error => Error::file(&paths.key, error),
-        })?;
+        // An authority's own identity names the same file twice.
         expiries.dedup();
+
+        let provider = crate::mover::provider();
+        let key = CertifiedKey::from_der(chain, private_key, &provider)
+            .map_err(|error| files::key_error(&paths.key, &paths.certificate, error))?;
         Ok(Self { key: Arc::new(key), roots: Arc::new(roots), provider, peer: facts.peer, expiries })
     }
 
@@ -98,13 +95,11 @@ impl Identity {
     }
 
     /// Returns a server configuration that accepts the clients for which `admits` succeeds.
-    pub fn server_config_for(
+    pub fn server_config_for<E: fmt::Display>(
         &self,
-        admits: impl Fn(&Peer) -> Result<(), String> + Send + Sync + 'static,
+        admits: impl Fn(&Peer) -> Result<(), E> + Send + Sync + 'static,
     ) -> Result<ServerConfig, Error> {
-        let check = move |certificate: &CertificateDer<'_>| {
-            Facts::of(certificate).and_then(|facts| admits(&facts.peer)).map_err(refused)
-        };
+        let check = move |certificate: &CertificateDer<'_>| check_holder(certificate, &admits);
         let verifier =
             SignedClients::new(self.roots.clone(), self.provider.clone(), check).map_err(Error::other)?;
         let config = ServerConfig::builder_with_provider(self.provider.clone())
@@ -142,11 +137,10 @@ impl Identity {
 
     fn client_config_for(
         &self,
-        admits: impl Fn(&Peer) -> Result<(), String> + Send + Sync + 'static,
+        admits: impl Fn(&Peer) -> Result<(), Rejection> + Send + Sync + 'static,
     ) -> Result<ClientConfig, Error> {
-        let check = move |certificate: &CertificateDer<'_>, _: &ServerName<'_>| {
-            Facts::of(certificate).and_then(|facts| admits(&facts.peer)).map_err(refused)
-        };
+        let check =
+            move |certificate: &CertificateDer<'_>, _: &ServerName<'_>| check_holder(certificate, &admits);
         let verifier = SignedServers::new(self.roots.clone(), self.provider.clone(), check);
         let mut config = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -154,6 +148,8 @@ impl Identity {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_cert_resolver(Arc::new(self.resolver()));
+
+        // Every connection is fully authenticated.
         config.resumption = Resumption::disabled();
         config.enable_early_data = false;
         config.enable_sni = false;
@@ -163,4 +159,13 @@ impl Identity {
     fn resolver(&self) -> SingleCertAndKey {
         SingleCertAndKey::from(self.key.clone())
     }
+}
+
+/// Applies `admits` to the holder of a certificate whose signature has been verified.
+fn check_holder<E: fmt::Display>(
+    certificate: &CertificateDer<'_>,
+    admits: impl Fn(&Peer) -> Result<(), E>,
+) -> Result<(), rustls::Error> {
+    let facts = Facts::parse(certificate).map_err(|error| refused(error.to_string()))?;
+    admits(&facts.peer).map_err(|error| refused(error.to_string()))
 }

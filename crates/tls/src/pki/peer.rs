@@ -44,12 +44,41 @@ pub struct Facts {
     pub until_text: String,
 }
 
-#[cfg(not(feature = "read-certificates"))]
+/// The reason why a certificate cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateParseError {
+    #[error("cannot parse the certificate: {0}")]
+    Encoding(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("cannot parse the certificate's subject alternative names: {0}")]
+    AlternativeNames(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("this demo build cannot read certificates; use the programs from `cargo build`")]
+    Unsupported,
+}
+
 impl Facts {
     /// Always fails: this build cannot parse certificates.
-    pub fn of(_certificate: &[u8]) -> Result<Self, String> {
-        Err("this demo build cannot read certificates; use the programs from `cargo build`".to_owned())
+    #[cfg(not(feature = "read-certificates"))]
+    pub fn parse(_certificate: &[u8]) -> Result<Self, CertificateParseError> {
+        Err(CertificateParseError::Unsupported)
     }
+
+    /// Like [`Self::parse`], with the error as text.
+    pub fn of(certificate: &[u8]) -> Result<Self, String> {
+        Self::parse(certificate).map_err(|error| error.to_string())
+    }
+}
+
+/// The reason why a validly signed certificate is not accepted. `holder` lists the names in the certificate.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Rejection {
+    #[error("the certificate of {holder} has the role {}, not {}", found.label(), required.label())]
+    OtherRole { holder: String, found: Role, required: Role },
+    #[error("the certificate of {holder} does not have the role {}", required.label())]
+    MissingRole { holder: String, required: Role },
+    #[error("the certificate of {holder} has no valid role")]
+    InvalidRole { holder: String },
+    #[error("the certificate is for {holder}, not for {}", expected.join(" or "))]
+    OtherName { holder: String, expected: Vec<String> },
 }
 
 impl Peer {
@@ -58,63 +87,51 @@ impl Peer {
     /// # Errors
     /// Fails if the certificate cannot be parsed.
     pub fn of(certificate: &[u8]) -> Result<Self, String> {
-        Facts::of(certificate).map(|facts| facts.peer)
+        Facts::parse(certificate).map(|facts| facts.peer).map_err(|error| error.to_string())
     }
 
     /// Checks that an agent may accept this peer as its manager.
-    pub(super) fn check_is_manager(&self, trust: &Trust) -> Result<(), String> {
+    pub(super) fn check_is_manager(&self, trust: &Trust) -> Result<(), Rejection> {
+        let required = Role::Manager;
+        let is_listed = self.names.iter().any(|name| trust.allowed_names.contains(name));
         match self.role {
             Some(Role::Manager) => Ok(()),
-            Some(Role::Agent) => Err(format!("the certificate of {self} has the role agent, not manager")),
-            Some(role) => {
-                Err(format!("the certificate of {self} has the role {}, not manager", role.label()))
-            }
-            None if !self.is_ours && self.names.iter().any(|name| trust.allowed_names.contains(name)) => {
-                Ok(())
-            }
-            None => Err(format!("the certificate of {self} does not have the role manager")),
+            Some(found) => Err(Rejection::OtherRole { holder: self.to_string(), found, required }),
+            None if !self.is_ours && is_listed => Ok(()),
+            None => Err(Rejection::MissingRole { holder: self.to_string(), required }),
         }
     }
 
     /// Checks that this peer is an agent with one of the `expected` names.
-    pub(super) fn check_is_agent(&self, expected: &[String], trust: &Trust) -> Result<(), String> {
-        let is_expected = expected.iter().any(|name| self.has_name(name));
+    pub(super) fn check_is_agent(&self, expected: &[String], trust: &Trust) -> Result<(), Rejection> {
+        let required = Role::Agent;
         match self.role {
-            Some(Role::Manager) => {
-                return Err(format!("the certificate of {self} has the role manager, not agent"));
-            }
             Some(Role::Agent) => {}
-            Some(role) => {
-                return Err(format!("the certificate of {self} has the role {}, not agent", role.label()));
-            }
-            None => {
-                if self.is_ours {
-                    return Err(format!("the certificate of {self} has no valid role"));
-                }
-                if trust.server_name.as_ref().is_some_and(|shared| self.has_name(shared)) {
-                    return Ok(());
-                }
-                if !self.dns_names.iter().any(|name| trust.allowed_names.contains(name)) {
-                    return Err(format!("the certificate of {self} does not have the role agent"));
-                }
-            }
+            Some(found) => return Err(Rejection::OtherRole { holder: self.to_string(), found, required }),
+            // `trust` applies only to certificates from a site's own authority, which have no role URI.
+            None if self.is_ours => return Err(Rejection::InvalidRole { holder: self.to_string() }),
+            // A certificate that all agents share does not name the host.
+            None if trust.server_name.as_ref().is_some_and(|shared| self.has_name(shared)) => return Ok(()),
+            None if self.dns_names.iter().any(|name| trust.allowed_names.contains(name)) => {}
+            None => return Err(Rejection::MissingRole { holder: self.to_string(), required }),
         }
-        if is_expected {
-            return Ok(());
+
+        // The agent of one host must not be able to report for another host.
+        if !expected.iter().any(|name| self.has_name(name)) {
+            return Err(Rejection::OtherName { holder: self.to_string(), expected: expected.to_vec() });
         }
-        Err(format!("the certificate is for {self}, not for {}", expected.join(" or ")))
+        Ok(())
     }
 
     /// Checks that this peer is the server named `host`.
-    pub(super) fn check_is_server(&self, host: &str) -> Result<(), String> {
+    pub(super) fn check_is_server(&self, host: &str) -> Result<(), Rejection> {
         if self.is_ours && self.role != Some(Role::Server) {
-            return Err(format!("the certificate of {self} does not have the role server"));
+            return Err(Rejection::MissingRole { holder: self.to_string(), required: Role::Server });
         }
-        if self.has_name(host) {
-            Ok(())
-        } else {
-            Err(format!("the certificate is for {self}, not for {host}"))
+        if !self.has_name(host) {
+            return Err(Rejection::OtherName { holder: self.to_string(), expected: vec![host.to_owned()] });
         }
+        Ok(())
     }
 
     /// Returns whether `name` is exactly one of the certificate's DNS names or addresses. Wildcards and the

@@ -24,7 +24,7 @@ where
     C: Fn(&CertificateDer<'_>) -> Result<(), rustls::Error> + Send + Sync,
 {
     /// Creates a verifier that trusts the authorities in `roots`. Fails if `roots` is empty.
-    pub fn new(
+    pub(crate) fn new(
         roots: Arc<RootCertStore>,
         provider: Arc<CryptoProvider>,
         check: C,

@@ -1,55 +1,65 @@
 //! Parses the names, role and expiry time of a certificate.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use super::peer::Facts;
+use super::peer::{CertificateParseError, Facts};
 use super::{Peer, Role};
 use crate::mover::OUR_URIS;
 
 impl Facts {
     /// Parses a certificate in DER.
-    pub fn of(certificate: &[u8]) -> Result<Self, String> {
+    pub fn parse(certificate: &[u8]) -> Result<Self, CertificateParseError> {
         let (_, parsed) = X509Certificate::from_der(certificate)
-            .map_err(|error| format!("cannot parse the certificate: {error}"))?;
-        let mut peer = Peer::default();
-        let common = parsed.subject().iter_common_name().filter_map(|name| name.as_str().ok());
-        peer.names.extend(common.map(str::to_ascii_lowercase));
-        let alternative = parsed
-            .subject_alternative_name()
-            .map_err(|error| format!("cannot parse the certificate's subject alternative names: {error}"))?;
-        let mut roles = BTreeSet::new();
-        for name in alternative.iter().flat_map(|names| &names.value.general_names) {
-            match name {
-                GeneralName::DNSName(name) => {
-                    peer.dns_names.insert(name.to_ascii_lowercase());
-                }
-                GeneralName::IPAddress(bytes) => peer.addresses.extend(address(bytes)),
-                GeneralName::URI(uri) if uri.starts_with(OUR_URIS) => {
-                    peer.is_ours = true;
-                    roles.extend(Role::ALL.into_iter().filter(|role| role.uri() == *uri));
-                }
-                _ => {}
-            }
-        }
-        peer.names.extend(peer.dns_names.iter().cloned());
-        // A certificate with several roles gets none, because it would defeat the separation of roles.
-        peer.role = if roles.len() == 1 { roles.first().copied() } else { None };
-        let until = parsed.validity().not_after;
+            .map_err(|error| CertificateParseError::Encoding(error.into()))?;
+
+        let expiry = parsed.validity().not_after;
+        let seconds_since_epoch = u64::try_from(expiry.timestamp()).unwrap_or(0);
         Ok(Self {
-            peer,
-            until: SystemTime::UNIX_EPOCH
-                + Duration::from_secs(u64::try_from(until.timestamp()).unwrap_or(0)),
-            until_text: until.to_datetime().date().to_string(),
+            peer: holder(&parsed)?,
+            until: SystemTime::UNIX_EPOCH + Duration::from_secs(seconds_since_epoch),
+            until_text: expiry.to_datetime().date().to_string(),
         })
     }
 }
 
+/// Returns the names and the role of a certificate's holder.
+fn holder(certificate: &X509Certificate<'_>) -> Result<Peer, CertificateParseError> {
+    let alternative_names = certificate
+        .subject_alternative_name()
+        .map_err(|error| CertificateParseError::AlternativeNames(error.into()))?;
+
+    let mut peer = Peer::default();
+    let mut roles = BTreeSet::new();
+    for name in alternative_names.iter().flat_map(|names| &names.value.general_names) {
+        match name {
+            GeneralName::DNSName(name) => {
+                peer.dns_names.insert(name.to_ascii_lowercase());
+            }
+            GeneralName::IPAddress(bytes) => peer.addresses.extend(address(bytes)),
+            GeneralName::URI(uri) if uri.starts_with(OUR_URIS) => {
+                peer.is_ours = true;
+                roles.extend(Role::ALL.into_iter().filter(|role| role.uri() == *uri));
+            }
+            _ => {}
+        }
+    }
+
+    let common_names = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
+    peer.names.extend(common_names.map(str::to_ascii_lowercase));
+    peer.names.extend(peer.dns_names.iter().cloned());
+
+    // A certificate with several roles gets none, because it would defeat the separation of roles.
+    peer.role = if roles.len() == 1 { roles.first().copied() } else { None };
+    Ok(peer)
+}
+
 fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let four = <[u8; 4]>::try_from(bytes).map(|bytes| Ipv4Addr::from(bytes).into());
-    let sixteen = || <[u8; 16]>::try_from(bytes).map(|bytes| Ipv6Addr::from(bytes).into());
-    four.or_else(|_| sixteen()).ok()
+    match <[u8; 4]>::try_from(bytes) {
+        Ok(ipv4) => Some(ipv4.into()),
+        Err(_) => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
+    }
 }
