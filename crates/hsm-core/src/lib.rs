@@ -25,13 +25,13 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+pub mod alerts;
 pub mod bucket;
 mod collections;
 pub mod commit;
 pub mod config;
 mod context;
 mod coordinator;
-pub mod counters;
 mod dispatch;
 pub mod effect;
 mod errno;
@@ -43,8 +43,8 @@ mod mdt;
 pub mod operator;
 pub mod ops;
 mod outcome;
+mod released;
 pub mod restore_ahead;
-mod selection;
 mod table;
 pub mod views;
 
@@ -61,6 +61,11 @@ pub use views::TopWalk;
 
 pub use crate::views::{feed, listing, mover_views, overview, reason};
 
+/// Counters and gauges of the coordinator.
+pub mod counters {
+    pub use coordinatool_hsm_api::Counters;
+}
+
 /// Released files whose copy is not in the archive.
 pub mod missing {
     pub use super::mdt::MissingCopies;
@@ -68,7 +73,7 @@ pub mod missing {
 
 /// Archives to which movers cannot write.
 pub mod paused {
-    pub use super::dispatch::movers::PausedArchive;
+    pub use coordinatool_hsm_api::views::PausedArchive;
 }
 
 /// Quarantine of movers that fail too often.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+pub use coordinatool_hsm_api::views::CancelReport;
+use coordinatool_hsm_api::views::Select;
 use coordinatool_hsm_protocol::reconcile::Reconciled;
-
-use super::selection::{RequestView, Select};
 
 /// Identifies an operator command. The shell never reuses an id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -135,24 +135,4 @@ impl From<OrderError> for OperatorReply {
     fn from(error: OrderError) -> Self {
         Self::Refused(error.to_string())
     }
-}
-
-/// The requests that an operator's cancel command affects.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct CancelReport {
-    /// Whether this was only a preview, in which nothing was cancelled.
-    pub preview: bool,
-    /// Requests that matched the selection.
-    pub selected: u64,
-    /// Selected requests that were waiting. They are completed at the MDT immediately.
-    pub waiting: u64,
-    /// Selected requests that were running. Their movers get a cancel; a mover that cannot cancel finishes
-    /// them.
-    pub running: u64,
-    /// Selected running requests that were already being cancelled.
-    pub cancelling: u64,
-    /// The scanned fraction of all requests in thousandths; 1000 when the command has finished.
-    pub progress: u32,
-    /// The first selected requests.
-    pub examples: Vec<RequestView>,
 }

@@ -1,6 +1,6 @@
 //! Outcomes of requests and of individual attempts.
 
-use coordinatool_base::time::Wall;
+pub use coordinatool_hsm_api::views::Attempt;
 
 /// How a request completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,21 +23,6 @@ impl Outcome {
             Self::Dropped => "dropped",
         }
     }
-}
-
-/// A failed attempt to run a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attempt {
-    /// The cookie that the request had in this attempt.
-    pub cookie: u64,
-    /// The mover that ran the attempt; empty if the request failed before it was dispatched.
-    pub mover: String,
-    /// The reported error, as a positive errno.
-    pub errno: i32,
-    /// When the request was dispatched.
-    pub sent: Wall,
-    /// When the attempt failed.
-    pub failed: Wall,
 }
 
 /// Whether another mover could search for a copy that the movers tried so far did not find.

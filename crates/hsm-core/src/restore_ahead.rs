@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+pub use coordinatool_hsm_api::EXPLICIT_HINT;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use lustreapi_sys::Fid;
 
@@ -12,8 +13,6 @@ use super::table::{hint_value, without_nuls};
 
 /// The data of a speculative restore, for which no process is waiting yet.
 pub const HINT: &str = "ahead=1";
-/// The data of an explicitly requested restore, which must not count as a read.
-pub const EXPLICIT_HINT: &str = "ahead=0";
 /// The maximum number of files of one set that are considered each time the set is restored.
 pub const MAX_FILES: usize = 10_000;
 /// Reads of a set are counted together over this period, and the set is restored at most once in it.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordinatool_base::duration::{ago, span};
 use coordinatool_base::text::one_line;
-use coordinatool_hsm_core::ops::{
+use coordinatool_hsm_api::{
     AtMdt, Attempt, Daemon, DaemonRole, Data, Ended, Explanation, Failover, FileReport,
 };
 
@@ -190,7 +190,7 @@ fn ended_line(ended: &Ended, now: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_hsm_core::ops::{Position, Reason, Request};
+    use coordinatool_hsm_api::{Position, Reason, Request};
 
     use super::*;
 

@@ -1,5 +1,6 @@
 //! Operators' cancel commands, which scan all requests in slices.
 
+use coordinatool_hsm_api::views::Select;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 
 use super::Coordinator;
@@ -7,7 +8,6 @@ use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
 use crate::operator::{AskId, CancelReport, OperatorReply, OrderError};
-use crate::selection::Select;
 use crate::table::{CANCELLING, Cursor, State};
 use crate::views::Line;
 

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_hsm_api::{Drain, Hold};
 use serde::{Deserialize, Serialize};
 
 use super::Coordinator;
 use super::timers::CoordinatorTimer;
 use crate::effect::Effects;
 use crate::operator::OrderError;
-use crate::ops::{Drain, Hold};
 
 /// The prefix of the store records of holds.
 pub(super) const HOLD: &str = "hold/";

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
+use coordinatool_hsm_api::views::{PausedArchive, Select};
+use coordinatool_hsm_api::{FileActivity, Workload};
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::message::StatusCursor;
 use lustreapi_sys::Fid;
@@ -11,10 +13,8 @@ use super::Coordinator;
 use super::timers::CoordinatorTimer;
 use crate::counters::Counters;
 use crate::dispatch::NoEligibleMover;
-use crate::dispatch::movers::{PausedArchive, RefusedMover, UnresponsiveMover};
+use crate::dispatch::movers::{RefusedMover, UnresponsiveMover};
 use crate::mdt::{FailedRequest, MissingCopies};
-use crate::ops::{FileActivity, Workload};
-use crate::selection::Select;
 use crate::views::feed::Happening;
 use crate::views::listing::{BySequence, ListCursor, ListPart};
 use crate::views::mover_views::Flow;

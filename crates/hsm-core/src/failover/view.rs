@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_hsm_api::{Daemon, DaemonRole, Failover};
 use coordinatool_hsm_protocol::failover::Epoch;
 
 use super::election::{Election, Role};
 use super::members::Peer;
 use super::records::Identity;
-use crate::ops::{Daemon, DaemonRole, Failover};
 
 /// Another daemon that holds the lease.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_hsm_api::views::Select;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey, Target};
 use serde::{Deserialize, Serialize};
 
 use super::retries::MAX_ATTEMPTS_KEPT;
 use crate::outcome::Attempt;
-use crate::selection::Select;
 use crate::table::has_hint;
 
 /// The name prefix of the store records for failed requests.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use coordinatool_hsm_api::views::Select;
 use coordinatool_hsm_protocol::action::{Action, Kind};
 use lustreapi_sys::Fid;
 
@@ -12,7 +13,6 @@ use crate::context::Context;
 use crate::counters::Counters;
 use crate::ids::Handle;
 use crate::outcome::Attempt;
-use crate::selection::Select;
 
 /// The maximum number of failed requests that one call scans.
 const MAX_SCANNED_FAILURES: usize = 512;

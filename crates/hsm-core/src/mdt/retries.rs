@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Wall;
+use coordinatool_hsm_api::views::Select;
 use coordinatool_hsm_protocol::action::{Kind, RequestKey, Target};
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT, TRANSIENT_ERRNOS};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
@@ -22,7 +23,6 @@ use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::outcome::Attempt;
-use crate::selection::Select;
 use crate::table::MAX_REQUESTS_PER_FILE;
 
 /// The maximum number of attempts that are remembered for each failed request.

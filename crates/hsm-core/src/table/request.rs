@@ -1,12 +1,12 @@
 //! The state and flags of one request.
 
 use coordinatool_base::time::Mono;
+use coordinatool_hsm_api::views::RequestState;
 use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
 use lustreapi_sys::Fid;
 use smallvec::SmallVec;
 
 use crate::ids::{ClassId, DataId, Handle, MoverId};
-use crate::selection::RequestState;
 
 /// A list of requests that usually has a single element.
 pub type HandleList = SmallVec<[Handle; 4]>;

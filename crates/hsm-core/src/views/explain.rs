@@ -6,7 +6,7 @@ use coordinatool_hsm_protocol::message::Lock;
 
 use super::Inspector;
 use super::reason::Reason;
-use super::requests::{Explanation, Find, Position};
+use super::{Explanation, Find, Position};
 use crate::dispatch::movers::{MoverTimer, Quarantine};
 use crate::dispatch::{ClassKey, DispatchTimer, TapeState};
 use crate::ids::{Handle, Id, MoverId, TagId, TapeId};

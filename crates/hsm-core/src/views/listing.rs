@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_hsm_api::views::{RequestState, RequestView, Select};
 use coordinatool_hsm_protocol::action::Action;
 
 use super::Inspector;
-use crate::selection::{RequestState, RequestView, Select};
 use crate::table::Cursor;
 
 /// The position of a listing of all requests.

@@ -8,7 +8,6 @@ mod history;
 pub mod listing;
 pub mod mover_views;
 pub mod overview;
-pub mod reason;
 mod reporting;
 mod request_log;
 mod requests;
@@ -19,22 +18,28 @@ pub(super) mod top;
 mod workload;
 
 use coordinatool_base::time::Mono;
+pub use coordinatool_hsm_api::Position;
+pub use coordinatool_hsm_api::views::{Explanation, RequestState, RequestView, Select};
 use feed::Feed;
 use history::History;
 pub(super) use reporting::Line;
 use reporting::Reports;
-pub use requests::{Ended, Explanation, Find, HistoryQuery, Position};
+pub use requests::{Ended, Find, HistoryQuery};
 use status_runs::StatusRuns;
 pub use top::TopWalk;
 
 pub use super::outcome::{Attempt, Outcome};
-pub use super::selection::{RequestState, RequestView, Select};
 use crate::collections::Deadlines;
 use crate::context::Context;
 use crate::dispatch::movers::{Movers, MoversView};
 use crate::dispatch::{Dispatch, QueuesView};
 use crate::ids::TagId;
 use crate::mdt::MdtView;
+
+/// The reasons why a request is waiting.
+pub mod reason {
+    pub use coordinatool_hsm_api::views::Reason;
+}
 
 /// State that is kept only for display.
 #[derive(Debug, Default)]

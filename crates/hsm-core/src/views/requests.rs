@@ -4,12 +4,9 @@
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use lustreapi_sys::Fid;
-use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::reason::Reason;
-use crate::outcome::{Attempt, Outcome};
-use crate::selection::RequestView;
+use crate::outcome::Outcome;
 
 /// The requests to explain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,40 +15,6 @@ pub enum Find {
     File(Fid),
     /// One request.
     Request(RequestKey),
-}
-
-/// Explains why a request is waiting or where it runs.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Explanation {
-    /// The request.
-    pub request: RequestView,
-    /// The position in its queue, if the request is queued.
-    pub position: Option<Position>,
-    /// The tag of the request's batch.
-    pub tag: Option<Box<[u8]>>,
-    /// The reasons for the request's state, the most important first; never empty. For a running request,
-    /// this names its mover.
-    pub reasons: Vec<Reason>,
-    /// `Some` if the request is being cancelled. The value is whether the cancel has been sent to the mover.
-    pub cancel: Option<bool>,
-    /// The request is in the store, so it survives a crash.
-    pub durable: bool,
-    /// The MDT delivered the request again while it was running, so it is rerun if the mover fails.
-    pub redelivered: bool,
-    /// Earlier failed attempts at the same action for this file, oldest first.
-    pub attempts: Vec<Attempt>,
-}
-
-/// A position in a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Position {
-    /// The number of requests ahead in the same queue.
-    pub ahead: u64,
-    /// The length of the queue.
-    pub of: u64,
-    /// Whether `ahead` was counted; it is estimated in the middle of long queues.
-    pub exact: bool,
 }
 
 /// A completed request.

@@ -1,10 +1,10 @@
 //! Matches requests against a filter and builds their views.
 
 use coordinatool_base::time::Wall;
+use coordinatool_hsm_api::views::{RequestView, Select};
 
 use super::Inspector;
 use crate::ids::{Handle, MoverId};
-use crate::selection::{RequestView, Select};
 use crate::table::{Place, State, has_hint};
 
 impl Inspector<'_> {

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_hsm_api::{Cookie, FidText, FileActivity, LastRequest, Workload};
 use coordinatool_hsm_protocol::action::{Action, Kind};
 use coordinatool_hsm_protocol::message::Lock;
 use lustreapi_sys::Fid;
 use rustc_hash::FxHashMap;
 
 use super::{Ended, Inspector, Outcome};
-use crate::ops::{Cookie, FidText, FileActivity, LastRequest, Workload};
 
 /// Limits the time of one query if `history_size` is very large.
 const MAX_SCANNED_COMPLETIONS: usize = 100_000;

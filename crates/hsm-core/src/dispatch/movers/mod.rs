@@ -27,7 +27,6 @@ use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::message::Ehlo;
 use hosts::Host;
-pub use paused_archives::PausedArchive;
 use paused_archives::Pauses;
 pub(crate) use paused_archives::{ArchiveHealth, is_archive_error};
 use policy::Policies;

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Wall};
+use coordinatool_hsm_api::views::PausedArchive;
 use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS};
 use serde::{Deserialize, Serialize};
@@ -48,23 +49,6 @@ const RECORD: &str = "paused/";
 /// Returns whether an error always points to the archive, even if its request was being cancelled.
 pub fn is_archive_error(errno: i32) -> bool {
     ARCHIVE_ERRNOS.contains(&errno)
-}
-
-/// An archive to which movers cannot write.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PausedArchive {
-    /// The archive id.
-    pub archive_id: u32,
-    /// The last error, as a positive errno.
-    pub errno: i32,
-    /// When the pause started.
-    pub since: Wall,
-    /// When the next trial request is allowed. `None` means that the next available request is tried.
-    pub until: Option<Wall>,
-    /// The movers that cannot write to the archive.
-    pub movers: Vec<String>,
-    /// Whether no mover can write, so that archiving has stopped completely.
-    pub whole: bool,
 }
 
 /// A mover that failed to write to the archive.

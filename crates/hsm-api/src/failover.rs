@@ -1,9 +1,10 @@
 //! API types for HSM failover, and the alerts about it.
 
+use coordinatool_base::alert::Severity;
 use coordinatool_hsm_protocol::failover::Epoch;
 use serde::{Deserialize, Serialize};
 
-use super::alerts::{Alert, Severity};
+use crate::{Alert, AlertKind, HsmAlert, alert};
 
 /// Whether a daemon dispatches requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -85,51 +86,62 @@ impl Failover {
     }
 
     /// Returns the alerts about failover.
-    pub fn alerts(&self) -> Vec<Alert> {
-        let mut alerts = Vec::new();
-        let mut add = |severity, kind: &str, about: &str, text: String| {
-            alerts.push(Alert {
-                severity,
-                kind: kind.to_owned(),
-                about: about.to_owned(),
-                text,
-                command: None,
-            });
-        };
+    pub fn hsm_alerts(&self) -> Vec<HsmAlert> {
         if self.starting {
-            return alerts;
+            return Vec::new();
         }
+        if let Some(alert) = self.no_active_daemon_alert() {
+            return vec![alert];
+        }
+
+        let mut alerts = Vec::new();
+        for standby in self.standbys() {
+            if let Some(problem) = &standby.problem {
+                let text = format!("the standby {} cannot take over: {problem}", standby.name);
+                alerts.push(alert::new(
+                    Severity::Warning,
+                    AlertKind::StandbyUnhealthy,
+                    &standby.name,
+                    text,
+                    None,
+                ));
+            }
+        }
+
+        if !self.standbys().any(|standby| standby.healthy) {
+            let text = "no healthy standby is left, so HSM stops if the active daemon fails; start the daemon \
+                        on another node";
+            alerts.push(alert::new(Severity::Warning, AlertKind::NoStandby, "", text.to_owned(), None));
+        }
+        alerts
+    }
+
+    /// Returns [`Self::hsm_alerts`] in the released format.
+    pub fn alerts(&self) -> Vec<Alert> {
+        self.hsm_alerts().iter().map(Alert::from).collect()
+    }
+
+    fn no_active_daemon_alert(&self) -> Option<HsmAlert> {
         // A daemon that fails to start its terms holds the lease for most of the time, but never serves.
         let mut candidates =
             self.daemons.iter().filter(|daemon| self.active.is_none() || daemon.role == DaemonRole::Active);
         let failing = candidates.find_map(|daemon| Some((&daemon.name, daemon.problem.as_ref()?)));
-        if self.active.is_none() || (!self.serving && failing.is_some()) {
-            let text = match (&self.redis_error, failing) {
-                (Some(error), _) => {
-                    format!("{} cannot find an active daemon or become active: {error}", self.name)
-                }
-                (None, Some((name, problem))) => {
-                    format!("no daemon is active, so no request is dispatched; {name}: {problem}")
-                }
-                (None, None) => {
-                    "no daemon is active, so no request is dispatched; a takeover is in progress".to_owned()
-                }
-            };
-            add(Severity::Critical, "no_active_daemon", "", text);
-            return alerts;
+        if self.active.is_some() && (self.serving || failing.is_none()) {
+            return None;
         }
-        for standby in self.standbys() {
-            if let Some(problem) = &standby.problem {
-                let text = format!("the standby {} cannot take over: {problem}", standby.name);
-                add(Severity::Warning, "standby_unhealthy", &standby.name, text);
+
+        let text = match (&self.redis_error, failing) {
+            (Some(error), _) => {
+                format!("{} cannot find an active daemon or become active: {error}", self.name)
             }
-        }
-        if !self.standbys().any(|standby| standby.healthy) {
-            let text = "no healthy standby is left, so HSM stops if the active daemon fails; start the daemon \
-                        on another node";
-            add(Severity::Warning, "no_standby", "", text.to_owned());
-        }
-        alerts
+            (None, Some((name, problem))) => {
+                format!("no daemon is active, so no request is dispatched; {name}: {problem}")
+            }
+            (None, None) => {
+                "no daemon is active, so no request is dispatched; a takeover is in progress".to_owned()
+            }
+        };
+        Some(alert::new(Severity::Critical, AlertKind::NoActiveDaemon, "", text, None))
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 
-use crate::dispatch::movers::PausedArchive;
+use super::PausedArchive;
 
 /// A reason for the current state of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]

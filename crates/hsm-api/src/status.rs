@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::alerts::Alert;
+use super::alert::ApiAlert;
 use super::drain::Hold;
 use super::failover::Failover;
 use super::flow::{CancelReport, Mover, PausedArchive, Stranded, Top};
@@ -67,9 +67,12 @@ impl From<Lock> for coordinatool_hsm_protocol::message::Lock {
 }
 
 /// A snapshot of the daemon's state, without the individual requests.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Status {
+pub type ApiStatus = StatusWith<ApiAlert>;
+
+/// [`ApiStatus`] for any alert format `A`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, bound(deserialize = "A: Deserialize<'de>"))]
+pub struct StatusWith<A> {
     /// The daemon's version.
     pub version: String,
     /// Name of the file system.
@@ -79,7 +82,7 @@ pub struct Status {
     /// When the daemon started.
     pub started: i64,
     /// The current alerts, the most severe first.
-    pub alerts: Vec<Alert>,
+    pub alerts: Vec<A>,
     /// Whether dispatch is locked, by an operator or by a hold.
     pub lock: Lock,
     /// The holds that suspend dispatch. `None` if the daemon predates holds.
@@ -111,6 +114,34 @@ pub struct Status {
     /// The active daemon and its standbys, if `failover` is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failover: Option<Failover>,
+}
+
+// A derived implementation would need a default alert.
+impl<A> Default for StatusWith<A> {
+    fn default() -> Self {
+        Self {
+            version: String::new(),
+            fsname: String::new(),
+            now: 0,
+            started: 0,
+            alerts: Vec::new(),
+            lock: Lock::default(),
+            holds: None,
+            store: Store::default(),
+            queued: Counts::default(),
+            running: Counts::default(),
+            done: Counts::default(),
+            counters: Counters::default(),
+            dead_letters: 0,
+            history: History::default(),
+            stranded: Vec::new(),
+            paused: Vec::new(),
+            orders: Vec::new(),
+            movers: Vec::new(),
+            top: Top::default(),
+            failover: None,
+        }
+    }
 }
 
 /// The size of the history of completed requests. The history is kept in memory and does not survive a

@@ -1,14 +1,14 @@
 //! API types for movers, load statistics and failed requests.
 
 use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::report::MoverReport;
 use serde::{Deserialize, Serialize};
 
 use super::Counts;
 use super::request::{Attempt, Request};
 use super::text::{Cookie, Data, FidText};
-use crate::mover_views as core;
-use crate::operator::CancelReport as CoreReport;
+use crate::views;
 
 /// The number of occurrences of one error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -32,8 +32,8 @@ pub struct ByteCount {
     pub bytes: u64,
 }
 
-impl From<&(coordinatool_hsm_protocol::action::Action, u32, u64)> for ByteCount {
-    fn from(&(action, archive_id, bytes): &(coordinatool_hsm_protocol::action::Action, u32, u64)) -> Self {
+impl From<&(Action, u32, u64)> for ByteCount {
+    fn from(&(action, archive_id, bytes): &(Action, u32, u64)) -> Self {
         Self { action: action.name().to_owned(), archive_id, bytes }
     }
 }
@@ -98,39 +98,6 @@ pub struct Mover {
     pub report: Option<MoverReport>,
 }
 
-impl From<&core::MoverView> for Mover {
-    fn from(of: &core::MoverView) -> Self {
-        Self {
-            id: of.id.clone(),
-            anonymous: of.anonymous,
-            is_mover: of.is_mover,
-            connected: of.connected,
-            away_since: of.away.map(|(since, _)| since.0),
-            away_until: of.away.map(|(_, until)| until.0),
-            waiting: of.waiting,
-            archive_ids: of.archive_ids.clone(),
-            running: Counts::from(of.running.map(u64::from)),
-            most: of.most,
-            done: Counts::from(of.done),
-            failed: of.failed,
-            errors: of.errors.iter().map(|&(errno, count)| ErrorCount { errno, count }).collect(),
-            bytes: of.bytes.iter().map(ByteCount::from).collect(),
-            recent_errors: of.recent.0,
-            recent_successes: of.recent.1,
-            own_queue: of.own_queue,
-            cancels: of.cancels,
-            slots: of.slots.iter().map(|slot| slot.as_deref().map(Data::from)).collect(),
-            drained: of.drained,
-            quarantined: of.quarantined.map(|until| until.0),
-            on_probation: of.on_probation,
-            limited: of.limited,
-            limit: of.limit,
-            lease_until: of.lease_until.map(|until| until.0),
-            report: of.report.clone(),
-        }
-    }
-}
-
 impl Mover {
     /// Returns the mover's state as one word. Conditions that block work take precedence.
     pub fn state(&self) -> &'static str {
@@ -189,28 +156,6 @@ pub struct DeadLetter {
     pub attempts: Vec<Attempt>,
 }
 
-impl From<&core::DeadLetter> for DeadLetter {
-    fn from(of: &core::DeadLetter) -> Self {
-        Self {
-            fid: FidText(of.key.fid),
-            cookie: Cookie(of.key.cookie),
-            action: of.action.name().to_owned(),
-            archive_id: of.archive_id,
-            data: Data::from(&*of.data),
-            failed: of.failed.0,
-            failures: of.failures,
-            errno: of.errno,
-            mover: of.mover.clone(),
-            retry: of.retry.map(|at| at.0),
-            asking: of.asking,
-            trying: of.trying,
-            refused: of.refused,
-            missing: of.missing.clone(),
-            attempts: of.attempts.iter().map(Attempt::from).collect(),
-        }
-    }
-}
-
 /// The statistics in one line of `top`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -227,19 +172,6 @@ pub struct Load {
     pub failed: u64,
     /// Completions per second, averaged over about the last minute.
     pub rate: f64,
-}
-
-impl From<&core::Load> for Load {
-    fn from(of: &core::Load) -> Self {
-        Self {
-            waiting: of.waiting,
-            running: of.running,
-            oldest_ms: of.oldest.map(milliseconds),
-            done: of.done,
-            failed: of.failed,
-            rate: of.rate,
-        }
-    }
 }
 
 /// The load of an action and archive.
@@ -300,10 +232,6 @@ pub struct TagLoad {
     pub movers: Vec<String>,
 }
 
-fn milliseconds(time: std::time::Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
 /// The current load, grouped in several ways.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -340,53 +268,10 @@ pub struct MdtLoad {
     pub at_mdt: u64,
 }
 
-impl From<&core::TagLoad> for TagLoad {
-    fn from(of: &core::TagLoad) -> Self {
-        Self {
-            tag: Data::from(&*of.tag),
-            archive_id: of.archive_id,
-            waiting: of.waiting,
-            running: of.running,
-            oldest_ms: of.oldest.map(milliseconds),
-            movers: of.movers.clone(),
-        }
-    }
-}
-
-impl From<&core::OwnerLoad> for OwnerLoad {
-    fn from(of: &core::OwnerLoad) -> Self {
-        Self { kind: of.kind.to_owned(), name: of.name.clone(), load: Load::from(&of.load) }
-    }
-}
-
-impl From<&core::Top> for Top {
-    fn from(of: &core::Top) -> Self {
-        let class =
-            |(action, archive_id, load): &(coordinatool_hsm_protocol::action::Action, u32, core::Load)| {
-                ClassLoad {
-                    action: action.name().to_owned(),
-                    archive_id: *archive_id,
-                    paused: None,
-                    load: Load::from(load),
-                }
-            };
-        let named = |name: String, load: &core::Load| NamedLoad { name, load: Load::from(load) };
-        Self {
-            classes: of.classes.iter().map(class).collect(),
-            movers: of.movers.iter().map(|(id, load)| named(id.clone(), load)).collect(),
-            tags: of.tags.iter().map(TagLoad::from).collect(),
-            more_tags: of.more_tags,
-            owners: of.owners.iter().map(OwnerLoad::from).collect(),
-            more_owners: of.more_owners,
-            ..Self::default()
-        }
-    }
-}
-
 impl Top {
     /// Marks the ARCHIVE lines of the archives that are paused for all movers.
     #[must_use]
-    pub fn with_paused(mut self, paused: &[crate::paused::PausedArchive]) -> Self {
+    pub fn with_paused(mut self, paused: &[views::PausedArchive]) -> Self {
         for class in self.classes.iter_mut().filter(|class| class.action == "ARCHIVE") {
             let of = paused.iter().find(|paused| paused.whole && paused.archive_id == class.archive_id);
             class.paused = of.map(|paused| paused.errno);
@@ -417,7 +302,7 @@ pub struct CancelReport {
 
 impl CancelReport {
     /// Converts the core's report, computing the ages of requests relative to `now`.
-    pub fn new(of: &CoreReport, now: Wall) -> Self {
+    pub fn new(of: &views::CancelReport, now: Wall) -> Self {
         Self {
             preview: of.preview,
             selected: of.selected,
@@ -446,18 +331,6 @@ pub struct Stranded {
     pub lasted_ms: u64,
 }
 
-impl From<&crate::Stranded> for Stranded {
-    fn from(of: &crate::Stranded) -> Self {
-        Self {
-            action: of.action.name().to_owned(),
-            archive_id: of.archive_id,
-            movers: of.hosts.clone(),
-            requests: of.requests,
-            lasted_ms: milliseconds(of.lasted),
-        }
-    }
-}
-
 /// An archive to which movers cannot write.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -476,8 +349,8 @@ pub struct PausedArchive {
     pub whole: bool,
 }
 
-impl From<&crate::paused::PausedArchive> for PausedArchive {
-    fn from(of: &crate::paused::PausedArchive) -> Self {
+impl From<&views::PausedArchive> for PausedArchive {
+    fn from(of: &views::PausedArchive) -> Self {
         Self {
             archive_id: of.archive_id,
             errno: of.errno,

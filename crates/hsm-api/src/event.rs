@@ -2,9 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::alerts::Alert;
+use super::alert::ApiAlert;
 use super::text::{Cookie, FidText};
-use crate::feed::{Happening, MoverChange, RequestChange, Subject};
 
 /// The subject of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -28,9 +27,12 @@ impl Kind {
 }
 
 /// One event of the stream. Fields that do not apply are omitted.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Event {
+pub type ApiEvent = EventWith<ApiAlert>;
+
+/// [`ApiEvent`] for any alert format `A`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, bound(deserialize = "A: Deserialize<'de>"))]
+pub struct EventWith<A> {
     /// The time of the event, in nanoseconds since the epoch.
     pub at: i64,
     /// The subject of the event.
@@ -65,15 +67,36 @@ pub struct Event {
     pub limit: Option<u32>,
     /// The alert that was raised or cleared.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub alert: Option<Alert>,
+    pub alert: Option<A>,
     /// The reason why the stream ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
 }
 
-impl Event {
+// A derived implementation would need a default alert.
+impl<A> Default for EventWith<A> {
+    fn default() -> Self {
+        Self {
+            at: 0,
+            kind: Kind::default(),
+            what: String::new(),
+            fid: None,
+            cookie: None,
+            action: None,
+            archive_id: None,
+            mover: None,
+            status: None,
+            until: None,
+            limit: None,
+            alert: None,
+            text: None,
+        }
+    }
+}
+
+impl<A: Clone> EventWith<A> {
     /// Creates the event for an alert that was raised (`true`) or cleared (`false`).
-    pub fn of_alert(at: i64, alert: &Alert, raised: bool) -> Self {
+    pub fn of_alert(at: i64, alert: &A, raised: bool) -> Self {
         let what = if raised { "raised" } else { "cleared" };
         Self { at, kind: Kind::Alert, what: what.to_owned(), alert: Some(alert.clone()), ..Self::default() }
     }
@@ -81,57 +104,5 @@ impl Event {
     /// Creates the last event of a stream.
     pub fn of_end(at: i64, what: &str, text: String) -> Self {
         Self { at, kind: Kind::End, what: what.to_owned(), text: Some(text), ..Self::default() }
-    }
-}
-
-impl From<&Happening> for Event {
-    fn from(of: &Happening) -> Self {
-        let at = of.at.0;
-        match &of.subject {
-            Subject::Request { key, action, archive_id, mover, change } => {
-                let (what, status) = match change {
-                    RequestChange::Admitted => ("admitted", None),
-                    RequestChange::Sent => ("sent", None),
-                    RequestChange::Claimed => ("claimed", None),
-                    RequestChange::Requeued => ("requeued", None),
-                    RequestChange::Ended { outcome, status } => (outcome.name(), Some(*status)),
-                };
-                Self {
-                    at,
-                    kind: Kind::Request,
-                    what: what.to_owned(),
-                    fid: Some(FidText(key.fid)),
-                    cookie: Some(Cookie(key.cookie)),
-                    action: Some(action.name().to_owned()),
-                    archive_id: Some(*archive_id),
-                    mover: mover.as_deref().map(str::to_owned),
-                    status,
-                    ..Self::default()
-                }
-            }
-            Subject::Mover { id, change } => {
-                let mut event =
-                    Self { at, kind: Kind::Mover, mover: Some(id.to_string()), ..Self::default() };
-                let what = match change {
-                    MoverChange::Connected => "connected",
-                    MoverChange::Away => "away",
-                    MoverChange::Gone => "gone",
-                    MoverChange::Drained(true) => "drained",
-                    MoverChange::Drained(false) => "undrained",
-                    MoverChange::Limited(most) => {
-                        event.limit = *most;
-                        "limited"
-                    }
-                    MoverChange::Quarantined(until) => {
-                        event.until = Some(until.0);
-                        "quarantined"
-                    }
-                    MoverChange::Trial => "trial",
-                    MoverChange::Released => "released",
-                };
-                event.what = what.to_owned();
-                event
-            }
-        }
     }
 }

@@ -1,10 +1,10 @@
 //! API types for draining: holds, which suspend dispatch independently of the operator's lock.
 
+use coordinatool_base::alert::Severity;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::alerts::{Alert, Severity};
-use super::status::{Lock, Status};
+use crate::{Alert, AlertKind, HsmAlert, Lock, StatusWith, SuggestedAction, alert};
 
 /// The hold that `ctool` and the web UI set before they stop a file system. It does not expire.
 pub const STOP_HOLD: &str = "stop";
@@ -36,25 +36,30 @@ pub struct Drain {
 
 impl Hold {
     /// Returns the alert for this hold. `now` is in nanoseconds since the epoch.
-    pub fn alert(&self, now: i64) -> Alert {
-        let Self { name, reason, until } = self;
-        let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
-        let end = until.map_or_else(String::new, |until| {
-            let seconds = until.saturating_sub(now).max(0).unsigned_abs().div_ceil(1_000_000_000);
-            format!("; the hold expires in {seconds} s unless it is renewed")
-        });
-        Alert {
-            severity: Severity::Warning,
-            kind: "held".to_owned(),
-            about: name.clone(),
-            text: format!("the hold `{name}` suspends dispatch{reason}{end}"),
-            command: until.is_none().then(|| "ctool hsm unlock".to_owned()),
+    pub fn hsm_alert(&self, now: i64) -> HsmAlert {
+        let mut text = format!("the hold `{}` suspends dispatch", self.name);
+        if !self.reason.is_empty() {
+            text.push_str(&format!(" ({})", self.reason));
         }
+
+        // A hold with an expiry needs no operator: it ends unless its program renews it.
+        let mut action = Some(SuggestedAction::Unlock);
+        if let Some(until) = self.until {
+            let seconds = until.saturating_sub(now).max(0).unsigned_abs().div_ceil(1_000_000_000);
+            text.push_str(&format!("; the hold expires in {seconds} s unless it is renewed"));
+            action = None;
+        }
+        alert::new(Severity::Warning, AlertKind::Held, &self.name, text, action)
+    }
+
+    /// Returns [`Self::hsm_alert`] in the released format.
+    pub fn alert(&self, now: i64) -> Alert {
+        Alert::from(&self.hsm_alert(now))
     }
 }
 
 /// The use of [`STOP_HOLD`] by clients. A daemon that predates holds is locked instead.
-impl Status {
+impl<A> StatusWith<A> {
     /// Returns whether dispatch is already suspended for a stop of the file system.
     pub fn is_held_for_stop(&self) -> bool {
         match &self.holds {
@@ -86,6 +91,7 @@ impl Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Status;
 
     #[test]
     fn a_daemon_without_holds_is_locked_instead() {

@@ -4,9 +4,10 @@ use coordinatool_base::time::Wall;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Cookie, Data, FidText};
-use crate::reason::Reason as CoreReason;
 use crate::views;
-pub use crate::views::Position;
+
+/// The data of an explicitly requested restore, which must not count as a read.
+pub const EXPLICIT_HINT: &str = "ahead=0";
 
 /// The states of requests, in the order in which they are shown.
 pub const STATES: [&str; 9] =
@@ -72,7 +73,7 @@ pub struct Reason {
 }
 
 impl Reason {
-    fn new(of: &CoreReason, now: Wall) -> Self {
+    fn new(of: &views::Reason, now: Wall) -> Self {
         Self {
             kind: of.name().to_owned(),
             text: of.text(now),
@@ -153,6 +154,18 @@ impl Explanation {
     }
 }
 
+/// A position in a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Position {
+    /// The number of requests ahead in the same queue.
+    pub ahead: u64,
+    /// The length of the queue.
+    pub of: u64,
+    /// Whether `ahead` was counted; it is estimated in the middle of long queues.
+    pub exact: bool,
+}
+
 /// A completed request.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -185,27 +198,6 @@ pub struct Ended {
     pub user: Option<u32>,
     /// The number of bytes to transfer, if it is known.
     pub size: Option<u64>,
-}
-
-impl From<&views::Ended> for Ended {
-    fn from(of: &views::Ended) -> Self {
-        Self {
-            fid: FidText(of.key.fid),
-            cookie: Cookie(of.key.cookie),
-            action: of.action.name().to_owned(),
-            archive_id: of.archive_id,
-            data: Data::from(&*of.data),
-            mover: of.mover.as_deref().map(str::to_owned),
-            queued: of.queued.0,
-            sent: of.sent.map(|sent| sent.0),
-            ended: of.ended.0,
-            outcome: of.outcome.name().to_owned(),
-            status: of.status,
-            failed_before: of.failed_before,
-            user: of.user,
-            size: of.size,
-        }
-    }
 }
 
 /// The current and the completed requests for a file.
