@@ -14,6 +14,7 @@ use tokio::net::UnixStream;
 use super::envelope::Problem;
 use crate::access::Access;
 use crate::local_socket;
+pub use crate::local_socket::Groups;
 
 /// The timeout for looking up a user's name and groups, which may query a directory server. It also limits
 /// the time spent reading the body of a refused request.
@@ -21,15 +22,6 @@ const USER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of bytes that are read and discarded from the body of a refused request.
 const MAX_DISCARDED_BYTES: usize = 64 * 1024;
-
-/// The groups that may use a socket, in addition to root and the daemon's own user.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Groups {
-    /// Members have the role `admin`.
-    pub admin: Option<Gid>,
-    /// Members have the role `viewer`.
-    pub read_only: Option<Gid>,
-}
 
 /// The extractors of a handler that changes state: the API's context and the caller.
 pub type Operator<C> = (axum::extract::State<C>, ConnectInfo<Caller>);

@@ -9,10 +9,17 @@ use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use nix::unistd::{Gid, Uid, User, getgrouplist};
 use tokio::net::UnixListener;
 
-use crate::caller::Groups;
-
 /// The length limit of a Unix socket's path (`sun_path` without its NUL).
 const MAX_PATH_BYTES: usize = 107;
+
+/// The groups that may use a socket, in addition to root and the daemon's own user.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Groups {
+    /// Members have the role `admin`.
+    pub admin: Option<Gid>,
+    /// Members have the role `viewer`.
+    pub read_only: Option<Gid>,
+}
 
 /// Binds a socket that only its owner, and `group` if given, can use. A stale socket without a listener is
 /// replaced.

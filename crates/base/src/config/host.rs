@@ -4,8 +4,8 @@
 //! name resolves. Where it does not, it stands for the local host only: the daemon, the client and the movers
 //! use [`THIS_HOST`] until `host` is set.
 
-use super::DEFAULT_HOST;
-
+/// The default host name on which the daemon listens and to which clients connect.
+pub const DEFAULT_HOST: &str = "coordinatool";
 /// The loopback address, which other hosts cannot reach.
 pub const THIS_HOST: &str = "127.0.0.1";
 

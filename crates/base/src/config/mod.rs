@@ -13,7 +13,7 @@ pub mod reader;
 pub mod suggest;
 pub mod value;
 
-pub use host::{THIS_HOST, instead_of};
+pub use host::{DEFAULT_HOST, THIS_HOST, instead_of};
 pub use keys::{KEYS, Key, Owner};
 pub use permission::Permission;
 pub use reader::{Line, LineKind, decode, lines};
@@ -27,8 +27,6 @@ pub use value::{
 pub const DEFAULT_PATH: &str = "/etc/coordinatool.conf";
 /// The environment variable that names the configuration file. A file named this way must exist.
 pub const CONF_ENV: &str = "COORDINATOOL_CONF";
-/// The default host name on which the daemon listens and to which clients connect.
-pub const DEFAULT_HOST: &str = "coordinatool";
 /// The default port of the mover protocol.
 pub const DEFAULT_PORT: &str = "5123";
 

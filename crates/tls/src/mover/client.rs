@@ -12,7 +12,8 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore};
 
 use super::files::{self, FileError};
 use super::handshake::{OnlyThisKey, SignedServers, refused};
-use super::{ALPN_CERTIFICATE, OUR_URIS, Psk, SERVER_URI};
+use super::protocol::{ALPN_CERTIFICATE, OUR_URIS, SERVER_URI, provider};
+use super::psk::Psk;
 
 /// The files with which a mover or client authenticates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,7 +123,7 @@ fn finish(mut config: ClientConfig, alpn: Vec<u8>) -> ClientConfig {
 }
 
 fn certificate_config(authority: &Path, certificate: &Path, key: &Path) -> Result<ClientConfig, FileError> {
-    let provider = super::provider();
+    let provider = provider();
     let mut roots = RootCertStore::empty();
     for root in files::certificates(authority)? {
         roots.add(root).map_err(|error| FileError::new(authority, error))?;
@@ -142,7 +143,7 @@ fn certificate_config(authority: &Path, certificate: &Path, key: &Path) -> Resul
 }
 
 fn psk_config(psk: &Psk) -> Result<ClientConfig, rustls::Error> {
-    let provider = super::provider();
+    let provider = provider();
     let verifier = OnlyThisKey::new(psk.server_public()?, Arc::clone(&provider));
     let config = builder(&provider)?
         .dangerous()

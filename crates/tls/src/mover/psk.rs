@@ -26,8 +26,8 @@ use ring::rand::SecureRandom;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, SubjectPublicKeyInfoDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 
-use super::ALPN_PSK;
 use super::files::{self, FileError};
+use super::protocol::ALPN_PSK;
 
 /// The minimum length of a key, and the length of a new key, in bytes.
 pub const BYTES: usize = 32;

@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::path::PathBuf;
 
-use super::client::Credentials;
-use super::{DEFAULT_TLS_PORT, server_name};
+use super::client::{Credentials, server_name};
+use super::protocol::DEFAULT_TLS_PORT;
 
 /// The values of the TLS configuration keys that movers and clients read.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,7 +14,10 @@ use rcgen::{
     KeyUsagePurpose, SanType,
 };
 
-use super::{Error, Identity, Paths, Role};
+use super::error::Error;
+use super::identity::Identity;
+use super::paths::Paths;
+use super::role::Role;
 use crate::mover::files;
 
 /// Certificates are backdated by this much, to tolerate clocks that are behind.

@@ -10,8 +10,11 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use super::peer::Facts;
-use super::{Error, Identity, Paths, Peer, Role, Trust};
+use super::error::Error;
+use super::identity::Identity;
+use super::paths::Paths;
+use super::peer::{Facts, Peer, Trust};
+use super::role::Role;
 
 /// The longest time that a new connection waits for the certificate files to be checked.
 const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);

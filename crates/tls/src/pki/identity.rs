@@ -11,9 +11,11 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+use super::error::Error;
+use super::expiry::Expiry;
+use super::paths::Paths;
 use super::peer::{Facts, Peer, Rejection, Trust};
 use super::verify::SignedClients;
-use super::{Error, Expiry, Paths};
 use crate::mover::files;
 use crate::mover::handshake::{SignedServers, refused};
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::SystemTime;
 
-use super::Role;
+use super::role::Role;
 
 /// The subject of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

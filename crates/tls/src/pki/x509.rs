@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use super::peer::{CertificateParseError, Facts};
-use super::{Peer, Role};
+use super::peer::{CertificateParseError, Facts, Peer};
+use super::role::Role;
 use crate::mover::OUR_URIS;
 
 impl Facts {

@@ -1,0 +1,55 @@
+//! The errors of certificates and of TLS connections.
+
+use std::path::{Path, PathBuf};
+
+use crate::mover::FileError;
+
+/// An error in loading or issuing a certificate or key.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A file is inaccessible or invalid.
+    #[error("{}: {what}", path.display())]
+    File {
+        path: PathBuf,
+        /// A description of the problem.
+        what: String,
+    },
+    /// The operation would overwrite an existing file.
+    #[error("{} already exists; refusing to overwrite it", .0.display())]
+    Exists(PathBuf),
+    /// The certificate that should be renewed does not exist.
+    #[error("cannot renew {}: the certificate does not exist", .0.display())]
+    NothingToRenew(PathBuf),
+    /// The name is not valid in a certificate.
+    #[error("{0:?} is not a valid host name for a certificate")]
+    Name(String),
+    /// Any other error.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Error {
+    pub(super) fn file(path: &Path, what: impl ToString) -> Self {
+        Self::File { path: path.to_owned(), what: what.to_string() }
+    }
+
+    pub(super) fn other(what: impl ToString) -> Self {
+        Self::Other(what.to_string())
+    }
+}
+
+impl From<FileError> for Error {
+    fn from(error: FileError) -> Self {
+        Self::File { path: error.path, what: error.what }
+    }
+}
+
+/// Returns whether an I/O error comes from TLS: one side rejected the other's certificate, or the peer does
+/// not use TLS.
+///
+/// A client sees the rejection of its certificate only on its first read, because the TLS 1.3 handshake does
+/// not wait for the server to verify it.
+pub fn is_distrust(error: &std::io::Error) -> bool {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    inner.is_some()
+}
