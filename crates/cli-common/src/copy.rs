@@ -10,12 +10,16 @@ use crate::console::examples;
 pub enum CopyCommand {
     /// Check that archived files have good copies
     ///
-    /// The command checks that each destination has a current copy of the right length, and prints the problems.
-    /// It skips files that are not archived or are dirty, and changes nothing in Lustre or in the archive. The
-    /// exit code is 1 if a copy is bad or could not be checked, and 3 if no archived file was found.
+    /// The command checks that each destination has a current copy of the right length, and prints the
+    /// problems. It skips files that are not archived or are dirty, and changes nothing in Lustre or in the
+    /// archive. The exit code is 1 if a copy is bad or could not be checked, and 3 if no archived file was
+    /// found.
     #[command(after_help = examples(&[
         ("Check a directory before releasing it", "ctool copy verify --checksum run7"),
-        ("Check everything slowly, and continue after an interruption", "ctool copy verify --checksum --bandwidth 200M --resume /root/audit.json /mnt/lustre"),
+        (
+            "Check everything slowly, and continue after an interruption",
+            "ctool copy verify --checksum --bandwidth 200M --resume /root/audit.json /mnt/lustre",
+        ),
     ]))]
     Verify(VerifyOptions),
 
@@ -64,7 +68,8 @@ pub struct ListOptions {
 
 #[derive(Debug, Args)]
 pub struct CommonOptions {
-    /// Use this directory or s3:// URL instead of the `destination` lines of coordinatool.conf (at most twice)
+    /// Use this directory or s3:// URL instead of the `destination` lines of coordinatool.conf (at most
+    /// twice)
     #[arg(long, value_name = "LOCATION")]
     pub hsm_root: Vec<String>,
     /// Print one JSON object per line

@@ -1,7 +1,9 @@
 //! Terminal output and API access that the HSM and HA command lines share.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
+
+#![warn(unreachable_pub)]
 
 pub mod api;
 pub mod bucket_test;
@@ -14,3 +16,4 @@ pub mod progress;
 pub mod remote;
 pub mod table;
 pub mod text;
+mod wall_clock;

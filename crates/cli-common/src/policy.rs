@@ -13,8 +13,8 @@ use crate::text::duration;
 pub enum DataCommand {
     /// Check, preview and control the policy engine's rules
     ///
-    /// These commands need a node with coordinatool-policy. `check`, `import`, `preview` and `explain` also work
-    /// while the engine is stopped.
+    /// These commands need a node with coordinatool-policy. `check`, `import`, `preview` and `explain` also
+    /// work while the engine is stopped.
     #[command(subcommand, after_help = examples(&[
         ("Show how much data has no copy, and the state of each rule", "ctool policy status"),
         ("Review a release rule, then let it act", "ctool policy preview && ctool policy enable make-space"),
@@ -24,18 +24,21 @@ pub enum DataCommand {
 
     /// Search the policy engine's index for files
     ///
-    /// The command prints the matching files and directories in no particular order. The exit code is 1 if the
-    /// result is incomplete.
+    /// The command prints the matching files and directories in no particular order. The exit code is 1 if
+    /// the result is incomplete.
     #[command(after_help = examples(&[
-        ("List large files that have not been used for a month", "ctool find -l /mnt/lustre/proj 'size > 1GiB and last_access > 30d'"),
+        (
+            "List large files that have not been used for a month",
+            "ctool find -l /mnt/lustre/proj 'size > 1GiB and last_access > 30d'",
+        ),
         ("List the deleted files of a directory", "ctool find --deleted -l run7"),
     ]))]
     Find(FindOptions),
 
     /// Sum up file sizes from the policy engine's index
     ///
-    /// The command counts regular files by their length, and each hard-linked file once. The exit code is 1 if
-    /// the result is incomplete.
+    /// The command counts regular files by their length, and each hard-linked file once. The exit code is 1
+    /// if the result is incomplete.
     #[command(after_help = examples(&[
         ("Show the largest subdirectories", "ctool du /mnt/lustre/proj"),
         ("Show who owns old data", "ctool du --by user 'last_access > 365d'"),
@@ -46,8 +49,8 @@ pub enum DataCommand {
     ///
     /// The command recreates the newest deleted version of PATH and of each path below it. Files come back as
     /// released files, with the data of their archive copies. No existing file is replaced. After an
-    /// interruption, run the same command again. The exit code is 1 if a file did not come back as it was, and 3
-    /// if no deleted file matched.
+    /// interruption, run the same command again. The exit code is 1 if a file did not come back as it was,
+    /// and 3 if no deleted file matched.
     #[command(after_help = examples(&[
         ("Undo a recent `rm -r run7`", "ctool undelete --since 1h run7"),
         ("List the deleted versions of a file", "ctool undelete --list run7/mesh.h5"),
@@ -63,9 +66,9 @@ pub enum PolicyCommand {
 
     /// Check a policy file, and report each problem with its line
     ///
-    /// The command also checks the mount, the paths and pools that the policy protects, and on an MDS the parameters
-    /// of its MDTs. It tests the changelog of each other MDT with temporary files in .coordinatool-policy.
-    /// With FILE, it works without Lustre. The exit code is 64 if it finds an error.
+    /// The command also checks the mount, the paths and pools that the policy protects, and on an MDS the
+    /// parameters of its MDTs. It tests the changelog of each other MDT with temporary files in
+    /// .coordinatool-policy. With FILE, it works without Lustre. The exit code is 64 if it finds an error.
     Check(PolicyFileOptions),
 
     /// Show the files and bytes that each rule would take
@@ -111,9 +114,9 @@ pub enum PolicyCommand {
 pub enum AuditCommand {
     /// Compare the archives with the file system, and list missing copies and orphans
     ///
-    /// An orphan is a copy that neither a file nor the record of a deleted file refers to. The command needs the
-    /// index of coordinatool-policy, and changes nothing. The exit code is 1 if it finds a problem or cannot check
-    /// everything.
+    /// An orphan is a copy that neither a file nor the record of a deleted file refers to. The command needs
+    /// the index of coordinatool-policy, and changes nothing. The exit code is 1 if it finds a problem or
+    /// cannot check everything.
     Audit(AuditOptions),
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use coordinatool_http_client::address::{HA_PORT, HSM_PORT, split};
 use coordinatool_http_client::{connect_tcp, connect_tls};
-use coordinatool_tls::pki::{Identity, Paths};
+use coordinatool_tls::pki::{self, Identity, Paths};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -42,21 +42,25 @@ impl RemoteOptions {
                 .ok_or_else(|| format!("invalid --server {one:?}: expected HOST or HOST:PORT"))
         };
         let servers = server.split(',').map(parse).collect::<Result<_, _>>()?;
-        Ok(Some(Remote::new(servers, load_identity(self.certificate.as_deref())?)))
+        let identity = load_identity(self.certificate.as_deref()).map_err(|error| error.to_string())?;
+        Ok(Some(Remote::new(servers, identity)))
     }
 }
 
+/// The client certificate cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0}; create a client certificate with `ctool cert issue NAME --role admin` and pass it with \
+     --certificate FILE"
+)]
+pub(crate) struct NoCertificate(#[from] pki::Error);
+
 /// Loads the client certificate given with `--certificate`, or else the default one.
-pub(crate) fn load_identity(given: Option<&Path>) -> Result<Identity, String> {
+pub(crate) fn load_identity(given: Option<&Path>) -> Result<Identity, NoCertificate> {
     let configured =
         given.map(Path::to_owned).or_else(|| std::env::var_os("COORDINATOOL_CERTIFICATE").map(PathBuf::from));
     let certificate = configured.unwrap_or_else(|| "/etc/coordinatool/tls/client.crt".into());
-    Identity::load(&Paths::beside(&certificate)).map_err(|error| {
-        format!(
-            "{error}; create a client certificate with `ctool cert issue NAME --role admin` and \
-             pass it with --certificate FILE"
-        )
-    })
+    Ok(Identity::load(&Paths::beside(&certificate))?)
 }
 
 /// The addresses of a remote API, and the certificate to present to it.
@@ -87,8 +91,8 @@ impl Remote {
         Self { servers, identity, connect_timeout }
     }
 
-    /// Returns the active HSM daemon that a standby named in its `Location` header. Like any server, it must have
-    /// a certificate for that name from the authority of `identity`.
+    /// Returns the active HSM daemon that a standby named in its `Location` header. Like any server, it must
+    /// have a certificate for that name from the authority of `identity`.
     pub(super) fn of_daemon(location: &str, identity: Identity) -> Option<Self> {
         let servers = vec![parse_location(location, HSM_PORT)?];
         Some(Self { servers, identity, connect_timeout: PEER_CONNECT_TIMEOUT })

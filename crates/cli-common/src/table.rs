@@ -5,7 +5,7 @@
 
 use std::io;
 
-use super::text::{moment, now};
+use crate::wall_clock::{moment, now};
 
 /// Spaces between two columns.
 const GAP: usize = 2;
@@ -58,9 +58,11 @@ pub fn folded(line: &str, hang: usize, columns: usize) -> String {
 
 /// Wraps every line of `text` that is longer than `columns`.
 pub fn page(text: &str, columns: usize) -> String {
-    let line =
-        |line: &str| folded(line, line.len() - line.trim_start_matches(' ').len() + INDENT, columns) + "\n";
-    text.lines().map(line).collect()
+    text.lines().map(|line| folded(line, indentation(line) + INDENT, columns) + "\n").collect()
+}
+
+fn indentation(line: &str) -> usize {
+    line.len() - line.trim_start_matches(' ').len()
 }
 
 /// Formats one frame of a `--watch` display: the current time, then `text`. On a terminal, the frame replaces
@@ -145,25 +147,28 @@ impl Table {
 
     fn layout(&self, columns: usize) -> Layout {
         let mut beside = self.widths();
-        let mut end = 0;
+
         // The first column always stays in its row.
-        let fits = beside.iter().skip(1).take_while(|(_, width)| {
-            end += GAP + width;
-            beside.first().is_none_or(|first| first.1.saturating_add(end) <= columns)
-        });
-        let fits = 1 + fits.count();
-        if fits + 1 == beside.len() {
-            // Only the last column is too wide, and it usually holds free text. Wrap it in place if there is
-            // enough space.
-            let before: usize = beside[..fits].iter().map(|(_, width)| width + GAP).sum();
-            let available = columns.saturating_sub(before);
-            if available >= MIN_WRAP_WIDTH {
-                beside[fits].1 = available;
-                return Layout { beside, beneath: Vec::new() };
+        let mut used = beside.first().map_or(0, |(_, width)| *width);
+        let mut fitting = 1;
+        for (_, width) in beside.iter().skip(1) {
+            if used + GAP + width > columns {
+                break;
             }
+            used += GAP + width;
+            fitting += 1;
         }
-        let beneath = beside.iter().skip(fits).map(|(index, _)| *index).collect();
-        beside.truncate(fits);
+
+        // If only the last column is too wide, it usually holds free text. Wrap it in place if there is
+        // enough space.
+        let available = columns.saturating_sub(used + GAP);
+        if fitting + 1 == beside.len() && available >= MIN_WRAP_WIDTH {
+            beside[fitting].1 = available;
+            return Layout { beside, beneath: Vec::new() };
+        }
+
+        let beneath = beside.iter().skip(fitting).map(|(index, _)| *index).collect();
+        beside.truncate(fitting);
         Layout { beside, beneath }
     }
 
@@ -171,32 +176,12 @@ impl Table {
     /// `columns` are printed below their row, each after its title.
     pub fn print(&self, columns: usize, out: &mut String) {
         let Layout { beside, beneath } = self.layout(columns);
-        let put = |cells: &[String], out: &mut String| {
-            let cell = |index: usize| cells.get(index).map_or("", String::as_str);
-            let mut line = String::new();
-            let mut hang = 0;
-            let last = beside.last().map_or(0, |(index, _)| *index);
-            for (index, width) in &beside {
-                if *index == last {
-                    line.push_str(&wrapped(cell(*index), *width, *width).join(&format!("\n{:hang$}", "")));
-                } else {
-                    line.push_str(&format!("{:<width$}{:GAP$}", cell(*index), ""));
-                    hang += width + GAP;
-                }
-            }
-            out.push_str(line.trim_end());
-            out.push('\n');
-        };
-        put(&self.header, out);
+        put_beside(&self.header, &beside, out);
         for row in &self.rows {
             match row {
-                Row::Line(line) => {
-                    let blanks = line.len() - line.trim_start_matches(' ').len();
-                    out.push_str(&folded(line, blanks + INDENT, columns));
-                    out.push('\n');
-                }
+                Row::Line(line) => put_folded(line, indentation(line), columns, out),
                 Row::Cells(cells) => {
-                    put(cells, out);
+                    put_beside(cells, &beside, out);
                     self.put_beneath(cells, &beneath, columns, out);
                 }
             }
@@ -205,32 +190,52 @@ impl Table {
 
     /// Prints the cells that did not fit their row, as in `MOVER m0  RAN 3 s`.
     fn put_beneath(&self, cells: &[String], beneath: &[usize], columns: usize, out: &mut String) {
-        let indent = cells.first().map_or(0, |cell| cell.len() - cell.trim_start_matches(' ').len()) + INDENT;
-        let mut line = String::new();
-        let mut end = |line: &mut String| {
-            if !line.is_empty() {
-                let whole = format!("{:indent$}{line}", "");
-                out.push_str(&folded(&whole, indent + INDENT, columns));
-                out.push('\n');
-                line.clear();
-            }
-        };
+        let indent = cells.first().map_or(0, |cell| indentation(cell)) + INDENT;
+
+        // Fill each line with as many cells as fit, so that a title stays with its value.
+        let mut lines: Vec<String> = Vec::new();
         for index in beneath {
             let Some((title, cell)) = self.header.get(*index).zip(cells.get(*index)) else { continue };
             if cell.is_empty() {
                 continue;
             }
             let item = format!("{title} {cell}");
-            if indent + line.chars().count() + GAP + item.chars().count() > columns {
-                end(&mut line);
+            match lines.last_mut() {
+                Some(line) if line.chars().count() + GAP + item.chars().count() <= columns => {
+                    line.push_str(&format!("{:GAP$}{item}", ""));
+                }
+                _ => lines.push(format!("{:indent$}{item}", "")),
             }
-            if !line.is_empty() {
-                line.push_str("  ");
-            }
-            line.push_str(&item);
         }
-        end(&mut line);
+
+        for line in lines {
+            put_folded(&line, indent, columns, out);
+        }
     }
+}
+
+/// Prints the cells of a row that fit side by side. `beside` has the index and width of their columns.
+fn put_beside(cells: &[String], beside: &[(usize, usize)], out: &mut String) {
+    let mut line = String::new();
+    let mut start = 0;
+    for (position, &(index, width)) in beside.iter().enumerate() {
+        let cell = cells.get(index).map_or("", String::as_str);
+        if position + 1 < beside.len() {
+            line.push_str(&format!("{cell:<width$}{:GAP$}", ""));
+            start += width + GAP;
+        } else {
+            // Only the last column can be narrower than its cells.
+            line.push_str(&wrapped(cell, width, width).join(&format!("\n{:start$}", "")));
+        }
+    }
+    out.push_str(line.trim_end());
+    out.push('\n');
+}
+
+/// Prints a line that starts at `indent`, and indents its continuation lines further.
+fn put_folded(line: &str, indent: usize, columns: usize, out: &mut String) {
+    out.push_str(&folded(line, indent + INDENT, columns));
+    out.push('\n');
 }
 
 #[cfg(test)]
@@ -279,7 +284,8 @@ mod tests {
                       \x20       times\n\
                       \x20 0x1        queued\n";
         assert_eq!(printed(&table, 32), narrow);
-        let narrower = "FILE\n0x200000401\n    STATE running\n    MOVER m0\n    NOTE ended with an\n        error two times\n\
+        let narrower = "FILE\n0x200000401\n    STATE running\n    MOVER m0\n\
+                        \x20   NOTE ended with an\n        error two times\n\
                         \x20 0x1\n      STATE queued\n";
         assert_eq!(printed(&table, 18), narrower);
     }

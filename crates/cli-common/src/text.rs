@@ -7,10 +7,9 @@ use std::time::Duration;
 use coordinatool_base::config::nodeset::NodeSet;
 pub use coordinatool_base::duration::{ago, span};
 pub use coordinatool_base::text::{count, one_line, size};
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 
 pub use crate::table::Table;
+pub use crate::wall_clock::{moment, now};
 
 /// Parses the value of an option with [`coordinatool_base::duration::parse`].
 ///
@@ -26,21 +25,24 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// Names the invalid nodeset. The message starts like HALO's.
 pub fn hosts(sets: &[String]) -> Result<Vec<String>, String> {
-    let mut hosts: Vec<String> = Vec::new();
-    let mut known = BTreeSet::new();
-    let wrong = |text: &str, why: &str| format!("nodeset syntax error: unable to parse '{text}': {why}");
+    let mut hosts = Vec::new();
+    let mut seen = BTreeSet::new();
     for text in sets {
-        let set: NodeSet = text.parse().map_err(|why: String| wrong(text, &why))?;
+        let set: NodeSet = text.parse().map_err(|cause: String| nodeset_error(text, &cause))?;
         if set.is_empty() {
-            return Err(wrong(text, "the nodeset is empty"));
+            return Err(nodeset_error(text, "the nodeset is empty"));
         }
         for host in set.names() {
-            if known.insert(host.clone()) {
+            if seen.insert(host.clone()) {
                 hosts.push(host);
             }
         }
     }
     Ok(hosts)
+}
+
+fn nodeset_error(text: &str, cause: &str) -> String {
+    format!("nodeset syntax error: unable to parse '{text}': {cause}")
 }
 
 /// Folds host names into a nodeset. If a name is not valid in a nodeset, the names are only joined with
@@ -54,22 +56,9 @@ pub fn fold(names: &[&str]) -> String {
     }
 }
 
-/// Formats nanoseconds since the epoch as local time, to the second.
-pub fn moment(wall: i64) -> String {
-    match Timestamp::from_nanosecond(wall.into()) {
-        Ok(at) => at.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
-        Err(_) => wall.to_string(),
-    }
-}
-
 /// Returns a suffix such as ` for 3 min`, or an empty string if `since` is 0 (unknown).
 pub fn lasting(now: i64, since: i64) -> String {
     if since <= 0 { String::new() } else { format!(" for {}", ago(now, since)) }
-}
-
-/// Returns the wall-clock time in nanoseconds since the epoch.
-pub fn now() -> i64 {
-    i64::try_from(Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX)
 }
 
 /// A path for a message: in quotes and with escapes if it has characters that would be invisible.
@@ -103,11 +92,13 @@ mod tests {
             ("1.5h", 5400),
             ("2000ms", 2),
             ("2d", 172_800),
+            ("30days", 30 * 86_400),
+            ("2weeks", 14 * 86_400),
             ("0", 0),
         ] {
             assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
-        for text in ["", "h", "1y", "-1s", "5 5", "1h30", "18446744073709551615d"] {
+        for text in ["", "h", "6months", "-1s", "5 5", "1h30", "18446744073709551615d"] {
             assert!(duration(text).is_err(), "{text}");
         }
     }

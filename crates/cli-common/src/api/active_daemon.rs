@@ -1,7 +1,7 @@
 //! Sends a request to the active one of several HSM daemons.
 //!
-//! Only connection attempts run in parallel. A request goes to one daemon at a time, and goes to another one only
-//! if it is a `GET`, or if it provably had no effect.
+//! Only connection attempts run in parallel. A request goes to one daemon at a time, and goes to another one
+//! only if it is a `GET`, or if it provably had no effect.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,9 +18,10 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{ApiError, Failure, MAX_LINE_BYTES, Transport, parse_envelope, parse_rejection, send_on};
+use super::error::{ApiError, Failure, parse_envelope, parse_rejection};
+use super::transport::{MAX_LINE_BYTES, RepeatableRequest, Transport, send_on};
 use crate::console::print_error;
-use crate::remote::{Remote, load_identity};
+use crate::remote::{NoCertificate, Remote, load_identity};
 use crate::text::one_line;
 
 /// How long a request waits for a takeover. With default settings, a takeover takes at most 10 s.
@@ -47,17 +48,9 @@ pub(super) struct Daemons {
     last_active: Arc<Mutex<Option<Transport>>>,
 }
 
-/// A request that can be sent more than once.
-pub(super) struct Request<'a> {
-    pub method: Method,
-    pub path: &'a str,
-    pub content_type: Option<&'a str>,
-    pub body: Full<Bytes>,
-}
-
 /// The part of a daemon's failover status that identifies the active daemon.
 #[derive(Debug, Deserialize)]
-struct View {
+struct FailoverStatus {
     name: String,
     active: Option<String>,
     serving: bool,
@@ -68,13 +61,31 @@ struct View {
 struct Round {
     /// The message of the first daemon that is a standby or is stopping.
     rejection: Option<String>,
-    /// Set if this client has no way to connect to the active daemon. The text tells the user how to proceed.
-    advice: Option<String>,
+    advice: Option<RunElsewhere>,
     errors: Vec<ApiError>,
 }
 
+/// This client has no way to connect to the active daemon.
+#[derive(Debug, thiserror::Error)]
+#[error("run this command on {} ({obstacle})", one_line(active))]
+struct RunElsewhere {
+    active: String,
+    obstacle: RedirectError,
+}
+
+/// The reason why a standby's redirect cannot be followed.
+#[derive(Debug, thiserror::Error)]
+enum RedirectError {
+    #[error("that daemon has no `api_listen`, so it accepts commands only on its own host")]
+    NoAddress,
+    #[error("its API address {0:?} is invalid")]
+    InvalidAddress(String),
+    #[error("running it from here needs a client certificate: {0}")]
+    NoCertificate(#[from] NoCertificate),
+}
+
 impl Daemons {
-    pub fn new(socket: Option<PathBuf>, remote: Option<Remote>, certificate: Option<PathBuf>) -> Self {
+    pub(super) fn new(socket: Option<PathBuf>, remote: Option<Remote>, certificate: Option<PathBuf>) -> Self {
         let hosts = remote.iter().flat_map(Remote::each_host).map(Transport::Remote);
         Self {
             listed: socket.map(Transport::Socket).into_iter().chain(hosts).collect(),
@@ -84,12 +95,12 @@ impl Daemons {
         }
     }
 
-    pub fn last_active(&self) -> Option<Transport> {
+    pub(super) fn last_active(&self) -> Option<Transport> {
         self.last_active.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns the active daemon's response. If only standbys respond, the error has the kind `Standby`.
-    pub async fn send(&self, request: &Request<'_>) -> Result<Response<Incoming>, Failure> {
+    pub(super) async fn send(&self, request: &RepeatableRequest<'_>) -> Result<Response<Incoming>, Failure> {
         let started = Instant::now();
         let mut has_announced = false;
         loop {
@@ -100,7 +111,9 @@ impl Daemons {
             if !round.may_succeed_later() || started.elapsed() >= self.takeover_timeout {
                 return Err(round.into_failure());
             }
-            if started.elapsed() >= NOTICE_DELAY && !std::mem::replace(&mut has_announced, true) {
+
+            if started.elapsed() >= NOTICE_DELAY && !has_announced {
+                has_announced = true;
                 let seconds = self.takeover_timeout.as_secs();
                 print_error(&format!(
                     "no active HSM daemon responds; waiting up to {seconds} s for a takeover"
@@ -110,63 +123,91 @@ impl Daemons {
         }
     }
 
-    /// Tries each daemon once. Returns `None` if none of them has served the request, and it may be sent again.
+    /// Tries each daemon once. Returns `None` if none of them has served the request, and it may be sent
+    /// again.
     async fn try_each(
         &self,
-        request: &Request<'_>,
+        request: &RepeatableRequest<'_>,
         round: &mut Round,
     ) -> Result<Option<Response<Incoming>>, Failure> {
-        let mut known: Vec<Transport> = self.last_active().into_iter().collect();
-        for daemon in &self.listed {
-            if !known.contains(daemon) {
-                known.push(daemon.clone());
-            }
-        }
+        let mut known = self.most_likely_first();
         let mut untried = VecDeque::from(known.clone());
         let mut connecting = JoinSet::new();
         loop {
+            // A host without power does not refuse a connection, so a slow attempt must not delay the next
+            // one.
             if let Some(daemon) = untried.pop_front() {
                 connecting.spawn(async move { (daemon.connect().await, daemon) });
             }
             let (stream, daemon) = match timeout(NEXT_HOST_DELAY, connecting.join_next()).await {
-                Err(_) => continue,
+                Err(_still_connecting) => continue,
                 Ok(None) => return Ok(None),
                 Ok(Some(attempt)) => attempt.map_err(|error| ApiError::Lost(error.to_string()))?,
             };
+
             let response = match stream {
                 Ok(stream) => self.send_to(&daemon, stream, request).await?,
                 Err(error) => Err(error),
             };
-            let response = match response {
-                Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => response,
+
+            match response {
+                Err(error) => round.errors.push(error),
+                Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
+                    // The active daemon that a standby names is tried next. `known` prevents a loop of
+                    // redirects.
+                    let named = self.record_rejection(&daemon, request, response, round).await?;
+                    if let Some(active) = named.filter(|active| !known.contains(active)) {
+                        known.push(active.clone());
+                        untried.push_front(active);
+                    }
+                }
                 Ok(response) => {
                     *self.last_active.lock().unwrap_or_else(PoisonError::into_inner) = Some(daemon);
                     return Ok(Some(response));
                 }
-                Err(error) => {
-                    round.errors.push(error);
-                    continue;
-                }
-            };
-            let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
-            let location = location.map(str::to_owned);
-            let body = read_body(response.into_body(), MAX_LINE_BYTES).await.unwrap_or_default();
-            let failure = parse_rejection(StatusCode::SERVICE_UNAVAILABLE, &body);
-            match failure.kind {
-                Some(ErrorKind::Standby) => match self.redirect(&daemon, location.as_deref()).await {
-                    Ok(Some(active)) if !known.contains(&active) => {
-                        known.push(active.clone());
-                        untried.push_front(active);
-                    }
-                    Ok(_) => {}
-                    Err(advice) => round.advice = Some(advice),
-                },
-                // A daemon that is handing over may have executed a command without storing its result.
-                Some(ErrorKind::Stopping) if request.method == Method::GET => {}
-                _ => return Err(failure),
             }
-            round.rejection.get_or_insert_with(|| failure.error.to_string());
         }
+    }
+
+    /// Returns the daemon that last served a request, and then the other listed daemons.
+    fn most_likely_first(&self) -> Vec<Transport> {
+        let mut daemons: Vec<Transport> = self.last_active().into_iter().collect();
+        for daemon in &self.listed {
+            if !daemons.contains(daemon) {
+                daemons.push(daemon.clone());
+            }
+        }
+        daemons
+    }
+
+    /// Records a response with the status 503 in `round`, and returns the active daemon that it names. Fails
+    /// if the request must not go to another daemon.
+    async fn record_rejection(
+        &self,
+        daemon: &Transport,
+        request: &RepeatableRequest<'_>,
+        response: Response<Incoming>,
+        round: &mut Round,
+    ) -> Result<Option<Transport>, Failure> {
+        let (head, body) = response.into_parts();
+        let location = head.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
+        let body = read_body(body, MAX_LINE_BYTES).await.unwrap_or_default();
+        let failure = parse_rejection(head.status, &body);
+
+        let mut active = None;
+        match failure.kind {
+            Some(ErrorKind::Standby) => match self.redirect(daemon, location).await {
+                Ok(named) => active = named,
+                Err(advice) => round.advice = Some(advice),
+            },
+            // A daemon that is handing over may have executed a command without storing its result, so only a
+            // query may be repeated.
+            Some(ErrorKind::Stopping) if request.method == Method::GET => {}
+            _ => return Err(failure),
+        }
+
+        round.rejection.get_or_insert_with(|| failure.error.to_string());
+        Ok(active)
     }
 
     /// Sends the request on an open connection. After the inner error, the request may go to another daemon.
@@ -174,9 +215,9 @@ impl Daemons {
         &self,
         daemon: &Transport,
         stream: Box<dyn Stream>,
-        request: &Request<'_>,
+        request: &RepeatableRequest<'_>,
     ) -> Result<Result<Response<Incoming>, ApiError>, ApiError> {
-        let Request { method, path, content_type, body } = request;
+        let RepeatableRequest { method, path, content_type, body } = request;
         let sending = send_on(stream, method.clone(), path, *content_type, body.clone());
         match self.unless_replaced(daemon, sending).await {
             Err(ApiError::Lost(cause)) if method != Method::GET => Err(ApiError::Lost(format!(
@@ -186,70 +227,78 @@ impl Daemons {
         }
     }
 
-    /// Returns the active daemon that a standby has named, or `None` while no other daemon is active. The error
-    /// is the advice for a user who cannot be redirected.
+    /// Returns the active daemon that a standby has named, or `None` while no other daemon is active.
     async fn redirect(
         &self,
         standby: &Transport,
         location: Option<&str>,
-    ) -> Result<Option<Transport>, String> {
-        let obstacle = match location {
-            None => "that daemon has no `api_listen`, so it accepts commands only on its own host".to_owned(),
-            Some(location) => {
-                let identity = match standby {
-                    Transport::Remote(remote) => Ok(remote.identity().clone()),
-                    Transport::Socket(_) => load_identity(self.certificate.as_deref()),
-                };
-                match identity.map(|identity| Remote::of_daemon(location, identity)) {
-                    Ok(Some(active)) => return Ok(Some(Transport::Remote(active))),
-                    Ok(None) => format!("its API address {location:?} is invalid"),
-                    Err(error) => format!("running it from here needs a client certificate: {error}"),
-                }
-            }
+    ) -> Result<Option<Transport>, RunElsewhere> {
+        let obstacle = match self.daemon_at(standby, location) {
+            Ok(active) => return Ok(Some(active)),
+            Err(obstacle) => obstacle,
         };
-        match probe(standby).await.and_then(Result::ok) {
-            Some(View { name, active: Some(active), .. }) if active != name => {
-                Err(format!("run this command on {} ({obstacle})", one_line(&active)))
+
+        // During a takeover there is no address either, and waiting helps. So ask whether a daemon is active.
+        match probe(standby).await {
+            Some(Ok(FailoverStatus { name, active: Some(active), .. })) if active != name => {
+                Err(RunElsewhere { active, obstacle })
             }
             _ => Ok(None),
         }
     }
 
-    /// Runs `work`, which waits for `daemon`, and abandons it if that daemon is silent and another one is serving.
-    /// A connection to a daemon that hangs, or whose host has lost power, does not fail by itself.
-    pub async fn unless_replaced<T>(
+    /// Returns the way to the daemon in a standby's `Location` header.
+    fn daemon_at(&self, standby: &Transport, location: Option<&str>) -> Result<Transport, RedirectError> {
+        let location = location.ok_or(RedirectError::NoAddress)?;
+        let identity = match standby {
+            Transport::Remote(remote) => remote.identity().clone(),
+            Transport::Socket(_) => load_identity(self.certificate.as_deref())?,
+        };
+        match Remote::of_daemon(location, identity) {
+            Some(active) => Ok(Transport::Remote(active)),
+            None => Err(RedirectError::InvalidAddress(location.to_owned())),
+        }
+    }
+
+    /// Runs `work`, which waits for `daemon`, and abandons it if that daemon is silent and another one is
+    /// serving. A connection to a daemon that hangs, or whose host has lost power, does not fail by itself.
+    pub(super) async fn unless_replaced<T>(
         &self,
         daemon: &Transport,
         work: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
         let others: Vec<&Transport> = self.listed.iter().filter(|other| *other != daemon).collect();
-        let successor = async {
-            loop {
-                sleep(PROBE_INTERVAL).await;
-                if matches!(probe(daemon).await, Some(Ok(_) | Err(ApiError::Refused { .. }))) {
-                    continue;
-                }
-                for other in &others {
-                    if let Some(Ok(View { name, active, serving: true })) = probe(other).await
-                        && active.as_ref() == Some(&name)
-                    {
-                        return name;
-                    }
-                }
-            }
-        };
         tokio::select! {
             biased;
             result = work => result,
-            name = successor, if !others.is_empty() => {
+            name = wait_for_successor(daemon, &others), if !others.is_empty() => {
                 Err(ApiError::Lost(format!("it does not respond, and {} has taken over", one_line(&name))))
             }
         }
     }
 }
 
+/// Waits until `daemon` is silent and one of the `others` is serving, and returns the name of that one.
+async fn wait_for_successor(daemon: &Transport, others: &[&Transport]) -> String {
+    loop {
+        // A daemon that responds at all is only slow.
+        sleep(PROBE_INTERVAL).await;
+        if matches!(probe(daemon).await, Some(Ok(_) | Err(ApiError::Refused { .. }))) {
+            continue;
+        }
+
+        for other in others {
+            if let Some(Ok(FailoverStatus { name, active, serving: true })) = probe(other).await
+                && active.as_ref() == Some(&name)
+            {
+                return name;
+            }
+        }
+    }
+}
+
 /// Queries a daemon's failover status. Returns `None` if the daemon is silent.
-async fn probe(daemon: &Transport) -> Option<Result<View, ApiError>> {
+async fn probe(daemon: &Transport) -> Option<Result<FailoverStatus, ApiError>> {
     let query = async {
         let stream = daemon.connect().await?;
         let response = send_on(stream, Method::GET, FAILOVER_PATH, None, Full::<Bytes>::default()).await?;
@@ -269,11 +318,14 @@ impl Round {
     }
 
     fn into_failure(self) -> Failure {
-        let status = match self.may_succeed_later() {
-            true => StatusCode::SERVICE_UNAVAILABLE,
-            false => StatusCode::MISDIRECTED_REQUEST,
+        // The status tells `ApiError::is_temporary` whether waiting may help.
+        let status = if self.may_succeed_later() {
+            StatusCode::SERVICE_UNAVAILABLE
+        } else {
+            StatusCode::MISDIRECTED_REQUEST
         };
         let Some(rejection) = self.rejection else { return combine(self.errors).into() };
+
         let causes = self.errors.into_iter().map(|error| match error {
             ApiError::NoManager { socket, why } | ApiError::Forbidden { socket, why } => {
                 format!("cannot connect to {}: {why}", socket.display())
@@ -281,7 +333,8 @@ impl Round {
             ApiError::Lost(cause) => format!("lost the connection to a daemon: {cause}"),
             error => error.to_string(),
         });
-        let parts: Vec<String> = [rejection].into_iter().chain(causes).chain(self.advice).collect();
+        let advice = self.advice.map(|advice| advice.to_string());
+        let parts: Vec<String> = [rejection].into_iter().chain(causes).chain(advice).collect();
         let error = ApiError::Refused { status, errors: vec![parts.join("; ")] };
         Failure { error, kind: Some(ErrorKind::Standby) }
     }
