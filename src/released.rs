@@ -27,9 +27,9 @@ pub mod client {
     }
     pub mod complete {
         pub use coordinatool_cli::complete::{ASK, FILES, answer, client, halo, script};
-        pub mod names { pub use coordinatool_cli::complete::names::{Kind, names}; }
+        pub mod names { pub use coordinatool_cli::complete::{lookup::Kind, names::names}; }
         pub mod scripts { pub use coordinatool_cli::complete::scripts::script; }
-        pub mod words { pub use coordinatool_cli::complete::words::{Given, Next, next}; }
+        pub mod words { pub use coordinatool_cli::complete::{lookup::Given, words::{Next, next}}; }
     }
     pub mod connection {
         pub use coordinatool_cli::connection::{Connection, ConnectionError, Peer, Target, Way};
@@ -38,18 +38,19 @@ pub mod client {
         pub use coordinatool_cli_common::daemons::{ENABLED, Only, Socket, list, only, sockets};
     }
     pub mod files {
-        pub use coordinatool_cli::aliases::run_file_verb as run;
-        pub mod list { pub use coordinatool_cli::files::list::{Named, below, read}; }
-        pub mod operation { pub use coordinatool_cli::files::operation::Aim; }
+        pub use coordinatool_cli::released::run_file_verb as run;
+        pub mod list { pub use coordinatool_cli::files::list::{NamedPath as Named, below, read}; }
+        pub mod operation { pub use coordinatool_cli::options::files::FileAction as Aim; }
         pub mod options {
-            pub use coordinatool_cli::files::options::{
-                ArchiveOptions, AskOptions, Files, Patience, ReleaseOptions, WaitOptions,
+            pub use coordinatool_cli::options::files::{
+                ArchiveOptions, FileSelection as Files, ReleaseOptions, SubmitOptions as AskOptions,
+                WaitOptions, WaitTimes as Patience,
             };
         }
     }
     #[cfg(feature = "client")]
     pub mod ha {
-        pub use coordinatool_cli::ha_programs::{halo_main, main};
+        pub use coordinatool_cli::{released::ha_main as main, router::halo_main};
         pub use coordinatool_cli_ha::{Outcome, manager_socket};
         pub mod act { pub use coordinatool_cli_ha::act::{End, Order, carry_out, wait, wait_for}; }
         pub use crate::client::api;
@@ -114,22 +115,22 @@ pub mod client {
         pub use crate::client::text;
         pub mod validate { pub use coordinatool_cli_ha::validate::{file, run, usual}; }
     }
-    pub mod help { pub use coordinatool_cli::help::{about, text}; }
+    pub mod help { pub use coordinatool_cli::options::{help::about, tree::client_help as text}; }
     pub mod hsm {
-        pub use coordinatool_cli::aliases::{
-            completion, hsm_verbs as subcommands, is_hsm_verb as is_subcommand, main,
-        };
-        pub use coordinatool_cli::hsm::{Outcome, Stop};
+        pub use coordinatool_cli::aliases::{hsm_verbs as subcommands, is_hsm_verb as is_subcommand};
+        pub use coordinatool_cli::outcome::{CommandError as Stop, Outcome};
+        pub use coordinatool_cli::released::{completion, hsm_main as main};
         pub use crate::client::hsm::orders as act;
         pub mod events { pub use coordinatool_cli::hsm::events::events; }
-        pub mod live { pub use coordinatool_cli::hsm::live::{overview, status, top}; }
+        pub mod live { pub use coordinatool_cli::{hsm::live::{status, top}, output::status::overview}; }
         pub mod options {
             pub use coordinatool_cli::aliases::{Command, Options};
-            pub use coordinatool_cli::hsm::options::{
-                CancelOptions, DrainOptions, EventsOptions, ExplainOptions, HistoryOptions,
-                LettersOptions, Limit, LimitOptions, MoverOptions, Place, Plain, ReconcileOptions,
-                RequestsOptions, ResumeOptions, RetryOptions, RoomOptions, Selection, StatusOptions,
-                TopOptions,
+            pub use coordinatool_cli::options::common::{JsonOption as Plain, LocalDaemon as Place};
+            pub use coordinatool_cli::options::hsm::{
+                CancelOptions, CapacityOptions as RoomOptions, DrainOptions, EventsOptions, ExplainOptions,
+                FailedRequestsOptions as LettersOptions, HistoryOptions, Limit, LimitOptions, MoverOptions,
+                ReconcileOptions, RequestFilters as Selection, RequestsOptions, ResumeOptions, RetryOptions,
+                StatusOptions, TopOptions,
             };
         }
         pub mod orders {
@@ -137,18 +138,23 @@ pub mod client {
         }
         pub use crate::client::hsm::which_daemon as place;
         pub mod questions {
-            pub use coordinatool_cli::hsm::queries::{dead_letters, explain, history, movers, requests};
+            pub use coordinatool_cli::hsm::queries::{
+                explain, failed_requests as dead_letters, history, movers, requests,
+            };
         }
         pub mod reconcile { pub use coordinatool_cli::hsm::reconcile::reconcile; }
-        pub mod record { pub use coordinatool_cli::hsm::record::{USUAL, history, moment}; }
+        pub mod record {
+            pub use coordinatool_cli::hsm::record::{DEFAULT_LIMIT as USUAL, history};
+            pub use coordinatool_cli::options::time::parse_time as moment;
+        }
         pub mod render {
-            pub use coordinatool_cli::hsm::render::{
-                data, errno, history, letters, movers, remembered, report, request_header, request_line,
-                requests,
+            pub use coordinatool_cli::output::tables::{
+                data, errno, failed_requests as letters, history, movers, remembered, report, request_header,
+                request_line, requests,
             };
             pub use coordinatool_cli_common::text::count;
         }
-        pub mod room { pub use coordinatool_cli::hsm::capacity::room; }
+        pub mod room { pub use coordinatool_cli::hsm::capacity::capacity as room; }
         pub mod selection { pub use coordinatool_cli::hsm::selection::{file, query, user}; }
         pub mod which_daemon {
             pub use coordinatool_cli::hsm::which_daemon::{settings, socket};
@@ -156,10 +162,10 @@ pub mod client {
         }
         pub use crate::client::hsm::render as words;
     }
-    pub mod local { pub use coordinatool_cli::local::{LocalSocket, find}; }
+    pub mod local { pub use coordinatool_cli::{local::find, settings::LocalSocket}; }
     pub mod mover { pub use coordinatool_cli::mover::{MoverError, run, show}; }
     pub mod output { pub use coordinatool_cli::output::Output; }
-    pub mod psk { pub use coordinatool_cli::psk::{command, main}; }
+    pub mod psk { pub use coordinatool_cli::released::{psk_command as command, psk_main as main}; }
     pub mod queue { pub use coordinatool_cli::queue::{ITEMS, QueueError, Queuer, Summary, TRUNCATED}; }
     pub mod remote {
         pub use coordinatool_cli_common::remote::{Remote, RemoteOptions};

@@ -117,7 +117,7 @@ pub fn words(data: &[u8]) {
         shown.push(render::movers(&movers, NOW, columns));
     }
     if let Ok(letters) = serde_json::from_slice::<Vec<DeadLetter>>(data) {
-        shown.push(render::letters(&letters, NOW, columns));
+        shown.push(render::failed_requests(&letters, NOW, columns));
     }
     for text in shown {
         assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");

@@ -16,8 +16,8 @@ fn words(line: &str) -> Vec<OsString> {
     line.split_whitespace().map(OsString::from).collect()
 }
 
-/// Returns whether the program at the start of `line` knows every subcommand and option in it. Missing values and
-/// arguments are not errors, because `--help` is appended.
+/// Returns whether the program at the start of `line` knows every subcommand and option in it. Missing values
+/// and arguments are not errors, because `--help` is appended.
 fn is_recognized(line: &str) -> bool {
     fn by<P: Parser>(words: &[OsString]) -> Option<ErrorKind> {
         P::try_parse_from(words).err().map(|error| error.kind())
@@ -103,7 +103,8 @@ fn site() -> Manager {
         (_, "/api/v1/ha/status") => good(json!({
             "cluster": "lab", "managed": true, "epoch": 3, "superseded": false, "maintenance_until": null,
             "hosts": [], "groups": [], "alerts": [],
-            "commands": [{"id": 7, "what": "move ost0", "by": "root", "reason": null, "at": 0, "progress": done("")}],
+            "commands": [{"id": 7, "what": "move ost0", "by": "root", "reason": null, "at": 0,
+            "progress": done("")}],
         })),
         (_, path) if path.ends_with("/output") => good(json!({"output": "formatted"})),
         (_, path) if path.contains("/commands/") => command(7, done("ok")),
@@ -235,6 +236,18 @@ fn every_example_in_the_help_parses() {
 }
 
 #[test]
+fn an_age_that_may_mean_months_is_accepted_with_a_warning() {
+    let records = tempfile::tempdir().unwrap();
+    for (age, has_warning) in [("6M", true), ("6m", true), ("6min", false), ("2weeks", false)] {
+        let mut command = program("ctool");
+        command.args(["request", "history", "--since", age, "--record-dir"]).arg(records.path());
+        let result = run(command);
+        assert_eq!(result.code, Some(3), "{age}: {}", result.err);
+        assert_eq!(result.err.contains("not months"), has_warning, "{age}: {}", result.err);
+    }
+}
+
+#[test]
 fn typos_get_suggestions() {
     for (line, suggestion) in [("ctool mvoer", "'mover'"), ("ctool mover drian", "'drain'")] {
         let result = run_on(&site(), line);
@@ -280,11 +293,15 @@ fn waiting_for_a_command_shows_its_jobs_in_a_progress_bar() {
     use std::sync::atomic::{AtomicUsize, Ordering};
     let job_queries = AtomicUsize::new(0);
     let manager = Manager::start(move |request, _| {
-        let job = |state: &str| json!({"object": "ost0", "what": "", "stage": 0, "state": state, "detail": "", "steps": []});
+        let job = |state: &str| {
+            json!({"object": "ost0", "what": "", "stage": 0, "state": state, "detail": "",
+            "steps": []})
+        };
         if request.path.ends_with("/jobs") {
             job_queries.fetch_add(1, Ordering::Relaxed);
             return good(json!({
-                "id": 7, "what": "x", "by": "root", "reason": null, "at": 0, "progress": running("formatting"),
+                "id": 7, "what": "x", "by": "root", "reason": null, "at": 0,
+                "progress": running("formatting"),
                 "control": "active", "jobs": [job("done"), job("running")],
             }));
         }

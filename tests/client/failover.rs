@@ -191,7 +191,8 @@ fn commands_follow_two_real_daemons() {
         authority.issue(&Request { addresses: vec![address], ..Request::new(&name, Role::Server) }).unwrap();
         let tls = tls.display();
         let api = format!(
-            "api_listen {address}:5125\ntls_ca {tls}/ca.crt\ntls_cert {tls}/{name}.crt\ntls_key {tls}/{name}.key"
+            "api_listen {address}:5125\ntls_ca {tls}/ca.crt\ntls_cert {tls}/{name}.crt\ntls_key \
+             {tls}/{name}.key"
         );
         group.configure_daemon(node, &settings.clone().line(api));
     }

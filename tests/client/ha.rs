@@ -22,8 +22,10 @@ fn accepting_manager() -> Manager {
 fn status() -> Value {
     let host = |id: &str| {
         json!({
-            "id": id, "address": format!("{id}:8000"), "state": "connected", "detail": "", "since": 0, "active": true,
-            "fenced": false, "power": {"said": "on", "at": 0}, "maintenance_until": null, "agent_version": "0.1.0",
+            "id": id, "address": format!("{id}:8000"), "state": "connected", "detail": "", "since": 0,
+            "active": true,
+            "fenced": false, "power": {"said": "on", "at": 0}, "maintenance_until": null,
+            "agent_version": "0.1.0",
             "isolation": "cgroup", "fencing": "x", "self_protected": false,
         })
     };
@@ -32,11 +34,13 @@ fn status() -> Value {
         "cluster": "lab", "managed": true, "epoch": 3, "superseded": false, "maintenance_until": null,
         "hosts": [host("oss1"), host("oss2")],
         "groups": [{
-            "id": "pool1", "managed": true, "phase": "running", "waits_for": [], "home": "oss1", "failover": ["oss2"],
+            "id": "pool1", "managed": true, "phase": "running", "waits_for": [], "home": "oss1",
+            "failover": ["oss2"],
             "location": "oss1", "stopped_by_operator": false, "maintenance_until": null,
             "resources": [{
                 "id": "pool1", "kind": "lab/res", "parameters": {}, "parent": null, "depth": 0,
-                "on": {"oss1": seen("running"), "oss2": seen("stopped")}, "failures": [], "stopped_by_operator": false,
+                "on": {"oss1": seen("running"), "oss2": seen("stopped")}, "failures": [],
+                "stopped_by_operator": false,
             }],
         }],
         "alerts": [], "commands": [], "known_to_later_versions": 1,
@@ -315,7 +319,8 @@ fn a_reload_shows_the_difference_first() {
         "POST" => {
             let dry = request.body["dry_run"] == json!(true);
             good(json!({
-                "difference": ["+ host oss3"], "warnings": ["f:1: odd"], "command": if dry { None } else { Some(4) },
+                "difference": ["+ host oss3"], "warnings": ["f:1: odd"],
+                "command": if dry { None } else { Some(4) },
                 "consequences": ["nothing moves"],
             }))
         }
@@ -345,7 +350,8 @@ fn a_reload_shows_the_difference_first() {
 #[test]
 fn a_status_is_readable() {
     let ran = accepting_manager().ha(&["status"]);
-    let wanted = "Cluster lab: managed (epoch 3)\n\nGROUP  KIND     STATE    HOST\npool1  lab/res  running  oss1\n\n\
+    let wanted = "Cluster lab: managed (epoch 3)\n\nGROUP  KIND     STATE    HOST\npool1  lab/res  running  \
+        oss1\n\n\
                   HOST      STATE      POWER\noss[1-2]  connected  on\n";
     assert_eq!(ran, RunResult { code: Some(0), out: wanted.into(), err: String::new() });
     let ran = accepting_manager().ha(&["status", "-x"]);
@@ -358,7 +364,10 @@ fn a_status_is_readable() {
 
 #[test]
 fn events_are_listed_and_followed() {
-    let event = |at: i64, object: &str| json!({"at": at, "event": "start", "object": object, "host": "oss1", "by": "manager", "comment": "why"});
+    let event = |at: i64, object: &str| {
+        json!({"at": at, "event": "start", "object": object, "host": "oss1",
+        "by": "manager", "comment": "why"})
+    };
     let manager = Manager::start(move |request, before| {
         if request.path.starts_with("/api/v1/ha/events/stream") {
             if before > 3 {

@@ -146,7 +146,8 @@ fn discovery_builds_a_valid_configuration() {
     assert_eq!(ran.code, Some(0), "{ran:?}");
     assert_eq!(ran.err, "coordinatool-client: pool rpool on oss1 has no Lustre target and was skipped\n");
     for part in [
-        "  - name: a\n    kind: heartbeat/ZFS\n    parameters:\n      pool: a\n    dependents: [lab-OST0000]\n",
+        "  - name: a\n    kind: heartbeat/ZFS\n    parameters:\n      pool: a\n    dependents: \
+         [lab-OST0000]\n",
         "      target: /dev/mapper/ost1\n      mountpoint: /mnt/ost1\n",
         "  # lab-OST0002 was not mounted on any of the probed hosts\n",
         "      target: /dev/disk/by-id/wwn-0x5\n",
@@ -214,10 +215,13 @@ fn configurations_of_others_are_imported() {
     assert!(valid(&ran.out).ends_with("m      mds1  mds2      m lab-MDT0000 lab-MGS0000\n"), "{ran:?}");
     assert_eq!(ha(&["discover", "--ldev", &ldev]).code, Some(0));
 
-    let halo_conf = "hosts:\n- hostname: oss1\n  fence_agent: redfish\n  fence_parameters: {username: u, password: geheim}\n  \
-                     resources:\n    ost: {kind: lustre/Lustre, parameters: {target: p/o, mountpoint: /o}, requires: p}\n    \
+    let halo_conf = "hosts:\n- hostname: oss1\n  fence_agent: redfish\n  \
+                     fence_parameters: {username: u, password: geheim}\n  \
+                     resources:\n    \
+                     ost: {kind: lustre/Lustre, parameters: {target: p/o, mountpoint: /o}, requires: p}\n    \
                      p: {kind: heartbeat/ZFS, parameters: {pool: p}, requires: null}\n\
-                     - {hostname: oss2, fence_agent: powerman, resources: {}}\nfailover_pairs: [[oss1, oss2]]\n";
+                     - {hostname: oss2, fence_agent: powerman, resources: {}}\n\
+                     failover_pairs: [[oss1, oss2]]\n";
     let old = write("halo.conf", halo_conf);
     // A HALO configuration is also valid without an import.
     assert_eq!(halo(&["--config", &old, "validate"]).code, Some(0));

@@ -14,11 +14,16 @@ fn status() -> String {
         let there = |host: &str| if host == on { "Running" } else { "Stopped" };
         json!({
             "id": id, "kind": "lab/res", "parameters": {"name": id}, "managed": managed, "home_host": home,
-            "status": {"h0": {"status": there("h0"), "comment": null}, "h1": {"status": there("h1"), "comment": null}},
-            "failover_host": if home == "h0" { "h1" } else { "h0" }, "dependents": dependents, "exclusive": true,
+            "status": {"h0": {"status": there("h0"), "comment": null}, "h1": {"status": there("h1"),
+            "comment": null}},
+            "failover_host": if home == "h0" { "h1" } else { "h0" }, "dependents": dependents,
+            "exclusive": true,
         })
     };
-    let event = |event: &str, time: &str, comment: Value| json!({"timestamp": format!("2026-11-20 23:20:{time}"), "event": event, "obj_id": "h1", "comment": comment});
+    let event = |event: &str, time: &str, comment: Value| {
+        json!({"timestamp": format!("2026-11-20 \
+        23:20:{time}"), "event": event, "obj_id": "h1", "comment": comment})
+    };
     json!({
         "resources": [
             resource("pool0", "h0", "h0", true, &["ost0"]), resource("ost0", "h0", "h0", true, &[]),
@@ -30,7 +35,8 @@ fn status() -> String {
         ],
         "events": [
             event("reset", "40.000000001", json!("old")), event("clear", "45.000000001", Value::Null),
-            event("deactivate", "48.000000001", Value::Null), event("fence", "49.698872423", json!("testing")),
+            event("deactivate", "48.000000001", Value::Null), event("fence", "49.698872423",
+                json!("testing")),
         ],
     })
     .to_string()
@@ -132,8 +138,10 @@ fn refusals_are_in_halos_words() {
         (
             &["deactivate", "h0"],
             409,
-            "Could not deactivate 'h0': Partner host is already deactivated. You cannot deactivate both hosts in a pair.",
-            "Could not deactivate 'h0': Partner host is already deactivated. You cannot deactivate both hosts in a pair.",
+            "Could not deactivate 'h0': Partner host is already deactivated. You cannot deactivate both \
+             hosts in a pair.",
+            "Could not deactivate 'h0': Partner host is already deactivated. You cannot deactivate both \
+             hosts in a pair.",
         ),
         (
             &["reset", "h1"],
@@ -151,7 +159,8 @@ fn refusals_are_in_halos_words() {
             &["failback", "--onto", "h1"],
             409,
             "Host is deactivated. Please activate it before running resources on it.",
-            "Could not perform failback onto 'h1': Host is deactivated. Please activate it before running resources on it.",
+            "Could not perform failback onto 'h1': Host is deactivated. Please activate it before running \
+             resources on it.",
         ),
         (&["events", "clear"], 500, "the disk is full", "Could not clear events: the disk is full"),
     ];
@@ -174,7 +183,8 @@ fn a_failed_fence_is_reported() {
         "POST" => accepted(3, &[]),
         _ => command(
             3,
-            json!({"state": "failed", "reason": "Fence operation failed. The host is not powered off. (h1: x)"}),
+            json!({"state": "failed", "reason": "Fence operation failed. The host is not powered off. (h1: \
+            x)"}),
         ),
     });
     let ran = manager.halo(&["fence", "h1"]);
@@ -189,14 +199,17 @@ fn a_failed_fence_is_reported() {
 fn power_goes_through_the_manager() {
     let host = |id: &str, printed: &str| {
         json!({
-            "id": id, "address": "", "state": "connected", "detail": "", "since": 0, "active": true, "fenced": false,
-            "power": {"said": printed, "at": 0}, "maintenance_until": null, "agent_version": null, "isolation": null,
+            "id": id, "address": "", "state": "connected", "detail": "", "since": 0, "active": true,
+            "fenced": false,
+            "power": {"said": printed, "at": 0}, "maintenance_until": null, "agent_version": null,
+            "isolation": null,
             "fencing": "", "self_protected": false,
         })
     };
     let manager = Manager::start(move |request, _| match (request.method.as_str(), request.path.as_str()) {
         ("GET", "/api/v1/ha/status") => good(json!({
-            "cluster": "lab", "managed": true, "epoch": 3, "superseded": false, "maintenance_until": null, "groups": [],
+            "cluster": "lab", "managed": true, "epoch": 3, "superseded": false, "maintenance_until": null,
+            "groups": [],
             "alerts": [], "commands": [],
             "hosts": [host("h0", "on"), host("h1", "off"), host("h2", "no answer")],
         })),
@@ -224,7 +237,8 @@ fn a_fence_agent_can_be_run_here() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path().display();
     let text = format!(
-        "cat > {here}/input\ncase $(cat {here}/mode) in on) exit 0;; off) exit 2;; *) echo bad >&2; exit 1;; esac\n"
+        "cat > {here}/input\ncase $(cat {here}/mode) in on) exit 0;; off) exit 2;; *) echo bad >&2; exit \
+         1;; esac\n"
     );
     for name in ["fence_powerman", "fence_redfish"] {
         script(directory.path(), name, &text);

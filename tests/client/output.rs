@@ -58,8 +58,10 @@ fn lock_prints_the_result_and_exits_with_0() {
     assert_eq!(run_on_terminal(server.port, &["--lock"], ""), ok(want.into()));
 }
 
-const LINE: &str = "fid=[0x200005223:0x1cce:0x0] dfid=[0x200005223:0x1cce:0x0] compound/cookie=0x0/0x617d23ef \
-    action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[] canceled=0 uuid=u done=0\n";
+const LINE: &str = "fid=[0x200005223:0x1cce:0x0] dfid=[0x200005223:0x1cce:0x0] \
+    compound/cookie=0x0/0x617d23ef \
+    action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[] canceled=0 uuid=u \
+    done=0\n";
 
 #[test]
 fn queue_shows_its_reply_as_c_does() {
@@ -116,7 +118,8 @@ fn one_list(items: usize) -> Server {
 }
 
 fn recv(limit: i64) -> Value {
-    json!({"command": "recv", "max_archive": limit, "max_restore": -1, "max_remove": -1, "max_bytes": 1048576})
+    json!({"command": "recv", "max_archive": limit, "max_restore": -1, "max_remove": -1,
+        "max_bytes": 1048576})
 }
 
 #[test]

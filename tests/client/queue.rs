@@ -6,8 +6,10 @@ use std::thread;
 use crate::support::{Act, Run, Server, finish, items, reply, run, spawn};
 use serde_json::{Value, json};
 
-const LINE: &str = "fid=[0x200005223:0x1cce:0x0] dfid=[0x200005223:0x1cce:0x0] compound/cookie=0x0/0x617d23ef \
-    action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[] canceled=0 uuid=u done=0";
+const LINE: &str = "fid=[0x200005223:0x1cce:0x0] dfid=[0x200005223:0x1cce:0x0] \
+    compound/cookie=0x0/0x617d23ef \
+    action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[] canceled=0 uuid=u \
+    done=0";
 const LOGGED: &str = "lrh=[type=10680000 len=144 idx=1/7] fid=[0x200000402:0xc:0x0] \
     dfid=[0x200000402:0xc:0x0] compound/cookie=0x0/0x6b00d4c3 action=ARCHIVE archive#=1 flags=0x0 \
     extent=0x0-0xffffffffffffffff gid=0x0 datalen=7 status=STARTED data=[7461673D66]";
@@ -91,7 +93,8 @@ fn bad_lines_are_numbered_and_the_good_ones_queued() {
     let (got, items) = queue(input.as_bytes());
     assert_eq!((got.code, got.stdout), (Some(1), queued(3)));
     let want = "ERROR line 2: expected `key=value` fields, found `garbage`\n\
-                ERROR line 5: `done=` is missing: the line was cut off, or wrapped by an editor or a mail program\n\
+                ERROR line 5: `done=` is missing: the line was cut off, or wrapped by an editor or a mail \
+                program\n\
                 ERROR line 6: longer than 16384 bytes\n \
                 WARN 3 invalid lines not queued\n";
     assert_eq!(got.stderr, want);
@@ -314,7 +317,8 @@ fn failures_of_the_server_end_in_a_failure() {
         assert!((least..=3).contains(&messages), "{messages}");
         let enqueued = 900 + 1000 * (messages - 1);
         let shown = format!(
-            "{{\n  \"command\": \"queue\",\n  \"status\": {status},\n  \"error\": \"{error}\",\n  \"enqueued\": \
+            "{{\n  \"command\": \"queue\",\n  \"status\": {status},\n  \"error\": \"{error}\",\n  \
+             \"enqueued\": \
              {enqueued}\n}}Got queue reply:\n\n"
         );
         assert_eq!((got.code, got.stdout), (Some(1), shown));

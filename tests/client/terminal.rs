@@ -8,16 +8,20 @@ use serde_json::{Value, json};
 fn movers() -> Value {
     let errors = json!([{"errno": 5, "count": 7}]);
     json!([
-        {"id": "mover-a.example.org", "is_mover": true, "connected": true, "archive_ids": [1, 2], "most": [4, 1, 8],
-         "done": {"restore": 10, "remove": 2, "archive": 1234}, "failed": 7, "errors": errors, "recent_errors": 3,
+        {"id": "mover-a.example.org", "is_mover": true, "connected": true, "archive_ids": [1, 2], "most": [4,
+            1, 8],
+         "done": {"restore": 10, "remove": 2, "archive": 1234}, "failed": 7, "errors": errors,
+         "recent_errors": 3,
          "slots": [{"text": "tag=a"}, null], "limit": 8},
         {"id": "mover-b.example.org", "is_mover": true, "connected": true, "archive_ids": [], "own_queue": 3},
     ])
 }
 
 fn ended() -> Value {
-    json!([{"fid": "[0x200000401:0x1f:0x0]", "cookie": "0x5f0c9b02", "action": "ARCHIVE", "archive_id": 1, "outcome": "done",
-            "status": 5, "mover": "mover-a.example.org", "queued": 1, "sent": 2, "ended": 3, "data": {"text": "tag=a"}}])
+    json!([{"fid": "[0x200000401:0x1f:0x0]", "cookie": "0x5f0c9b02", "action": "ARCHIVE", "archive_id": 1,
+        "outcome": "done",
+            "status": 5, "mover": "mover-a.example.org", "queued": 1, "sent": 2, "ended": 3,
+            "data": {"text": "tag=a"}}])
 }
 
 /// Returns a mock that serves the APIs of both the HSM daemon and the HA manager.
@@ -30,7 +34,8 @@ fn daemon() -> Manager {
             "cluster": "lab", "managed": true, "epoch": 3, "superseded": false, "maintenance_until": null,
             "hosts": [], "alerts": [], "commands": [],
             "groups": [{
-                "id": "pool1", "managed": true, "phase": "running", "waits_for": [], "home": "oss1", "failover": ["oss2"],
+                "id": "pool1", "managed": true, "phase": "running", "waits_for": [], "home": "oss1",
+                "failover": ["oss2"],
                 "location": "oss1", "stopped_by_operator": false, "maintenance_until": null, "resources": [],
             }],
         })),
@@ -131,8 +136,10 @@ fn offered(daemon: &Manager, shell: &str, line: &str) -> Vec<String> {
         )),
         // Replace zsh's `_describe` with a function that prints the candidates.
         "zsh" => command.args(["-f", "-c"]).arg(format!(
-            "compdef() {{ }}; _files() {{ print files }}; _describe() {{ print -l -- ${{(P)4}} }}; source {file}\n\
-             words=(${{(s: :)${{:-{line}}}}}); [[ '{line}' != *' ' ]] || words+=(''); CURRENT=$#words; {function}"
+            "compdef() {{ }}; _files() {{ print files }}; _describe() {{ print -l -- ${{(P)4}} }}; source \
+             {file}\n\
+             words=(${{(s: :)${{:-{line}}}}}); [[ '{line}' != *' ' ]] || words+=(''); CURRENT=$#words; \
+             {function}"
         )),
         _ => command.args(["--no-config", "-c"]).arg(format!("source {file}; complete -C '{line}'")),
     };

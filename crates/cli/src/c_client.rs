@@ -9,60 +9,50 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use coordinatool_base::config::{Verbosity, parse_switch};
+use coordinatool_base::error::{Context, Result};
 use coordinatool_cli_common::console::print_error;
 use coordinatool_hsm_protocol::message::{Ehlo, Features};
 use coordinatool_hsm_protocol::wire::client::{ServerMessage, parse_reply, write_lock, write_status};
 use coordinatool_tls::mover::{Asking, server_name};
 
-use crate::args::{Command, Mode, Options};
 use crate::connection::{Connection, ConnectionError, Target, Way, connect_to_any};
+use crate::options::args::{self, Command, Mode, Options};
+use crate::options::tree::client_help;
 use crate::output::Output;
-use crate::queue::{QueueError, Queuer};
-use crate::settings::{Settings, Surroundings};
-use crate::{args, help, local, mover, settings};
-
-/// Reads the real environment variables and files.
-pub(crate) struct System;
-
-impl Surroundings for System {
-    fn variable(&self, name: &str) -> Option<OsString> {
-        std::env::var_os(name)
-    }
-
-    fn file(&self, path: &str) -> io::Result<Vec<u8>> {
-        coordinatool_system::files::read_whole(path.as_ref(), settings::MAX_FILE)
-    }
-}
+use crate::queue::{QueueError, Queuer, Summary};
+use crate::settings::{self, Settings, System};
+use crate::{local, mover};
 
 /// Runs the C-compatible client. `args` excludes the program name.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let options = match args::parse(args) {
-        Ok(Command::Run(options)) => options,
-        Ok(Command::Help) => return print(&help::text()),
+    match args::parse(args) {
+        Ok(Command::Run(options)) => run(&options).unwrap_or_else(|error| fail(&error.to_string())),
+        Ok(Command::Help) => print(&client_help()),
         Ok(Command::Version) => {
-            return print(&format!("Coordinatool client version {}\n", coordinatool_base::VERSION));
+            print(&format!("Coordinatool client version {}\n", coordinatool_base::VERSION))
         }
-        Err(error) => return fail(&format!("{error}\nTry `coordinatool-client --help`.")),
-    };
+        Err(error) => fail(&format!("{error}\nTry `coordinatool-client --help`.")),
+    }
+}
+
+fn run(options: &Options) -> Result<ExitCode> {
+    // The settings include the log level, so their warnings can only be logged afterwards.
     let mut warnings = Vec::new();
-    let settings = match Settings::resolve(&options, &System, &mut warnings) {
-        Ok(settings) => settings,
-        Err(problem) => return fail(&problem.to_string()),
-    };
+    let settings = Settings::resolve(options, &System, &mut warnings)?;
     start_log(settings.verbosity);
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+
     let stdout = io::stdout();
-    let terminal = stdout.is_terminal();
-    let mut output = Output::new(stdout.lock(), terminal);
-    let result = run(&options, &settings, &mut output);
-    let finished = output.finish();
-    match result.and_then(|good| finished.map(|()| good).map_err(|error| error.to_string())) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => fail(&error),
-    }
+    let mut output = Output::new(stdout.lock(), stdout.is_terminal());
+    let result = run_mode(options, &settings, &mut output);
+
+    // The buffered text is also written after a failure.
+    let flushed = output.finish();
+    let exit_code = result?;
+    flushed?;
+    Ok(exit_code)
 }
 
 fn fail(why: &str) -> ExitCode {
@@ -97,10 +87,9 @@ fn start_log(verbosity: Verbosity) {
     let _ = subscriber.try_init();
 }
 
-/// Runs the selected mode. Returns `Ok(false)` for a failure that has already been reported.
-fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) -> Result<bool, String> {
-    let timeout = options.timeout.map(|seconds| Duration::from_secs(seconds.into()));
-    let targets = targets(options, settings, timeout)?;
+/// Runs the selected mode. [`ExitCode::FAILURE`] stands for a failure that has already been reported.
+fn run_mode(options: &Options, settings: &Settings, output: &mut Output<impl Write>) -> Result<ExitCode> {
+    let targets = targets(options, settings)?;
     let ehlo = Ehlo {
         id: options.client_id.clone(),
         fsname: None,
@@ -108,23 +97,22 @@ fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) 
         hai_list: None,
         features: Features::default(),
     };
-    let advice = |error: &ConnectionError| advice(error, &targets, settings);
-    let connect = || connect_to_any(&targets, &ehlo).map_err(|error| error.to_string() + &advice(&error));
-    match options.mode {
-        Mode::Status | Mode::Lock(_) => {
-            let asked = send_status_or_lock(&mut connect()?, options, settings, output);
-            asked.map(|()| true).map_err(|error| error.to_string())
-        }
-        Mode::Recv | Mode::Drain => {
-            let done = options.mode == Mode::Drain;
-            let mut connection = connect()?;
-            let ended = mover::run(&mut connection, settings, done, options.iterations, output);
-            ended.map(|()| true).map_err(|error| error.to_string())
-        }
-        Mode::Queue => {
-            queue(&mut Queuer::for_any(&targets, &ehlo, options.fsname.as_deref()), &advice, output)
-        }
+
+    // The queuer connects only when the input has a request.
+    if options.mode == Mode::Queue {
+        let mut queuer = Queuer::for_any(&targets, &ehlo, options.fsname.as_deref());
+        return queue(&mut queuer, &targets, settings, output);
     }
+
+    let mut connection = connect_to_any(&targets, &ehlo)
+        .map_err(|error| format!("{error}{}", advice(&error, &targets, settings)))?;
+    if matches!(options.mode, Mode::Recv | Mode::Drain) {
+        let reports_success = options.mode == Mode::Drain;
+        mover::run(&mut connection, settings, reports_success, options.iterations, output)?;
+    } else {
+        send_status_or_lock(&mut connection, options, settings, output)?;
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Returns troubleshooting advice for an unreachable server, or an empty string if the error needs none.
@@ -142,7 +130,8 @@ fn advice(error: &ConnectionError, targets: &[Target], settings: &Settings) -> S
     let check = match (error, targets) {
         (ConnectionError::Unknown { .. }, _) => "",
         (_, [Target { way: Way::Local(_), .. }]) => {
-            "Check that the daemon is running: systemctl status 'coordinatool*'. A standby has no local socket. "
+            "Check that the daemon is running: systemctl status 'coordinatool*'. A standby has no local \
+             socket. "
         }
         _ => {
             "Check that the daemon is running on that host (systemctl status 'coordinatool*'), \
@@ -153,25 +142,26 @@ fn advice(error: &ConnectionError, targets: &[Target], settings: &Settings) -> S
 }
 
 /// Returns the servers to try, in order: a local socket, or the configured hosts.
-fn targets(options: &Options, settings: &Settings, timeout: Option<Duration>) -> Result<Vec<Target>, String> {
-    let local = |socket: PathBuf| {
-        let host = socket.display().to_string();
-        Target { host, port: settings.port.clone(), way: Way::Local(socket), timeout }
-    };
+fn targets(options: &Options, settings: &Settings) -> Result<Vec<Target>> {
+    let timeout = options.timeout.map(|seconds| Duration::from_secs(seconds.into()));
     if settings.host.starts_with('/') {
-        return Ok(vec![local(settings.host.clone().into())]);
+        return Ok(vec![local_target(settings.host.clone().into(), settings, timeout)]);
     }
+
     let mut targets = Vec::new();
     if !settings.server_set
         && let Some(socket) = local::find(&settings.local_socket, &settings.host)?
     {
-        targets.push(local(socket));
-        // A standby has no local socket, but its port leads to the active daemon.
+        targets.push(local_target(socket, settings, timeout));
+        // With failover, TCP is tried too: a standby has no local socket, but its port leads to the active
+        // daemon.
         let failover = settings::daemon_value(options, &System, "failover");
         if failover.is_none_or(|value| parse_switch(&value) != Ok(true)) {
             return Ok(targets);
         }
     }
+
+    // An empty list still gets a target, so that its name lookup reports the error.
     let mut hosts = settings::hosts(&settings.host);
     if hosts.is_empty() {
         hosts.push(&settings.host);
@@ -182,17 +172,23 @@ fn targets(options: &Options, settings: &Settings, timeout: Option<Duration>) ->
     Ok(targets)
 }
 
+fn local_target(socket: PathBuf, settings: &Settings, timeout: Option<Duration>) -> Target {
+    let host = socket.display().to_string();
+    Target { host, port: settings.port.clone(), way: Way::Local(socket), timeout }
+}
+
 /// Chooses the transport to a host: TLS or plain TCP.
-fn tcp_target(host: &str, settings: &Settings, timeout: Option<Duration>) -> Result<Target, String> {
+fn tcp_target(host: &str, settings: &Settings, timeout: Option<Duration>) -> Result<Target> {
     let plain = Target { host: host.to_owned(), port: settings.port.clone(), way: Way::Plain, timeout };
     let Some(credentials) = settings.security.credentials(Asking::Anybody)? else { return Ok(plain) };
+
     let name = server_name(settings.security.server_name.as_deref().unwrap_or(host)).map_err(|error| {
         format!(
             "invalid host name for TLS: {error}; set tls_server_name to the name in the server's \
                  certificate"
         )
     })?;
-    let config = credentials.load().map_err(|error| format!("cannot load the TLS credentials: {error}"))?;
+    let config = credentials.load().context("cannot load the TLS credentials")?;
     let way = Way::Tls { config: std::sync::Arc::new(config), name };
     Ok(Target { port: settings.security.port.clone(), way, ..plain })
 }
@@ -204,7 +200,7 @@ fn send_status_or_lock(
     options: &Options,
     settings: &Settings,
     output: &mut Output<impl Write>,
-) -> Result<(), Box<dyn std::error::Error>> {
+) -> Result {
     let mut message = Vec::new();
     let name = if let Mode::Lock(lock) = options.mode {
         write_lock(lock, &mut message);
@@ -214,6 +210,7 @@ fn send_status_or_lock(
         "status"
     };
     connection.send(&message)?;
+
     if options.iterations == Some(0) {
         return Ok(());
     }
@@ -229,54 +226,62 @@ fn send_status_or_lock(
     Ok(())
 }
 
+/// Submits the requests on standard input, and prints the merged replies.
 fn queue(
     queuer: &mut Queuer,
-    advice: &dyn Fn(&ConnectionError) -> String,
+    targets: &[Target],
+    settings: &Settings,
     output: &mut Output<impl Write>,
-) -> Result<bool, String> {
+) -> Result<ExitCode> {
     let mut input = BufReader::with_capacity(64 << 10, io::stdin().lock());
     let result = queuer.run(&mut input);
     let summary = &queuer.summary;
     for note in summary.notes() {
         tracing::warn!("{note}");
     }
-    let stopped = match result {
-        Ok(()) => None,
+
+    // After the first two errors, replies are missing, so a merged reply would be wrong.
+    let stopped_early = match result {
         Err(QueueError::Connection(error)) => {
-            let mut text = error.to_string();
-            if summary.sent > 0 {
-                let unanswered = summary.sent - summary.answered;
-                text.push_str(&format!(
-                    ": {} requests were acknowledged ({} queued, {} already known), {unanswered} \
-                         were sent but not acknowledged, and the rest were not sent; run the command \
-                         again, known requests are skipped",
-                    summary.answered, summary.enqueued, summary.skipped
-                ));
-            }
-            text.push_str(&advice(&error));
-            return Err(text);
+            let advice = advice(&error, targets, settings);
+            return Err(format!("{error}{}{advice}", progress_before_failure(summary)).into());
         }
-        Err(error @ QueueError::Answer(_)) => return Err(error.to_string()),
-        Err(error @ (QueueError::Input(_) | QueueError::Stopped(_))) => Some(error.to_string()),
+        Err(error @ QueueError::Answer(_)) => return Err(error.into()),
+        Err(error @ (QueueError::Input(_) | QueueError::Stopped(_))) => Some(error),
+        Ok(()) => None,
     };
+
     if summary.sent > 0 {
-        mover::show("queue", &summary.reply(), output).map_err(|error| error.to_string())?;
-        let handled = summary.enqueued + summary.skipped;
-        if summary.failure.is_none() && summary.sent != handled {
-            let line = format!(
-                "didn't process all records (expected {}, got {}+{})\n",
-                summary.sent, summary.enqueued, summary.skipped
-            );
-            output.text(&line).map_err(|error| error.to_string())?;
-            return Ok(false);
+        mover::show("queue", &summary.reply(), output)?;
+        let Summary { sent, enqueued, skipped, .. } = *summary;
+        if summary.failure.is_none() && sent != enqueued + skipped {
+            output
+                .text(&format!("didn't process all records (expected {sent}, got {enqueued}+{skipped})\n"))?;
+            return Ok(ExitCode::FAILURE);
         }
         // The C client exits with 0 after -EINVAL, which the server returns for items that it cannot parse.
-        if let (None, Some(failure)) = (&stopped, &summary.failure) {
-            return Err(format!("the server rejected some requests: {failure}"));
+        if let (None, Some(failure)) = (&stopped_early, &summary.failure) {
+            return Err(format!("the server rejected some requests: {failure}").into());
         }
     }
-    match stopped {
-        Some(error) => Err(error),
-        None => Ok(summary.bad_lines == 0),
+
+    match stopped_early {
+        Some(error) => Err(error.into()),
+        None if summary.bad_lines > 0 => Ok(ExitCode::FAILURE),
+        None => Ok(ExitCode::SUCCESS),
     }
+}
+
+/// Returns the end of the message for a lost connection, or an empty string if nothing was sent.
+fn progress_before_failure(summary: &Summary) -> String {
+    let Summary { sent, answered, enqueued, skipped, .. } = *summary;
+    if sent == 0 {
+        return String::new();
+    }
+    let unanswered = sent - answered;
+    format!(
+        ": {answered} requests were acknowledged ({enqueued} queued, {skipped} already known), {unanswered} \
+         were sent but not acknowledged, and the rest were not sent; run the command again, known requests \
+         are skipped"
+    )
 }

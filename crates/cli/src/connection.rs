@@ -24,8 +24,8 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// With several hosts, the timeout for each step of connecting to one. It grows by this much in each round, so that
-/// a silent host is skipped quickly and a slow one is still reached.
+/// With several hosts, the timeout for each step of connecting to one. It grows by this much in each round,
+/// so that a silent host is skipped quickly and a slow one is still reached.
 const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum timeout for the TLS handshake and the reply to `ehlo`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -133,42 +133,47 @@ enum AttemptError {
     Permanent(ConnectionError),
 }
 
-/// Like [`Target::connect`], for the first of several servers that completes the handshake. A standby forwards a
-/// plain connection to the active daemon, and closes a TLS connection.
+/// Like [`Target::connect`], for the first of several servers that completes the handshake. A standby
+/// forwards a plain connection to the active daemon, and closes a TLS connection.
 pub(crate) fn connect_to_any(targets: &[Target], ehlo: &Ehlo) -> Result<Connection, ConnectionError> {
-    let begin = Instant::now();
-    let mut pause = FIRST_RETRY_DELAY;
+    let started = Instant::now();
+    let timeout = targets.first().and_then(|target| target.timeout);
+    let mut host_timeout = if targets.len() > 1 { Some(FIRST_HOST_TIMEOUT) } else { None };
+    let mut retry_delay = FIRST_RETRY_DELAY;
     let mut last_logged = String::new();
-    let limit = targets.first().and_then(|target| target.timeout);
-    let mut host_timeout = (targets.len() > 1).then_some(FIRST_HOST_TIMEOUT);
     loop {
         let reason = match attempt_each(targets, ehlo, host_timeout) {
             Ok(connection) => return Ok(connection),
             Err(AttemptError::Permanent(error)) => return Err(error),
             Err(AttemptError::Transient(reason)) => reason,
         };
-        let wait = match limit {
-            None => pause,
-            Some(timeout) => match timeout.checked_sub(begin.elapsed()) {
-                Some(left) if !left.is_zero() => left.min(pause),
-                _ => return Err(ConnectionError::GaveUp { seconds: timeout.as_secs(), reason }),
-            },
-        };
-        if reason != last_logged {
-            match limit {
-                None => tracing::warn!(
-                    "{reason}; retrying until the server responds (use --timeout SECONDS to \
-                             set a limit)"
-                ),
-                Some(timeout) => {
-                    tracing::warn!("{reason}; retrying for up to {} s", timeout.as_secs())
-                }
+
+        // The last pause is shortened, so that the last attempt starts when the timeout expires.
+        let mut pause = retry_delay;
+        if let Some(timeout) = timeout {
+            pause = pause.min(timeout.saturating_sub(started.elapsed()));
+            if pause.is_zero() {
+                return Err(ConnectionError::GaveUp { seconds: timeout.as_secs(), reason });
             }
+        }
+
+        if reason != last_logged {
+            log_retry(&reason, timeout);
             last_logged = reason;
         }
-        thread::sleep(wait);
+
+        thread::sleep(pause);
         host_timeout = host_timeout.map(|timeout| REPLY_TIMEOUT.min(timeout + FIRST_HOST_TIMEOUT));
-        pause = MAX_RETRY_DELAY.min(pause * 2);
+        retry_delay = MAX_RETRY_DELAY.min(retry_delay * 2);
+    }
+}
+
+fn log_retry(reason: &str, timeout: Option<Duration>) {
+    match timeout {
+        Some(timeout) => tracing::warn!("{reason}; retrying for up to {} s", timeout.as_secs()),
+        None => tracing::warn!(
+            "{reason}; retrying until the server responds (use --timeout SECONDS to set a limit)"
+        ),
     }
 }
 
@@ -209,9 +214,11 @@ impl Target {
     }
 
     fn attempt(&self, ehlo: &Ehlo, host_timeout: Option<Duration>) -> Result<Connection, AttemptError> {
+        // `--timeout 0` means a single attempt. It cannot be the timeout of a socket.
         let reply_timeout = self.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(REPLY_TIMEOUT);
         let handshake_timeout = host_timeout.unwrap_or(reply_timeout.max(HANDSHAKE_TIMEOUT));
         let connect_timeout = host_timeout.map_or(CONNECT_TIMEOUT, |timeout| timeout.min(CONNECT_TIMEOUT));
+
         if let Way::Local(path) = &self.way {
             let stream = UnixStream::connect(path).map_err(|error| {
                 AttemptError::Transient(format!("cannot connect to {}: {error}", path.display()))
@@ -219,6 +226,8 @@ impl Target {
             let peer = Peer { name: path.display().to_string(), address: None };
             return Connection::handshake(Stream::Unix(stream), peer, reply_timeout, handshake_timeout, ehlo);
         }
+
+        // A name can have several addresses, of which the daemon may listen on only one.
         let mut failures = Vec::new();
         for address in self.addresses()? {
             match TcpStream::connect_timeout(&address, connect_timeout) {
@@ -231,6 +240,7 @@ impl Target {
                 Err(error) => failures.push(format!("{address}: {error}")),
             }
         }
+
         // DNS servers rotate the addresses. Sort them, so that the same failure is not logged again.
         failures.sort();
         Err(AttemptError::Transient(format!(
@@ -264,6 +274,7 @@ impl Target {
             port: self.port.clone(),
             reason,
         };
+
         let look_up = |host| dns_lookup::getaddrinfo(Some(host), Some(&self.port), Some(hints));
         let found = look_up(&self.host).or_else(|error| match instead_of(&self.host, error.error_num()) {
             Some(host) => look_up(host),
@@ -274,6 +285,7 @@ impl Target {
             let error = unknown(io::Error::from(error).to_string());
             if again { AttemptError::Transient(error.to_string()) } else { AttemptError::Permanent(error) }
         })?;
+
         let addresses: Vec<SocketAddr> = found.filter_map(Result::ok).map(|info| info.sockaddr).collect();
         if addresses.is_empty() {
             return Err(AttemptError::Permanent(unknown("the name has no address".to_owned())));
@@ -302,32 +314,37 @@ impl Connection {
             .stream
             .prepare(reply_timeout)
             .map_err(|error| AttemptError::Transient(connection.io(error).to_string()))?;
+
         let mut message = Vec::new();
         write_ehlo(ehlo, &mut message);
-        let reply = connection.send(&message).and_then(|()| connection.receive(Some(handshake_timeout)));
-        let reply = reply.map_err(|error| match error {
-            ConnectionError::Nonsense { .. } | ConnectionError::Distrust { .. } => {
-                AttemptError::Permanent(error)
+        match connection.send(&message).and_then(|()| connection.receive(Some(handshake_timeout))) {
+            Ok(reply) => connection.check_ehlo_reply(&reply).map(|()| connection),
+            // Another protocol or a rejected certificate does not go away by waiting.
+            Err(error @ (ConnectionError::Nonsense { .. } | ConnectionError::Distrust { .. })) => {
+                Err(AttemptError::Permanent(error))
             }
-            error => AttemptError::Transient(error.to_string()),
-        })?;
-        let refused = |reason: String| {
-            AttemptError::Permanent(ConnectionError::Refused { server: connection.peer.clone(), reason })
-        };
-        match parse_reply(&reply) {
-            Ok(ServerMessage::Ehlo(Ok(_))) => Ok(connection),
+            Err(error) => Err(AttemptError::Transient(error.to_string())),
+        }
+    }
+
+    fn check_ehlo_reply(&self, reply: &[u8]) -> Result<(), AttemptError> {
+        let reply = parse_reply(reply)
+            .map_err(|error| AttemptError::Permanent(self.protocol_error(error.to_string())))?;
+        let reason = match reply {
+            ServerMessage::Ehlo(Ok(_)) => return Ok(()),
             // Another client uses this id, but may disconnect.
-            Ok(ServerMessage::Ehlo(Err(failure))) if failure.status == i64::from(libc::EEXIST) => {
-                Err(AttemptError::Transient(format!("{} refused the connection: {failure}", connection.peer)))
+            ServerMessage::Ehlo(Err(failure)) if failure.status == i64::from(libc::EEXIST) => {
+                return Err(AttemptError::Transient(format!(
+                    "{} refused the connection: {failure}",
+                    self.peer
+                )));
             }
             // The C server rejects invalid archive ids with a `done` reply, which makes the C client retry
             // forever.
-            Ok(ServerMessage::Ehlo(Err(failure)) | ServerMessage::Done(Err(failure))) => {
-                Err(refused(failure.to_string()))
-            }
-            Ok(other) => Err(refused(format!("unexpected reply to `ehlo`: {other:?}"))),
-            Err(error) => Err(AttemptError::Permanent(connection.protocol_error(error.to_string()))),
-        }
+            ServerMessage::Ehlo(Err(failure)) | ServerMessage::Done(Err(failure)) => failure.to_string(),
+            other => format!("unexpected reply to `ehlo`: {other:?}"),
+        };
+        Err(AttemptError::Permanent(ConnectionError::Refused { server: self.peer.clone(), reason }))
     }
 
     /// Returns the timeout for a pending reply.
@@ -362,42 +379,43 @@ impl Connection {
         self.stream.write_all(message).map_err(|error| self.io(error))
     }
 
-    /// Returns the bytes of the next reply. `patience` is the timeout for each read; `None` waits forever.
+    /// Returns the bytes of the next reply. `timeout` is the timeout for each read; `None` waits forever.
     ///
     /// # Errors
     /// Fails if the connection closes, a read times out, or the data is not JSON.
-    pub fn receive(&mut self, patience: Option<Duration>) -> Result<Vec<u8>, ConnectionError> {
-        self.stream.set_read_timeout(patience).map_err(|error| self.io(error))?;
+    pub fn receive(&mut self, timeout: Option<Duration>) -> Result<Vec<u8>, ConnectionError> {
+        self.stream.set_read_timeout(timeout).map_err(|error| self.io(error))?;
         loop {
             match self.decoder.next_object() {
                 Ok(Some(object)) => {
                     debug(object, "from", &self.peer);
                     return Ok(object.to_vec());
                 }
-                Ok(None) => {}
-                Err(error) => {
-                    let limit = matches!(error, DecodeError::TooLong { .. });
-                    let what = if limit { "reply too long: " } else { "" };
-                    return Err(self.protocol_error(format!("{what}{error}")));
+                Ok(None) => self.read_more(timeout)?,
+                Err(error @ DecodeError::TooLong { .. }) => {
+                    return Err(self.protocol_error(format!("reply too long: {error}")));
                 }
+                Err(error) => return Err(self.protocol_error(error.to_string())),
             }
-            match self.stream.read(&mut self.buffer) {
-                Ok(0) if self.decoder.pending_bytes() > 0 => {
-                    return Err(ConnectionError::Torn(self.peer.clone()));
-                }
-                Ok(0) => return Err(ConnectionError::Closed(self.peer.clone())),
-                Ok(length) => self.decoder.push(&self.buffer[..length]),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => {
-                    let silent = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
-                    return Err(match patience {
-                        Some(patience) if silent => {
-                            ConnectionError::Silent { server: self.peer.clone(), seconds: patience.as_secs() }
-                        }
-                        _ => self.io(error),
-                    });
-                }
+        }
+    }
+
+    /// Reads once from the stream into the decoder. `timeout` is the stream's read timeout, for the error.
+    fn read_more(&mut self, timeout: Option<Duration>) -> Result<(), ConnectionError> {
+        match self.stream.read(&mut self.buffer) {
+            Ok(0) if self.decoder.pending_bytes() > 0 => Err(ConnectionError::Torn(self.peer.clone())),
+            Ok(0) => Err(ConnectionError::Closed(self.peer.clone())),
+            Ok(length) => {
+                self.decoder.push(&self.buffer[..length]);
+                Ok(())
             }
+            Err(error) => match (error.kind(), timeout) {
+                (io::ErrorKind::Interrupted, _) => Ok(()),
+                (io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut, Some(timeout)) => {
+                    Err(ConnectionError::Silent { server: self.peer.clone(), seconds: timeout.as_secs() })
+                }
+                _ => Err(self.io(error)),
+            },
         }
     }
 }

@@ -1,46 +1,50 @@
 //! The command line of coordinatool: the program `ctool`, which is also installed as `coordinatool-client`.
 //!
-//! Start with [`tree`], which defines all commands as `ctool NOUN VERB`. [`router`] decides whether a command
-//! line goes to that tree, to the [`aliases`] from earlier releases, or to the C-compatible client, whose
-//! options [`args`] parses.
+//! A command line passes through three layers, and each layer is unaware of the code that calls it:
+//!
+//! 1. [`options`] defines the syntax and the help. [`router`] chooses the parser: the command [`tree`], the
+//!    [`aliases`] from earlier releases, or the C-compatible options in [`args`].
+//! 2. `dispatch` calls one of the commands in the table below. They take parsed options, and return an
+//!    [`outcome`].
+//! 3. [`output`] turns the daemon's responses into text. It imports neither options nor commands.
 //!
 //! | commands | implementation |
 //! |---|---|
-//! | `status` | [`status`] |
-//! | `doctor` | [`doctor`] |
+//! | `status` | `status` |
+//! | `doctor` | `doctor` |
 //! | `file` | [`files`], which calls Lustre directly |
-//! | `copy`, `policy`, `find`, `du`, `undelete` | `external`, which runs `coordinatool-mover` or `coordinatool-policy` |
+//! | `copy`, `policy`, `find`, `du`, `undelete` | `external`, which runs the mover or the policy engine |
 //! | `request`, `mover`, `hsm` | [`hsm`], which calls the daemon's API |
 //! | `ha`, `fs`, `job`, `site`, `cert` | the crate `coordinatool-cli-ha`, with the feature `ha` |
-//! | `-Q`, `--lock` and the other C options | [`connection`], [`queue`] and [`mover`], which use the mover protocol |
+//! | `-Q`, `--lock` and the other C options | `c_client`, with [`connection`], [`queue`] and [`mover`] |
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
-pub mod aliases;
-pub mod args;
+#![warn(unreachable_pub)]
+
 mod c_client;
 pub mod complete;
 pub mod connection;
-pub mod doctor;
+mod dispatch;
+mod doctor;
 mod external;
 pub mod files;
-#[cfg(feature = "ha")]
-pub mod ha_programs;
-pub mod help;
 pub mod hsm;
 pub mod local;
 pub mod mover;
+pub mod options;
+pub mod outcome;
 pub mod output;
 mod policy_engines;
-pub mod psk;
+mod psk;
 pub mod queue;
+pub mod released;
 pub mod router;
 pub mod settings;
-pub mod status;
+mod status;
 pub mod stream;
-pub mod tree;
 
-use self::c_client::System;
 pub use self::c_client::main;
+pub use self::options::{aliases, args, tree};
 pub use self::router::program;

@@ -15,17 +15,7 @@ use coordinatool_cli_common::daemons::{ENABLED, Only, only};
 use coordinatool_tls::mover::PREFIX;
 use dns_lookup::LookupErrorKind;
 
-/// The `local_socket` setting.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum LocalSocket {
-    /// Search for the socket.
-    #[default]
-    Unset,
-    /// Never use a local socket.
-    Off,
-    /// Use the socket at this path.
-    At(PathBuf),
-}
+use crate::settings::{LocalSocket, hosts};
 
 /// The result of resolving the default host name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,13 +31,19 @@ enum HostKind {
 /// Fails if several daemons run on this host and the default host name does not resolve.
 pub fn find(configured: &LocalSocket, default_host: &str) -> Result<Option<PathBuf>, String> {
     choose(configured, classify_host(default_host), || only(Path::new(DIRECTORY), PREFIX, Path::new(ENABLED)))
+        .map_err(|error| error.to_string())
 }
+
+/// Several daemons run on this host. The text lists them.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}; select one with -H {DIRECTORY}/{PREFIX}FSNAME.sock")]
+struct SeveralDaemons(String);
 
 fn choose(
     configured: &LocalSocket,
     host: HostKind,
     only: impl FnOnce() -> Only,
-) -> Result<Option<PathBuf>, String> {
+) -> Result<Option<PathBuf>, SeveralDaemons> {
     if host == HostKind::Remote {
         return Ok(None);
     }
@@ -60,9 +56,7 @@ fn choose(
             Only::One(path) => Ok(Some(path).filter(|path| is_accessible(path))),
             // Only one of the daemons can listen on the default port, so TCP is unambiguous.
             Only::Several(_) if host == HostKind::Local => Ok(None),
-            Only::Several(which) => {
-                Err(format!("{which}; select one with -H {DIRECTORY}/{PREFIX}FSNAME.sock"))
-            }
+            Only::Several(which) => Err(SeveralDaemons(which)),
             Only::Nobody => Ok(None),
         },
     }
@@ -78,10 +72,10 @@ fn classify_host(host: &str) -> HostKind {
     let hints =
         dns_lookup::AddrInfoHints { socktype: dns_lookup::SockType::Stream.into(), ..Default::default() };
     match dns_lookup::getaddrinfo(Some(host), None, Some(hints)) {
-        Ok(found) => match found.filter_map(Result::ok).any(|info| is_own(&info.sockaddr.ip())) {
-            true => HostKind::Local,
-            false => HostKind::Remote,
-        },
+        Ok(found) => {
+            let is_local = found.filter_map(Result::ok).any(|info| is_own(&info.sockaddr.ip()));
+            if is_local { HostKind::Local } else { HostKind::Remote }
+        }
         // Only a definite answer counts. An unreachable DNS server does not prove that the name is unknown.
         Err(error) if matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData) => {
             HostKind::Unresolved
@@ -90,10 +84,11 @@ fn classify_host(host: &str) -> HostKind {
     }
 }
 
-/// Returns whether the value of `host` is a socket path, or has an entry that resolves to an address of this host.
+/// Returns whether the value of `host` is a socket path, or has an entry that resolves to an address of this
+/// host.
 pub(crate) fn includes_this_host(list: &str) -> bool {
     let resolve = |name: &str| (name, 0).to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
-    let mut addresses = crate::settings::hosts(list).into_iter().flat_map(resolve);
+    let mut addresses = hosts(list).into_iter().flat_map(resolve);
     list.starts_with('/') || addresses.any(|address| is_own(&address.ip()))
 }
 
@@ -138,7 +133,7 @@ mod tests {
             Ok(None),
             "the daemon on the default port is used"
         );
-        let error = choose(&LocalSocket::Unset, HostKind::Unresolved, several).unwrap_err();
+        let error = choose(&LocalSocket::Unset, HostKind::Unresolved, several).unwrap_err().to_string();
         assert!(error.starts_with("two: a, b; select one with -H /run/coordinatool/mover-"), "{error}");
         // A configured socket is used even if it is missing, and another daemon's socket is not.
         let absent = LocalSocket::At(directory.path().join("mover-b.sock"));

@@ -41,66 +41,87 @@ pub fn show(name: &str, reply: &[u8], output: &mut Output<impl Write>) -> std::i
     output.text("\n")
 }
 
-/// Requests work repeatedly, until `answers` replies have arrived. If `done` is set, it reports every request
-/// as successful, which completes the request on the server.
+/// Requests work repeatedly, until `max_replies` replies have arrived. With `reports_success`, it reports
+/// every request as successful, which completes the request on the server.
 ///
 /// # Errors
 /// Fails if the connection closes or a reply is unusable. An unusable `recv` reply is printed first.
 pub fn run(
     connection: &mut Connection,
     settings: &Settings,
-    done: bool,
-    mut answers: Option<u32>,
+    reports_success: bool,
+    max_replies: Option<u32>,
     output: &mut Output<impl Write>,
 ) -> Result<(), MoverError> {
-    let limit = |limit: Option<u32>| limit.map_or(-1, |limit| i32::try_from(limit).unwrap_or(i32::MAX));
-    let mut recv = Vec::new();
-    let Settings { max_archive, max_restore, max_remove, hal_size, .. } = *settings;
-    write_recv(limit(max_archive), limit(max_restore), limit(max_remove), hal_size, &mut recv);
+    let recv = recv_message(settings);
     connection.send(&recv)?;
-    while answers != Some(0) {
-        answers = answers.map(|answers| answers - 1);
+
+    let mut remaining = max_replies;
+    while remaining != Some(0) {
+        remaining = remaining.map(|remaining| remaining - 1);
         let reply = connection.receive(None)?;
         let value: Value =
             serde_json::from_slice(&reply).map_err(|error| MoverError::Unexpected(error.to_string()))?;
-        match value.get("command").and_then(Value::as_str) {
-            Some(name @ ("status" | "done" | "queue")) => show(name, &reply, output)?,
-            Some("recv") => {
-                show("recv", &reply, output)?;
-                let keys = match request_keys(&value) {
-                    Ok(keys) => keys,
-                    Err(missing) => {
-                        output.text(missing)?;
-                        return Err(MoverError::Unusable);
-                    }
-                };
-                if done {
-                    for (cookie, dfid) in keys {
-                        let mut message = Vec::new();
-                        write_done(cookie, dfid, 0, &mut message);
-                        connection.send(&message)?;
-                    }
-                }
-                connection.send(&recv)?;
-            }
-            _ => {
-                return Err(MoverError::Unexpected(
-                    String::from_utf8_lossy(&reply).chars().take(200).collect(),
-                ));
-            }
+
+        let Some(command @ ("status" | "done" | "queue" | "recv")) = value["command"].as_str() else {
+            return Err(MoverError::Unexpected(String::from_utf8_lossy(&reply).chars().take(200).collect()));
+        };
+        show(command, &reply, output)?;
+        if command != "recv" {
+            continue;
         }
+
+        let keys = match request_keys(&value) {
+            Ok(keys) => keys,
+            Err(missing) => {
+                output.text(&format!("{missing}\n"))?;
+                return Err(MoverError::Unusable);
+            }
+        };
+        if reports_success {
+            send_done(connection, &keys)?;
+        }
+        connection.send(&recv)?;
     }
     Ok(())
 }
 
-/// Returns the cookie and data FID of each request in a `recv` reply. The error is the line that the C client
-/// prints for such a reply.
-fn request_keys(reply: &Value) -> Result<Vec<(u64, Fid)>, &'static str> {
-    let list = reply.get("hsm_action_list").ok_or("no hal\n")?;
-    let items = list.get("list").ok_or("no hal->list\n")?;
+fn recv_message(settings: &Settings) -> Vec<u8> {
+    // The protocol has signed limits, and -1 for no limit.
+    let [max_archive, max_restore, max_remove] =
+        [settings.max_archive, settings.max_restore, settings.max_remove]
+            .map(|limit| limit.map_or(-1, |limit| i32::try_from(limit).unwrap_or(i32::MAX)));
+    let mut message = Vec::new();
+    write_recv(max_archive, max_restore, max_remove, settings.hal_size, &mut message);
+    message
+}
+
+fn send_done(connection: &mut Connection, keys: &[(u64, Fid)]) -> Result<(), ConnectionError> {
+    for &(cookie, data_fid) in keys {
+        let mut message = Vec::new();
+        write_done(cookie, data_fid, 0, &mut message);
+        connection.send(&message)?;
+    }
+    Ok(())
+}
+
+/// A member that a `recv` reply lacks. The messages are those of the C client.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum MissingMember {
+    #[error("no hal")]
+    ActionList,
+    #[error("no hal->list")]
+    Items,
+    #[error("cookie/dfid not set - version mismatch?")]
+    Key,
+}
+
+/// Returns the cookie and data FID of each request in a `recv` reply.
+fn request_keys(reply: &Value) -> Result<Vec<(u64, Fid)>, MissingMember> {
+    let list = reply.get("hsm_action_list").ok_or(MissingMember::ActionList)?;
+    let items = list.get("list").ok_or(MissingMember::Items)?;
     let items = items.as_array().map(Vec::as_slice).unwrap_or_default();
-    let keys = items.iter().map(key).collect::<Option<Vec<_>>>();
-    keys.ok_or("cookie/dfid not set - version mismatch?\n")
+    items.iter().map(|item| key(item).ok_or(MissingMember::Key)).collect()
 }
 
 fn key(item: &Value) -> Option<(u64, Fid)> {
@@ -122,14 +143,17 @@ mod tests {
 
     #[test]
     fn missing_fields_are_reported_as_in_c() {
-        let item = r#"{"hai_cookie": 66189199606, "hai_dfid": {"f_seq": 8589935617, "f_oid": -2147483647, "f_ver": 0}}"#;
+        let item = r#"{"hai_cookie": 66189199606,
+            "hai_dfid": {"f_seq": 8589935617, "f_oid": -2147483647, "f_ver": 0}}"#;
         let list = |items: &str| format!(r#"{{"hsm_action_list": {{"list": {items}}}, "command": "recv"}}"#);
-        let read = |reply: &str| request_keys(&serde_json::from_str(reply).unwrap());
+        let read = |reply: &str| {
+            request_keys(&serde_json::from_str(reply).unwrap()).map_err(|missing| format!("{missing}\n"))
+        };
         let key = (66_189_199_606, Fid::new(0x2_0000_0401, 0x8000_0001, 0));
         assert_eq!(read(&list(&format!("[{item}, {item}]"))), Ok(vec![key, key]));
         assert_eq!(read(&list("[]")), Ok(vec![]));
-        assert_eq!(read(r#"{"command": "recv", "status": 22}"#), Err("no hal\n"));
-        assert_eq!(read(r#"{"hsm_action_list": {}, "command": "recv"}"#), Err("no hal->list\n"));
+        assert_eq!(read(r#"{"command": "recv", "status": 22}"#), Err("no hal\n".to_owned()));
+        assert_eq!(read(r#"{"hsm_action_list": {}, "command": "recv"}"#), Err("no hal->list\n".to_owned()));
         let unset = "cookie/dfid not set - version mismatch?\n";
         for bad in [
             item.replace("hai_cookie", "cookie"),
@@ -137,7 +161,7 @@ mod tests {
             item.replace("-2147483647", "\"1\""),
             "3".to_owned(),
         ] {
-            assert_eq!(read(&list(&format!("[{item}, {bad}]"))), Err(unset), "{bad}");
+            assert_eq!(read(&list(&format!("[{item}, {bad}]"))), Err(unset.to_owned()), "{bad}");
         }
     }
 }

@@ -2,24 +2,33 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use coordinatool_base::sockets::{DIRECTORY, POLICY_PREFIX};
 use coordinatool_cli_common::daemons::{ENABLED, enabled_units, sockets};
 
-use crate::hsm::Daemon;
+use crate::options::common::{DaemonOptions, PolicyEngineOptions};
 
 pub(crate) const STATUS_PATH: &str = "/api/v1/policy/status";
 
-#[derive(Debug, Clone, Args)]
-pub(crate) struct PolicyEngines {
-    /// Socket of the policy engine [default: /run/coordinatool/policy-*.sock, unless --socket or --server is given]
-    #[arg(long, value_name = "PATH")]
-    policy_socket: Option<PathBuf>,
+/// More policy engines are enabled in systemd than have a socket.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "an enabled policy engine has no API socket in {}; check `systemctl status {}`, or pass \
+     --policy-socket if its policy file sets `api_socket`",
+    directory.display(),
+    units.join(" ")
+)]
+pub(crate) struct MissingSocket {
+    directory: PathBuf,
+    units: Vec<String>,
 }
 
-impl PolicyEngines {
+impl PolicyEngineOptions {
     /// Returns the sockets to query, and an error if an engine is enabled in systemd but has no socket.
-    pub fn sockets(&self, daemon: &Daemon, fsname: Option<&str>) -> Vec<Result<PathBuf, String>> {
+    pub(crate) fn sockets(
+        &self,
+        daemon: &DaemonOptions,
+        fsname: Option<&str>,
+    ) -> Vec<Result<PathBuf, MissingSocket>> {
         match &self.policy_socket {
             Some(socket) => vec![Ok(socket.clone())],
             None if daemon.remote.server.is_some() || daemon.place.socket.is_some() => Vec::new(),
@@ -28,21 +37,17 @@ impl PolicyEngines {
     }
 }
 
-fn find(directory: &Path, enabled: &Path, fsname: Option<&str>) -> Vec<Result<PathBuf, String>> {
+fn find(directory: &Path, enabled: &Path, fsname: Option<&str>) -> Vec<Result<PathBuf, MissingSocket>> {
     let all = sockets(directory, POLICY_PREFIX);
     let matching = all.iter().filter(|socket| fsname.is_none_or(|name| name == socket.fsname));
     let mut found: Vec<_> = matching.map(|socket| Ok(socket.path.clone())).collect();
+
     let units = enabled_units(enabled, |name| {
         name == "coordinatool-policy.service" || name.starts_with("coordinatool-policy@")
     });
     // A unit's name does not show its file system.
     if units.len() > all.len() && (fsname.is_none() || found.is_empty()) {
-        found.push(Err(format!(
-            "an enabled policy engine has no API socket in {}; check `systemctl status {}`, or pass \
-             --policy-socket if its policy file sets `api_socket`",
-            directory.display(),
-            units.join(" ")
-        )));
+        found.push(Err(MissingSocket { directory: directory.to_owned(), units }));
     }
     found
 }

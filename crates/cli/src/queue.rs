@@ -162,6 +162,13 @@ struct Message {
     listed: Option<Box<str>>,
 }
 
+/// The message that is being built, if there is one, and its bytes so far.
+#[derive(Default)]
+struct Outgoing {
+    message: Option<Message>,
+    bytes: Vec<u8>,
+}
+
 /// Submits requests to the server.
 #[derive(Debug)]
 pub struct Queuer<'a> {
@@ -228,49 +235,52 @@ impl<'a> Queuer<'a> {
 
     fn send_all(&mut self, input: &mut impl BufRead) -> Result<(), QueueError> {
         let mut line = Vec::new();
-        let mut lines = Lines::default();
-        let mut number = 0u64;
-        let mut bytes = Vec::new();
-        let mut message: Option<Message> = None;
-        let mut input_error = None;
-        loop {
-            let record = match read_line(input, &mut line) {
+        let mut parser = Lines::default();
+        let mut outgoing = Outgoing::default();
+        for number in 1.. {
+            match read_line(input, &mut line) {
                 Ok(Input::End) => break,
-                Ok(Input::Line) => lines.read(&line).map_err(|error| error.to_string()),
-                Ok(Input::TooLong) => Err(format!("longer than {MAX_LINE_BYTES} bytes")),
-                Err(error) => {
-                    input_error = Some(QueueError::Input(error));
-                    break;
-                }
-            };
-            number += 1;
-            let (item, listed) = match record {
-                Ok((Line::Empty, _)) => continue,
-                Ok((Line::Record(record), listed)) => (self.summary.classify(*record), listed),
-                Err(error) => {
-                    self.bad_line(number, &error);
-                    continue;
-                }
-            };
-            let Some(item) = item else { continue };
-            if listed.is_some_and(|name| self.is_other_file_system(name)) {
-                self.summary.elsewhere += 1;
-                continue;
-            }
-            if message.as_ref().is_some_and(|message| message.listed.as_deref() != listed) {
-                self.flush(message.take(), &mut bytes)?;
-            }
-            let Message { writer, .. } = message.get_or_insert_with(|| Message {
-                writer: QueueWriter::begin(self.fsname.or(listed), &mut bytes),
-                listed: listed.map(Into::into),
-            });
-            writer.item(&item, &mut bytes);
-            if writer.len() >= ITEMS || bytes.len() >= MESSAGE_BYTES {
-                self.flush(message.take(), &mut bytes)?;
+                Ok(Input::TooLong) => self.bad_line(number, &format!("longer than {MAX_LINE_BYTES} bytes")),
+                Ok(Input::Line) => match parser.read(&line) {
+                    Ok((Line::Empty, _)) => {}
+                    Ok((Line::Record(record), listed)) => self.add(*record, listed, &mut outgoing)?,
+                    Err(error) => self.bad_line(number, &error.to_string()),
+                },
+                // The requests that were read before the error are still submitted.
+                Err(error) => return self.flush(&mut outgoing).and(Err(QueueError::Input(error))),
             }
         }
-        self.flush(message.take(), &mut bytes)?;
-        input_error.map_or(Ok(()), Err)
+        self.flush(&mut outgoing)
+    }
+
+    /// Adds a record to the next message, or counts it as skipped. `listed` is the file system that the input
+    /// names for it.
+    fn add(
+        &mut self,
+        record: Record,
+        listed: Option<&str>,
+        outgoing: &mut Outgoing,
+    ) -> Result<(), QueueError> {
+        let Some(item) = self.summary.classify(record) else { return Ok(()) };
+        if listed.is_some_and(|name| self.is_other_file_system(name)) {
+            self.summary.elsewhere += 1;
+            return Ok(());
+        }
+
+        // A message names one file system.
+        if outgoing.message.as_ref().is_some_and(|message| message.listed.as_deref() != listed) {
+            self.flush(outgoing)?;
+        }
+        let Message { writer, .. } = outgoing.message.get_or_insert_with(|| Message {
+            writer: QueueWriter::begin(self.fsname.or(listed), &mut outgoing.bytes),
+            listed: listed.map(Into::into),
+        });
+        writer.item(&item, &mut outgoing.bytes);
+
+        if writer.len() >= ITEMS || outgoing.bytes.len() >= MESSAGE_BYTES {
+            self.flush(outgoing)?;
+        }
+        Ok(())
     }
 
     /// Returns whether the server does not serve the file system `listed`. Submitting its requests would
@@ -292,10 +302,12 @@ impl<'a> Queuer<'a> {
     }
 
     /// Sends a message. Waits for replies first if too many are pending.
-    fn flush(&mut self, message: Option<Message>, bytes: &mut Vec<u8>) -> Result<(), QueueError> {
-        let Some(Message { writer, listed }) = message else { return Ok(()) };
+    fn flush(&mut self, outgoing: &mut Outgoing) -> Result<(), QueueError> {
+        let Outgoing { message, bytes } = outgoing;
+        let Some(Message { writer, listed }) = message.take() else { return Ok(()) };
         let items = u64::try_from(writer.len()).unwrap_or(u64::MAX);
         writer.end(bytes);
+
         while self.pending.len() >= MAX_PENDING_MESSAGES {
             self.receive_reply()?;
         }
@@ -303,6 +315,8 @@ impl<'a> Queuer<'a> {
             Some(connection) => connection,
             none => none.insert(connect_to_any(self.targets, self.ehlo)?),
         };
+
+        // After a failure, the server may still have received the message, so it counts as sent.
         let sent = connection.send(bytes);
         bytes.clear();
         self.summary.sent += items;
@@ -314,37 +328,39 @@ impl<'a> Queuer<'a> {
 
     /// Waits for one reply and adds it to the summary.
     fn receive_reply(&mut self) -> Result<(), QueueError> {
-        let Some(connection) = self.connection.as_mut().filter(|_| !self.pending.is_empty()) else {
+        if self.pending.is_empty() {
             return Ok(());
-        };
-        let reply = connection.receive(Some(connection.patience()))?;
-        let Some(PendingMessage { items, listed }) = self.pending.pop_front() else { return Ok(()) };
-        match parse_reply(&reply) {
-            Ok(ServerMessage::Queue { failure: Some(failure), .. })
-                if self.fsname.is_none() && listed.is_some() && failure.error == BAD_FSNAME =>
-            {
-                self.summary.sent -= items;
-                self.summary.elsewhere += items;
-                self.others.extend(listed);
-                Ok(())
-            }
-            Ok(ServerMessage::Queue { enqueued, skipped, failure }) => {
-                self.summary.answered += items;
-                self.summary.enqueued += enqueued;
-                self.summary.skipped += skipped;
-                self.show_progress();
-                let Some(failure) = failure else { return Ok(()) };
-                self.summary.failure.get_or_insert_with(|| failure.clone());
-                // `-EINVAL` means that the server could not parse some items and accepted the others.
-                if failure.status == -i64::from(libc::EINVAL) {
-                    Ok(())
-                } else {
-                    Err(QueueError::Stopped(failure))
-                }
-            }
-            Ok(other) => Err(QueueError::Answer(format!("{other:?}"))),
-            Err(error) => Err(QueueError::Answer(error.to_string())),
         }
+        let Some(connection) = &mut self.connection else { return Ok(()) };
+        let reply = connection.receive(Some(connection.patience()))?;
+
+        // Replies arrive in the order of the messages.
+        let Some(PendingMessage { items, listed }) = self.pending.pop_front() else { return Ok(()) };
+        let (enqueued, skipped, failure) = match parse_reply(&reply) {
+            Ok(ServerMessage::Queue { enqueued, skipped, failure }) => (enqueued, skipped, failure),
+            Ok(other) => return Err(QueueError::Answer(format!("{other:?}"))),
+            Err(error) => return Err(QueueError::Answer(error.to_string())),
+        };
+
+        // A listing can cover several file systems. Without `--fsname`, those of other servers are no
+        // failure.
+        let is_bad_fsname = failure.as_ref().is_some_and(|failure| failure.error == BAD_FSNAME);
+        if is_bad_fsname && self.fsname.is_none() && listed.is_some() {
+            self.summary.sent -= items;
+            self.summary.elsewhere += items;
+            self.others.extend(listed);
+            return Ok(());
+        }
+
+        self.summary.answered += items;
+        self.summary.enqueued += enqueued;
+        self.summary.skipped += skipped;
+        self.show_progress();
+
+        let Some(failure) = failure else { return Ok(()) };
+        self.summary.failure.get_or_insert_with(|| failure.clone());
+        // `-EINVAL` means that the server could not parse some items and accepted the others.
+        if failure.status == -i64::from(libc::EINVAL) { Ok(()) } else { Err(QueueError::Stopped(failure)) }
     }
 
     fn show_progress(&mut self) {
@@ -409,7 +425,10 @@ mod tests {
             ),
             (
                 Summary { enqueued: 2, failure: Some(failure), ..Summary::default() },
-                r#"{"command": "queue", "status": -22, "error": "Error while parsing hsm action items", "enqueued": 2}"#,
+                concat!(
+                    r#"{"command": "queue", "status": -22, "#,
+                    r#""error": "Error while parsing hsm action items", "enqueued": 2}"#
+                ),
             ),
         ];
         for (summary, want) in cases {

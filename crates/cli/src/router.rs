@@ -1,7 +1,7 @@
 //! Decides which parser a command line belongs to.
 //!
-//! Both program names accept the [`tree`], the [`aliases`] and the C-compatible options. They differ only where
-//! `coordinatool-client` must behave as it always has:
+//! Both program names accept the [`tree`], the [`aliases`] and the C-compatible options. They differ only
+//! where `coordinatool-client` must behave as it always has:
 //!
 //! | arguments | `ctool` | `coordinatool-client` |
 //! |---|---|---|
@@ -15,26 +15,12 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use coordinatool_cli_common::console::{PROGRAM, usage};
+use coordinatool_cli_common::console::{PROGRAM, print_error, usage};
 
-use crate::{aliases, args, c_client, complete, tree};
-
-/// The name under which the program was called.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Program {
-    Ctool,
-    /// `coordinatool-client`, or any other name.
-    Client,
-}
-
-impl Program {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Ctool => "ctool",
-            Self::Client => "coordinatool-client",
-        }
-    }
-}
+pub use crate::options::program::Program;
+use crate::options::time::age_warnings;
+use crate::options::{aliases, args, tree};
+use crate::{c_client, complete, dispatch};
 
 /// The result of routing a command line.
 #[derive(Debug)]
@@ -44,14 +30,14 @@ pub enum Invocation {
     CClient(Vec<OsString>),
 }
 
-/// Runs the command line. `args` starts with the program name, which selects `ctool`, `coordinatool-client` or
-/// `halo`.
+/// Runs the command line. `args` starts with the program name, which selects `ctool`, `coordinatool-client`
+/// or `halo`.
 pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args = args.into_iter();
     let path = args.next().unwrap_or_default();
     let program = match Path::new(&path).file_name().and_then(|name| name.to_str()) {
         #[cfg(feature = "ha")]
-        Some("halo") => return crate::ha_programs::halo_main(std::iter::once(path).chain(args)),
+        Some("halo") => return halo_main(std::iter::once(path).chain(args)),
         Some("ctool") => Program::Ctool,
         _ => Program::Client,
     };
@@ -59,14 +45,32 @@ pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     run(program, args.collect())
 }
 
+/// Runs the program `halo`. `args` starts with the program name.
+#[cfg(feature = "ha")]
+pub fn halo_main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    let mut args = args.peekable();
+    let name = args.next();
+    if args.peek().is_some_and(|word| word == complete::ASK) {
+        return complete::answer(complete::halo(), args.skip(1));
+    }
+    coordinatool_cli_ha::halo::main(name.into_iter().chain(args))
+}
+
 /// Runs `args`, which exclude the program name.
 pub(crate) fn run(program: Program, args: Vec<OsString>) -> ExitCode {
     if first_word(&args) == complete::ASK {
         return complete::answer(complete::tree_of(program), args.into_iter().skip(1));
     }
+
     let is_psk = first_word(&args) == "psk";
+    let warnings = age_warnings(&args);
     match route(program, args) {
-        Ok(Invocation::Command(command)) => command.run(),
+        Ok(Invocation::Command(command)) => {
+            for warning in &warnings {
+                print_error(warning);
+            }
+            dispatch::run(*command)
+        }
         Ok(Invocation::CClient(args)) => c_client::main(args),
         Err(error) => {
             let code = usage(&error);
@@ -85,6 +89,7 @@ pub fn route(program: Program, mut args: Vec<OsString>) -> Result<Invocation, cl
     if program == Program::Ctool && (args.is_empty() || first_word(&args) == "help") {
         args = args.into_iter().skip(1).chain(["--help".into()]).collect();
     }
+
     let command = match first_word(&args) {
         "status" if program == Program::Ctool => tree::parse(program, &args)?,
         // The alias also accepts, and ignores, the options that select a daemon.
@@ -107,14 +112,6 @@ fn is_for_c_client(program: Program, args: &[OsString]) -> bool {
         Program::Ctool => matches!(args::parse(args.to_vec()), Ok(args::Command::Run(_))),
         Program::Client => tree::command(program).find_subcommand(first_word(args)).is_none(),
     }
-}
-
-/// Returns every word that can start a command: the nouns of the tree, and the aliases.
-pub(crate) fn command_names() -> Vec<String> {
-    let tree = tree::command(Program::Client);
-    let nouns = tree.get_subcommands().map(|noun| noun.get_name().to_owned());
-    let hsm_verbs = aliases::hsm_verbs().into_iter().map(|(name, _)| name);
-    nouns.chain(hsm_verbs).chain(aliases::HA_VERBS.iter().map(ToString::to_string)).collect()
 }
 
 fn first_word(args: &[OsString]) -> &str {

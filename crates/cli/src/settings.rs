@@ -2,18 +2,31 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::path::PathBuf;
 
 use coordinatool_base::config::{
     CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, decode,
     keys, lines, parse_limit, parse_port, parse_size, unknown_key,
 };
+use coordinatool_base::error::Result;
 use coordinatool_tls::mover::ClientSettings;
 
-use super::args::Options;
-use super::local::LocalSocket;
+use crate::options::args::Options;
 
 /// Size limit of the configuration file, in bytes.
 pub const MAX_FILE: u64 = 1 << 20;
+
+/// The `local_socket` setting.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum LocalSocket {
+    /// Search for the socket.
+    #[default]
+    Unset,
+    /// Never use a local socket.
+    Off,
+    /// Use the socket at this path.
+    At(PathBuf),
+}
 
 /// The effective settings of one run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,6 +89,19 @@ pub trait Surroundings {
     fn file(&self, path: &str) -> io::Result<Vec<u8>>;
 }
 
+/// Reads the real environment variables and files.
+pub(crate) struct System;
+
+impl Surroundings for System {
+    fn variable(&self, name: &str) -> Option<OsString> {
+        std::env::var_os(name)
+    }
+
+    fn file(&self, path: &str) -> io::Result<Vec<u8>> {
+        coordinatool_system::files::read_whole(path.as_ref(), MAX_FILE)
+    }
+}
+
 impl Settings {
     /// Combines all sources of settings. Appends harmless problems, such as unknown keys, to `warnings`.
     ///
@@ -87,32 +113,44 @@ impl Settings {
         surroundings: &dyn Surroundings,
         warnings: &mut Vec<Problem>,
     ) -> Result<Self, Problem> {
+        // Each source overrides the ones before it.
         let mut settings = Self::default();
-        let (path, needed) = file_path(options, surroundings)?;
+        let (path, is_chosen) = file_path(options, surroundings)?;
         match surroundings.file(&path) {
             Ok(content) => settings.read_file(&path, &content, warnings)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !needed => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !is_chosen => {}
             Err(error) => {
                 return Err(Problem::at(path, format!("cannot read the configuration file: {error}")));
             }
         }
+
+        settings.read_environment(surroundings)?;
+        settings.apply_options(options);
+        Ok(settings)
+    }
+
+    fn read_environment(&mut self, surroundings: &dyn Surroundings) -> Result<(), Problem> {
         for key in KEYS.iter().filter(|key| key.owner != Owner::Server) {
             let Some(name) = key.env else { continue };
             let Some(value) = surroundings.variable(name) else { continue };
-            let value = text(name, value)?;
-            settings.set(key.name, &value).map_err(|message| Problem::at(name, message))?;
+            self.set(key.name, &text(name, value)?).map_err(|error| Problem::at(name, error.to_string()))?;
         }
+        Ok(())
+    }
+
+    fn apply_options(&mut self, options: &Options) {
         if let Some(host) = &options.host {
-            settings.host.clone_from(host);
+            self.host.clone_from(host);
         }
+        // `-p` is the port of whichever transport is configured.
         if let Some(port) = &options.port {
-            settings.port.clone_from(port);
-            settings.security.port.clone_from(port);
+            self.port.clone_from(port);
+            self.security.port.clone_from(port);
         }
-        settings.server_set |= options.host.is_some() || options.port.is_some();
-        settings.verbose = (settings.verbosity as i32).saturating_add(options.verbosity);
-        settings.verbosity = settings.verbosity.moved(options.verbosity);
-        Ok(settings)
+        self.server_set |= options.host.is_some() || options.port.is_some();
+
+        self.verbose = (self.verbosity as i32).saturating_add(options.verbosity);
+        self.verbosity = self.verbosity.moved(options.verbosity);
     }
 
     fn read_file(&mut self, path: &str, content: &[u8], warnings: &mut Vec<Problem>) -> Result<(), Problem> {
@@ -121,7 +159,7 @@ impl Settings {
             match line.kind {
                 LineKind::Pair { key, value } => match keys::find(key) {
                     Some(key) if key.owner == Owner::Server => {}
-                    Some(key) => self.set(key.name, value).map_err(at)?,
+                    Some(key) => self.set(key.name, value).map_err(|error| at(error.to_string()))?,
                     None => warnings.push(at(unknown_key(key, Owner::Client))),
                 },
                 LineKind::Bare { key } => {
@@ -135,13 +173,13 @@ impl Settings {
         Ok(())
     }
 
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+    fn set(&mut self, key: &str, value: &str) -> Result {
         match key {
             "host" => (self.host, self.server_set) = (value.to_owned(), true),
             "port" => (self.port, self.server_set) = (parse_port(value)?, true),
             "local_socket" if value.eq_ignore_ascii_case("off") => self.local_socket = LocalSocket::Off,
             "local_socket" if value.starts_with('/') => self.local_socket = LocalSocket::At(value.into()),
-            "local_socket" => return Err(format!("`{value}` is neither an absolute path nor `off`")),
+            "local_socket" => return Err(format!("`{value}` is neither an absolute path nor `off`").into()),
             "verbose" => self.verbosity = value.parse()?,
             "max_restore" => self.max_restore = parse_limit(value)?,
             "max_archive" => self.max_archive = parse_limit(value)?,
@@ -151,7 +189,7 @@ impl Settings {
             "api_socket" => self.api_socket = Some(value.to_owned()).filter(|value| !value.is_empty()),
             // The remaining keys are TLS settings or apply only to movers. In particular, only `-I` sets this
             // client's id.
-            _ => return self.security.set(key, value).unwrap_or(Ok(())),
+            _ => self.security.set(key, value).unwrap_or(Ok(()))?,
         }
         Ok(())
     }

@@ -2,10 +2,8 @@
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Args;
 use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::{plain, print, print_error};
@@ -18,37 +16,22 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::System;
-use crate::hsm::failover::{STATUS_TAKEOVER_TIMEOUT, query_status, render_status};
-use crate::hsm::{Daemon, Outcome, Run, Stop, block_on, print_json, which_daemon};
-use crate::policy_engines::{self, PolicyEngines};
+use crate::hsm::failover::{STATUS_TAKEOVER_TIMEOUT, query_status};
+use crate::hsm::which_daemon;
+use crate::options::common::DaemonOptions;
+use crate::options::tree::OverviewOptions;
+use crate::outcome::{CommandError, CommandResult, Outcome, block_on, print_json};
+use crate::output::status::render_status;
+use crate::policy_engines;
+use crate::settings::System;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A service that hangs must not hide the status of the others for long.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Options of `ctool status`.
-#[derive(Debug, Args)]
-pub struct Options {
-    /// Print a JSON object with `hsm` and `policy` (lists with the status of each daemon or engine), `ha` and
-    /// `errors`; a service without a status is omitted
-    #[arg(long)]
-    json: bool,
-    /// Refresh every two seconds
-    #[arg(short, long)]
-    watch: bool,
-    /// Socket of the HA manager [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
-    #[cfg(feature = "ha")]
-    #[arg(long, value_name = "PATH", conflicts_with = "server")]
-    ha_socket: Option<PathBuf>,
-    #[command(flatten)]
-    policy: PolicyEngines,
-    #[command(flatten)]
-    daemon: Daemon,
-}
-
-/// The combined status. Each service's part is the API's response, unchanged, unless only a standby responded.
+/// The combined status. Each service's part is the API's response, unchanged, unless only a standby
+/// responded.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -60,11 +43,11 @@ struct Report {
     errors: Vec<String>,
 }
 
-pub(crate) fn run(options: &Options) -> ExitCode {
-    block_on(show(options)).unwrap_or_else(|error| error.report()).into()
+pub(crate) fn run(options: &OverviewOptions) -> CommandResult {
+    block_on(show(options))
 }
 
-async fn show(options: &Options) -> Run {
+async fn show(options: &OverviewOptions) -> CommandResult {
     loop {
         let mut report = collect(options).await?;
         if options.json {
@@ -76,6 +59,7 @@ async fn show(options: &Options) -> Run {
             print(&report.render());
             report.errors.iter().for_each(|error| print_error(error));
         }
+
         if !options.watch {
             return Ok(if report.errors.is_empty() { Outcome::Done } else { Outcome::Failed });
         }
@@ -84,63 +68,86 @@ async fn show(options: &Options) -> Run {
 }
 
 /// Queries all services. Only invalid arguments are returned as an error; other failures are in the report.
-async fn collect(options: &Options) -> Result<Report, Stop> {
+async fn collect(options: &OverviewOptions) -> Result<Report, CommandError> {
     let mut report = Report::default();
-    let server = options.daemon.remote.server.as_deref();
-    let daemons = match hsm_daemons(&options.daemon, &mut report.errors) {
+    add_hsm_daemons(&options.daemon, &mut report).await?;
+    add_policy_engines(options, &mut report).await;
+    #[cfg(feature = "ha")]
+    add_manager(options, &mut report).await?;
+
+    if report.hsm.is_empty() && report.policy.is_empty() && report.ha.is_none() && report.errors.is_empty() {
+        report.errors.push(no_service_found(options.daemon.remote.server.as_deref()));
+    }
+    Ok(report)
+}
+
+async fn add_hsm_daemons(options: &DaemonOptions, report: &mut Report) -> Result<(), CommandError> {
+    let mut daemons = match hsm_daemons(options, &mut report.errors) {
         Ok(daemons) => daemons,
-        Err(Stop::Failed(error)) => {
+        Err(CommandError::Failed(error)) => {
             report.errors.push(error);
             Vec::new()
         }
         Err(usage) => return Err(usage),
     };
-    let Daemon { place, remote } = &options.daemon;
-    let listed =
-        daemons.is_empty().then(|| which_daemon::listed_api(place, remote.certificate.as_deref())).flatten();
-    let is_remote = server.is_some() || listed.is_some();
-    for api in daemons.into_iter().chain(listed) {
+
+    // A host without a daemon shows the daemons that its configuration lists.
+    let mut is_remote = options.remote.server.is_some();
+    if daemons.is_empty()
+        && let Some(listed) = which_daemon::listed_api(&options.place, options.remote.certificate.as_deref())
+    {
+        daemons.push(listed);
+        is_remote = true;
+    }
+
+    for api in daemons {
         match with_timeout(query_status(&api, STATUS_TAKEOVER_TIMEOUT)).await {
             Ok(status) => report.hsm.push(status),
             Err(error) if is_remote && is_not_served(&error) => {}
-            Err(error) => report.errors.push(Stop::from(error).message().to_owned()),
+            Err(error) => report.errors.push(CommandError::from(error).message().to_owned()),
         }
     }
-    for socket in options.policy.sockets(&options.daemon, place.fs.as_deref()) {
-        match query_policy_engine(socket).await {
-            Ok(status) => report.policy.push(status),
-            Err(error) => report.errors.push(error),
-        }
-    }
-    #[cfg(feature = "ha")]
-    if let Some(api) =
-        coordinatool_cli_ha::configured_manager(options.ha_socket.clone(), &options.daemon.remote)
-            .map_err(Stop::Usage)?
-    {
-        match with_timeout(api.get("/api/v1/ha/status")).await {
-            Ok(status) => report.ha = Some(status),
-            Err(error) if server.is_some() && is_not_served(&error) => {}
-            Err(error) => report.errors.push(error.to_string()),
-        }
-    }
-    if report.hsm.is_empty() && report.policy.is_empty() && report.ha.is_none() && report.errors.is_empty() {
-        report.errors.push(match server {
-            Some(server) => format!(
-                "no HSM daemon or HA manager accepts API connections at {server}; check that the service is \
-                 running and serves its API over TLS (default ports: {HSM_PORT} for HSM, {HA_PORT} for HA)"
-            ),
-            None => format!(
-                "no HSM daemon or HA manager was found on this host: {DIRECTORY} has no API socket; run this \
-                 command on the host that runs them, or pass --server HOST"
-            ),
-        });
-    }
-    Ok(report)
+    Ok(())
 }
 
-async fn query_policy_engine(socket: Result<PathBuf, String>) -> Result<Value, String> {
-    let api = Api::new(&socket?);
-    with_timeout(api.get(policy_engines::STATUS_PATH)).await.map_err(|error| error.about_policy_engine())
+async fn add_policy_engines(options: &OverviewOptions, report: &mut Report) {
+    for socket in options.policy.sockets(&options.daemon, options.daemon.place.fs.as_deref()) {
+        match socket {
+            Ok(socket) => match with_timeout(Api::new(&socket).get(policy_engines::STATUS_PATH)).await {
+                Ok(status) => report.policy.push(status),
+                Err(error) => report.errors.push(error.about_policy_engine()),
+            },
+            Err(missing) => report.errors.push(missing.to_string()),
+        }
+    }
+}
+
+#[cfg(feature = "ha")]
+async fn add_manager(options: &OverviewOptions, report: &mut Report) -> Result<(), CommandError> {
+    let remote = &options.daemon.remote;
+    let manager = coordinatool_cli_ha::configured_manager(options.ha_socket.clone(), remote)
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let Some(api) = manager else { return Ok(()) };
+
+    match with_timeout(api.get("/api/v1/ha/status")).await {
+        Ok(status) => report.ha = Some(status),
+        Err(error) if remote.server.is_some() && is_not_served(&error) => {}
+        Err(error) => report.errors.push(error.to_string()),
+    }
+    Ok(())
+}
+
+fn no_service_found(server: Option<&str>) -> String {
+    match server {
+        Some(server) => format!(
+            "no HSM daemon or HA manager accepts API connections at {server}; check that the service is \
+             running and serves its API over TLS (default ports: {HSM_PORT} for HSM, {HA_PORT} for HA)"
+        ),
+        None => format!(
+            "no HSM daemon or HA manager was found on this host: {DIRECTORY} has no API socket; run this \
+             command on the host that runs them, or pass --server HOST"
+        ),
+    }
 }
 
 async fn with_timeout(query: impl Future<Output = Result<Value, ApiError>>) -> Result<Value, ApiError> {
@@ -148,8 +155,8 @@ async fn with_timeout(query: impl Future<Output = Result<Value, ApiError>>) -> R
     tokio::time::timeout(QUERY_TIMEOUT, query).await.map_err(|_| timed_out())?
 }
 
-/// Returns whether a remote host does not offer this API: the port is closed, or belongs to the other service.
-/// The host's configuration is not visible from here, so such a service counts as not configured.
+/// Returns whether a remote host does not offer this API: the port is closed, or belongs to the other
+/// service. The host's configuration is not visible from here, so such a service counts as not configured.
 pub(crate) fn is_not_served(error: &ApiError) -> bool {
     match error {
         ApiError::NoManager { why, .. } => why.kind() == io::ErrorKind::ConnectionRefused,
@@ -158,11 +165,11 @@ pub(crate) fn is_not_served(error: &ApiError) -> bool {
     }
 }
 
-/// Returns the daemon that the options or the configuration select, or else all daemons on this host. Appends an
-/// error if a daemon is enabled in systemd but has no socket.
-fn hsm_daemons(daemon: &Daemon, errors: &mut Vec<String>) -> Result<Vec<Api>, Stop> {
+/// Returns the daemon that the options or the configuration select, or else all daemons on this host. Appends
+/// an error if a daemon is enabled in systemd but has no socket.
+fn hsm_daemons(daemon: &DaemonOptions, errors: &mut Vec<String>) -> Result<Vec<Api>, CommandError> {
     if daemon.remote.server.is_some() || daemon.place.socket.is_some() || daemon.place.fs.is_some() {
-        return Ok(vec![daemon.api(&[])?]);
+        return Ok(vec![which_daemon::selected_api(daemon, &[])?]);
     }
     let sockets = match which_daemon::settings(&daemon.place, &System)?.api_socket {
         Some(socket) if socket.eq_ignore_ascii_case("none") => Vec::new(),

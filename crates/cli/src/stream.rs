@@ -18,7 +18,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Performs the TLS handshake. `patience` is the timeout for each read and write.
+    /// Performs the TLS handshake. `timeout` is the timeout for each read and write.
     ///
     /// # Errors
     /// Fails on a socket error, or on a TLS error that [`distrust`] can explain.
@@ -26,11 +26,11 @@ impl Stream {
         stream: TcpStream,
         config: Arc<ClientConfig>,
         name: ServerName<'static>,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Self> {
         let session = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        stream.set_read_timeout(Some(patience))?;
-        stream.set_write_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
         let mut stream = StreamOwned::new(session, stream);
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
@@ -72,11 +72,11 @@ impl Stream {
     ///
     /// # Errors
     /// Fails if the socket option cannot be set.
-    pub fn set_read_timeout(&self, patience: Option<Duration>) -> io::Result<()> {
+    pub fn set_read_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
         match self {
-            Self::Unix(stream) => stream.set_read_timeout(patience),
-            Self::Tcp(stream) => stream.set_read_timeout(patience),
-            Self::Tls(stream) => stream.sock.set_read_timeout(patience),
+            Self::Unix(stream) => stream.set_read_timeout(timeout),
+            Self::Tcp(stream) => stream.set_read_timeout(timeout),
+            Self::Tls(stream) => stream.sock.set_read_timeout(timeout),
         }
     }
 }

@@ -8,8 +8,7 @@ use coordinatool_cli_common::api::Api;
 use coordinatool_cli_ha::{halo, manager_socket, validate};
 use coordinatool_ha_model::status::Status;
 
-use super::names::{Kind, with_timeout};
-use super::words::Given;
+use super::lookup::{Given, Kind, with_timeout};
 
 /// Returns the command tree of `halo`.
 pub fn halo() -> clap::Command {

@@ -1,11 +1,12 @@
 //! Shell completion. A short script for each shell calls the program to get the candidates.
 //!
 //! All shells therefore offer the same candidates, an upgrade needs no new script, and the names of movers,
-//! hosts and groups are current. [`words`] finds the candidates, [`names`] looks up names, and [`scripts`] has
-//! the scripts.
+//! hosts and groups are current. [`words`] finds the candidates, [`names`] looks up names, and [`scripts`]
+//! has the scripts.
 
 #[cfg(feature = "ha")]
 mod ha;
+pub mod lookup;
 pub mod names;
 pub mod scripts;
 pub mod words;
@@ -14,33 +15,27 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use clap::{Arg, Args, CommandFactory};
+use clap::{Arg, CommandFactory};
 use clap_complete::Shell;
 use coordinatool_cli_common::console::{print, program_name};
 
+#[cfg(not(feature = "ha"))]
+pub use self::client as halo;
+#[cfg(feature = "ha")]
 pub use self::ha::halo;
 use self::words::Next;
-use crate::router::Program;
-use crate::{aliases, tree};
+use crate::options::program::Program;
+use crate::options::tree::{self, CompletionOptions};
+use crate::options::{aliases, args, help};
 
-/// The hidden command that the scripts call. Its arguments are the words up to the cursor, without the program
-/// name.
+/// The hidden command that the scripts call. Its arguments are the words up to the cursor, without the
+/// program name.
 pub const ASK: &str = "__complete";
 
 /// The output that tells a script to complete file names.
 pub const FILES: &str = ":files";
 
-/// Options of `ctool completion`.
-#[derive(Debug, Args)]
-pub struct Options {
-    /// Shell to print the script for
-    pub shell: Shell,
-    /// Program to complete [default: this one]
-    #[arg(long, value_name = "NAME", value_parser = ["ctool", "coordinatool-client", "halo"])]
-    pub program: Option<String>,
-}
-
-pub(crate) fn run(options: &Options) -> ExitCode {
+pub(crate) fn run(options: &CompletionOptions) -> ExitCode {
     print(&script(options.shell, options.program.as_deref().unwrap_or(program_name())));
     ExitCode::SUCCESS
 }
@@ -60,6 +55,7 @@ pub(crate) fn tree_of(program: Program) -> clap::Command {
         old_verbs.get_subcommands().filter(|verb| tree.find_subcommand(verb.get_name()).is_none());
     let ha_aliases =
         aliases::HA_VERBS.iter().filter_map(|verb| tree.find_subcommand("ha")?.find_subcommand(verb));
+
     let root = clap::Command::new(program.name())
         .subcommands(nouns)
         .subcommands(hsm_aliases.chain(ha_aliases).map(|alias| alias.clone().hide(true)))
@@ -74,8 +70,8 @@ pub(crate) fn tree_of(program: Program) -> clap::Command {
 }
 
 fn c_options() -> impl Iterator<Item = Arg> {
-    crate::args::long_options().map(|(long, short, value)| {
-        let arg = Arg::new(long).long(long).short(short).help(crate::help::about(long));
+    args::long_options().map(|(long, short, value)| {
+        let arg = Arg::new(long).long(long).short(short).help(help::about(long));
         match value {
             Some(name) => arg.value_name(name).num_args(1),
             None => arg.action(clap::ArgAction::SetTrue),
@@ -113,18 +109,4 @@ pub fn script(shell: Shell, program: &str) -> String {
         clap_complete::generate(shell, &mut command, program, &mut script);
         String::from_utf8_lossy(&script).into_owned()
     })
-}
-
-/// Stubs for a build without high availability.
-#[cfg(not(feature = "ha"))]
-mod ha {
-    use std::collections::BTreeSet;
-
-    pub use super::client as halo;
-    use super::names::Kind;
-    use super::words::Given;
-
-    pub(super) fn names(_: Kind, _: &Given) -> Option<BTreeSet<String>> {
-        None
-    }
 }

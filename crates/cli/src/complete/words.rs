@@ -1,10 +1,9 @@
 //! Finds the completion candidates for a partly typed command line.
 
-use std::collections::BTreeMap;
-
 use clap::{Arg, Command, ValueHint};
 
-use super::names::{Kind, names};
+use super::lookup::{Given, Kind};
+use super::names::names;
 
 /// The candidates for the word at the cursor.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,9 +13,6 @@ pub enum Next {
     /// File names, which the shell lists itself.
     Files,
 }
-
-/// The option values that have already been typed, by argument id.
-pub type Given = BTreeMap<String, String>;
 
 fn takes_value(arg: &Arg) -> bool {
     arg.get_num_args().is_some_and(|range| range.takes_values())
@@ -34,72 +30,113 @@ fn short<'a>(command: &'a Command, letters: &str) -> Option<&'a Arg> {
     let (at, arg) = letters
         .char_indices()
         .find_map(|(at, letter)| Some((at, of(letter).filter(|arg| takes_value(arg))?)))?;
-    (at + 1 == letters.len()).then_some(arg)
+    // Any letters after that option are its value.
+    if at + 1 == letters.len() { Some(arg) } else { None }
 }
 
 /// Returns the candidates for the last of `words`, which is the partial word at the cursor. bash passes `=`
 /// as a separate word.
 pub fn next(program: Command, words: &[String]) -> Next {
-    let Some((last, before)) = words.split_last() else { return Next::Words(Vec::new()) };
-    let mut command = &program;
-    let mut pending: Option<&Arg> = None;
-    let mut position = 0;
-    let mut only_words = false;
-    let mut given = Given::new();
-    for word in before {
-        if let Some(arg) = pending {
-            if word != "=" {
-                given.insert(arg.get_id().to_string(), word.clone());
-                pending = None;
-            }
-        } else if let Some(name) = word.strip_prefix("--").filter(|_| !only_words) {
-            only_words = name.is_empty();
-            let (name, value) =
-                name.split_once('=').map_or((name, None), |(name, value)| (name, Some(value)));
-            let arg = long(command, name).filter(|arg| takes_value(arg));
-            match (arg, value) {
-                (Some(arg), Some(value)) => drop(given.insert(arg.get_id().to_string(), value.to_owned())),
-                (arg, _) => pending = arg,
-            }
-        } else if let Some(letters) = word.strip_prefix('-').filter(|_| !only_words) {
-            pending = short(command, letters);
-        } else if let Some(below) = command.find_subcommand(word) {
-            (command, position) = (below, 0);
-        } else {
-            position += 1;
-        }
+    let Some((partial, complete_words)) = words.split_last() else { return Next::Words(Vec::new()) };
+    let mut line = TypedLine::new(&program);
+    for word in complete_words {
+        line.add(word);
     }
-    if let Some(arg) = pending {
-        return values(arg, if last == "=" { "" } else { last }, "", &given);
+
+    // The word is the value of an option, written as `--name VALUE` or as `--name=VALUE`.
+    if let Some(option) = line.awaits_value {
+        return values(option, if partial == "=" { "" } else { partial }, "", &line.given);
     }
-    if let Some((name, value)) = last.strip_prefix("--").and_then(|option| option.split_once('=')) {
-        return match long(command, name) {
-            Some(arg) => values(arg, value, &format!("--{name}="), &given),
+    if let Some((name, value)) = partial.strip_prefix("--").and_then(|option| option.split_once('=')) {
+        return match long(line.command, name) {
+            Some(option) => values(option, value, &format!("--{name}="), &line.given),
             None => Next::Words(Vec::new()),
         };
     }
-    if last.starts_with('-') && !only_words {
-        return Next::Words(options(command, last));
+
+    if partial.starts_with('-') && !line.options_have_ended {
+        return Next::Words(options(line.command, partial));
     }
-    // A subcommand cannot follow a positional argument.
-    let below = command
-        .get_subcommands()
-        .filter(|one| position == 0 && !one.is_hide_set() && one.get_name().starts_with(last.as_str()));
-    let mut found: Vec<(String, String)> =
-        below.map(|one| (one.get_name().to_owned(), first_line(one.get_about()))).collect();
-    // The last positional argument may be repeatable.
-    let positional = command.get_positionals().nth(position).or_else(|| {
-        command
-            .get_positionals()
-            .last()
-            .filter(|arg| arg.get_num_args().is_some_and(|range| range.max_values() > 1))
-    });
-    match positional.map(|arg| values(arg, last, "", &given)) {
+
+    // A script cannot offer file names together with words, so subcommands take precedence.
+    let mut found = line.subcommands(partial);
+    match line.next_positional().map(|arg| values(arg, partial, "", &line.given)) {
         Some(Next::Words(more)) => found.extend(more),
         Some(Next::Files) if found.is_empty() => return Next::Files,
         _ => {}
     }
     Next::Words(found)
+}
+
+/// The meaning of the words before the cursor.
+struct TypedLine<'a> {
+    /// The innermost subcommand.
+    command: &'a Command,
+    /// The number of positional arguments of `command`.
+    positionals: usize,
+    /// The option whose value comes next.
+    awaits_value: Option<&'a Arg>,
+    /// Whether `--` was typed.
+    options_have_ended: bool,
+    given: Given,
+}
+
+impl<'a> TypedLine<'a> {
+    fn new(command: &'a Command) -> Self {
+        Self { command, positionals: 0, awaits_value: None, options_have_ended: false, given: Given::new() }
+    }
+
+    fn add(&mut self, word: &str) {
+        if let Some(option) = self.awaits_value {
+            if word != "=" {
+                self.given.insert(option.get_id().to_string(), word.to_owned());
+                self.awaits_value = None;
+            }
+        } else if word.starts_with('-') && !self.options_have_ended {
+            self.add_option(word);
+        } else if let Some(subcommand) = self.command.find_subcommand(word) {
+            self.command = subcommand;
+            self.positionals = 0;
+        } else {
+            self.positionals += 1;
+        }
+    }
+
+    fn add_option(&mut self, word: &str) {
+        let Some(text) = word.strip_prefix("--") else {
+            self.awaits_value = short(self.command, &word[1..]);
+            return;
+        };
+        self.options_have_ended = text.is_empty();
+
+        let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
+        let Some(option) = long(self.command, name).filter(|option| takes_value(option)) else { return };
+        match value {
+            Some(value) => drop(self.given.insert(option.get_id().to_string(), value.to_owned())),
+            None => self.awaits_value = Some(option),
+        }
+    }
+
+    /// Returns the subcommands that start with `typed`.
+    fn subcommands(&self, typed: &str) -> Vec<(String, String)> {
+        // A subcommand cannot follow a positional argument.
+        if self.positionals > 0 {
+            return Vec::new();
+        }
+        self.command
+            .get_subcommands()
+            .filter(|subcommand| !subcommand.is_hide_set() && subcommand.get_name().starts_with(typed))
+            .map(|subcommand| (subcommand.get_name().to_owned(), first_line(subcommand.get_about())))
+            .collect()
+    }
+
+    fn next_positional(&self) -> Option<&'a Arg> {
+        // The last positional argument may be repeatable.
+        self.command.get_positionals().nth(self.positionals).or_else(|| {
+            let last = self.command.get_positionals().last();
+            last.filter(|arg| arg.get_num_args().is_some_and(|range| range.max_values() > 1))
+        })
+    }
 }
 
 fn first_line(text: Option<&clap::builder::StyledStr>) -> String {
@@ -132,6 +169,7 @@ fn values(arg: &Arg, typed: &str, before: &str, given: &Given) -> Next {
     } else {
         Vec::new()
     };
+
     // Names come from the server. Drop those with control characters, which a terminal would interpret.
     let fits = |(word, _): &(String, String)| word.starts_with(typed) && !word.chars().any(char::is_control);
     Next::Words(

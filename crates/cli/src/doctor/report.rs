@@ -71,6 +71,7 @@ impl Check {
         match self {
             Self::LustreVersion => "Lustre version",
             Self::Mount => "client mount",
+
             Self::Hsm => "HSM",
             Self::HsmControl => "hsm_control",
             Self::HsmControlPersistent => "hsm_control persistent",
@@ -83,38 +84,46 @@ impl Check {
             Self::Movers => "movers",
             Self::HsmAlerts => "HSM alerts",
             Self::S3Destinations => "S3 destinations",
+
             Self::PolicyEngine => "policy engine",
             Self::PolicyAlerts => "policy alerts",
+
             Self::Ha => "HA",
             Self::Manager => "HA manager",
             Self::Agents => "HA agents",
             Self::FenceDevices => "fence devices",
             Self::HaAlerts => "HA alerts",
             Self::ImperativeRecovery => "imperative recovery",
+
             Self::Certificates => "certificates",
             Self::RoundTrip => "round trip",
             Self::Cleanup => "round trip cleanup",
         }
     }
 
-    pub fn ok(self, detail: impl Into<String>) -> Finding {
+    pub(super) fn ok(self, detail: impl Into<String>) -> Finding {
         Finding { check: self, status: Status::Ok, subjects: Vec::new(), detail: detail.into(), fix: None }
     }
 
-    pub fn warning(self, detail: impl Into<String>, fix: impl Into<String>) -> Finding {
+    pub(super) fn warning(self, detail: impl Into<String>, fix: impl Into<String>) -> Finding {
         self.finding(Status::Warning, detail, fix)
     }
 
-    pub fn failed(self, detail: impl Into<String>, fix: impl Into<String>) -> Finding {
+    pub(super) fn failed(self, detail: impl Into<String>, fix: impl Into<String>) -> Finding {
         self.finding(Status::Failed, detail, fix)
     }
 
     /// Returns a finding for a check that cannot be made here. `how` tells the user where and how to make it.
-    pub fn not_checked(self, reason: impl Into<String>, how: impl Into<String>) -> Finding {
+    pub(super) fn not_checked(self, reason: impl Into<String>, how: impl Into<String>) -> Finding {
         self.finding(Status::NotChecked, reason, how)
     }
 
-    pub fn finding(self, status: Status, detail: impl Into<String>, fix: impl Into<String>) -> Finding {
+    pub(super) fn finding(
+        self,
+        status: Status,
+        detail: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Finding {
         Finding { status, fix: Some(fix.into()), ..self.ok(detail) }
     }
 }
@@ -132,7 +141,7 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    pub fn about(mut self, subject: impl Into<String>) -> Self {
+    pub(super) fn about(mut self, subject: impl Into<String>) -> Self {
         self.subjects.push(subject.into());
         self
     }
@@ -181,7 +190,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub fn new(findings: Vec<Finding>) -> Self {
+    pub(super) fn new(findings: Vec<Finding>) -> Self {
         let with = |status| findings.iter().filter(|finding| finding.status == status).count() as u64;
         let summary = Summary {
             ok: with(Status::Ok),
@@ -203,7 +212,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub fn exit(self, strict: bool) -> Exit {
+    pub(super) fn exit(self, strict: bool) -> Exit {
         if self.failed > 0 {
             Exit::Failed
         } else if self.ok + self.warning == 0 || (strict && self.warning + self.not_checked > 0) {

@@ -2,154 +2,155 @@
 //! mounted.
 //!
 //! The requests go to Lustre directly, so they need no daemon and no privileges beyond access to the files.
-//! [`list`] reads file lists, `select` finds the files that need a request, [`operation`] has Lustre's rules
+//! [`list`] reads file lists, `select` finds the files that need a request, `operation` has Lustre's rules
 //! for each action, `request` submits the requests, `wait` polls for their completion, and `progress` reports
 //! it.
 
-pub mod commands;
 mod daemon;
+mod job;
 pub mod list;
-pub mod operation;
-pub mod options;
+mod operation;
 mod progress;
 mod request;
 mod select;
 mod wait;
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use coordinatool_cli_common::console::{print, print_error};
-use coordinatool_cli_common::parallel::parallel_map;
-use coordinatool_cli_common::text::{count, shown, size, span};
+use coordinatool_cli_common::console::print;
+use coordinatool_cli_common::text::{count, size, span};
+use coordinatool_hsm_api::EXPLICIT_HINT;
 use coordinatool_lustre::file::{Mounts, most_files};
-use lustreapi_sys::Fid;
-use serde::Serialize;
 
-use self::operation::Aim;
-use self::options::{Files, Patience};
-use self::progress::Amount;
-use super::hsm::options::Place;
-use super::hsm::{Outcome, Run, Stop, print_json};
+use self::job::{Job, Report};
+use crate::hsm::queries;
+use crate::hsm::which_daemon::selected_api;
+use crate::options::common::DaemonOptions;
+use crate::options::files::{ArchiveOptions, FileAction, FileCommand, FileSelection, SubmitOptions};
+use crate::outcome::{CommandError, CommandResult, Outcome, block_on, print_json};
 
-/// One action to apply to a set of files.
-#[derive(Debug)]
-struct Job<'a> {
-    aim: Aim,
-    archive_id: u32,
-    data: &'a [u8],
-    /// Archive files that have an up-to-date copy, too.
-    force: bool,
-    /// Whether to submit requests. False for `wait`, which waits for requests from someone else.
-    submits: bool,
-    /// `None` returns without waiting for completion.
-    wait: Option<Patience>,
-    place: &'a Place,
-}
+/// Runs a verb of `ctool file`.
+pub(crate) fn run(command: FileCommand, daemon: &DaemonOptions) -> CommandResult {
+    let place = &daemon.place;
+    match command {
+        FileCommand::Archive(ArchiveOptions { ask, archive, force }) => {
+            submit(Job { archive_id: archive, force, ..Job::new(FileAction::Archive, place) }, &ask)
+        }
+        FileCommand::Restore(mut options) => {
+            // The daemon treats a restore without data as a read, and would prefetch other files.
+            if options.data.is_empty() {
+                EXPLICIT_HINT.clone_into(&mut options.data);
+            }
+            submit(Job::new(FileAction::Restore, place), &options)
+        }
+        FileCommand::Remove(options) => submit(Job::new(FileAction::Remove, place), &options),
+        // A release is complete when Lustre returns, so it has no options for waiting.
+        FileCommand::Release(options) => {
+            Job::new(FileAction::Release, place).run(&options.which, options.plain.json)
+        }
 
-/// A file that has not reached the target state yet.
-#[derive(Debug)]
-struct Pending {
-    path: PathBuf,
-    fid: Fid,
-    size: u64,
-    mount: usize,
-    /// Lustre considers its copy up to date, and ignores an archive request until the file is marked dirty.
-    needs_dirty_flag: bool,
-    /// Lustre has accepted the request.
-    submitted: bool,
-    /// The bytes copied so far, as of `last_checked`.
-    copied_bytes: u64,
-    /// When the MDT was last queried for this file's request.
-    last_checked: Option<Instant>,
-}
-
-/// A file for which the action failed.
-#[derive(Debug, Serialize)]
-struct Failure {
-    path: String,
-    error: String,
-}
-
-/// The results for all files.
-#[derive(Debug, Default)]
-struct Report {
-    /// Files that were already in the target state.
-    already: u64,
-    /// Files that reached the target state during this run.
-    done: Amount,
-    /// List entries that are not regular files, such as directories and comments.
-    left_out: u64,
-    failures: Vec<Failure>,
-}
-
-impl Report {
-    /// Records a failure and prints it immediately, because the remaining files may take hours.
-    fn fail(&mut self, path: &Path, error: impl Into<String>) {
-        let failure = Failure { path: path.display().to_string(), error: error.into() };
-        print_error(&format!("{}: {}", shown(path), failure.error));
-        self.failures.push(failure);
+        FileCommand::Wait(options) => {
+            let job = Job { submits: false, wait: Some(options.patience), ..Job::new(options.aim, place) };
+            job.run(&options.which, options.plain.json)
+        }
+        FileCommand::Explain(options) => {
+            block_on(queries::explain(&selected_api(daemon, &options.files)?, &options))
+        }
     }
 }
 
+/// Runs `job` with the options that `archive`, `restore` and `remove` share.
+fn submit(mut job: Job<'_>, options: &SubmitOptions) -> CommandResult {
+    if options.wait || options.patience.timeout.is_some() {
+        job.wait = Some(options.patience);
+    }
+    Job { data: options.data.as_bytes(), ..job }.run(&options.which, options.plain.json)
+}
+
 impl Job<'_> {
-    fn run(&self, which: &Files, json: bool) -> Run {
-        let batch_size = most_files(self.data.len())
-            .ok_or_else(|| Stop::Usage("--data is too long: Lustre accepts at most 1649 bytes".to_owned()))?;
-        let begun = Instant::now();
+    fn run(&self, selection: &FileSelection, json: bool) -> CommandResult {
+        let Some(batch_size) = most_files(self.data.len()) else {
+            return Err(CommandError::Usage(
+                "--data is too long: Lustre accepts at most 1649 bytes".to_owned(),
+            ));
+        };
+
+        // Each step moves the files that are done or have failed from `pending` to `report`.
+        let started = Instant::now();
         let mut report = Report::default();
         let mut mounts = Mounts::default();
-        let mut pending = self.select(which, &mut mounts, &mut report)?;
+        let mut pending = self.select(selection, &mut mounts, &mut report)?;
         if self.submits {
             self.request(&mounts, batch_size, &mut pending, &mut report);
         }
         let submitted = pending.len() as u64;
-        if let Some(patience) = self.wait {
-            self.wait(&patience, begun, &mounts, batch_size, &mut pending, &mut report);
+
+        // Only a timeout leaves files pending after a wait.
+        let mut unfinished = 0;
+        if let Some(times) = self.wait {
+            self.wait(&times, started, &mounts, batch_size, &mut pending, &mut report);
+            unfinished = pending.len() as u64;
         }
-        let left = if self.wait.is_some() { pending.len() as u64 } else { 0 };
+
         if json {
-            print_json(&serde_json::json!({
-                "action": self.aim.words().0,
-                "already": report.already,
-                "requested": submitted,
-                "done": report.done.files,
-                "bytes": report.done.bytes,
-                "left": left,
-                "left_out": report.left_out,
-                "failed": report.failures,
-                "seconds": begun.elapsed().as_secs_f64(),
-            }))?;
+            print_json(&self.json_summary(&report, submitted, unfinished, started.elapsed()))?;
         } else {
-            print(&self.summary(&report, submitted, left, begun.elapsed()));
+            print(&self.summary(&report, submitted, unfinished, started.elapsed()));
         }
-        Ok(match (report.failures.is_empty(), left) {
-            (false, _) => Outcome::Failed,
-            (true, 0) => Outcome::Done,
-            (true, _) => Outcome::TimedOut,
+
+        Ok(if !report.failures.is_empty() {
+            Outcome::Failed
+        } else if unfinished > 0 {
+            Outcome::TimedOut
+        } else {
+            Outcome::Done
         })
     }
 
-    fn summary(&self, report: &Report, submitted: u64, left: u64, took: Duration) -> String {
-        let (verb, done) = self.aim.words();
+    fn json_summary(
+        &self,
+        report: &Report,
+        submitted: u64,
+        unfinished: u64,
+        took: Duration,
+    ) -> serde_json::Value {
+        let (verb, _) = self.action.words();
+        serde_json::json!({
+            "action": verb,
+            "already": report.already,
+            "requested": submitted,
+            "done": report.done.files,
+            "bytes": report.done.bytes,
+            "left": unfinished,
+            "left_out": report.left_out,
+            "failed": report.failures,
+            "seconds": took.as_secs_f64(),
+        })
+    }
+
+    fn summary(&self, report: &Report, submitted: u64, unfinished: u64, took: Duration) -> String {
+        let (verb, done) = self.action.words();
         let mut parts = Vec::new();
         if self.wait.is_some() {
             let files = count(report.done.files, "file");
             parts.push(format!("{files} {done} ({}) in {}", size(report.done.bytes), span(took)));
-        } else if self.aim == Aim::Release {
+        } else if self.action == FileAction::Release {
             parts.push(format!("{} {done}", count(report.done.files, "file")));
         } else {
             parts.push(format!("{verb} requested for {}", count(submitted, "file")));
         }
-        let mut add = |number: u64, what: &str| {
+
+        let already = if self.action == FileAction::Restore { "already online" } else { "already done" };
+        for (number, label) in [
+            (report.already, already),
+            (report.failures.len() as u64, "failed"),
+            (unfinished, "still in progress"),
+            (report.left_out, "skipped (not regular files)"),
+        ] {
             if number > 0 {
-                parts.push(format!("{number} {what}"));
+                parts.push(format!("{number} {label}"));
             }
-        };
-        add(report.already, if self.aim == Aim::Restore { "already online" } else { "already done" });
-        add(report.failures.len() as u64, "failed");
-        add(left, "still in progress");
-        add(report.left_out, "skipped (not regular files)");
+        }
         parts.join(", ") + "\n"
     }
 }

@@ -6,23 +6,10 @@ use lustreapi_sys::abi::{
     HUA_RELEASE, HUA_REMOVE, HUA_RESTORE,
 };
 
-use crate::hsm::render;
+use crate::options::files::FileAction;
+use crate::output::tables;
 
-/// An HSM action.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Aim {
-    /// The archive has an up-to-date copy
-    Archive,
-    /// The data is in Lustre
-    Restore,
-    /// The data is only in the archive
-    #[value(skip)]
-    Release,
-    /// The archive has no copy
-    Remove,
-}
-
-impl Aim {
+impl FileAction {
     /// Returns the action's `HUA_*` code.
     pub fn hua(self) -> u32 {
         match self {
@@ -58,13 +45,15 @@ impl Aim {
     /// `mdt_hsm_release` (mdt/mdt_open.c).
     pub fn obstacle(self, file: &HsmFile, archive_id: u32) -> Option<String> {
         let is = |flags: u32| file.flags & flags != 0;
+        // The archive id 0 stands for the archive of the existing copy.
+        if self == Self::Archive && is(HS_EXISTS) && archive_id != 0 && archive_id != file.archive_id {
+            return Some(format!(
+                "already has a copy in archive {}; remove that copy first",
+                file.archive_id
+            ));
+        }
+
         let text = match self {
-            Self::Archive if is(HS_EXISTS) && archive_id != 0 && archive_id != file.archive_id => {
-                return Some(format!(
-                    "already has a copy in archive {}; remove that copy first",
-                    file.archive_id
-                ));
-            }
             Self::Archive if is(HS_RELEASED) && is(HS_LOST) => {
                 "is lost: its copy is missing from the archive, and Lustre has no data to archive again"
             }
@@ -72,14 +61,17 @@ impl Aim {
             Self::Archive if is(HS_NOARCHIVE) => {
                 "has the noarchive flag; clear it with `lfs hsm_clear --noarchive`"
             }
+
             Self::Restore if is(HS_LOST) => "is lost: its copy is missing from the archive",
             Self::Restore if !is(HS_ARCHIVED) => "is released, but has no complete copy in the archive",
+
             Self::Release if is(HS_NORELEASE) => {
                 "has the norelease flag; clear it with `lfs hsm_clear --norelease`"
             }
             Self::Release if is(HS_LOST) => "has lost its copy in the archive: archive it again",
             Self::Release if !is(HS_ARCHIVED) => "is not archived",
             Self::Release if is(HS_DIRTY) => "was changed after it was archived: archive it again",
+
             Self::Remove if is(HS_RELEASED) => {
                 "is released, so the copy in the archive is its only data; restore it first"
             }
@@ -91,28 +83,33 @@ impl Aim {
     /// Explains the errno with which Lustre rejected the action.
     pub fn refusal(self, errno: i32) -> String {
         let why = match (errno, self) {
-            // `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c, 2.15.8). A disabled coordinator does accept requests.
+            // `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c, 2.15.8). A disabled coordinator does accept
+            // requests.
             (libc::EAGAIN, Self::Archive | Self::Remove | Self::Restore) => {
-                "the HSM coordinator of its MDT is stopped or still starting (see mdt.*.hsm_control on the MDS)"
+                "the HSM coordinator of its MDT is stopped or still starting (see mdt.*.hsm_control on \
+                 the MDS)"
             }
             // `hsm_action_permission` (mdt/mdt_hsm_cdt_client.c) allows only restores by default.
             (libc::EPERM, Self::Archive | Self::Remove | Self::Restore) => {
                 "Lustre does not allow this user to request the action; see \
                      mdt.*.hsm.user_request_mask, group_request_mask and other_request_mask"
             }
-            // The flags were checked before, which leaves the comparison of data versions in `mdt_hsm_release`.
+
+            // The flags were checked before, which leaves the comparison of data versions in
+            // `mdt_hsm_release`.
             (libc::EPERM, Self::Release) => {
                 "cannot be released: its data version changed after it was archived, for example \
                      by `lfs mirror extend` or `split`. Run `ctool file archive --force` on it, then \
                      release it"
             }
+
             // `mdt_hsm_request` (mdt/mdt_hsm.c).
             (libc::EACCES, _) => {
                 "the file is not writable, or the nodemap of this host does not allow hsm_ops"
             }
             (libc::EBUSY | libc::ETXTBSY, Self::Release) => "cannot be released while a process has it open",
             (libc::ENOENT, _) => "was deleted before the request was submitted",
-            _ => return render::errno(errno),
+            _ => return tables::errno(errno),
         };
         why.to_owned()
     }
@@ -139,10 +136,10 @@ mod tests {
         ];
         for (flags, want) in cases {
             let file = HsmFile { flags, archive_id: 1, ..HsmFile::default() };
-            let aims = [Aim::Archive, Aim::Restore, Aim::Release, Aim::Remove];
-            let found: String = aims
+            let actions = [FileAction::Archive, FileAction::Restore, FileAction::Release, FileAction::Remove];
+            let found: String = actions
                 .iter()
-                .map(|aim| match (aim.is_reached(flags), aim.obstacle(&file, 0)) {
+                .map(|action| match (action.is_reached(flags), action.obstacle(&file, 0)) {
                     (true, _) => '=',
                     (_, None) => '+',
                     (_, Some(_)) => '-',
@@ -151,7 +148,7 @@ mod tests {
             assert_eq!(found, want, "{flags:#x}");
         }
         let file = HsmFile { flags: HS_EXISTS | HS_DIRTY, archive_id: 1, ..HsmFile::default() };
-        assert!(Aim::Archive.obstacle(&file, 2).is_some_and(|text| text.contains("archive 1")));
-        assert_eq!(Aim::Archive.obstacle(&file, 1), None);
+        assert!(FileAction::Archive.obstacle(&file, 2).is_some_and(|text| text.contains("archive 1")));
+        assert_eq!(FileAction::Archive.obstacle(&file, 1), None);
     }
 }

@@ -6,20 +6,20 @@ use std::time::{Duration, Instant};
 use coordinatool_cli_common::progress::Bar;
 use coordinatool_cli_common::text::{count, size, span};
 
-use super::operation::Aim;
+use crate::options::files::FileAction;
 
 const BAR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A number of files and their total size.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Amount {
+pub(super) struct Amount {
     pub files: u64,
     pub bytes: u64,
 }
 
 impl Amount {
     /// Adds a file.
-    pub fn add(&mut self, bytes: u64) {
+    pub(super) fn add(&mut self, bytes: u64) {
         self.files += 1;
         self.bytes = self.bytes.saturating_add(bytes);
     }
@@ -39,10 +39,10 @@ fn time_left(done: Amount, all: Amount, copied_bytes: u64, took: Duration) -> Op
 
 /// The progress display on standard error.
 #[derive(Debug)]
-pub struct Progress {
-    aim: Aim,
+pub(super) struct Progress {
+    action: FileAction,
     all: Amount,
-    begun: Instant,
+    started: Instant,
     bar: Option<Bar>,
     interval: Duration,
     next: Instant,
@@ -50,18 +50,18 @@ pub struct Progress {
 
 impl Progress {
     /// Starts the display for the files in `all`. `interval` applies only if there is no terminal.
-    pub fn new(aim: Aim, all: Amount, interval: Duration) -> Self {
-        let begun = Instant::now();
-        Self { aim, all, begun, bar: Bar::start(), interval, next: begun }
+    pub(super) fn new(action: FileAction, all: Amount, interval: Duration) -> Self {
+        let started = Instant::now();
+        Self { action, all, started, bar: Bar::start(), interval, next: started }
     }
 
     /// Returns whether the next update is due.
-    pub fn is_due(&self) -> bool {
+    pub(super) fn is_due(&self) -> bool {
         Instant::now() >= self.next
     }
 
     /// Updates the display. `copied_bytes` is the number of bytes copied so far for the files in progress.
-    pub fn report(&mut self, done: Amount, copied_bytes: u64, failed: usize, reason: Option<&str>) {
+    pub(super) fn report(&mut self, done: Amount, copied_bytes: u64, failed: usize, reason: Option<&str>) {
         let Some(bar) = &self.bar else {
             // The wait continues even if its progress cannot be printed.
             let _ = writeln!(io::stderr(), "{}", self.line(done, copied_bytes, failed, reason));
@@ -79,7 +79,8 @@ impl Progress {
     }
 
     fn line(&self, done: Amount, copied_bytes: u64, failed: usize, reason: Option<&str>) -> String {
-        let mut line = format!("{} of {} {}", done.files, count(self.all.files, "file"), self.aim.words().1);
+        let mut line =
+            format!("{} of {} {}", done.files, count(self.all.files, "file"), self.action.words().1);
         if self.all.bytes > 0 {
             line +=
                 &format!(", {} of {}", size(done.bytes.saturating_add(copied_bytes)), size(self.all.bytes));
@@ -88,9 +89,9 @@ impl Progress {
             line += &format!(", {failed} failed");
         }
         if done.files + (failed as u64) < self.all.files {
-            match time_left(done, self.all, copied_bytes, self.begun.elapsed()) {
+            match time_left(done, self.all, copied_bytes, self.started.elapsed()) {
                 Some(time_left) => line += &format!(", about {} left", span(time_left)),
-                None => line += &format!(", waiting for {}", span(self.begun.elapsed())),
+                None => line += &format!(", waiting for {}", span(self.started.elapsed())),
             }
         }
         if let Some(reason) = reason {
@@ -120,7 +121,7 @@ mod tests {
     #[test]
     fn the_line_shows_counts_sizes_and_the_estimate() {
         let all = Amount { files: 3, bytes: 3072 };
-        let progress = Progress::new(Aim::Restore, all, Duration::ZERO);
+        let progress = Progress::new(FileAction::Restore, all, Duration::ZERO);
         let done = Amount { files: 1, bytes: 1024 };
         let line = progress.line(done, 512, 1, Some("no mover"));
         assert_eq!(

@@ -2,13 +2,13 @@
 
 use std::io;
 
+use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_lustre::file::{Mounts, mark_dirty, text};
-use lustreapi_sys::Fid;
 use lustreapi_sys::abi::EXTENT_EOF;
 use lustreapi_sys::request::UserRequest;
 
-use super::operation::Aim;
-use super::{Job, Pending, Report, parallel_map};
+use super::job::{Job, Pending, Report};
+use crate::options::files::FileAction;
 
 /// The reason why a file's request was not submitted.
 #[derive(Debug)]
@@ -17,6 +17,26 @@ enum RequestError {
     Rejected(io::Error),
     /// The file could not be marked dirty, so Lustre would ignore the request.
     MarkDirty(io::Error),
+}
+
+type RequestResult = Result<(), RequestError>;
+
+impl RequestError {
+    fn is_coordinator_stopped(&self) -> bool {
+        matches!(self, Self::Rejected(error) if error.raw_os_error() == Some(libc::EAGAIN))
+    }
+
+    fn explain(&self, action: FileAction) -> String {
+        match self {
+            Self::Rejected(error) => {
+                error.raw_os_error().map_or_else(|| text(error), |errno| action.refusal(errno))
+            }
+            Self::MarkDirty(error) => format!(
+                "cannot mark the file dirty to force a new copy (only its owner and root can): {}",
+                text(error)
+            ),
+        }
+    }
 }
 
 impl Job<'_> {
@@ -31,23 +51,13 @@ impl Job<'_> {
         pending: &mut Vec<Pending>,
         report: &mut Report,
     ) {
-        // A release is synchronous, and the kernel handles one file at a time anyway (`ll_dir_ioctl`,
-        // llite/dir.c).
-        let batch_size = if self.aim == Aim::Release { 1 } else { batch_size };
-        let mut unsubmitted: Vec<usize> = (0..pending.len()).filter(|at| !pending[*at].submitted).collect();
-        unsubmitted.sort_by_key(|at| pending[*at].mount);
-        let same_mount = |one: &usize, other: &usize| pending[*one].mount == pending[*other].mount;
-        let batches: Vec<&[usize]> =
-            unsubmitted.chunk_by(same_mount).flat_map(|batch| batch.chunks(batch_size)).collect();
-        let answers = parallel_map(&batches, |batch| self.request_batch(mounts, pending, batch));
-        let mut results: Vec<Option<Result<(), RequestError>>> = pending.iter().map(|_| None).collect();
-        for (at, result) in answers.into_iter().flatten() {
-            results[at] = Some(result);
-        }
-        let mut results = results.into_iter();
+        let mut results = self.submit_all(mounts, batch_size, pending).into_iter();
         pending.retain_mut(|file| match results.next().flatten() {
+            // The file already had a request.
             None => true,
-            Some(Ok(())) if self.aim == Aim::Release => {
+
+            // A release is complete when Lustre returns.
+            Some(Ok(())) if self.action == FileAction::Release => {
                 report.done.add(file.size);
                 false
             }
@@ -55,66 +65,81 @@ impl Job<'_> {
                 file.submitted = true;
                 true
             }
-            Some(Err(RequestError::MarkDirty(error))) => {
-                let why = text(&error);
-                report.fail(
-                    &file.path,
-                    format!(
-                        "cannot mark the file dirty to force a new copy (only its owner and root can): \
-                         {why}"
-                    ),
-                );
-                false
-            }
-            Some(Err(RequestError::Rejected(error)))
-                if error.raw_os_error() == Some(libc::EAGAIN) && self.wait.is_some() =>
-            {
-                true
-            }
-            Some(Err(RequestError::Rejected(error))) => {
-                let why = error.raw_os_error().map_or_else(|| text(&error), |errno| self.aim.refusal(errno));
-                report.fail(&file.path, why);
+
+            Some(Err(error)) if error.is_coordinator_stopped() && self.wait.is_some() => true,
+            Some(Err(error)) => {
+                report.fail(&file.path, error.explain(self.action));
                 false
             }
         });
     }
 
-    /// Submits one request for several files on the same mount. If Lustre rejects it, submits each file
-    /// separately to find the cause. Resubmitting a file that Lustre already accepted is not an error.
-    fn request_batch(
+    /// Returns the result for each file in `pending`, or `None` for a file that already had a request.
+    fn submit_all(
         &self,
         mounts: &Mounts,
+        batch_size: usize,
         pending: &[Pending],
-        batch: &[usize],
-    ) -> Vec<(usize, Result<(), RequestError>)> {
-        let ask = |batch: &[usize]| {
-            let whole = |at: &usize| -> (Fid, u64, u64) { (pending[*at].fid, 0, EXTENT_EOF) };
-            let files: Vec<_> = batch.iter().map(whole).collect();
-            let request = UserRequest {
-                action: self.aim.hua(),
-                archive_id: self.archive_id,
-                flags: 0,
-                files: &files,
-                data: self.data,
-            };
-            mounts
-                .request(batch.first().map_or(0, |at| pending[*at].mount), &request)
-                .map_err(RequestError::Rejected)
+    ) -> Vec<Option<RequestResult>> {
+        // A release is synchronous, and the kernel handles one file at a time anyway (`ll_dir_ioctl`,
+        // llite/dir.c).
+        let batch_size = if self.action == FileAction::Release { 1 } else { batch_size };
+
+        // A request goes to one mount, so a batch must not mix mounts.
+        let mut unsubmitted: Vec<usize> =
+            (0..pending.len()).filter(|index| !pending[*index].submitted).collect();
+        unsubmitted.sort_by_key(|index| pending[*index].mount);
+        let batches: Vec<&[usize]> = unsubmitted
+            .chunk_by(|one, other| pending[*one].mount == pending[*other].mount)
+            .flat_map(|same_mount| same_mount.chunks(batch_size))
+            .collect();
+
+        let by_batch = parallel_map(&batches, |batch| {
+            let files: Vec<&Pending> = batch.iter().map(|index| &pending[*index]).collect();
+            self.submit_batch(mounts, &files)
+        });
+
+        let mut results: Vec<Option<RequestResult>> = pending.iter().map(|_| None).collect();
+        for (index, result) in unsubmitted.iter().zip(by_batch.into_iter().flatten()) {
+            results[*index] = Some(result);
+        }
+        results
+    }
+
+    /// Submits requests for several files on the same mount, and returns the result for each file.
+    fn submit_batch(&self, mounts: &Mounts, files: &[&Pending]) -> Vec<RequestResult> {
+        // If Lustre rejects the batch, submit each file separately to find the cause. Resubmitting a file
+        // that Lustre already accepted is not an error.
+        let mut results: Vec<RequestResult> = match self.send(mounts, files) {
+            Ok(()) => files.iter().map(|_| Ok(())).collect(),
+            Err(error) if files.len() == 1 => vec![Err(error)],
+            Err(_) => files.iter().map(|file| self.send(mounts, &[file])).collect(),
         };
-        let answers: Vec<_> = match ask(batch) {
-            Ok(()) => batch.iter().map(|at| (*at, Ok(()))).collect(),
-            Err(error) if batch.len() == 1 => vec![(batch[0], Err(error))],
-            Err(_) => batch.iter().map(|at| (*at, ask(&[*at]))).collect(),
-        };
-        // For a file that is not dirty, the MDT has only checked the user's permission (`mdt_hsm_register_hal`). Marking the
-        // file after that check leaves it unchanged if the user may not archive it.
-        let ask_again_if_ignored = |(at, answer): (usize, Result<(), RequestError>)| {
-            let file = &pending[at];
-            if answer.is_err() || !file.needs_dirty_flag {
-                return (at, answer);
+
+        // For a file that is not dirty, the MDT has only checked the user's permission
+        // (`mdt_hsm_register_hal`). Marking the file after that check leaves it unchanged if the user may not
+        // archive it.
+        for (file, result) in files.iter().zip(&mut results) {
+            if result.is_ok() && file.needs_dirty_flag {
+                *result = mark_dirty(&file.path)
+                    .map_err(RequestError::MarkDirty)
+                    .and_then(|()| self.send(mounts, &[file]));
             }
-            (at, mark_dirty(&file.path).map_err(RequestError::MarkDirty).and_then(|()| ask(&[at])))
+        }
+        results
+    }
+
+    /// Sends one request for the whole content of `files`, which are on the same mount.
+    fn send(&self, mounts: &Mounts, files: &[&Pending]) -> RequestResult {
+        let extents: Vec<_> = files.iter().map(|file| (file.fid, 0, EXTENT_EOF)).collect();
+        let request = UserRequest {
+            action: self.action.hua(),
+            archive_id: self.archive_id,
+            flags: 0,
+            files: &extents,
+            data: self.data,
         };
-        answers.into_iter().map(ask_again_if_ignored).collect()
+        let mount = files.first().map_or(0, |file| file.mount);
+        mounts.request(mount, &request).map_err(RequestError::Rejected)
     }
 }

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use coordinatool_cli_common::console::print_error;
+use coordinatool_cli_common::parallel::parallel_map;
+use coordinatool_cli_common::text::shown;
 use coordinatool_lustre::file;
 use coordinatool_lustre::file::{HsmFile, LookError, Mounts};
 use coordinatool_lustre::path::by_fid_directory;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
-use super::list::{Entry, Named};
-use super::operation::Aim;
-use super::options::Files;
-use super::{Job, Pending, Report, parallel_map, shown};
-use crate::files::list;
-use crate::hsm::Stop;
+use super::job::{Job, Pending, Report};
+use super::list::{self, Entry, NamedPath};
+use crate::options::files::{FileAction, FileSelection};
+use crate::outcome::CommandError;
 
 /// Sorts files into three kinds: needs a request, already done, and failed.
 struct Selection<'a> {
@@ -32,13 +32,14 @@ impl Job<'_> {
     /// Returns the files that need a request, and records all others in `report`.
     pub(super) fn select(
         &self,
-        which: &Files,
+        which: &FileSelection,
         mounts: &mut Mounts,
         report: &mut Report,
-    ) -> Result<Vec<Pending>, Stop> {
-        let named = which.named(self.place.fs.as_deref(), report)?;
+    ) -> Result<Vec<Pending>, CommandError> {
+        let named = which.paths(self.place.fs.as_deref(), report)?;
         let mut selection =
             Selection { job: self, mounts, report, seen: HashSet::new(), pending: Vec::new() };
+
         let mut directories = selection.add(named);
         if which.recursive {
             let mut failed = |path: PathBuf, error| selection.report.fail(&path, file::text(&error));
@@ -50,59 +51,75 @@ impl Job<'_> {
     }
 }
 
-impl Files {
+impl FileSelection {
     /// Returns the paths from the arguments and all lists. FIDs refer to the file system `fsname`, or to the
     /// only mounted one.
-    fn named(&self, fsname: Option<&str>, report: &mut Report) -> Result<Vec<Named>, Stop> {
-        let is_stdin = |path: &&PathBuf| path.as_os_str() == "-";
-        let lists = self.from_file.iter().chain(self.files.iter().filter(is_stdin));
-        if lists.clone().filter(is_stdin).count() > 1 {
-            return Err(Stop::Usage("standard input (`-`) can be given only once".to_owned()));
-        }
-        if self.files.is_empty() && self.from_file.is_empty() {
-            return Err(Stop::Usage(
-                "no files given; pass paths or FIDs, or a list with --from-file".to_owned(),
-            ));
-        }
-        let by_fid = LazyCell::new(|| by_fid_directory(fsname));
-        let mut found = Vec::new();
-        let mut add = |entry, list: Option<&Path>| match entry {
-            Entry::Path(path) => found.push(Named { path, listed: list.is_some() }),
-            Entry::Fid(fid) => match &*by_fid {
+    fn paths(&self, fsname: Option<&str>, report: &mut Report) -> Result<Vec<NamedPath>, CommandError> {
+        // Resolving FIDs needs a mount, so it must not fail a command that has only paths.
+        let fid_directory = LazyCell::new(|| by_fid_directory(fsname));
+        let mut paths = Vec::new();
+        self.for_each_entry(|entry, list| match entry {
+            Entry::Path(path) => paths.push(NamedPath { path, listed: list.is_some() }),
+            Entry::Fid(fid) => match &*fid_directory {
                 Ok(directory) => {
-                    found.push(Named { path: directory.join(fid.file_name()), listed: list.is_some() })
+                    paths.push(NamedPath { path: directory.join(fid.file_name()), listed: list.is_some() })
                 }
                 Err(error) => {
-                    report.fail(Path::new(&fid.to_string()), format!("cannot look up this FID: {error}"))
+                    report.fail(Path::new(&fid.to_string()), format!("cannot state up this FID: {error}"))
                 }
             },
             Entry::Comment => report.left_out += 1,
             Entry::Refused { line, text, cause } => {
-                let list =
-                    list.filter(|list| list.as_os_str() != "-").map_or("standard input".to_owned(), shown);
+                let list = list.filter(|list| !is_stdin(list)).map_or("standard input".to_owned(), shown);
                 report.fail(&text, format!("{cause} (line {line} of {list})"));
             }
-        };
+        })?;
+        Ok(paths)
+    }
+
+    /// Calls `each` with every entry and the list that contains it, and then with every argument and `None`.
+    fn for_each_entry(&self, mut each: impl FnMut(Entry, Option<&Path>)) -> Result<(), CommandError> {
+        let (dashes, words): (Vec<&PathBuf>, Vec<&PathBuf>) =
+            self.files.iter().partition(|word| is_stdin(word));
+        let lists: Vec<&PathBuf> = self.from_file.iter().chain(dashes).collect();
+        if lists.iter().filter(|list| is_stdin(list)).count() > 1 {
+            return Err(CommandError::Usage("standard input (`-`) can be given only once".to_owned()));
+        }
+        if words.is_empty() && lists.is_empty() {
+            let text = "no files given; pass paths or FIDs, or a list with --from-file";
+            return Err(CommandError::Usage(text.to_owned()));
+        }
+
         for list in lists {
-            for entry in list::entries(list, self.null).map_err(Stop::Failed)? {
-                add(entry, Some(list));
+            let entries =
+                list::entries(list, self.null).map_err(|error| CommandError::Failed(error.to_string()))?;
+            for entry in entries {
+                each(entry, Some(list));
             }
         }
-        for word in self.files.iter().filter(|word| !is_stdin(word)) {
-            let fid = word.to_str().and_then(|word| word.parse().ok()).filter(|_| !list::may_exist(word));
-            add(fid.map_or_else(|| Entry::Path(word.clone()), Entry::Fid), None);
+
+        // A word that looks like a FID is a path if a file has that name.
+        for word in words {
+            match word.to_str().and_then(|word| word.parse().ok()) {
+                Some(fid) if !list::may_exist(word) => each(Entry::Fid(fid), None),
+                _ => each(Entry::Path(word.clone()), None),
+            }
         }
-        Ok(found)
+        Ok(())
     }
+}
+
+fn is_stdin(path: &Path) -> bool {
+    path.as_os_str() == "-"
 }
 
 impl Selection<'_> {
     /// Queries the state of each file. Returns the directories among them.
-    fn add(&mut self, named: Vec<Named>) -> Vec<Named> {
-        let looks = parallel_map(&named, |named| file::look(&named.path));
+    fn add(&mut self, named: Vec<NamedPath>) -> Vec<NamedPath> {
+        let states = parallel_map(&named, |named| file::look(&named.path));
         let mut directories = Vec::new();
-        for (named, look) in named.into_iter().zip(looks) {
-            match look {
+        for (named, state) in named.into_iter().zip(states) {
+            match state {
                 Ok(found) => self.add_file(named.path, &found),
                 Err(LookError::Directory) => directories.push(named),
                 Err(LookError::Special) if named.listed => self.report.left_out += 1,
@@ -113,20 +130,27 @@ impl Selection<'_> {
     }
 
     fn add_file(&mut self, path: PathBuf, found: &HsmFile) {
-        let Job { aim, archive_id, force, submits, .. } = *self.job;
+        let Job { action, archive_id, force, submits, .. } = *self.job;
         let mount = self.mounts.of(&path, found);
-        if mount.as_ref().is_ok_and(|mount| !self.seen.insert((*mount, found.fid))) {
-            return;
+        if let Ok(mount) = mount {
+            let is_new = self.seen.insert((mount, found.fid));
+            if !is_new {
+                return;
+            }
         }
+
+        // A copy in another archive does not satisfy `--archive`. `obstacle` then explains the conflict.
         let wants_other_archive = archive_id != 0 && archive_id != found.archive_id;
-        if aim.is_reached(found.flags) && !force && !wants_other_archive {
+        if action.is_reached(found.flags) && !force && !wants_other_archive {
             self.report.already += 1;
             return;
         }
-        if let Some(obstacle) = aim.obstacle(found, archive_id) {
+        if let Some(obstacle) = action.obstacle(found, archive_id) {
             return self.report.fail(&path, obstacle);
         }
-        // Also true of a lost copy: `hsm_action_is_needed` (mdt/mdt_hsm_cdt_client.c, 2.15.8) does not test HS_LOST.
+
+        // Also true of a lost copy: `hsm_action_is_needed` (mdt/mdt_hsm_cdt_client.c, 2.15.8) does not test
+        // HS_LOST.
         let seems_up_to_date = found.flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED;
         match mount {
             Ok(mount) => self.pending.push(Pending {
@@ -134,7 +158,7 @@ impl Selection<'_> {
                 fid: found.fid,
                 size: found.size,
                 mount,
-                needs_dirty_flag: aim == Aim::Archive && seems_up_to_date,
+                needs_dirty_flag: action == FileAction::Archive && seems_up_to_date,
                 submitted: !submits,
                 copied_bytes: 0,
                 last_checked: None,
@@ -143,8 +167,9 @@ impl Selection<'_> {
         }
     }
 
-    /// Reports a name whose state cannot be queried. A dangling link in a list is no failure, because `find` prints those too.
-    fn add_unusable(&mut self, Named { path, listed }: &Named, error: &LookError) {
+    /// Reports a name whose state cannot be queried. A dangling link in a list is no failure, because `find`
+    /// prints those too.
+    fn add_unusable(&mut self, NamedPath { path, listed }: &NamedPath, error: &LookError) {
         let is_missing = matches!(error.errno(), Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP));
         let target = if is_missing { path.read_link().ok() } else { None };
         let Some(target) = target else { return self.report.fail(path, error.to_string()) };
@@ -157,10 +182,12 @@ impl Selection<'_> {
         }
     }
 
-    /// Reports directories that are not searched. In a list they are no failure, because `find` prints them too.
-    fn skip_directories(&mut self, directories: &[Named]) {
+    /// Reports directories that are not searched. In a list they are no failure, because `find` prints them
+    /// too.
+    fn skip_directories(&mut self, directories: &[NamedPath]) {
         const HINT: &str = "pass -r to include the files below it";
-        let (listed, typed): (Vec<&Named>, Vec<&Named>) = directories.iter().partition(|named| named.listed);
+        let (listed, typed): (Vec<&NamedPath>, Vec<&NamedPath>) =
+            directories.iter().partition(|named| named.listed);
         for directory in typed {
             self.report.fail(&directory.path, format!("is a directory: {HINT}"));
         }
@@ -179,10 +206,10 @@ impl Selection<'_> {
 
 /// Drops the directories that are inside another one in the list. The output of `find` names every level of a
 /// tree.
-fn outermost(directories: Vec<Named>) -> Vec<PathBuf> {
+fn outermost(directories: Vec<NamedPath>) -> Vec<PathBuf> {
     let mut by_real_path = BTreeMap::new();
     let mut tops = Vec::new();
-    for Named { path, .. } in directories {
+    for NamedPath { path, .. } in directories {
         match path.canonicalize() {
             Ok(real) => {
                 by_real_path.entry(real).or_insert(path);
@@ -207,7 +234,7 @@ mod tests {
             std::fs::create_dir_all(dir.path().join(name)).unwrap();
         }
         let named = ["a/b", "a", "ab", "a/../c", "a/."]
-            .map(|name| Named { path: dir.path().join(name), listed: true });
+            .map(|name| NamedPath { path: dir.path().join(name), listed: true });
         assert_eq!(outermost(named.into()), ["a", "ab", "a/../c"].map(|name| dir.path().join(name)));
     }
 }

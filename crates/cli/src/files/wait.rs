@@ -6,15 +6,15 @@
 
 use std::time::{Duration, Instant};
 
+use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_lustre::file;
 use coordinatool_lustre::file::{HsmFile, LookError, Mounts};
 use lustreapi_sys::abi::HS_DIRTY;
 
-use super::operation::Aim;
-use super::options::Patience;
+use super::daemon;
+use super::job::{Job, Pending, Report};
 use super::progress::{Amount, Progress};
-use super::{Job, Pending, Report, parallel_map};
-use crate::files::daemon;
+use crate::options::files::{FileAction, WaitTimes};
 
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
@@ -25,43 +25,66 @@ const WAITED_PER_PAUSE: u32 = 10;
 /// The time that each round may spend on querying the MDT for requests.
 const REQUEST_QUERY_BUDGET: Duration = Duration::from_millis(200);
 
+/// The reason why a file will not reach the target state.
+#[derive(Debug, thiserror::Error)]
+enum WaitError {
+    #[error("was replaced by another file while its request was in progress")]
+    Replaced,
+    #[error("was deleted or renamed while its request was in progress")]
+    Deleted,
+    #[error("cannot be checked any more: {0}")]
+    Inaccessible(LookError),
+    #[error(
+        "was restored with {restored} bytes, but had {released} bytes while released: its copy in the \
+         archive is damaged, unless a program is writing to the file"
+    )]
+    SizeChanged { restored: u64, released: u64 },
+}
+
 impl Job<'_> {
-    /// Waits until `pending` is empty or the timeout, which counts from `begun`, expires.
+    /// Waits until `pending` is empty or the timeout, which counts from `started`, expires.
     pub(super) fn wait(
         &self,
-        patience: &Patience,
-        begun: Instant,
+        times: &WaitTimes,
+        started: Instant,
         mounts: &Mounts,
         batch_size: usize,
         pending: &mut Vec<Pending>,
         report: &mut Report,
     ) {
-        let end = patience.timeout.and_then(|timeout| begun.checked_add(timeout));
-        let mut all = Amount::default();
-        pending.iter().for_each(|file| all.add(file.size));
-        let failed = report.failures.len();
-        let mut progress = Progress::new(self.aim, all, patience.interval);
+        let deadline = times.timeout.and_then(|timeout| started.checked_add(timeout));
+
+        // The progress covers only the files that are pending now.
+        let mut total = Amount::default();
+        pending.iter().for_each(|file| total.add(file.size));
+        let earlier_failures = report.failures.len();
+        let mut progress = Progress::new(self.action, total, times.interval);
+
         while !pending.is_empty() {
-            let round = Instant::now();
-            self.check_states(end, pending, report);
+            let round_started = Instant::now();
+            self.check_states(deadline, pending, report);
             self.check_requests(pending, report);
+            // A file has no request yet if the coordinator of its MDT was stopped.
             if self.submits && pending.iter().any(|file| !file.submitted) {
                 self.request(mounts, batch_size, pending, report);
             }
             if pending.is_empty() {
                 break;
             }
+
             if progress.is_due() {
                 let reason = self.reason(pending);
                 let copied_bytes = pending.iter().map(|file| file.copied_bytes).sum();
-                progress.report(report.done, copied_bytes, report.failures.len() - failed, reason.as_deref());
+                let failures = report.failures.len() - earlier_failures;
+                progress.report(report.done, copied_bytes, failures, reason.as_deref());
             }
-            let now = Instant::now();
-            let left = end.map_or(MAX_PAUSE, |end| end.saturating_duration_since(now));
-            if left.is_zero() {
+
+            let time_left =
+                deadline.map_or(MAX_PAUSE, |deadline| deadline.saturating_duration_since(Instant::now()));
+            if time_left.is_zero() {
                 break;
             }
-            std::thread::sleep(pause(round.elapsed(), begun.elapsed()).min(left));
+            std::thread::sleep(pause(round_started.elapsed(), started.elapsed()).min(time_left));
         }
     }
 
@@ -69,47 +92,49 @@ impl Job<'_> {
     fn reason(&self, pending: &[Pending]) -> Option<String> {
         let first = pending.first()?;
         if !first.submitted {
-            return Some(self.aim.refusal(libc::EAGAIN));
+            return Some(self.action.refusal(libc::EAGAIN));
         }
         daemon::why_waits(self.place, &first.path, first.fid)
     }
 
     /// Queries the state of the pending files, and moves those that completed or failed to `report`. Skips
-    /// the remaining queries after the deadline `end`.
-    fn check_states(&self, end: Option<Instant>, pending: &mut Vec<Pending>, report: &mut Report) {
-        let in_time = || end.is_none_or(|end| Instant::now() < end);
-        let looks = parallel_map(pending, |file| in_time().then(|| file::look(&file.path)));
-        let mut looks = looks.into_iter();
+    /// the remaining queries after the deadline.
+    fn check_states(&self, deadline: Option<Instant>, pending: &mut Vec<Pending>, report: &mut Report) {
+        let states = parallel_map(pending, |file| {
+            let is_late = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+            if is_late { None } else { Some(file::look(&file.path)) }
+        });
+
+        let mut states = states.into_iter();
         pending.retain(|file| {
-            match looks.next().flatten().and_then(|look| self.outcome(file, look)) {
+            match states.next().flatten().and_then(|state| self.outcome(file, state)) {
                 None => return true,
                 Some(Ok(())) => report.done.add(file.size),
-                Some(Err(why)) => report.fail(&file.path, why),
+                Some(Err(error)) => report.fail(&file.path, error.to_string()),
             }
             false
         });
     }
 
     /// Returns the result for a file in its current state, or `None` if it is still pending.
-    fn outcome(&self, file: &Pending, look: Result<HsmFile, LookError>) -> Option<Result<(), String>> {
-        let found = match look {
+    fn outcome(&self, file: &Pending, state: Result<HsmFile, LookError>) -> Option<Result<(), WaitError>> {
+        let found = match state {
             Ok(found) => found,
-            Err(error) => return permanent_error(&error).map(Err),
+            Err(error) => return permanent_error(error).map(Err),
         };
         if found.fid != file.fid {
-            return Some(Err("was replaced by another file while its request was in progress".to_owned()));
+            return Some(Err(WaitError::Replaced));
         }
+
+        // Until the file is marked dirty, its flags describe the copy that is to be replaced.
         let shows_old_copy = file.needs_dirty_flag && !file.submitted;
-        if shows_old_copy || !self.aim.is_reached(found.flags) {
+        if shows_old_copy || !self.action.is_reached(found.flags) {
             return None;
         }
+
         // Lustre accepts a restored copy of any length. A dirty file has been written to since.
-        if self.aim == Aim::Restore && found.size != file.size && found.flags & HS_DIRTY == 0 {
-            return Some(Err(format!(
-                "was restored with {} bytes, but had {} bytes while released: its copy in the archive is damaged, \
-                 unless a program is writing to the file",
-                found.size, file.size
-            )));
+        if self.action == FileAction::Restore && found.size != file.size && found.flags & HS_DIRTY == 0 {
+            return Some(Err(WaitError::SizeChanged { restored: found.size, released: file.size }));
         }
         Some(Ok(()))
     }
@@ -119,55 +144,59 @@ impl Job<'_> {
     /// A file that has no request and is not in the target state has failed, because the MDT updates the
     /// state before it drops the request.
     fn check_requests(&self, pending: &mut Vec<Pending>, report: &mut Report) {
-        let begun = Instant::now();
-        let mut order: Vec<usize> = (0..pending.len()).filter(|at| pending[*at].submitted).collect();
-        order.sort_by_key(|at| pending[*at].last_checked);
+        let started = Instant::now();
+        let mut order: Vec<usize> = (0..pending.len()).filter(|index| pending[*index].submitted).collect();
+        order.sort_by_key(|index| pending[*index].last_checked);
+
         let mut has_failed = vec![false; pending.len()];
-        for at in order {
-            let file = &mut pending[at];
+        for index in order {
+            let file = &mut pending[index];
             file.last_checked = Some(Instant::now());
             match file::under_way(&file.path) {
                 Ok(Some(copied_bytes)) => file.copied_bytes = copied_bytes.min(file.size),
+                // Read the state again, because the request may have succeeded since `check_states`.
                 Ok(None) => {
-                    let look = file::look(&file.path);
-                    has_failed[at] = look.is_ok_and(|found| !self.aim.is_reached(found.flags));
+                    let state = file::look(&file.path);
+                    has_failed[index] = state.is_ok_and(|found| !self.action.is_reached(found.flags));
                 }
+                // `check_states` reports an error that lasts.
                 Err(_) => {}
             }
-            if begun.elapsed() > REQUEST_QUERY_BUDGET {
+            if started.elapsed() > REQUEST_QUERY_BUDGET {
                 break;
             }
         }
+
         let mut has_failed = has_failed.into_iter();
         pending.retain(|file| {
             if has_failed.next() != Some(true) {
                 return true;
             }
-            let why = daemon::why_failed(self.place, &file.path, file.fid);
-            let why = why.map_or_else(String::new, |why| format!(": {why}"));
-            let (verb, _) = self.aim.words();
-            let text = match self.submits {
-                true => format!("the {verb} failed or was cancelled{why}"),
-                false => format!(
-                    "the MDT has no {verb} request for this file: none was submitted, or it failed{why}"
-                ),
-            };
-            report.fail(&file.path, text);
+            report.fail(&file.path, self.explain_missing_request(file));
             false
         });
     }
+
+    fn explain_missing_request(&self, file: &Pending) -> String {
+        let cause = daemon::why_failed(self.place, &file.path, file.fid);
+        let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        let (verb, _) = self.action.words();
+        if self.submits {
+            format!("the {verb} failed or was cancelled{cause}")
+        } else {
+            format!("the MDT has no {verb} request for this file: none was submitted, or it failed{cause}")
+        }
+    }
 }
 
-/// Returns the message for an error that ends the wait for a file, or `None` for a transient error, such as
-/// during a server's recovery.
-fn permanent_error(error: &LookError) -> Option<String> {
-    match (error, error.errno()) {
-        (LookError::Open(_), Some(libc::ENOENT | libc::ESTALE | libc::ENOTDIR)) => {
-            Some("was deleted or renamed while its request was in progress".to_owned())
-        }
+/// Returns `None` for a transient error, such as during a server's recovery. Any other error ends the wait
+/// for the file.
+fn permanent_error(error: LookError) -> Option<WaitError> {
+    match (&error, error.errno()) {
+        (LookError::Open(_), Some(libc::ENOENT | libc::ESTALE | libc::ENOTDIR)) => Some(WaitError::Deleted),
         (LookError::Open(_) | LookError::Ask(_), Some(libc::EACCES | libc::EPERM | libc::ELOOP))
         | (LookError::Directory | LookError::Special | LookError::NotLustre, _) => {
-            Some(format!("cannot be checked any more: {error}"))
+            Some(WaitError::Inaccessible(error))
         }
         (LookError::Open(_) | LookError::Ask(_), _) => None,
     }
@@ -196,9 +225,9 @@ mod tests {
     #[test]
     fn only_transient_errors_are_retried() {
         let ends =
-            |errno| permanent_error(&LookError::Open(std::io::Error::from_raw_os_error(errno))).is_some();
+            |errno| permanent_error(LookError::Open(std::io::Error::from_raw_os_error(errno))).is_some();
         assert!(ends(libc::ENOENT) && ends(libc::EACCES));
         assert!(!ends(libc::EIO) && !ends(libc::ESHUTDOWN));
-        assert!(permanent_error(&LookError::NotLustre).is_some());
+        assert!(permanent_error(LookError::NotLustre).is_some());
     }
 }

@@ -8,45 +8,49 @@ use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::progress::Countdown;
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::{count, now};
-use coordinatool_hsm_core::ops::{CancelReport, DeadLetter, Lock, Mover, Select};
+use coordinatool_hsm_api::{CancelReport, DeadLetter, Lock, Mover, Select};
 use coordinatool_http_client::address::segment;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::options::{
-    CancelOptions, DrainOptions, LettersOptions, LimitOptions, MoverOptions, Plain, ResumeOptions,
+use super::selection::query;
+use crate::options::common::JsonOption;
+use crate::options::hsm::{
+    CancelOptions, DrainOptions, FailedRequestsOptions, LimitOptions, MoverOptions, ResumeOptions,
     RetryOptions,
 };
-use super::selection::query;
-use super::{Outcome, Run, Stop, parse_response, print_json};
-use crate::hsm::render;
+use crate::outcome::{CommandError, CommandResult, Outcome, parse_response, print_json};
+use crate::output::{reports, tables};
 
 /// Timeout for a command. It is long because the daemon processes millions of requests in slices.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(1800);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const CANCEL_PATH: &str = "/api/v1/hsm/cancel";
 
 /// Prompts for confirmation on the terminal.
-fn confirm(question: &str) -> Result<bool, Stop> {
+fn confirm(question: &str) -> Result<bool, CommandError> {
     if !io::stdin().is_terminal() {
         let text = "cannot prompt for confirmation: standard input is not a terminal; pass -y to proceed \
              without confirmation";
-        return Err(Stop::Usage(text.to_owned()));
+        return Err(CommandError::Usage(text.to_owned()));
     }
     print(question);
     let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer).map_err(|error| Stop::Failed(error.to_string()))?;
+    io::stdin().lock().read_line(&mut answer).map_err(|error| CommandError::Failed(error.to_string()))?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
 /// Polls until `done` returns true, and keeps polling during a restart or a takeover.
 /// `done` must be idempotent.
-async fn wait_until(mut done: impl AsyncFnMut() -> Result<bool, ApiError>) -> Result<(), Stop> {
+async fn wait_until(mut done: impl AsyncFnMut() -> Result<bool, ApiError>) -> Result<(), CommandError> {
     let mut warned = false;
     loop {
         match done().await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
             Err(error) if error.is_temporary() => {
-                if !std::mem::replace(&mut warned, true) {
+                if !warned {
+                    warned = true;
                     print_error("lost the connection to the HSM daemon; reconnecting");
                 }
             }
@@ -58,12 +62,12 @@ async fn wait_until(mut done: impl AsyncFnMut() -> Result<bool, ApiError>) -> Re
 
 /// Checks that the user gave either filters or `--all`, so that a command never affects every request by
 /// accident.
-fn require_selection(mut select: Select, all: bool, verb: &str) -> Result<Select, Stop> {
+fn require_selection(mut select: Select, all: bool, verb: &str) -> Result<Select, CommandError> {
     if all && !select.is_everything() {
-        return Err(Stop::Usage("--all cannot be combined with files or filters".to_owned()));
+        return Err(CommandError::Usage("--all cannot be combined with files or filters".to_owned()));
     }
     if !all && select.is_everything() {
-        return Err(Stop::Usage(format!(
+        return Err(CommandError::Usage(format!(
             "no requests selected to {verb}; pass files, a filter such as --hint or --mover, or --all"
         )));
     }
@@ -71,83 +75,47 @@ fn require_selection(mut select: Select, all: bool, verb: &str) -> Result<Select
     Ok(select)
 }
 
-async fn send_cancel(api: &Api, select: &Select, preview: bool, examples: usize) -> Result<Value, Stop> {
-    let body = json!({"select": select, "preview": preview, "examples": examples});
-    Ok(api.post_waiting("/api/v1/hsm/cancel", &body, COMMAND_TIMEOUT).await?)
-}
-
-fn describe(report: &CancelReport) -> String {
-    let mut text = format!(
-        "{}: {} queued, {} running",
-        count(report.selected, "request"),
-        report.waiting,
-        report.running
-    );
-    if report.cancelling > 0 {
-        text.push_str(&format!(" ({} of them are already being cancelled)", report.cancelling));
-    }
-    text.push('\n');
-    if !report.examples.is_empty() {
-        text.push_str(&render::requests(&report.examples, columns()));
-        let more = report.selected.saturating_sub(report.examples.len() as u64);
-        if more > 0 {
-            text.push_str(&format!("and {more} more\n"));
-        }
-    }
-    text
+/// Returns the report of the requests that a cancel would select, with this many examples. Changes nothing.
+async fn preview_cancel<T: DeserializeOwned>(
+    api: &Api,
+    select: &Select,
+    examples: usize,
+) -> Result<T, ApiError> {
+    let body = json!({"select": select, "preview": true, "examples": examples});
+    api.post_waiting(CANCEL_PATH, &body, COMMAND_TIMEOUT).await
 }
 
 /// Runs `ctool request cancel`.
-pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
+pub async fn cancel(api: &Api, options: CancelOptions) -> CommandResult {
     let mut select = options.which.resolve()?;
     if options.waiting || options.running {
         select.running = Some(options.running);
     }
     let select = require_selection(select, options.all, "cancel")?;
-    let json = options.plain.json;
+
+    // A cancel cannot be undone, so the user sees the selected requests first.
     if !options.yes {
-        let value = send_cancel(api, &select, true, options.examples).await?;
-        let report: CancelReport = parse_response(&value)?;
-        match json {
-            true => print_json(&value)?,
-            false if report.selected == 0 => print("no matching requests\n"),
-            false => print(&describe(&report)),
-        }
-        if report.selected == 0 {
+        let selected = show_selected(api, &select, &options).await?;
+        if selected == 0 {
             return Ok(Outcome::Nothing);
         }
         if options.dry_run {
             return Ok(Outcome::Done);
         }
-        if !confirm(&format!("Cancel {}? [y/N] ", if report.selected == 1 { "it" } else { "them" }))? {
+        if !confirm(&format!("Cancel {}? [y/N] ", if selected == 1 { "it" } else { "them" }))? {
             print("aborted; no changes were made\n");
             return Ok(Outcome::Usage);
         }
     }
-    let value = send_cancel(api, &select, false, if options.yes { options.examples } else { 0 }).await?;
-    let report: CancelReport = parse_response(&value)?;
-    if json {
-        print_json(&value)?;
-    } else if report.selected == 0 {
-        print("no matching requests\n");
-    } else {
-        print(&format!("cancelled {}", describe(&report)));
-        if report.running > report.cancelling {
-            print(
-                "running requests end when their movers stop them; a mover that cannot cancel runs \
-                 them to completion\n",
-            );
-        }
-    }
-    if report.selected == 0 {
+
+    if cancel_selected(api, &select, &options).await? == 0 {
         return Ok(Outcome::Nothing);
     }
+
     if options.wait {
-        let body = json!({"select": select, "preview": true, "examples": 0});
         let mut countdown = Countdown::start("left to cancel");
         wait_until(async || {
-            let remaining: CancelReport =
-                api.post_waiting("/api/v1/hsm/cancel", &body, COMMAND_TIMEOUT).await?;
+            let remaining: CancelReport = preview_cancel(api, &select, 0).await?;
             countdown.update(remaining.selected);
             Ok(remaining.selected == 0)
         })
@@ -156,57 +124,106 @@ pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
     Ok(Outcome::Done)
 }
 
+/// Prints the requests that a cancel would select, and returns their number.
+async fn show_selected(api: &Api, select: &Select, options: &CancelOptions) -> Result<u64, CommandError> {
+    let response: Value = preview_cancel(api, select, options.examples).await?;
+    let report: CancelReport = parse_response(&response)?;
+    if options.plain.json {
+        print_json(&response)?;
+    } else if report.selected == 0 {
+        print("no matching requests\n");
+    } else {
+        print(&reports::cancellation(&report, columns()));
+    }
+    Ok(report.selected)
+}
+
+/// Cancels the selected requests, prints the result, and returns their number.
+async fn cancel_selected(api: &Api, select: &Select, options: &CancelOptions) -> Result<u64, CommandError> {
+    // Without `--yes`, the preview has already shown the examples.
+    let examples = if options.yes { options.examples } else { 0 };
+    let body = json!({"select": select, "preview": false, "examples": examples});
+    let response: Value = api.post_waiting(CANCEL_PATH, &body, COMMAND_TIMEOUT).await?;
+    let report: CancelReport = parse_response(&response)?;
+
+    if options.plain.json {
+        print_json(&response)?;
+    } else if report.selected == 0 {
+        print("no matching requests\n");
+    } else {
+        print(&format!("cancelled {}", reports::cancellation(&report, columns())));
+        if report.running > report.cancelling {
+            print(
+                "running requests end when their movers stop them; a mover that cannot cancel runs \
+                 them to completion\n",
+            );
+        }
+    }
+    Ok(report.selected)
+}
+
 /// Sends the API command `verb` (`drain`, `undrain` or `release`) for a mover. With `wait`, also waits until
 /// the mover is idle.
-pub async fn mover(api: &Api, verb: &str, options: &MoverOptions, wait: bool) -> Run {
+pub async fn mover(api: &Api, verb: &str, options: &MoverOptions, wait: bool) -> CommandResult {
     command_mover(api, verb, options, wait).await?;
     Ok(Outcome::Done)
 }
 
-/// Implements [`mover`]. Returns the number of requests that the mover is still running, or `None` if it is not
-/// connected.
+/// Implements [`mover`]. Returns the number of requests that the mover is still running, or `None` if it is
+/// not connected.
 async fn command_mover(
     api: &Api,
     verb: &str,
     options: &MoverOptions,
     wait: bool,
-) -> Result<Option<u64>, Stop> {
-    let path = format!("/api/v1/hsm/movers/{}/{verb}", segment(&options.mover));
-    let order = async || api.post_waiting::<Value>(&path, &json!({}), COMMAND_TIMEOUT).await;
-    if !wait {
-        order().await?;
-    } else {
-        // The command is idempotent, so it can be repeated after a lost connection.
-        wait_until(async || order().await.map(|_| true)).await?;
-        let mut countdown = Countdown::start("still running");
-        wait_until(async || {
-            let remaining = running(api, &options.mover).await?.unwrap_or(0);
-            countdown.update(remaining);
-            Ok(remaining == 0)
-        })
-        .await?;
-    }
-    let running = running(api, &options.mover).await?;
-    if options.plain.json {
-        print_json(&json!({"mover": options.mover, "order": verb, "running": running}))?;
-        return Ok(running);
-    }
+) -> Result<Option<u64>, CommandError> {
     let id = &options.mover;
-    let text = match (verb, running) {
-        ("drain", Some(0)) => format!("mover {id} is drained and idle"),
-        ("drain", Some(running)) => {
-            format!("mover {id} is draining; it is still running {}", count(running, "request"))
-        }
-        ("drain", None) => format!("mover {id} is not connected; it will get no requests when it connects"),
-        ("undrain", _) => format!("mover {id} is no longer drained"),
-        _ => format!("mover {id} is no longer quarantined"),
-    };
-    print(&format!("{text}\n"));
+    let path = format!("/api/v1/hsm/movers/{}/{verb}", segment(id));
+    if wait {
+        // The command is idempotent, so it can be repeated after a lost connection.
+        wait_until(async || post_without_arguments(api, &path).await.map(|()| true)).await?;
+        wait_until_idle(api, id).await?;
+    } else {
+        post_without_arguments(api, &path).await?;
+    }
+
+    let running = running(api, id).await?;
+    if options.plain.json {
+        print_json(&json!({"mover": id, "order": verb, "running": running}))?;
+    } else {
+        print(&format!("mover {id} {}\n", state_after(verb, running)));
+    }
     Ok(running)
 }
 
-/// Runs `ctool mover drain`. Scripts stop the mover once `--wait` succeeds, so a mistyped id must not succeed.
-pub async fn drain(api: &Api, options: &DrainOptions) -> Run {
+async fn post_without_arguments(api: &Api, path: &str) -> Result<(), ApiError> {
+    api.post_waiting::<Value>(path, &json!({}), COMMAND_TIMEOUT).await.map(drop)
+}
+
+async fn wait_until_idle(api: &Api, mover_id: &str) -> Result<(), CommandError> {
+    let mut countdown = Countdown::start("still running");
+    wait_until(async || {
+        let remaining = running(api, mover_id).await?.unwrap_or(0);
+        countdown.update(remaining);
+        Ok(remaining == 0)
+    })
+    .await
+}
+
+/// Describes a mover after the API command `verb`. `running` is the result of [`running`].
+fn state_after(verb: &str, running: Option<u64>) -> String {
+    match (verb, running) {
+        ("drain", Some(0)) => "is drained and idle".to_owned(),
+        ("drain", Some(running)) => format!("is draining; it is still running {}", count(running, "request")),
+        ("drain", None) => "is not connected; it will get no requests when it connects".to_owned(),
+        ("undrain", _) => "is no longer drained".to_owned(),
+        _ => "is no longer quarantined".to_owned(),
+    }
+}
+
+/// Runs `ctool mover drain`. Scripts stop the mover once `--wait` succeeds, so a mistyped id must not
+/// succeed.
+pub async fn drain(api: &Api, options: &DrainOptions) -> CommandResult {
     let running = command_mover(api, "drain", &options.mover, options.wait).await?;
     let id = &options.mover.mover;
     if options.wait && !options.allow_absent && running.is_none() {
@@ -220,7 +237,7 @@ pub async fn drain(api: &Api, options: &DrainOptions) -> Run {
 }
 
 /// Runs `ctool hsm lock` or `ctool hsm unlock`.
-pub async fn set_lock(api: &Api, lock: Lock, plain: Plain) -> Run {
+pub async fn set_lock(api: &Api, lock: Lock, plain: JsonOption) -> CommandResult {
     let body = json!({"lock": lock});
     api.post_waiting::<Value>("/api/v1/hsm/lock", &body, COMMAND_TIMEOUT).await?;
     if plain.json {
@@ -236,29 +253,29 @@ pub async fn set_lock(api: &Api, lock: Lock, plain: Plain) -> Run {
 }
 
 /// Runs `ctool hsm resume`.
-pub async fn resume(api: &Api, options: ResumeOptions) -> Run {
+pub async fn resume(api: &Api, options: ResumeOptions) -> CommandResult {
     let id = options.archive_id;
-    api.post_waiting::<Value>(&format!("/api/v1/hsm/archives/{id}/resume"), &json!({}), COMMAND_TIMEOUT)
-        .await?;
-    match options.plain.json {
-        true => print_json(&json!({"archive_id": id, "order": "resume"}))?,
-        false => print(&format!("archive {id} is resumed\n")),
+    post_without_arguments(api, &format!("/api/v1/hsm/archives/{id}/resume")).await?;
+    if options.plain.json {
+        print_json(&json!({"archive_id": id, "order": "resume"}))?;
+    } else {
+        print(&format!("archive {id} is resumed\n"));
     }
     Ok(Outcome::Done)
 }
 
 /// Runs `ctool mover limit`.
-pub async fn limit(api: &Api, options: &LimitOptions) -> Run {
+pub async fn limit(api: &Api, options: &LimitOptions) -> CommandResult {
     let id = &options.mover.mover;
-    let most = options.most.0;
+    let max = options.most.0;
     let path = format!("/api/v1/hsm/movers/{}/limit", segment(id));
-    api.post_waiting::<Value>(&path, &json!({"max": most}), COMMAND_TIMEOUT).await?;
+    api.post_waiting::<Value>(&path, &json!({"max": max}), COMMAND_TIMEOUT).await?;
     if options.mover.plain.json {
-        print_json(&json!({"mover": id, "max": most, "running": running(api, id).await?}))?;
+        print_json(&json!({"mover": id, "max": max, "running": running(api, id).await?}))?;
         return Ok(Outcome::Done);
     }
-    print(&match most {
-        Some(most) => format!("mover {id} is limited to {} at a time\n", count(u64::from(most), "request")),
+    print(&match max {
+        Some(max) => format!("mover {id} is limited to {} at a time\n", count(u64::from(max), "request")),
         None => {
             format!("the limit of mover {id} is removed; the limits in the configuration still apply\n")
         }
@@ -276,19 +293,23 @@ async fn running(api: &Api, id: &str) -> Result<Option<u64>, ApiError> {
 
 /// Sends the API command `verb` for failed requests. Returns the response and the number of selected
 /// requests.
-async fn command_failed_requests(api: &Api, verb: &str, select: &Select) -> Result<(Value, u64), Stop> {
+async fn command_failed_requests(
+    api: &Api,
+    verb: &str,
+    select: &Select,
+) -> Result<(Value, u64), CommandError> {
     let path = format!("/api/v1/hsm/dead-letters/{verb}");
-    let answer: Value = api.post_waiting(&path, &json!({"select": select}), COMMAND_TIMEOUT).await?;
-    let selected = answer["selected"].as_u64().unwrap_or(0);
-    Ok((answer, selected))
+    let response: Value = api.post_waiting(&path, &json!({"select": select}), COMMAND_TIMEOUT).await?;
+    let selected = response["selected"].as_u64().unwrap_or(0);
+    Ok((response, selected))
 }
 
 /// Runs `ctool request forget`.
-pub async fn forget(api: &Api, options: LettersOptions) -> Run {
+pub async fn forget(api: &Api, options: FailedRequestsOptions) -> CommandResult {
     let select = require_selection(options.which.resolve()?, options.all, "forget")?;
-    let (answer, selected) = command_failed_requests(api, "forget", &select).await?;
+    let (response, selected) = command_failed_requests(api, "forget", &select).await?;
     if options.plain.json {
-        print_json(&answer)?;
+        print_json(&response)?;
     } else if selected == 0 {
         print("no matching failed requests\n");
     } else {
@@ -316,68 +337,93 @@ fn retry_state(before: &DeadLetter, now: &DeadLetter) -> RetryState {
 }
 
 /// Runs `ctool request retry`. With `--wait`, the outcome is a failure if any request failed again.
-pub async fn retry(api: &Api, options: RetryOptions) -> Run {
+pub async fn retry(api: &Api, options: RetryOptions) -> CommandResult {
     let RetryOptions { letters: options, wait } = options;
+    let json = options.plain.json;
     let select = require_selection(options.which.resolve()?, options.all, "retry")?;
     if select.user.is_some() {
-        return Err(Stop::Usage(
+        return Err(CommandError::Usage(
             "cannot filter failed requests by --user: the daemon does not store their owners".to_owned(),
         ));
     }
-    let fetch_failed = async |trying: bool| -> Result<Vec<DeadLetter>, ApiError> {
-        let more = if trying { vec![("trying", "true".to_owned())] } else { Vec::new() };
-        let which = Select { all: false, ..select.clone() };
-        api.get(&format!("/api/v1/hsm/dead-letters{}", query(&which, &more))).await
-    };
-    let before = if wait { fetch_failed(false).await? } else { Vec::new() };
-    let (mut answer, selected) = command_failed_requests(api, "retry", &select).await?;
-    if selected == 0 {
-        match options.plain.json {
-            true => print_json(&answer)?,
-            false => print("no matching failed requests\n"),
+
+    // A new failure shows only in comparison with the state before the retry.
+    let before = if wait { list_failed_requests(api, &select, &[]).await? } else { Vec::new() };
+    let (mut response, selected) = command_failed_requests(api, "retry", &select).await?;
+
+    if json {
+        // After a wait, the only JSON object is printed at the end.
+        if selected == 0 || !wait {
+            print_json(&response)?;
         }
-        return Ok(Outcome::Nothing);
-    }
-    if !options.plain.json {
+    } else if selected == 0 {
+        print("no matching failed requests\n");
+    } else {
         print(&format!("resubmitting {} to the MDT\n", count(selected, "request")));
-    } else if !wait {
-        print_json(&answer)?;
+    }
+    if selected == 0 {
+        return Ok(Outcome::Nothing);
     }
     if !wait {
         return Ok(Outcome::Done);
     }
-    let same = |one: &DeadLetter, other: &DeadLetter| {
-        (one.fid, &one.action, one.archive_id) == (other.fid, &other.action, other.archive_id)
-    };
-    let mut failed: Vec<DeadLetter> = Vec::new();
-    let mut countdown = Countdown::start("still being retried");
-    wait_until(async || {
-        let now = fetch_failed(true).await?;
-        let found = before.iter().filter_map(|old| Some((old, now.iter().find(|new| same(old, new))?)));
-        let states: Vec<(RetryState, &DeadLetter)> =
-            found.map(|(old, new)| (retry_state(old, new), new)).collect();
-        let remaining = states.iter().filter(|(state, _)| *state == RetryState::InProgress).count();
-        countdown.update(remaining as u64);
-        if remaining > 0 {
-            return Ok(false);
-        }
-        failed = states.into_iter().map(|(_, letter)| letter.clone()).collect();
-        Ok(true)
-    })
-    .await?;
-    drop(countdown);
+
+    let failed = wait_for_retries(api, &select, &before).await?;
     let succeeded = before.len() - failed.len();
-    if options.plain.json {
-        answer["ended"] = json!(succeeded);
-        answer["failed"] = json!(failed);
-        print_json(&answer)?;
+    if json {
+        response["ended"] = json!(succeeded);
+        response["failed"] = json!(failed);
+        print_json(&response)?;
     } else {
         print(&format!("{} succeeded\n", count(succeeded as u64, "request")));
         if !failed.is_empty() {
-            print(&format!("{} failed again:\n{}", failed.len(), render::letters(&failed, now(), columns())));
+            let table = tables::failed_requests(&failed, now(), columns());
+            print(&format!("{} failed again:\n{table}", failed.len()));
         }
     }
     Ok(if failed.is_empty() { Outcome::Done } else { Outcome::Failed })
+}
+
+async fn list_failed_requests(
+    api: &Api,
+    select: &Select,
+    parameters: &[(&str, String)],
+) -> Result<Vec<DeadLetter>, ApiError> {
+    api.get(&format!("/api/v1/hsm/dead-letters{}", query(select, parameters))).await
+}
+
+/// Waits until each of the requests in `before` has succeeded or failed again, and returns the latter.
+async fn wait_for_retries(
+    api: &Api,
+    select: &Select,
+    before: &[DeadLetter],
+) -> Result<Vec<DeadLetter>, CommandError> {
+    let mut failed = Vec::new();
+    let mut countdown = Countdown::start("still being retried");
+    wait_until(async || {
+        // With `trying`, a request stays in the list until it has succeeded.
+        let listed = list_failed_requests(api, select, &[("trying", "true".to_owned())]).await?;
+
+        let mut in_progress = 0;
+        failed.clear();
+        for old in before {
+            let Some(new) = listed.iter().find(|new| is_same_request(old, new)) else { continue };
+            match retry_state(old, new) {
+                RetryState::InProgress => in_progress += 1,
+                RetryState::Failed => failed.push(new.clone()),
+            }
+        }
+
+        countdown.update(in_progress);
+        Ok(in_progress == 0)
+    })
+    .await?;
+    Ok(failed)
+}
+
+/// The cookie is not compared, because a resubmitted request gets a new one.
+fn is_same_request(one: &DeadLetter, other: &DeadLetter) -> bool {
+    one.fid == other.fid && one.action == other.action && one.archive_id == other.archive_id
 }
 
 #[cfg(test)]
@@ -404,8 +450,8 @@ mod tests {
     #[test]
     fn selecting_everything_requires_all() {
         let some = Select { archive_id: Some(1), ..Select::default() };
-        assert!(matches!(require_selection(Select::default(), false, "cancel"), Err(Stop::Usage(_))));
-        assert!(matches!(require_selection(some.clone(), true, "cancel"), Err(Stop::Usage(_))));
+        assert!(matches!(require_selection(Select::default(), false, "cancel"), Err(CommandError::Usage(_))));
+        assert!(matches!(require_selection(some.clone(), true, "cancel"), Err(CommandError::Usage(_))));
         assert_eq!(require_selection(some.clone(), false, "cancel").unwrap(), some);
         assert!(require_selection(Select::default(), true, "cancel").unwrap().all);
     }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::text::{count, one_line, span};
-use coordinatool_hsm_core::ops::{Alert, Load, Mover, Severity, Status, Top};
+use coordinatool_hsm_api::{Alert, AlertKind, Load, Mover, Severity, Status, Top};
 use serde::Serialize;
 
-use super::options::RoomOptions;
-use super::{Outcome, Run, print_json};
+use crate::options::hsm::CapacityOptions;
+use crate::outcome::{CommandResult, Outcome, print_json};
 
 /// The remaining capacity of one archive id.
 #[derive(Debug, PartialEq, Serialize)]
@@ -28,29 +28,22 @@ struct Capacity {
 }
 
 impl Capacity {
-    fn new(options: &RoomOptions, load: &Load, alerts: &[Alert], movers: &[Mover]) -> Self {
+    fn new(options: &CapacityOptions, load: &Load, alerts: &[Alert], movers: &[Mover]) -> Self {
         let archive_id = options.archive;
-        let blocks_archive = |alert: &&Alert| match &*alert.kind {
-            "locked" => true,
-            // The alert is only a warning while some movers can still write to the archive.
-            "archive_paused" => alert.about.parse() == Ok(archive_id) && alert.severity == Severity::Critical,
-            _ => false,
-        };
-        let is_available = |mover: &Mover| {
-            let serves = mover.archive_ids.is_empty() || mover.archive_ids.contains(&archive_id);
-            mover.is_mover && mover.connected && !mover.drained && mover.quarantined.is_none() && serves
-        };
-        let no_mover = || {
-            (!movers.iter().any(is_available)).then(|| "no mover is available for this archive id".to_owned())
-        };
-        let obstacle =
-            alerts.iter().find(blocks_archive).map(|alert| one_line(&alert.text)).or_else(no_mover);
         let outstanding = load.waiting + load.running;
-        let seconds = (load.rate > 0.0).then(|| outstanding as f64 / load.rate);
+
         // Apply `--within` only if a rate has been measured. Otherwise `--most` is the only limit.
-        let in_time = options.within.filter(|_| load.rate > 0.0).map(|time| time.as_secs_f64() * load.rate);
-        let most = in_time.map_or(options.most, |in_time| options.most.min(in_time as u64));
-        let room = if obstacle.is_some() { 0 } else { most.saturating_sub(outstanding) };
+        let mut limit = options.most;
+        let mut seconds = None;
+        if load.rate > 0.0 {
+            seconds = Some(outstanding as f64 / load.rate);
+            if let Some(time) = options.within {
+                limit = limit.min((time.as_secs_f64() * load.rate) as u64);
+            }
+        }
+
+        let obstacle = obstacle(archive_id, alerts, movers);
+        let room = if obstacle.is_some() { 0 } else { limit.saturating_sub(outstanding) };
         Self {
             archive_id,
             room,
@@ -72,43 +65,76 @@ impl Capacity {
     }
 }
 
+/// Returns why no request for this archive id can run at the moment.
+fn obstacle(archive_id: u32, alerts: &[Alert], movers: &[Mover]) -> Option<String> {
+    if let Some(alert) = alerts.iter().find(|alert| blocks_archive(alert, archive_id)) {
+        return Some(one_line(&alert.text));
+    }
+    if !movers.iter().any(|mover| is_available(mover, archive_id)) {
+        return Some("no mover is available for this archive id".to_owned());
+    }
+    None
+}
+
+fn blocks_archive(alert: &Alert, archive_id: u32) -> bool {
+    match AlertKind::from_name(&alert.kind) {
+        AlertKind::Locked => true,
+        // The alert is only a warning while some movers can still write to the archive.
+        AlertKind::ArchivePaused => {
+            alert.about.parse() == Ok(archive_id) && alert.severity == Severity::Critical
+        }
+        _ => false,
+    }
+}
+
+fn is_available(mover: &Mover, archive_id: u32) -> bool {
+    let serves = mover.archive_ids.is_empty() || mover.archive_ids.contains(&archive_id);
+    mover.is_mover && mover.connected && !mover.drained && mover.quarantined.is_none() && serves
+}
+
 /// Runs `ctool hsm capacity`. The exit code is 3 if the capacity is zero.
-pub async fn room(api: &Api, options: &RoomOptions) -> Run {
+pub async fn capacity(api: &Api, options: &CapacityOptions) -> CommandResult {
     let top: Top = api.get("/api/v1/hsm/top?tags=0").await?;
     let status: Status = api.get("/api/v1/hsm/status").await?;
     let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await?;
-    let here = |class: &&coordinatool_hsm_core::ops::ClassLoad| {
-        class.action == "ARCHIVE" && class.archive_id == options.archive
-    };
-    let load = top.classes.iter().find(here).map(|class| class.load.clone()).unwrap_or_default();
-    let room = Capacity::new(options, &load, &status.alerts, &movers);
-    match options.plain.json {
-        true => print_json(&room)?,
-        false => print(&format!("{}\n", room.room)),
+
+    let class =
+        top.classes.iter().find(|class| class.action == "ARCHIVE" && class.archive_id == options.archive);
+    let load = class.map(|class| class.load.clone()).unwrap_or_default();
+    let capacity = Capacity::new(options, &load, &status.alerts, &movers);
+
+    if options.plain.json {
+        print_json(&capacity)?;
+    } else {
+        print(&format!("{}\n", capacity.room));
     }
-    if room.room > 0 {
+    if capacity.room > 0 {
         return Ok(Outcome::Done);
     }
-    print_error(&format!("archive {} has no capacity for more requests: {}", room.archive_id, room.why()));
+    print_error(&format!(
+        "archive {} has no capacity for more requests: {}",
+        capacity.archive_id,
+        capacity.why()
+    ));
     Ok(Outcome::Nothing)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hsm::options::Plain;
+    use crate::options::common::JsonOption;
 
     #[test]
     fn capacity_is_limited_by_queue_length_and_time() {
-        let options = |most, minutes: Option<u64>| RoomOptions {
+        let options = |most, minutes: Option<u64>| CapacityOptions {
             archive: 2,
             most,
             within: minutes.map(|minutes| Duration::from_secs(60 * minutes)),
-            plain: Plain::default(),
+            plain: JsonOption::default(),
         };
         let load = |waiting, rate| Load { waiting, running: 10, rate, ..Load::default() };
         let movers = [Mover { is_mover: true, connected: true, archive_ids: vec![2], ..Mover::default() }];
-        let room = |options: &RoomOptions, load: &Load| Capacity::new(options, load, &[], &movers).room;
+        let room = |options: &CapacityOptions, load: &Load| Capacity::new(options, load, &[], &movers).room;
         assert_eq!(room(&options(1000, None), &load(90, 1.0)), 900);
         assert_eq!(room(&options(1000, None), &load(5000, 1.0)), 0);
         assert_eq!(room(&options(1000, Some(5)), &load(90, 1.0)), 200, "300 in five minutes");

@@ -1,4 +1,5 @@
-//! `ctool hsm reconcile`: uploads an MDT's request listing, or lets the daemon read one, and prints the differences.
+//! `ctool hsm reconcile`: uploads an MDT's request listing, or lets the daemon read one, and prints the
+//! differences.
 
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read};
@@ -8,25 +9,26 @@ use std::time::Duration;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{print, print_error};
-use coordinatool_cli_common::text::{count, one_line};
-use coordinatool_hsm_core::ops::Select;
+use coordinatool_hsm_api::Select;
 use coordinatool_hsm_protocol::reconcile::Reconciled;
 use hyper::Method;
 use hyper::body::Bytes;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::options::ReconcileOptions;
 use super::selection::query;
-use super::{Outcome, Run, Stop, parse_response, print_json};
+use crate::options::hsm::ReconcileOptions;
+use crate::outcome::{CommandError, CommandResult, Outcome, parse_response, print_json};
+use crate::output::reports;
 
 /// The listing is uploaded in chunks of this size.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The daemon limits a reconciliation itself (`reconcile_timeout_sec`), but may have to finish an earlier one first.
+/// The daemon limits a reconciliation itself (`reconcile_timeout_sec`), but may have to finish an earlier one
+/// first.
 const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Runs `ctool hsm reconcile`. The outcome is a failure if an MDT could not be queried about a difference.
-pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> Run {
+pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> CommandResult {
     let value = match run_configured_source(api, options).await? {
         Some(value) => value,
         None => upload(api, options).await?,
@@ -35,24 +37,27 @@ pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> Run {
     if options.plain.json {
         print_json(&value)?;
     } else {
-        print(&describe(&found));
+        print(&reports::reconciliation(&found));
     }
     Ok(if found.undecided > 0 { Outcome::Failed } else { Outcome::Done })
 }
 
 /// If the command has no input, lets the daemon reconcile from its configured source and returns the report.
-async fn run_configured_source(api: &Api, options: &ReconcileOptions) -> Result<Option<Value>, Stop> {
+async fn run_configured_source(api: &Api, options: &ReconcileOptions) -> Result<Option<Value>, CommandError> {
+    // These arguments apply only to an uploaded listing.
     if options.file != Path::new("-") || options.all_mdts || options.adopt.is_some() {
         return Ok(None);
     }
+
+    // `fill_buf` consumes nothing, so the upload still gets the whole input.
     let is_terminal = io::stdin().is_terminal();
-    if !is_terminal && !io::stdin().lock().fill_buf().is_ok_and(<[u8]>::is_empty) {
+    let has_no_input = is_terminal || io::stdin().lock().fill_buf().is_ok_and(<[u8]>::is_empty);
+    if !has_no_input {
         return Ok(None);
     }
-    match api
-        .request(Method::POST, "/api/v1/hsm/reconcile/run", Some(&json!({"wait": true})), RUN_TIMEOUT)
-        .await
-    {
+
+    let body = json!({"wait": true});
+    match api.request(Method::POST, "/api/v1/hsm/reconcile/run", Some(&body), RUN_TIMEOUT).await {
         Ok(report) => Ok(Some(report)),
         // Without a source, an empty input is an empty listing: `cat` prints nothing for an idle MDT.
         Err(failure)
@@ -67,21 +72,23 @@ async fn run_configured_source(api: &Api, options: &ReconcileOptions) -> Result<
     }
 }
 
-async fn upload(api: &Api, options: &ReconcileOptions) -> Result<Value, Stop> {
+async fn upload(api: &Api, options: &ReconcileOptions) -> Result<Value, CommandError> {
     let (input, source): (Box<dyn Read + Send>, _) = if options.file == Path::new("-") {
         (Box::new(io::stdin()), "standard input".to_owned())
     } else {
-        let wrong = |error| Stop::Usage(format!("cannot open {}: {error}", options.file.display()));
+        let wrong = |error| CommandError::Usage(format!("cannot open {}: {error}", options.file.display()));
         (Box::new(File::open(&options.file).map_err(wrong)?), name(&options.file))
     };
-    let mut more = vec![("source", source), ("all_mdts", options.all_mdts.to_string())];
+
+    let mut parameters = vec![("source", source), ("all_mdts", options.all_mdts.to_string())];
     if let Some(adopt) = &options.adopt {
-        more.push(("adopt", adopt.clone()));
+        parameters.push(("adopt", adopt.clone()));
     }
+
     let (send, parts) = mpsc::channel(4);
     // Read on a separate thread, because reading from a pipe can block indefinitely.
     std::thread::spawn(move || read(input, &send));
-    let path = format!("/api/v1/hsm/reconcile{}", query(&Select::default(), &more));
+    let path = format!("/api/v1/hsm/reconcile{}", query(&Select::default(), &parameters));
     Ok(api.post_text(&path, parts).await?)
 }
 
@@ -103,52 +110,5 @@ fn read(mut input: impl Read, out: &mpsc::Sender<io::Result<Bytes>>) {
         if out.blocking_send(part).is_err() || last {
             return;
         }
-    }
-}
-
-/// Renders the counts and some examples of the differences.
-fn describe(found: &Reconciled) -> String {
-    let mut text =
-        format!("{} listed, {} of them known to the daemon\n", count(found.listed, "request"), found.known);
-    let lines = [
-        (found.waiting, "not dispatched by the MDT yet"),
-        (found.elsewhere, "dispatched to another copytool"),
-        (found.other_file_systems, "for other file systems: ignored"),
-        (found.different, "known with a different action or archive id: the daemon's version is kept"),
-        (found.adopted, "unknown to the daemon: adopted"),
-        (found.stale, "unknown to both the daemon and the MDT: already completed"),
-        (found.alive, "missing from the listing, but confirmed by the MDT"),
-        (found.forgotten, "lost by the MDT: resubmitted"),
-        (found.dropped, "already completed on the MDT: dropped"),
-        (found.undecided, "undecided: the MDT could not be queried"),
-        (found.left, "postponed to the next reconciliation"),
-    ];
-    for (number, what) in lines.iter().filter(|(number, _)| *number > 0) {
-        text.push_str(&format!("  {number} {what}\n"));
-    }
-    for example in &found.examples {
-        text.push_str(&format!("    {}\n", one_line(example)));
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_nonzero_counts_are_shown() {
-        let found = Reconciled {
-            listed: 3,
-            known: 2,
-            adopted: 1,
-            examples: vec!["x\u{1b}y".into()],
-            ..Reconciled::default()
-        };
-        assert_eq!(
-            describe(&found),
-            "3 requests listed, 2 of them known to the daemon\n  1 unknown to the daemon: \
-                 adopted\n    x y\n"
-        );
     }
 }

@@ -1,5 +1,5 @@
 //! Searches the record files, in which the daemon logs completed requests for months, for `ctool request
-//! history`. [`coordinatool_hsm_core::ops::record`] defines the format.
+//! history`. [`coordinatool_hsm_api::record`] defines the format.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -9,69 +9,57 @@ use std::process::{Child, Command, Stdio};
 
 use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::table::columns;
-use coordinatool_cli_common::text::{duration, now};
-use coordinatool_hsm_core::ops::record::{LOST, RecordFile, select};
-use coordinatool_hsm_core::ops::{Ended, FidText};
-use jiff::Timestamp;
-use jiff::civil::{Date, DateTime};
-use jiff::tz::TimeZone;
+use coordinatool_cli_common::text::moment;
+use coordinatool_hsm_api::record::{LOST, RecordFile, select};
+use coordinatool_hsm_api::{Ended, FidText};
 use memchr::memmem::Finder;
 
-use super::options::{HistoryOptions, Place};
 use super::selection::{file, user};
-use super::{Outcome, Run, Stop};
-use crate::hsm::{render, which_daemon};
+use super::which_daemon;
+use crate::options::common::LocalDaemon;
+use crate::options::hsm::HistoryOptions;
+use crate::outcome::{CommandError, CommandResult, Outcome};
+use crate::output::tables;
+use crate::settings::System;
 
 /// The default number of completed requests to show.
-pub const USUAL: usize = 50;
+pub const DEFAULT_LIMIT: usize = 50;
 /// Size limit of a line. The daemon writes much shorter lines.
 const MAX_LINE_BYTES: u64 = 1 << 20;
-
-/// Parses a point in time (`2026-10-01`, `2026-10-01 12:30`) or an age (`3d`, `12h`) to nanoseconds since the
-/// epoch.
-///
-/// # Errors
-/// The message shows the accepted forms.
-pub fn moment(text: &str) -> Result<i64, String> {
-    if let Ok(ago) = duration(text) {
-        return Ok(now().saturating_sub(i64::try_from(ago.as_nanos()).unwrap_or(i64::MAX)));
-    }
-    let local = text.parse::<DateTime>().or_else(|_| text.parse::<Date>().map(DateTime::from));
-    let local = local.and_then(|at| TimeZone::system().to_timestamp(at));
-    // A time with a UTC offset does not depend on the local time zone.
-    let at = text.parse::<Timestamp>().or(local);
-    let at = at.map_err(|_| {
-        format!(
-            "{text:?} is not a time; use a form such as 2026-10-01, \"2026-10-01 12:30\", or 3d for \
-             three days ago"
-        )
-    })?;
-    i64::try_from(at.as_nanosecond()).map_err(|error| error.to_string())
-}
+const READ_BUFFER_BYTES: usize = 1 << 16;
 
 /// The criteria that a recorded request must match.
 struct Filter<'a> {
     options: &'a HistoryOptions,
+    /// The FID, and a search for its text, which rejects most lines faster than parsing them.
     fid: Option<(FidText, Finder<'static>)>,
     user: Option<u32>,
 }
 
 impl Filter<'_> {
     fn matches(&self, ended: &Ended) -> bool {
-        let of = self.options;
-        let same = |wanted: &Option<String>, is: &str| {
-            wanted.as_deref().is_none_or(|one| one.eq_ignore_ascii_case(is))
-        };
-        of.since.is_none_or(|since| ended.ended >= since)
-            && of.until.is_none_or(|until| ended.ended < until)
+        let options = self.options;
+        // Only a request that a mover has completed has a status.
+        let status = if ended.outcome == "done" { Some(ended.status) } else { None };
+        options.since.is_none_or(|since| ended.ended >= since)
+            && options.until.is_none_or(|until| ended.ended < until)
             && self.fid.as_ref().is_none_or(|(fid, _)| ended.fid == *fid)
             && self.user.is_none_or(|user| ended.user == Some(user))
-            && of.archive.is_none_or(|id| ended.archive_id == id)
-            && same(&of.action, &ended.action)
-            && of.mover.as_ref().is_none_or(|mover| ended.mover.as_ref() == Some(mover))
-            && of.status.is_none_or(|status| ended.outcome == "done" && ended.status == status)
-            && (!of.failed || ended.outcome != "done" || ended.status != 0)
+            && options.archive.is_none_or(|id| ended.archive_id == id)
+            && options.action.as_ref().is_none_or(|action| action.eq_ignore_ascii_case(&ended.action))
+            && options.mover.as_ref().is_none_or(|mover| ended.mover.as_ref() == Some(mover))
+            && options.status.is_none_or(|wanted| status == Some(wanted))
+            && (!options.failed || status != Some(0))
     }
+}
+
+/// What a search does with each match.
+#[derive(Debug, Clone, Copy)]
+enum Matches {
+    /// Print its line at once, so that a search of any size needs little memory.
+    Stream,
+    /// Keep the newest matches, up to this number.
+    KeepLast(usize),
 }
 
 /// The results of a search.
@@ -93,32 +81,18 @@ struct Source {
 }
 
 impl Source {
-    fn open(from: &RecordFile) -> io::Result<Self> {
-        let program = match from.packed.as_deref() {
-            None => {
-                let reader = BufReader::with_capacity(1 << 16, File::open(&from.path)?);
-                return Ok(Self { reader: Box::new(reader), decompressor: None });
-            }
-            Some("gz") => "gzip",
-            Some("zst") => "zstd",
-            Some("xz") => "xz",
-            Some("bz2") => "bzip2",
-            Some(other) => return Err(io::Error::other(format!("unsupported compression format .{other}"))),
+    fn open(record_file: &RecordFile) -> io::Result<Self> {
+        let Some(extension) = record_file.packed.as_deref() else {
+            let reader = BufReader::with_capacity(READ_BUFFER_BYTES, File::open(&record_file.path)?);
+            return Ok(Self { reader: Box::new(reader), decompressor: None });
         };
-        let mut decompressor = Command::new(program)
-            .args(["-dc"])
-            .stdin(File::open(&from.path)?)
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(|error| io::Error::other(format!("cannot run {program}: {error}")))?;
-        let output = decompressor
-            .stdout
-            .take()
-            .ok_or_else(|| io::Error::other("the decompression process has no output pipe"))?;
-        Ok(Self {
-            reader: Box::new(BufReader::with_capacity(1 << 16, output)),
-            decompressor: Some(decompressor),
-        })
+
+        let mut decompressor = start_decompressor(extension, &record_file.path)?;
+        let Some(output) = decompressor.stdout.take() else {
+            return Err(io::Error::other("the decompression process has no output pipe"));
+        };
+        let reader = BufReader::with_capacity(READ_BUFFER_BYTES, output);
+        Ok(Self { reader: Box::new(reader), decompressor: Some(decompressor) })
     }
 
     /// Calls `each` with each line.
@@ -140,21 +114,37 @@ impl Source {
     }
 }
 
+fn start_decompressor(extension: &str, path: &Path) -> io::Result<Child> {
+    let program = match extension {
+        "gz" => "gzip",
+        "zst" => "zstd",
+        "xz" => "xz",
+        "bz2" => "bzip2",
+        _ => return Err(io::Error::other(format!("unsupported compression format .{extension}"))),
+    };
+    Command::new(program)
+        .arg("-dc")
+        .stdin(File::open(path)?)
+        .stdout(Stdio::piped())
+        .spawn()
+        .map_err(|error| io::Error::other(format!("cannot run {program}: {error}")))
+}
+
 /// Returns the directory of the record files, from `--record-dir` or the daemon's configuration.
-fn directory(place: &Place, options: &HistoryOptions) -> Result<PathBuf, Stop> {
+fn directory(place: &LocalDaemon, options: &HistoryOptions) -> Result<PathBuf, CommandError> {
     if let Some(directory) = &options.record_dir {
         return Ok(directory.clone());
     }
-    let configured = which_daemon::settings(place, &super::super::System)?.record_dir;
+    let configured = which_daemon::settings(place, &System)?.record_dir;
     configured.map(PathBuf::from).ok_or_else(|| {
-        let text = "cannot search the record files: `record_dir` is not configured; pass their directory with \
-             --record-dir";
-        Stop::Usage(text.to_owned())
+        let text = "cannot search the record files: `record_dir` is not configured; pass their directory \
+                    with --record-dir";
+        CommandError::Usage(text.to_owned())
     })
 }
 
 /// Runs `ctool request history` on the record files.
-pub fn history(place: &Place, options: &HistoryOptions) -> Run {
+pub fn history(place: &LocalDaemon, options: &HistoryOptions) -> CommandResult {
     let directory = directory(place, options)?;
     let fid = options.file.as_deref().map(file).transpose()?;
     let filter = Filter {
@@ -162,118 +152,137 @@ pub fn history(place: &Place, options: &HistoryOptions) -> Run {
         fid: fid.map(|fid| (fid, Finder::new(fid.to_string().as_bytes()).into_owned())),
         user: options.user.as_deref().map(user).transpose()?,
     };
-    let all = coordinatool_system::files::entries(&directory)
+    let files = coordinatool_system::files::entries(&directory)
         .map(|paths| select(paths, place.fs.as_deref()))
         .map_err(|error| {
-            Stop::Failed(format!("cannot list the record files in {}: {error}", directory.display()))
+            CommandError::Failed(format!("cannot list the record files in {}: {error}", directory.display()))
         })?;
-    let json = options.plain.json;
+
     // JSON output is unlimited by default.
-    let limit = options.limit.unwrap_or(if json { usize::MAX } else { USUAL });
-    let streamed = json && limit == usize::MAX;
+    let matches = match options.limit {
+        None | Some(usize::MAX) if options.plain.json => Matches::Stream,
+        limit => Matches::KeepLast(limit.unwrap_or(DEFAULT_LIMIT)),
+    };
+
+    // An unreadable file does not hide the matches in the others.
     let mut found = Found::default();
-    let mut failed = false;
-    for (at, from) in all.iter().enumerate() {
-        // A file covers the time until the next file of the same file system starts.
-        let next = all[at + 1..].iter().find(|next| next.fsname == from.fsname);
-        let over = |since: i64| next.is_some_and(|next| next.begun.saturating_add(SECOND) <= since);
-        if options.since.is_some_and(over) || options.until.is_some_and(|until| from.begun >= until) {
+    let mut has_failed = false;
+    for (index, record_file) in files.iter().enumerate() {
+        if !is_in_time_range(record_file, &files[index + 1..], options) {
             continue;
         }
-        let mut each = |line: &[u8]| take(line, &filter, streamed, limit, &mut found);
-        if let Err(error) = Source::open(from).and_then(|source| source.lines(&mut each)) {
-            print_error(&format!("cannot read {}: {error}", from.path.display()));
-            failed = true;
+        let mut add_line = |line: &[u8]| found.add_line(line, &filter, matches);
+        if let Err(error) = Source::open(record_file).and_then(|source| source.lines(&mut add_line)) {
+            print_error(&format!("cannot read {}: {error}", record_file.path.display()));
+            has_failed = true;
         }
     }
-    show(&found, &directory, &all, json);
-    Ok(match (failed, found.count) {
-        (true, _) => Outcome::Failed,
-        (_, 0) => Outcome::Nothing,
-        _ => Outcome::Done,
+
+    found.print_warnings();
+    if options.plain.json {
+        found.print_json_lines();
+    } else {
+        found.print_table(&directory, &files);
+    }
+
+    Ok(if has_failed {
+        Outcome::Failed
+    } else if found.count == 0 {
+        Outcome::Nothing
+    } else {
+        Outcome::Done
     })
 }
 
-/// One second in nanoseconds. File names have the start time rounded down to whole seconds.
-const SECOND: i64 = 1_000_000_000;
+/// Returns whether a file can have requests between `--since` and `--until`. It covers the time until the
+/// next file of the same file system starts.
+fn is_in_time_range(record_file: &RecordFile, later_files: &[RecordFile], options: &HistoryOptions) -> bool {
+    // File names have the start time rounded down to whole seconds.
+    const ROUNDING_NANOS: i64 = 1_000_000_000;
 
-fn take(line: &[u8], filter: &Filter<'_>, streamed: bool, limit: usize, found: &mut Found) {
-    if let Some(rest) = line.strip_prefix(LOST.as_bytes()) {
-        let digits = rest.iter().take_while(|byte| byte.is_ascii_digit());
-        let lost =
-            digits.fold(0u64, |sum, digit| sum.saturating_mul(10).saturating_add(u64::from(digit - b'0')));
-        found.lost = found.lost.saturating_add(lost);
-        return;
-    }
-    if line.is_empty() || filter.fid.as_ref().is_some_and(|(_, finder)| finder.find(line).is_none()) {
-        return;
-    }
-    let Ok(ended) = serde_json::from_slice::<Ended>(line) else {
-        found.broken += 1;
-        return;
-    };
-    if !filter.matches(&ended) {
-        return;
-    }
-    found.count += 1;
-    if streamed {
-        print(&format!("{}\n", String::from_utf8_lossy(line)));
-        return;
-    }
-    if found.last.len() >= limit {
-        found.last.pop_front();
-    }
-    found.last.push_back(ended);
+    let next = later_files.iter().find(|next| next.fsname == record_file.fsname);
+    let end = next.map(|next| next.begun.saturating_add(ROUNDING_NANOS));
+    let is_too_old = options.since.zip(end).is_some_and(|(since, end)| end <= since);
+    let is_too_new = options.until.is_some_and(|until| record_file.begun >= until);
+    !is_too_old && !is_too_new
 }
 
-fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
-    if found.lost > 0 {
-        print_error(&format!(
-            "{} completed requests are missing from the record, because the daemon could not write them",
-            found.lost
-        ));
+impl Found {
+    fn add_line(&mut self, line: &[u8], filter: &Filter<'_>, matches: Matches) {
+        if let Some(rest) = line.strip_prefix(LOST.as_bytes()) {
+            self.lost = self.lost.saturating_add(leading_number(rest));
+            return;
+        }
+
+        if line.is_empty() || filter.fid.as_ref().is_some_and(|(_, finder)| finder.find(line).is_none()) {
+            return;
+        }
+        let Ok(ended) = serde_json::from_slice::<Ended>(line) else {
+            self.broken += 1;
+            return;
+        };
+        if !filter.matches(&ended) {
+            return;
+        }
+
+        self.count += 1;
+        match matches {
+            Matches::Stream => print(&format!("{}\n", String::from_utf8_lossy(line))),
+            Matches::KeepLast(limit) => {
+                if self.last.len() >= limit {
+                    self.last.pop_front();
+                }
+                self.last.push_back(ended);
+            }
+        }
     }
-    if found.broken > 0 {
-        print_error(&format!(
-            "skipped {} unreadable lines; they were truncated by a crash or not written by the daemon",
-            found.broken
-        ));
+
+    /// Warns of the gaps in the record, which may have held matches.
+    fn print_warnings(&self) {
+        let Self { lost, broken, .. } = *self;
+        if lost > 0 {
+            print_error(&format!(
+                "{lost} completed requests are missing from the record, because the daemon could not write \
+                 them"
+            ));
+        }
+        if broken > 0 {
+            print_error(&format!(
+                "skipped {broken} unreadable lines; they were truncated by a crash or not written by the \
+                 daemon"
+            ));
+        }
     }
-    if json {
-        for ended in &found.last {
+
+    fn print_json_lines(&self) {
+        for ended in &self.last {
             if let Ok(line) = serde_json::to_string(ended) {
                 print(&(line + "\n"));
             }
         }
-        return;
     }
-    if found.last.is_empty() {
-        print("no matching completed requests in the record\n");
-    } else {
-        // Newest first, like the in-memory history.
-        let last: Vec<Ended> = found.last.iter().rev().cloned().collect();
-        print(&render::history(&last, columns()));
+
+    fn print_table(&self, directory: &Path, files: &[RecordFile]) {
+        if self.last.is_empty() {
+            print("no matching completed requests in the record\n");
+        } else {
+            // Newest first, like the in-memory history.
+            let newest_first: Vec<Ended> = self.last.iter().rev().cloned().collect();
+            print(&tables::history(&newest_first, columns()));
+        }
+
+        let since = files.first().map(|first| format!(", since {}", moment(first.begun))).unwrap_or_default();
+        print(&format!(
+            "({} of {} recorded in {}{since})\n",
+            self.last.len(),
+            self.count,
+            directory.display()
+        ));
     }
-    let since = all.first().map_or_else(String::new, |first| {
-        format!(", since {}", coordinatool_cli_common::text::moment(first.begun))
-    });
-    print(&format!("({} of {} recorded in {}{since})\n", found.last.len(), found.count, directory.display()));
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_are_parsed() {
-        let hour = 3600 * SECOND;
-        assert!((moment("2h").unwrap() - (now() - 2 * hour)).abs() < hour);
-        assert_eq!(moment("2026-12-23T00:21:00Z"), Ok(1_797_985_260 * SECOND));
-        assert_eq!(moment("2026-12-23T01:21:00+01:00"), Ok(1_797_985_260 * SECOND));
-        let day = moment("2026-12-23").unwrap();
-        assert_eq!(moment("2026-12-23 12:30"), Ok(day + 12 * hour + hour / 2));
-        for text in ["", "yesterday", "2026-13-01", "23.12.2026"] {
-            assert!(moment(text).is_err(), "{text}");
-        }
-    }
+/// Returns the decimal number at the start of `text`, or 0 if there is none.
+fn leading_number(text: &[u8]) -> u64 {
+    let digits = text.iter().take_while(|byte| byte.is_ascii_digit());
+    digits.fold(0, |number: u64, digit| number.saturating_mul(10).saturating_add(u64::from(digit - b'0')))
 }

@@ -2,55 +2,56 @@
 
 use std::path::Path;
 
-use coordinatool_hsm_core::ops::{FidText, Select};
+use coordinatool_hsm_api::{FidText, Select};
 use coordinatool_http_client::address::segment;
 use coordinatool_lustre::path::fid_of;
 
-use super::Stop;
-use super::options::Selection;
+use crate::options::hsm::RequestFilters;
+use crate::outcome::CommandError;
 
 /// Resolves a FID, or a path in a mounted file system, to a FID.
 ///
 /// # Errors
 /// Fails if the FID is malformed or the path cannot be resolved.
-pub fn file(word: &str) -> Result<FidText, Stop> {
+pub fn file(word: &str) -> Result<FidText, CommandError> {
     if let Ok(fid) = word.parse::<FidText>() {
         return Ok(fid);
     }
     if word.starts_with('[') && !Path::new(word).exists() {
         // This is more likely a mistyped FID than a path.
-        return Err(Stop::Usage(word.parse::<FidText>().err().unwrap_or_default()));
+        return Err(CommandError::Usage(word.parse::<FidText>().err().unwrap_or_default()));
     }
-    fid_of(Path::new(word)).map(FidText).map_err(|error| Stop::Failed(error.to_string()))
+    fid_of(Path::new(word)).map(FidText).map_err(|error| CommandError::Failed(error.to_string()))
 }
 
 /// Resolves a user name or number to a uid.
 ///
 /// # Errors
 /// Fails if the name is unknown on this host.
-pub fn user(word: &str) -> Result<u32, Stop> {
+pub fn user(word: &str) -> Result<u32, CommandError> {
     if let Ok(number) = word.parse() {
         return Ok(number);
     }
     match nix::unistd::User::from_name(word) {
         Ok(Some(user)) => Ok(user.uid.as_raw()),
-        Ok(None) => {
-            Err(Stop::Usage(format!("user {word:?} is unknown on this host; pass the numeric uid to --user")))
-        }
-        Err(error) => Err(Stop::Failed(format!("cannot look up user {word}: {error}"))),
+        Ok(None) => Err(CommandError::Usage(format!(
+            "user {word:?} is unknown on this host; pass the numeric uid to --user"
+        ))),
+        Err(error) => Err(CommandError::Failed(format!("cannot look up user {word}: {error}"))),
     }
 }
 
-impl Selection {
+impl RequestFilters {
     /// Resolves paths and user names, and returns the selection in the API's form.
     ///
     /// # Errors
     /// Names the invalid argument.
-    pub fn resolve(&self) -> Result<Select, Stop> {
+    pub fn resolve(&self) -> Result<Select, CommandError> {
         let cookie = self.cookie.as_deref().map(str::parse).transpose();
         Ok(Select {
             fids: self.files.iter().map(|word| file(word)).collect::<Result<_, _>>()?,
-            cookie: cookie.map_err(|error: String| Stop::Usage(format!("invalid --cookie: {error}")))?,
+            cookie: cookie
+                .map_err(|error: String| CommandError::Usage(format!("invalid --cookie: {error}")))?,
             hint: self.hint.clone(),
             user: self.user.as_deref().map(user).transpose()?,
             mover: self.mover.clone(),
@@ -89,11 +90,11 @@ mod tests {
     #[test]
     fn files_and_users_are_resolved() {
         assert_eq!(file("0x200000401:0x1:0x0").unwrap().to_string(), "[0x200000401:0x1:0x0]");
-        assert!(matches!(file("[0x200000401:0x1]"), Err(Stop::Usage(_))));
-        assert!(matches!(file("/etc/hostname.missing"), Err(Stop::Failed(_))));
+        assert!(matches!(file("[0x200000401:0x1]"), Err(CommandError::Usage(_))));
+        assert!(matches!(file("/etc/hostname.missing"), Err(CommandError::Failed(_))));
         assert_eq!(user("12").unwrap(), 12);
         assert_eq!(user("root").unwrap(), 0);
-        assert!(matches!(user("nobody-of-that-name"), Err(Stop::Usage(_))));
+        assert!(matches!(user("nobody-of-that-name"), Err(CommandError::Usage(_))));
     }
 
     #[test]

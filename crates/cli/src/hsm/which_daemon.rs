@@ -10,24 +10,41 @@ use coordinatool_cli_common::remote::{Remote, RemoteOptions};
 use coordinatool_http_client::address::HSM_PORT;
 use coordinatool_lustre::mount::{client_mount_points, mounted_name};
 
-use super::Stop;
-use super::options::Place;
-use crate::System;
-use crate::args::Options as ClientOptions;
 use crate::local::includes_this_host;
-use crate::settings::{Settings, Surroundings, daemon_value, file_path, hosts, values};
+use crate::options::args::Options as ClientOptions;
+use crate::options::common::{DaemonOptions, LocalDaemon};
+use crate::outcome::CommandError;
+use crate::settings::{Settings, Surroundings, System, daemon_value, file_path, hosts, values};
 
-/// Returns a client for the local daemon that [`socket`] selects, and for the daemons that the configuration lists.
-pub(crate) fn api(place: &Place, certificate: Option<&Path>, files: &[String]) -> Result<Api, Stop> {
+/// Returns a client for the daemon that the options select. If none does, the file system of `files` selects
+/// it.
+pub(crate) fn selected_api(daemon: &DaemonOptions, files: &[String]) -> Result<Api, CommandError> {
+    match daemon.remote.open(HSM_PORT).map_err(CommandError::Usage)? {
+        Some(_) if daemon.place.fs.is_some() => Err(CommandError::Usage(
+            "--fs cannot be combined with --server; select a remote daemon with --server HOST:PORT"
+                .to_owned(),
+        )),
+        Some(remote) => Ok(Api::hsm(None, Some(remote), None)),
+        None => api(&daemon.place, daemon.remote.certificate.as_deref(), files),
+    }
+}
+
+/// Returns a client for the local daemon that [`socket`] selects, and for the daemons that the configuration
+/// lists.
+pub(crate) fn api(
+    place: &LocalDaemon,
+    certificate: Option<&Path>,
+    files: &[String],
+) -> Result<Api, CommandError> {
     match socket(place, files) {
         Ok(socket) => Ok(api_at(socket, place, certificate)),
-        Err(error @ Stop::Failed(_)) => listed_api(place, certificate).ok_or(error),
+        Err(error @ CommandError::Failed(_)) => listed_api(place, certificate).ok_or(error),
         Err(error) => Err(error),
     }
 }
 
 /// Returns a client for the daemon at `socket` and its peers.
-pub(crate) fn api_at(socket: PathBuf, place: &Place, certificate: Option<&Path>) -> Api {
+pub(crate) fn api_at(socket: PathBuf, place: &LocalDaemon, certificate: Option<&Path>) -> Api {
     // A local daemon that is not in the list belongs to another file system.
     let is_listed = |list: &str| !socket.exists() || includes_this_host(list);
     let peers = listed_daemons(place, certificate, is_listed);
@@ -35,38 +52,44 @@ pub(crate) fn api_at(socket: PathBuf, place: &Place, certificate: Option<&Path>)
 }
 
 /// Returns a client for the daemons that the configuration lists, for a host that runs none of them.
-pub(crate) fn listed_api(place: &Place, certificate: Option<&Path>) -> Option<Api> {
+pub(crate) fn listed_api(place: &LocalDaemon, certificate: Option<&Path>) -> Option<Api> {
     Some(Api::hsm(None, Some(listed_daemons(place, certificate, |_| true)?), None))
 }
 
-/// Returns the APIs of the hosts in `host`, if that is a list that `accepts` allows, and there is a client certificate.
+/// Returns the APIs of the hosts in `host`, if that is a list that `accepts` allows, and there is a client
+/// certificate.
 fn listed_daemons(
-    place: &Place,
+    place: &LocalDaemon,
     certificate: Option<&Path>,
     accepts: impl Fn(&str) -> bool,
 ) -> Option<Remote> {
     if place.socket.is_some() || place.fs.is_some() {
         return None;
     }
+
     let options = client_options(place).ok()?;
     let list = settings(place, &System).ok()?.host;
     let hosts = hosts(&list);
     if hosts.len() < 2 {
         return None;
     }
+
+    // All daemons of a file system are assumed to use the same port.
     let listen = daemon_value(&options, &System, "api_listen");
     let port = listen.and_then(|address| address.rsplit_once(':')?.1.parse().ok()).unwrap_or(HSM_PORT);
     let remote =
         RemoteOptions { server: Some(hosts.join(",")), certificate: certificate.map(Path::to_owned) };
     let remote = remote.open(port).ok()??;
+
     // The default file does not say which of several file systems it is for.
     let (_, is_chosen) = file_path(&options, &System).ok()?;
-    ((is_chosen || client_mount_points().len() <= 1) && accepts(&list)).then_some(remote)
+    let is_unambiguous = is_chosen || client_mount_points().len() <= 1;
+    if is_unambiguous && accepts(&list) { Some(remote) } else { None }
 }
 
-fn client_options(place: &Place) -> Result<ClientOptions, Stop> {
+fn client_options(place: &LocalDaemon) -> Result<ClientOptions, CommandError> {
     let config = place.config.clone().map(PathBuf::into_os_string).map(OsString::into_string).transpose();
-    let config = config.map_err(|path| Stop::Usage(format!("--config: {path:?} is not UTF-8")))?;
+    let config = config.map_err(|path| CommandError::Usage(format!("--config: {path:?} is not UTF-8")))?;
     Ok(ClientOptions { config, ..ClientOptions::default() })
 }
 
@@ -75,13 +98,13 @@ fn client_options(place: &Place) -> Result<ClientOptions, Stop> {
 ///
 /// # Errors
 /// Fails if no daemon matches, or if the choice is ambiguous.
-pub fn socket(place: &Place, files: &[String]) -> Result<PathBuf, Stop> {
+pub fn socket(place: &LocalDaemon, files: &[String]) -> Result<PathBuf, CommandError> {
     if let Some(socket) = &place.socket {
         return Ok(socket.clone());
     }
     if let Some(name) = &place.fs {
         if name.contains('/') {
-            return Err(Stop::Usage(format!(
+            return Err(CommandError::Usage(format!(
                 "invalid --fs {name:?}: expected a file system name, not a path"
             )));
         }
@@ -101,22 +124,22 @@ pub fn socket(place: &Place, files: &[String]) -> Result<PathBuf, Stop> {
 ///
 /// # Errors
 /// Fails if the file cannot be read or has an invalid value.
-pub fn settings(place: &Place, surroundings: &dyn Surroundings) -> Result<Settings, Stop> {
+pub fn settings(place: &LocalDaemon, surroundings: &dyn Surroundings) -> Result<Settings, CommandError> {
     let options = client_options(place)?;
     // Ignore warnings: the callers need only a single key.
     Settings::resolve(&options, surroundings, &mut Vec::new())
-        .map_err(|problem| Stop::Failed(problem.to_string()))
+        .map_err(|problem| CommandError::Failed(problem.to_string()))
 }
 
 /// Returns the values of the `destination` lines in the configuration file.
-pub(crate) fn destinations(place: &Place) -> Vec<String> {
+pub(crate) fn destinations(place: &LocalDaemon) -> Vec<String> {
     client_options(place).map(|options| values(&options, &System, "destination")).unwrap_or_default()
 }
 
 /// Returns the API socket that the environment or the configuration file sets.
-fn configured(place: &Place, surroundings: &dyn Surroundings) -> Result<Option<PathBuf>, Stop> {
+fn configured(place: &LocalDaemon, surroundings: &dyn Surroundings) -> Result<Option<PathBuf>, CommandError> {
     match settings(place, surroundings)?.api_socket {
-        Some(none) if none.eq_ignore_ascii_case("none") => Err(Stop::Failed(
+        Some(none) if none.eq_ignore_ascii_case("none") => Err(CommandError::Failed(
             "cannot connect to the HSM daemon: its API is disabled by `api_socket none` in the \
                  configuration"
                 .to_owned(),
@@ -127,7 +150,7 @@ fn configured(place: &Place, surroundings: &dyn Surroundings) -> Result<Option<P
 }
 
 /// Returns the socket of the running daemon for the file system `name`.
-fn socket_of(directory: &Path, name: &str) -> Result<PathBuf, Stop> {
+fn socket_of(directory: &Path, name: &str) -> Result<PathBuf, CommandError> {
     let found = sockets(directory, HSM_PREFIX);
     if let Some(socket) = found.iter().find(|socket| socket.fsname == name && socket.listens) {
         return Ok(socket.path.clone());
@@ -137,20 +160,22 @@ fn socket_of(directory: &Path, name: &str) -> Result<PathBuf, Stop> {
         [] => String::new(),
         others => format!("; this host has daemons for {}", list(others)),
     };
-    Err(Stop::Failed(format!("no HSM daemon for the file system `{name}` is running on this host{others}")))
+    Err(CommandError::Failed(format!(
+        "no HSM daemon for the file system `{name}` is running on this host{others}"
+    )))
 }
 
 /// Returns the socket of the only daemon on this host.
-fn only_socket(directory: &Path, enabled: &Path) -> Result<PathBuf, Stop> {
+fn only_socket(directory: &Path, enabled: &Path) -> Result<PathBuf, CommandError> {
     match only(directory, HSM_PREFIX, enabled) {
         Only::One(socket) => Ok(socket),
-        Only::Nobody => Err(Stop::Failed(format!(
+        Only::Nobody => Err(CommandError::Failed(format!(
             "no HSM daemon is running on this host: found no {HSM_PREFIX}*.sock in {}; check with \
                  `systemctl list-units 'coordinatool*'`, run this command on the daemon's host, or \
                  pass --socket PATH or --server HOST",
             directory.display()
         ))),
-        Only::Several(which) => Err(Stop::Usage(format!("{which}; select one with --fs NAME"))),
+        Only::Several(which) => Err(CommandError::Usage(format!("{which}; select one with --fs NAME"))),
     }
 }
 
@@ -161,9 +186,9 @@ mod tests {
 
     use super::*;
 
-    fn text(result: Result<PathBuf, Stop>) -> String {
+    fn text(result: Result<PathBuf, CommandError>) -> String {
         match result {
-            Err(Stop::Usage(text) | Stop::Failed(text)) => text,
+            Err(CommandError::Usage(text) | CommandError::Failed(text)) => text,
             Ok(path) => panic!("{}", path.display()),
         }
     }
@@ -181,8 +206,8 @@ mod tests {
         let _one = UnixListener::bind(path("hsm-one.sock")).unwrap();
         assert_eq!(only().unwrap(), path("hsm-one.sock"));
         assert_eq!(socket_of(dir.path(), "one").unwrap(), path("hsm-one.sock"));
-        let absent = "no HSM daemon for the file system `two` is running on this host; this host has daemons \
-             for `one`";
+        let absent = "no HSM daemon for the file system `two` is running on this host; this host has \
+             daemons for `one`";
         assert_eq!(text(socket_of(dir.path(), "two")), absent);
         // A killed daemon leaves its socket file behind.
         drop(UnixListener::bind(path("hsm-two.sock")).unwrap());
@@ -194,7 +219,7 @@ mod tests {
 
     impl Surroundings for FakeSurroundings {
         fn variable(&self, name: &str) -> Option<OsString> {
-            self.0.filter(|_| name == "COORDINATOOL_API_SOCKET").map(OsString::from)
+            if name == "COORDINATOOL_API_SOCKET" { self.0.map(OsString::from) } else { None }
         }
 
         fn file(&self, _path: &str) -> io::Result<Vec<u8>> {
@@ -204,11 +229,11 @@ mod tests {
 
     #[test]
     fn the_environment_wins_over_the_file() {
-        let place = Place::default();
+        let place = LocalDaemon::default();
         let socket_of = |variable, file| configured(&place, &FakeSurroundings(variable, file));
         assert_eq!(socket_of(None, "host h\n").unwrap(), None);
         assert_eq!(socket_of(None, "api_socket /a\n").unwrap(), Some("/a".into()));
         assert_eq!(socket_of(Some("/b"), "api_socket /a\n").unwrap(), Some("/b".into()));
-        assert!(matches!(socket_of(None, "api_socket none\n"), Err(Stop::Failed(_))));
+        assert!(matches!(socket_of(None, "api_socket none\n"), Err(CommandError::Failed(_))));
     }
 }

@@ -14,8 +14,8 @@ pub(super) fn findings(bucket: &Bucket) -> Vec<Finding> {
             if *keeps_deleted_objects {
                 findings.push(check.warning(
                     "the bucket has versions, so deleting a copy frees no space",
-                    "add a lifecycle rule that expires noncurrent versions and let the mover's key read it, or \
-                     add `old_versions=delete` to the URL",
+                    "add a lifecycle rule that expires noncurrent versions and let the mover's key read \
+                     it, or add `old_versions=delete` to the URL",
                 ));
             }
         }
@@ -36,7 +36,8 @@ fn upload_finding(damaged_upload: DamagedUpload) -> Finding {
             "upgrade the server, or make it verify the header Content-MD5",
         ),
         DamagedUpload::Confirmed => check.failed(
-            "the server stores a damaged upload and reports it as intact, so the mover cannot notice the damage",
+            "the server stores a damaged upload and reports it as intact, so the mover cannot notice the \
+             damage",
             "use another server, or run `ctool copy verify --checksum` before you release files",
         ),
     }

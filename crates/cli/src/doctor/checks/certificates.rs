@@ -15,40 +15,49 @@ pub(super) const RENEW: &str =
 const REPLACE_AUTHORITY: &str =
     "create a new authority with `ctool cert init`, and issue all certificates again";
 
-/// Returns one finding for each file with a problem, and one for all others. A host without certificates gets none.
+/// Returns one finding for each file with a problem, and one for all others. A host without certificates gets
+/// none.
 pub(super) fn findings(certificates: &[Certificate], now: SystemTime) -> Vec<Finding> {
-    let check = Check::Certificates;
-    let mut valid = Vec::new();
     let mut findings = Vec::new();
-    for Certificate { path, expiry } in certificates {
-        let file = path.display();
-        let fix = if path.ends_with("ca.crt") { REPLACE_AUTHORITY } else { RENEW };
-        findings.push(match expiry {
-            Expiry::At(time, date) => match time.duration_since(now) {
-                Ok(left) if left >= WARNING_PERIOD => {
-                    valid.push((time, date, path));
-                    continue;
-                }
-                Ok(left) => {
-                    let days = count(left.as_secs() / SECONDS_PER_DAY, "day");
-                    check.warning(format!("{file} expires on {date}, in {days}"), fix)
-                }
-                Err(_) => check.failed(format!("{file} expired on {date}"), fix),
-            },
-            Expiry::Unknown(reason) => check.not_checked(
-                format!("{file}: {reason}"),
-                "run `ctool doctor` as root, or `openssl x509 -noout -enddate -in FILE`",
-            ),
-            Expiry::Invalid(cause) => {
-                check.failed(format!("{file}: {cause}"), "install the certificate again, in PEM format")
-            }
-        });
+    let mut valid = Vec::new();
+    for certificate in certificates {
+        if let Some(finding) = problem(certificate, now) {
+            findings.push(finding);
+        } else if let Expiry::At(time, date) = &certificate.expiry {
+            valid.push((time, date, &certificate.path));
+        }
     }
+
     if let Some((_, date, path)) = valid.iter().min() {
         let files = count(valid.len() as u64, "file");
-        findings.push(check.ok(format!("{files} on this host; {} expires first, on {date}", path.display())));
+        let detail = format!("{files} on this host; {} expires first, on {date}", path.display());
+        findings.push(Check::Certificates.ok(detail));
     }
     findings
+}
+
+/// Returns `None` for a certificate that is valid for longer than the warning period.
+fn problem(certificate: &Certificate, now: SystemTime) -> Option<Finding> {
+    let check = Check::Certificates;
+    let file = certificate.path.display();
+    let fix = if certificate.path.ends_with("ca.crt") { REPLACE_AUTHORITY } else { RENEW };
+    Some(match &certificate.expiry {
+        Expiry::At(time, date) => match time.duration_since(now) {
+            Ok(left) if left >= WARNING_PERIOD => return None,
+            Ok(left) => {
+                let days = count(left.as_secs() / SECONDS_PER_DAY, "day");
+                check.warning(format!("{file} expires on {date}, in {days}"), fix)
+            }
+            Err(_) => check.failed(format!("{file} expired on {date}"), fix),
+        },
+        Expiry::Unknown(reason) => check.not_checked(
+            format!("{file}: {reason}"),
+            "run `ctool doctor` as root, or `openssl x509 -noout -enddate -in FILE`",
+        ),
+        Expiry::Invalid(cause) => {
+            check.failed(format!("{file}: {cause}"), "install the certificate again, in PEM format")
+        }
+    })
 }
 
 #[cfg(test)]

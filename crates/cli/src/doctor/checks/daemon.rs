@@ -4,45 +4,51 @@ use std::collections::BTreeSet;
 
 use coordinatool_base::duration::ago;
 use coordinatool_cli_common::text::{count, fold};
-use coordinatool_hsm_core::ops::{Alert, Mover, Severity, Status as DaemonStatus};
+use coordinatool_hsm_api::{Alert, AlertKind, Mover, Severity, Status as DaemonStatus};
 
-use super::{alert_findings, failover};
+use super::alerts::alert_findings;
+use super::failover;
 use crate::doctor::facts::{HsmFacts, Service};
 use crate::doctor::report::{Check, Finding, Status};
 
 const READ_LOG: &str = "read the daemon's log with `journalctl -u 'coordinatool@*'`";
-/// The kinds of alerts about the store start with this prefix.
+const START_DAEMON: &str = "start the daemon, for /mnt/lustre with `systemctl start coordinatool@mnt-lustre`";
+const START_MOVER: &str = "start a mover that serves this archive id, for example with `systemctl start \
+                           coordinatool-native-mover@mnt-lustre` if Lustre is mounted on /mnt/lustre (for \
+                           another copytool: coordinatool-mover@mnt-lustre)";
+const RUN_ELSEWHERE: &str = "run `ctool doctor` as root on the daemon's host, or add `--server HOST`";
+/// The kinds of alerts about the store start with this prefix, also those of a later version.
 const STORE_ALERT_PREFIX: &str = "store_";
 /// The kinds of alerts that the check of the movers already covers.
-const MOVER_ALERTS: [&str; 3] = ["no_mover", "drained", "quarantined"];
+const MOVER_ALERTS: [AlertKind; 3] = [AlertKind::NoMover, AlertKind::Drained, AlertKind::Quarantined];
 
 pub(super) fn findings(facts: &HsmFacts) -> Vec<Finding> {
     if let Some(standby) = &facts.standby {
         return failover::standby_findings(standby);
     }
-    let elsewhere = "run `ctool doctor` as root on the daemon's host, or add `--server HOST`";
+
     let daemon = match &facts.daemon {
-        Service::Running(status) => match facts.fsname.as_ref().filter(|fsname| **fsname != status.fsname) {
-            None => return running(status, facts),
-            Some(fsname) => Check::Daemon.failed(
+        Service::Running(status) => match &facts.fsname {
+            Some(fsname) if *fsname != status.fsname => Check::Daemon.failed(
                 format!("the daemon serves {}, not {fsname}", status.fsname),
                 format!("choose the daemon of {fsname} with --socket, --config or --server"),
             ),
+            _ => return running(status, facts),
         },
-        Service::Down(cause) => Check::Daemon.failed(
-            cause,
-            format!("start the daemon, for /mnt/lustre with `systemctl start coordinatool@mnt-lustre`, and {READ_LOG}"),
-        ),
-        Service::OutOfReach(reason) => Check::Daemon.not_checked(reason, elsewhere),
-        Service::NoSign => Check::Daemon.not_checked("found no daemon for the file system", elsewhere),
+        Service::Down(cause) => Check::Daemon.failed(cause, format!("{START_DAEMON}, and {READ_LOG}")),
+        Service::OutOfReach(reason) => Check::Daemon.not_checked(reason, RUN_ELSEWHERE),
+        Service::NoSign => Check::Daemon.not_checked("found no daemon for the file system", RUN_ELSEWHERE),
     };
+
+    // The other checks are listed, so that nobody takes them for passed.
     let how = if daemon.status == Status::Failed {
         "fix the daemon, then run `ctool doctor` again"
     } else {
-        elsewhere
+        RUN_ELSEWHERE
     };
-    let skipped = |check: Check| check.not_checked("the daemon's status is not available", how);
-    vec![daemon, skipped(Check::Store), skipped(Check::Movers)]
+    let skipped = [Check::Store, Check::Movers]
+        .map(|check| check.not_checked("the daemon's status is not available", how));
+    std::iter::once(daemon).chain(skipped).collect()
 }
 
 fn running(status: &DaemonStatus, facts: &HsmFacts) -> Vec<Finding> {
@@ -60,16 +66,18 @@ fn running(status: &DaemonStatus, facts: &HsmFacts) -> Vec<Finding> {
     let local_mdts = facts.mdts.iter().flat_map(|mdts| mdts.local.values());
     findings.extend(movers(status, &local_mdts.filter_map(|mdt| mdt.default_archive_id).collect()));
 
-    let is_covered = |alert: &Alert| {
-        let kind = alert.kind.as_str();
-        kind.starts_with(STORE_ALERT_PREFIX)
-            || MOVER_ALERTS.contains(&kind)
-            || failover::ALERTS.contains(&kind)
-    };
-    let others = status.alerts.iter().filter(|alert| !is_covered(alert));
+    let others = status.alerts.iter().filter(|alert| !has_own_check(alert));
     let others = others.map(|alert| from_alert(Check::HsmAlerts, alert, READ_LOG));
     findings.extend(alert_findings(Check::HsmAlerts, others.collect(), "ctool hsm status"));
     findings
+}
+
+/// Returns whether the check of the store, the movers or the failover reports this alert.
+fn has_own_check(alert: &Alert) -> bool {
+    let kind = AlertKind::from_name(&alert.kind);
+    alert.kind.starts_with(STORE_ALERT_PREFIX)
+        || MOVER_ALERTS.contains(&kind)
+        || failover::ALERTS.contains(&kind)
 }
 
 fn from_alert(check: Check, alert: &Alert, default_fix: &str) -> Finding {
@@ -85,19 +93,24 @@ fn store(status: &DaemonStatus) -> Vec<Finding> {
             "set `store embedded` in /etc/coordinatool.conf and restart the daemon",
         )];
     }
-    let fix = |alert: &Alert| match alert.kind.as_str() {
-        "store_full" => "free space on the store's disk, or in redis",
-        "store_behind" => "check the latency of the store's disk, or of redis",
-        "store_trouble" => {
+
+    let alerts = status.alerts.iter().filter(|alert| alert.kind.starts_with(STORE_ALERT_PREFIX));
+    let findings: Vec<Finding> =
+        alerts.map(|alert| from_alert(Check::Store, alert, store_fix(alert))).collect();
+    if findings.is_empty() { vec![Check::Store.ok(&status.store.kind)] } else { findings }
+}
+
+fn store_fix(alert: &Alert) -> &'static str {
+    match AlertKind::from_name(&alert.kind) {
+        AlertKind::StoreFull => "free space on the store's disk, or in redis",
+        AlertKind::StoreBehind => "check the latency of the store's disk, or of redis",
+        AlertKind::StoreTrouble => {
             "check that redis and its Sentinels are running and reachable from the daemon's host; \
              `coordinatool --check-config` checks the password and TLS files"
         }
-        "store_settings" => "change this setting of redis; see docs/hsm/redis.md",
+        AlertKind::StoreSettings => "change this setting of redis; see docs/hsm/redis.md",
         _ => READ_LOG,
-    };
-    let alerts = status.alerts.iter().filter(|alert| alert.kind.starts_with(STORE_ALERT_PREFIX));
-    let findings: Vec<Finding> = alerts.map(|alert| from_alert(Check::Store, alert, fix(alert))).collect();
-    if findings.is_empty() { vec![Check::Store.ok(&status.store.kind)] } else { findings }
+    }
 }
 
 /// Checks each archive id that a mover names, that has requests, or that is an MDT's default.
@@ -128,50 +141,59 @@ fn movers(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
     findings
 }
 
+/// Judges the movers that serve `archive`, which is the subject of the finding's text.
 fn movers_of<'a>(archive: &str, movers: impl Iterator<Item = &'a Mover>) -> Finding {
     let mut usable = Vec::new();
     let mut problems = Vec::new();
     let mut fixes = Vec::new();
     for mover in movers {
-        let id = &mover.id;
-        let (problem, fix) = if !mover.connected {
-            (
-                "disconnected",
-                format!("start the unit coordinatool-native-mover@ or coordinatool-mover@ of {id}"),
-            )
-        } else if mover.drained {
-            ("drained", format!("run `ctool mover undrain {id}`"))
-        } else if mover.quarantined.is_some() {
-            ("quarantined", format!("read the log of {id}, then run `ctool mover unquarantine {id}`"))
-        } else {
-            usable.push(id.as_str());
-            continue;
-        };
-        problems.push(format!("{id} is {problem}"));
-        fixes.push(fix);
+        match problem_and_fix(mover) {
+            Some((problem, fix)) => {
+                problems.push(format!("{} is {problem}", mover.id));
+                fixes.push(fix);
+            }
+            None => usable.push(mover.id.as_str()),
+        }
     }
-    let available = format!("{} available ({})", count(usable.len() as u64, "mover"), fold(&usable));
-    let finding = match (usable.is_empty(), problems.is_empty()) {
-        (false, true) => Check::Movers.ok(available),
-        (false, false) => {
-            Check::Movers.warning(format!("{available}, but {}", problems.join(", ")), fixes.join("; "))
-        }
-        (true, false) => {
-            Check::Movers.failed(format!("no mover is available: {}", problems.join(", ")), fixes.join("; "))
-        }
-        (true, true) => Check::Movers.failed(
-            "no mover is connected",
-            "start a mover that serves this archive id, for example with `systemctl start \
-             coordinatool-native-mover@mnt-lustre` if Lustre is mounted on /mnt/lustre (for another copytool: \
-             coordinatool-mover@mnt-lustre)",
-        ),
-    };
-    Finding { detail: format!("{archive}: {}", finding.detail), ..finding }
+
+    let check = Check::Movers;
+    if usable.is_empty() && problems.is_empty() {
+        return check.failed(format!("{archive}: no mover is connected"), START_MOVER);
+    }
+    if usable.is_empty() {
+        return check
+            .failed(format!("{archive}: no mover is available: {}", problems.join(", ")), fixes.join("; "));
+    }
+
+    let available =
+        format!("{archive}: {} available ({})", count(usable.len() as u64, "mover"), fold(&usable));
+    if problems.is_empty() {
+        check.ok(available)
+    } else {
+        check.warning(format!("{available}, but {}", problems.join(", ")), fixes.join("; "))
+    }
+}
+
+/// Returns why a mover gets no requests, and what to do about it.
+fn problem_and_fix(mover: &Mover) -> Option<(&'static str, String)> {
+    let id = &mover.id;
+    if !mover.connected {
+        Some((
+            "disconnected",
+            format!("start the unit coordinatool-native-mover@ or coordinatool-mover@ of {id}"),
+        ))
+    } else if mover.drained {
+        Some(("drained", format!("run `ctool mover undrain {id}`")))
+    } else if mover.quarantined.is_some() {
+        Some(("quarantined", format!("read the log of {id}, then run `ctool mover unquarantine {id}`")))
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_hsm_core::ops::{ClassLoad, Load, Store, Top};
+    use coordinatool_hsm_api::{ClassLoad, Load, Store, Top};
 
     use super::super::tests::{assert_findings, hsm_facts};
     use super::*;

@@ -1,39 +1,45 @@
 //! Checks the active daemon and its standbys.
 
-use coordinatool_hsm_core::ops::{Alert, Failover, Severity};
+use coordinatool_base::alert::Severity;
+use coordinatool_hsm_api::{AlertKind, Failover, HsmAlert};
 
 use crate::doctor::report::{Check, Finding, Status};
-use crate::hsm::failover::StandbyStatus;
+use crate::output::status::StandbyStatus;
 
 /// The kinds of alerts that [`findings`] reports.
-pub(super) const ALERTS: [&str; 3] = ["no_active_daemon", "no_standby", "standby_unhealthy"];
+pub(super) const ALERTS: [AlertKind; 3] =
+    [AlertKind::NoActiveDaemon, AlertKind::NoStandby, AlertKind::StandbyUnhealthy];
 
 pub(super) fn findings(failover: &Failover) -> Vec<Finding> {
-    let check = Check::Failover;
-    let from_alert = |alert: Alert| {
-        let fix = match alert.kind.as_str() {
-            "no_active_daemon" => {
-                "if this lasts for more than a few seconds, check redis and the daemons' logs"
-            }
-            "no_standby" => "start the daemon on another node, with the same configuration",
-            _ => "read that daemon's log with `journalctl -u 'coordinatool@*'` on its host",
-        };
-        let status = if alert.severity == Severity::Critical { Status::Failed } else { Status::Warning };
-        check.finding(status, alert.text, fix)
-    };
-    let problems: Vec<Finding> = failover.alerts().into_iter().map(from_alert).collect();
+    let alerts = failover.hsm_alerts();
+    if !alerts.is_empty() {
+        return alerts.into_iter().map(from_alert).collect();
+    }
+
+    // Only a daemon that has just started can lack an active daemon or a standby without an alert.
     let standbys: Vec<&str> =
         failover.standbys().filter(|standby| standby.healthy).map(|standby| standby.name.as_str()).collect();
-    match &failover.active {
-        _ if !problems.is_empty() => problems,
+    vec![match &failover.active {
         Some(active) if !standbys.is_empty() => {
-            vec![check.ok(format!("{active} is active; healthy standbys: {}", standbys.join(", ")))]
+            Check::Failover.ok(format!("{active} is active; healthy standbys: {}", standbys.join(", ")))
         }
-        _ => vec![check.not_checked(
+        _ => Check::Failover.not_checked(
             format!("{} has just started, and may not have seen its peers yet", failover.name),
             "run `ctool doctor` again in a few seconds",
-        )],
-    }
+        ),
+    }]
+}
+
+fn from_alert(alert: HsmAlert) -> Finding {
+    let fix = match alert.kind {
+        AlertKind::NoActiveDaemon => {
+            "if this lasts for more than a few seconds, check redis and the daemons' logs"
+        }
+        AlertKind::NoStandby => "start the daemon on another node, with the same configuration",
+        _ => "read that daemon's log with `journalctl -u 'coordinatool@*'` on its host",
+    };
+    let status = if alert.severity == Severity::Critical { Status::Failed } else { Status::Warning };
+    Check::Failover.finding(status, alert.text, fix)
 }
 
 /// Returns all findings about the daemon, if only a standby could be queried.
@@ -52,7 +58,7 @@ pub(super) fn standby_findings(status: &StandbyStatus) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_hsm_core::ops::{Daemon, DaemonRole};
+    use coordinatool_hsm_api::{Daemon, DaemonRole};
 
     use super::super::tests::assert_findings;
     use super::*;

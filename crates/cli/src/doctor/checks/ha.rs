@@ -8,12 +8,15 @@ use coordinatool_base::host_name::is_same_host;
 use coordinatool_cli_common::text::count;
 use coordinatool_ha_model::status::{Alert, AlertKind, HostState, HostStatus, Severity};
 
-use super::{alert_findings, certificates};
+use super::alerts::alert_findings;
+use super::certificates;
 use crate::doctor::facts::{Certificate, ManagerStatus, Service};
 use crate::doctor::report::{Check, Finding, Status, merged};
 
-/// An older result of a fence device is no evidence that the device works. The manager checks every 5 minutes by default.
+/// An older result of a fence device is no evidence that the device works. The manager checks every 5 minutes
+/// by default.
 const MAX_POWER_STATUS_AGE: Duration = Duration::from_secs(3600);
+const QUERY_POWER: &str = "run `ctool ha power status HOST`";
 
 /// The alerts that the check of the agents already covers.
 const AGENT_ALERTS: [AlertKind; 3] = [AlertKind::HostLost, AlertKind::HostRefused, AlertKind::AgentDown];
@@ -41,11 +44,13 @@ pub(super) fn findings(
         Service::Down(cause) => (
             Check::Manager.failed(
                 cause,
-                "run `systemctl start coordinatool-ha` on the manager's host, and read `journalctl -u coordinatool-ha`",
+                "run `systemctl start coordinatool-ha` on the manager's host, and read `journalctl -u \
+                 coordinatool-ha`",
             ),
             "fix the manager, then run `ctool doctor` again",
         ),
     };
+
     let skipped = |check: Check| check.not_checked("the manager's status is not available", how);
     vec![manager, skipped(Check::Agents), skipped(Check::FenceDevices)]
 }
@@ -128,6 +133,8 @@ fn agent(host: &HostStatus) -> Finding {
             "read `journalctl -u coordinatool-agent` on the host",
         ),
     };
+
+    // An operator has taken such a host out of service, so it may be down on purpose.
     if !host.active || host.maintenance_until.is_some() {
         return check.warning(format!("{problem} (deactivated or in maintenance)"), fix);
     }
@@ -135,41 +142,53 @@ fn agent(host: &HostStatus) -> Finding {
 }
 
 fn fence_devices(host: &HostStatus, alerts: &[Alert], now: SystemTime) -> Vec<Finding> {
-    let check = Check::FenceDevices;
     let name = host.id.as_str();
-    let query = "run `ctool ha power status HOST`";
-    let configure =
-        "add a `fencing` section for the host to the HA configuration, then run `ctool ha reload`";
-    let alerts = alerts.iter().filter(|alert| alert.object == name && FENCE_ALERTS.contains(&alert.kind));
     let mut findings: Vec<Finding> = alerts
-        .map(|alert| match alert.kind {
-            AlertKind::NoFenceDevice if host.self_protected => {
-                check.warning("no fence device; only the host's watchdog can stop it", configure)
-            }
-            AlertKind::NoFenceDevice => {
-                check.failed("no fence device, so its resources cannot fail over", configure)
-            }
-            _ => check.failed(&alert.text, format!("repair the fence device, then {}", fix_of(alert, query))),
-        })
+        .iter()
+        .filter(|alert| alert.object == name && FENCE_ALERTS.contains(&alert.kind))
+        .map(|alert| fence_alert(host, alert))
         .collect();
+
+    // The absence of an alert does not prove that a device works.
     if findings.is_empty() {
-        let is_recent = |nanoseconds: i64| {
-            let at = SystemTime::UNIX_EPOCH + Duration::from_nanos(nanoseconds.try_into().unwrap_or(0));
-            now.duration_since(at).unwrap_or_default() <= MAX_POWER_STATUS_AGE
-        };
-        findings.push(
-            match host.power.as_ref().filter(|power| is_recent(power.at)).map(|power| power.said.as_str()) {
-                Some("on" | "off") => check.ok("reported the power state within the last hour"),
-                Some(result) => check.failed(format!("the last power operation failed: {result}"), query),
-                None => check
-                    .not_checked("no fence device has reported the power state within the last hour", query),
-            },
-        );
+        findings.push(last_power_status(host, now));
     }
     findings.into_iter().map(|finding| finding.about(name)).collect()
 }
 
-/// Returns a finding for an agent whose certificate is not on this host. The manager does not report its expiry.
+fn fence_alert(host: &HostStatus, alert: &Alert) -> Finding {
+    let check = Check::FenceDevices;
+    let configure =
+        "add a `fencing` section for the host to the HA configuration, then run `ctool ha reload`";
+    match alert.kind {
+        AlertKind::NoFenceDevice if host.self_protected => {
+            check.warning("no fence device; only the host's watchdog can stop it", configure)
+        }
+        AlertKind::NoFenceDevice => {
+            check.failed("no fence device, so its resources cannot fail over", configure)
+        }
+        _ => {
+            check.failed(&alert.text, format!("repair the fence device, then {}", fix_of(alert, QUERY_POWER)))
+        }
+    }
+}
+
+fn last_power_status(host: &HostStatus, now: SystemTime) -> Finding {
+    let check = Check::FenceDevices;
+    let recent = host.power.as_ref().filter(|power| {
+        let reported = SystemTime::UNIX_EPOCH + Duration::from_nanos(power.at.try_into().unwrap_or(0));
+        now.duration_since(reported).unwrap_or_default() <= MAX_POWER_STATUS_AGE
+    });
+    match recent.map(|power| power.said.as_str()) {
+        Some("on" | "off") => check.ok("reported the power state within the last hour"),
+        Some(result) => check.failed(format!("the last power operation failed: {result}"), QUERY_POWER),
+        None => check
+            .not_checked("no fence device has reported the power state within the last hour", QUERY_POWER),
+    }
+}
+
+/// Returns a finding for an agent whose certificate is not on this host. The manager does not report its
+/// expiry.
 fn remote_certificate(host: &HostStatus, local: &[Certificate]) -> Option<Finding> {
     let name = host.id.as_str();
     let mut stems = local.iter().filter_map(|certificate| certificate.path.file_stem()?.to_str());
@@ -195,8 +214,9 @@ mod tests {
     /// Checks a healthy cluster with the host `oss1`, after replacing the value at a JSON pointer.
     fn check(pointer: &str, value: Value, local: &[Certificate]) -> Vec<Finding> {
         let host = json!({
-            "id": "oss1", "address": "oss1:8000", "state": "connected", "detail": "wrong name", "since": 0, "active": true,
-            "fenced": false, "power": {"said": "on", "at": 9_000_000_000_000_i64}, "fencing": "ipmi", "self_protected": false,
+            "id": "oss1", "address": "oss1:8000", "state": "connected", "detail": "wrong name", "since": 0,
+            "active": true, "fenced": false, "power": {"said": "on", "at": 9_000_000_000_000_i64},
+            "fencing": "ipmi", "self_protected": false,
         });
         let mut status = json!({
             "cluster": "c", "managed": true, "epoch": 1, "superseded": false, "maintenance_until": null,

@@ -16,12 +16,12 @@ fn finding(fsname: &str, state: &RecoveryState) -> Finding {
     let check = Check::ImperativeRecovery;
     match state {
         RecoveryState::Full => check.ok("in effect for all clients"),
-        RecoveryState::Startup => {
-            check.ok("clients are notified; recovery windows are longer for some minutes after the MGS starts")
-        }
+        RecoveryState::Startup => check
+            .ok("clients are notified; recovery windows are longer for some minutes after the MGS starts"),
         RecoveryState::Partial => check.warning(
             "some clients do not take part, so a target that fails over waits until they find it",
-            "find the clients on which `lctl get_param mgc.*.ir_state` shows DISABLED, and mount them without `noir`",
+            "find the clients on which `lctl get_param mgc.*.ir_state` shows DISABLED, and mount them \
+             without `noir`",
         ),
         RecoveryState::Disabled => check.warning(
             "disabled, so clients notice a failover only when their requests time out",

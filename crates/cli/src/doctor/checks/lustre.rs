@@ -1,8 +1,9 @@
 //! Checks Lustre itself: its version, the client mount, and the HSM parameters of the MDTs.
 
 use coordinatool_base::duration::span;
+use coordinatool_hsm_api::{AlertKind, Status as DaemonStatus};
 
-use crate::doctor::facts::lustre::{Copytool, Mdt, MgsLogs};
+use crate::doctor::facts::lustre::{Copytool, Mdt, MgsLogs, Unreadable};
 use crate::doctor::facts::{HsmFacts, MountFacts, MountState, Service};
 use crate::doctor::report::{Check, Finding, merged};
 
@@ -20,7 +21,11 @@ const RECOMMENDED_MAX_REQUESTS: u64 = 1000;
 const HSM_CONTROL: &str = "hsm_control";
 const MAX_REQUESTS: &str = "hsm.max_requests";
 
-/// Finds the version in the output of `lctl get_param -n version`: `2.15.5`, or `lustre: 2.5.3` in old releases.
+const STOP_COPYTOOLS: &str = "find each client with `lctl get_param llite.*.uuid`; stop every copytool \
+                              except the daemon, or restart it as a mover (unit coordinatool-mover@)";
+
+/// Finds the version in the output of `lctl get_param -n version`: `2.15.5`, or `lustre: 2.5.3` in old
+/// releases.
 fn parse_version(output: &str) -> Option<(Version, &str)> {
     let text =
         output.split_whitespace().find(|word| word.starts_with(|first: char| first.is_ascii_digit()))?;
@@ -28,7 +33,7 @@ fn parse_version(output: &str) -> Option<(Version, &str)> {
     Some(((numbers.next()?.ok()?, numbers.next()?.ok()?), text))
 }
 
-pub(super) fn version(output: &Result<String, String>) -> Finding {
+pub(super) fn version(output: &Result<String, Unreadable>) -> Finding {
     let check = Check::LustreVersion;
     let how = "run `lctl get_param version` on the Lustre servers and on the daemon's host";
     let (major, minor) = OLDEST_SUPPORTED;
@@ -39,7 +44,7 @@ pub(super) fn version(output: &Result<String, String>) -> Finding {
             format!("upgrade Lustre to {major}.{minor} or later"),
         ),
         Ok(Err(output)) => check.not_checked(format!("cannot parse the version {:?}", output.trim()), how),
-        Err(reason) => check.not_checked(reason, how),
+        Err(reason) => check.not_checked(reason.to_string(), how),
     }
 }
 
@@ -49,7 +54,8 @@ pub(super) fn mount(facts: &MountFacts) -> Finding {
         MountState::Responds { fsname } => Check::Mount.ok(format!("{path} is in {fsname} and responds")),
         MountState::Hangs { timeout } => Check::Mount.failed(
             format!("{path} did not respond within {}", span(*timeout)),
-            "run `lctl get_param mdc.*.mds_server_uuid`; start or fail over each MDT whose state is not FULL",
+            "run `lctl get_param mdc.*.mds_server_uuid`; start or fail over each MDT whose state is not \
+             FULL",
         ),
         MountState::Error(error) => Check::Mount.failed(
             error,
@@ -58,8 +64,8 @@ pub(super) fn mount(facts: &MountFacts) -> Finding {
     }
 }
 
-/// Returns whether HSM is switched on for an MDT, now or persistently. An MDT starts with its coordinator stopped
-/// (`mdt_hsm_cdt_init`, mdt/mdt_coordinator.c).
+/// Returns whether HSM is switched on for an MDT, now or persistently. An MDT starts with its coordinator
+/// stopped (`mdt_hsm_cdt_init`, mdt/mdt_coordinator.c).
 pub(super) fn is_hsm_configured(facts: &HsmFacts) -> bool {
     let is_started = |mdt: &Mdt| mdt.hsm_control.as_deref().is_some_and(|state| state != "stopped");
     let is_persistent = |logs: &MgsLogs| {
@@ -69,40 +75,50 @@ pub(super) fn is_hsm_configured(facts: &HsmFacts) -> bool {
         || facts.mgs_logs.as_ref().is_ok_and(is_persistent)
 }
 
-pub(super) fn mdt_findings(facts: &HsmFacts, version: &Result<String, String>) -> Vec<Finding> {
+pub(super) fn mdt_findings(facts: &HsmFacts, version: &Result<String, Unreadable>) -> Vec<Finding> {
     let version = version.as_deref().ok().and_then(parse_version).map(|(version, _)| version);
     let checks = MdtChecks {
         facts,
         all_mdts: format!("mdt.{}-MDT*", facts.fsname.as_deref().unwrap_or("*")),
         logs_are_exact: version.is_some_and(|version| version >= HIDES_DELETED_SETTINGS),
     };
-    let findings = [
-        checks.current(Check::HsmControl, HSM_CONTROL, |mdt| {
-            Some(checks.hsm_control(mdt.hsm_control.as_ref()?))
-        }),
+
+    let mut findings = checks
+        .current(Check::HsmControl, HSM_CONTROL, |mdt| Some(checks.hsm_control(mdt.hsm_control.as_ref()?)));
+    findings.extend(
         checks.persistent(Check::HsmControlPersistent, HSM_CONTROL, "enabled", |value| value == "enabled"),
-        // The embedded Lustre has no kernel modules, and therefore neither a version nor a use for udev.
-        version.and_then(|_| missing_udev_rule(facts)).into_iter().collect(),
+    );
+    // The embedded Lustre has no kernel modules, and therefore neither a version nor a use for udev.
+    if version.is_some() {
+        findings.extend(missing_udev_rule(facts));
+    }
+
+    findings.extend(
         checks.current(Check::MaxRequests, MAX_REQUESTS, |mdt| Some(checks.max_requests(mdt.max_requests?))),
-        checks.persistent(
-            Check::MaxRequestsPersistent,
-            MAX_REQUESTS,
-            &checks.wanted_max_requests(),
-            |value| value.parse().is_ok_and(|limit: u64| limit > DEFAULT_MAX_REQUESTS),
-        ),
+    );
+    let wanted = checks.wanted_max_requests();
+    findings.extend(checks.persistent(Check::MaxRequestsPersistent, MAX_REQUESTS, &wanted, is_above_default));
+
+    findings.extend(
         checks.current(Check::Copytools, "hsm.agents", |mdt| Some(checks.copytools(mdt.copytools.as_ref()?))),
-    ];
-    merged(findings.into_iter().flatten())
+    );
+    merged(findings)
+}
+
+fn is_above_default(max_requests: &str) -> bool {
+    max_requests.parse().is_ok_and(|limit: u64| limit > DEFAULT_MAX_REQUESTS)
 }
 
 fn missing_udev_rule(facts: &HsmFacts) -> Option<Finding> {
     let is_mds = facts.mdts.as_ref().is_ok_and(|mdts| !mdts.local.is_empty());
-    (is_mds && !facts.has_udev_rule).then(|| {
-        Check::HsmControlPersistent.warning(
-            "this MDS lacks Lustre's udev rule, so `lctl set_param -P` has no effect on it",
-            "install 99-lustre.rules from the Lustre package in /etc/udev/rules.d, then run `udevadm control --reload`",
-        )
-    })
+    if !is_mds || facts.has_udev_rule {
+        return None;
+    }
+    Some(Check::HsmControlPersistent.warning(
+        "this MDS lacks Lustre's udev rule, so `lctl set_param -P` has no effect on it",
+        "install 99-lustre.rules from the Lustre package in /etc/udev/rules.d, then run `udevadm control \
+         --reload`",
+    ))
 }
 
 struct MdtChecks<'a> {
@@ -130,8 +146,9 @@ impl MdtChecks<'_> {
             Ok(_) => {
                 return vec![check.not_checked("no MDT of the file system is mounted on this host", how)];
             }
-            Err(reason) => return vec![check.not_checked(reason, how)],
+            Err(reason) => return vec![check.not_checked(reason.to_string(), how)],
         };
+
         let unreadable = || check.not_checked(format!("cannot read {parameter}; it may need root"), &how);
         let local = mdts.local.iter().map(|(name, mdt)| judge(mdt).unwrap_or_else(unreadable).about(name));
         let remote =
@@ -151,37 +168,35 @@ impl MdtChecks<'_> {
             Ok(logs) => logs,
             Err(reason) => {
                 let how = "run `ctool doctor` or `lctl --device MGS llog_print params` as root on the MGS";
-                return vec![check.not_checked(reason, how)];
+                return vec![check.not_checked(reason.to_string(), how)];
             }
         };
+
         let fix = self.set_persistently(parameter, wanted);
-        let judge = |mdt: &String| {
-            match persistent_value(logs, mdt, parameter) {
-            Some(value) if !is_good(value) => {
-                check.warning(format!("a restart or failover of the MDT sets it to {value}"), &fix)
-            }
-            Some(value) if self.logs_are_exact => check.ok(format!("stored on the MGS as {value}")),
-            Some(value) => check.not_checked(
-                format!("the MGS lists {value}, but before Lustre 2.15 it also lists deleted settings"),
-                format!("read the value after the MDT's next restart, or {fix}"),
-            ),
-            None if parameter == HSM_CONTROL => {
-                check.warning("not stored on the MGS, so HSM is off after a restart or failover of the MDT", &fix)
-            }
-            None => check.warning(
-                format!("not stored on the MGS, so it is {DEFAULT_MAX_REQUESTS} after a restart or failover of the MDT"),
-                &fix,
-            ),
+        let mut findings = Vec::new();
+        for mdt in logs.by_mdt.keys() {
+            let finding = match persistent_value(logs, mdt, parameter) {
+                Some(value) if !is_good(value) => {
+                    check.warning(format!("a restart or failover of the MDT sets it to {value}"), &fix)
+                }
+                Some(value) if self.logs_are_exact => check.ok(format!("stored on the MGS as {value}")),
+                Some(value) => check.not_checked(
+                    format!("the MGS lists {value}, but before Lustre 2.15 it also lists deleted settings"),
+                    format!("read the value after the MDT's next restart, or {fix}"),
+                ),
+                None => check.warning(not_stored(parameter), &fix),
+            };
+            findings.push(finding.about(mdt));
         }
-        };
-        logs.by_mdt.keys().map(|mdt| judge(mdt).about(mdt)).collect()
+        findings
     }
 
     fn set_persistently(&self, parameter: &str, value: &str) -> String {
         format!("run `lctl set_param -P {}.{parameter}={value}` on the MGS", self.all_mdts)
     }
 
-    /// Returns the value to suggest for `max_requests`: the current one, if an administrator has already raised it.
+    /// Returns the value to suggest for `max_requests`: the current one, if an administrator has already
+    /// raised it.
     fn wanted_max_requests(&self) -> String {
         let current =
             self.facts.mdts.iter().flat_map(|mdts| mdts.local.values()).filter_map(|mdt| mdt.max_requests);
@@ -222,66 +237,86 @@ impl MdtChecks<'_> {
         }
     }
 
-    /// The MDT sends each request to the least loaded copytool that serves its archive id (`mdt_hsm_find_best_agent`,
-    /// mdt/mdt_hsm_cdt_agent.c), so a second copytool takes requests away from the daemon.
+    /// The MDT sends each request to the least loaded copytool that serves its archive id
+    /// (`mdt_hsm_find_best_agent`, mdt/mdt_hsm_cdt_agent.c), so a second copytool takes requests away from
+    /// the daemon.
     fn copytools(&self, copytools: &[Copytool]) -> Finding {
         let check = Check::Copytools;
-        let clients = || copytools.iter().map(|one| one.client_uuid.as_str()).collect::<Vec<_>>().join(", ");
-        let stop_others = "find each client with `lctl get_param llite.*.uuid`; stop every copytool except the daemon, \
-                           or restart it as a mover (unit coordinatool-mover@)";
-        let overlap = |one: &Copytool, other: &Copytool| {
-            one.archive_ids.is_empty()
-                || other.archive_ids.is_empty()
-                || one.archive_ids.iter().any(|id| other.archive_ids.contains(id))
-        };
-        let compete = copytools
-            .iter()
-            .enumerate()
-            .any(|(at, one)| copytools[..at].iter().any(|other| overlap(one, other)));
         if copytools.is_empty() {
             return check.failed(
                 "no copytool is registered, not even the daemon",
                 "enable hsm_control and start the daemon; it then registers by itself",
             );
         }
-        // A standby does not register, but Lustre keeps a failed daemon's registration until it evicts the client.
-        let failed_peers =
-            self.facts.failover().map_or(0, |group| group.standbys().filter(|peer| !peer.healthy).count());
-        if compete && copytools.len() <= 1 + failed_peers {
-            return check.warning(
-                format!("the clients {} are registered, which may include a failed daemon", clients()),
-                "kill that daemon if it hangs; otherwise wait until Lustre has evicted its client",
-            );
+
+        let clients = copytools.iter().map(|one| one.client_uuid.as_str()).collect::<Vec<_>>().join(", ");
+        if share_an_archive_id(copytools) {
+            return self.competing_copytools(copytools.len(), &clients);
         }
-        if compete {
-            let detail =
-                format!("several copytools compete for the same archive ids, on the clients {}", clients());
-            return check.failed(detail, stop_others);
-        }
+
+        // The MDT's list does not show which copytool is the daemon, so the daemon's state decides.
         match &self.facts.daemon {
-            Service::Running(status) if status.alerts.iter().any(|alert| alert.kind == "not_registered") => {
-                check.failed(
-                    format!("the daemon is not registered, but the client {} is", clients()),
-                    stop_others,
-                )
-            }
+            Service::Running(status) if is_unregistered(status) => check
+                .failed(format!("the daemon is not registered, but the client {clients} is"), STOP_COPYTOOLS),
             Service::Down(_) => check.warning(
-                format!("the daemon is down, but the client {} is registered", clients()),
-                format!("ignore this if it is the daemon's own mount; otherwise {stop_others}"),
+                format!("the daemon is down, but the client {clients} is registered"),
+                format!("ignore this if it is the daemon's own mount; otherwise {STOP_COPYTOOLS}"),
             ),
             _ if copytools.len() > 1 => {
                 check.ok(format!("{} copytools are registered, for separate archive ids", copytools.len()))
             }
             Service::Running(_) => check.ok("none; only the daemon is registered"),
-            _ => check.ok(format!("only one copytool is registered, on the client {}", clients())),
+            _ => check.ok(format!("only one copytool is registered, on the client {clients}")),
         }
     }
+
+    fn competing_copytools(&self, registered: usize, clients: &str) -> Finding {
+        // A standby does not register, but Lustre keeps a failed daemon's registration until it evicts the
+        // client.
+        let failed_daemons =
+            self.facts.failover().map_or(0, |group| group.standbys().filter(|peer| !peer.healthy).count());
+        if registered <= 1 + failed_daemons {
+            return Check::Copytools.warning(
+                format!("the clients {clients} are registered, which may include a failed daemon"),
+                "kill that daemon if it hangs; otherwise wait until Lustre has evicted its client",
+            );
+        }
+
+        let detail = format!("several copytools compete for the same archive ids, on the clients {clients}");
+        Check::Copytools.failed(detail, STOP_COPYTOOLS)
+    }
+}
+
+fn is_unregistered(daemon: &DaemonStatus) -> bool {
+    daemon.alerts.iter().any(|alert| AlertKind::from_name(&alert.kind) == AlertKind::NotRegistered)
+}
+
+/// Describes the consequence of a parameter that is not persistent.
+fn not_stored(parameter: &str) -> String {
+    let consequence = if parameter == HSM_CONTROL {
+        "HSM is off".to_owned()
+    } else {
+        format!("it is {DEFAULT_MAX_REQUESTS}")
+    };
+    format!("not stored on the MGS, so {consequence} after a restart or failover of the MDT")
+}
+
+/// Returns whether any two of the copytools serve the same archive id.
+fn share_an_archive_id(copytools: &[Copytool]) -> bool {
+    copytools.iter().enumerate().any(|(index, one)| {
+        copytools[..index].iter().any(|other| {
+            one.archive_ids.is_empty()
+                || other.archive_ids.is_empty()
+                || one.archive_ids.iter().any(|id| other.archive_ids.contains(id))
+        })
+    })
 }
 
 /// Returns the value that the MGS sets for an MDT's parameter when the MDT starts.
 ///
-/// An MDT applies its own log first and then that of `set_param -P` (`mgc_process_config`, mgc/mgc_request.c), so the last
-/// matching record wins. The records have these forms (`class_config_yaml_output`, obdclass/obd_config.c):
+/// An MDT applies its own log first and then that of `set_param -P` (`mgc_process_config`,
+/// mgc/mgc_request.c), so the last matching record wins. The records have these forms
+/// (`class_config_yaml_output`, obdclass/obd_config.c):
 ///
 /// ```text
 /// - { index: 41, event: conf_param, device: fs-MDT0000, parameter: mdt.hsm_control=enabled }
@@ -311,7 +346,7 @@ fn matches_pattern(pattern: &str, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_hsm_core::ops::{Alert, Daemon, Failover, Status as DaemonStatus};
+    use coordinatool_hsm_api::{Alert, Daemon, Failover};
 
     use super::super::tests::{assert_findings, hsm_facts};
     use super::*;
@@ -331,9 +366,9 @@ mod tests {
             (Ok("2.10.8\n"), (Failed, "2.12 or later")),
             (Ok("lustre: 2.5.3\nkernel: patchless_client\n"), (Failed, "2.5.3")),
             (Ok("unknown\n"), (NotChecked, "cannot parse")),
-            (Err("no lctl"), (NotChecked, "no lctl")),
+            (Err(Unreadable::NoLctl), (NotChecked, "lctl is not installed")),
         ] {
-            let output = output.map(str::to_owned).map_err(str::to_owned);
+            let output = output.map(str::to_owned);
             assert_findings(&[version(&output)], Check::LustreVersion, &[expected]);
         }
     }

@@ -1,5 +1,6 @@
 //! Pure functions that turn facts into findings.
 
+mod alerts;
 mod buckets;
 mod certificates;
 mod daemon;
@@ -11,11 +12,9 @@ mod lustre;
 mod policy;
 pub(super) mod round_trip;
 
+use super::facts::lustre::Unreadable;
 use super::facts::{Facts, HsmFacts, Service};
-use super::report::{Check, Finding, Status};
-
-/// The most alerts that are listed for one service.
-const MAX_ALERTS: usize = 10;
+use super::report::{Check, Finding};
 
 /// Returns the findings of all checks except the round trip, in the order in which they are printed.
 pub(super) fn all(facts: &Facts) -> Vec<Finding> {
@@ -34,7 +33,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-fn hsm_findings(facts: &HsmFacts, version: &Result<String, String>) -> Vec<Finding> {
+fn hsm_findings(facts: &HsmFacts, version: &Result<String, Unreadable>) -> Vec<Finding> {
     if !uses_hsm(facts) {
         return vec![Check::Hsm.not_checked(
             "found no daemon, no mover and no MDT with HSM enabled",
@@ -46,23 +45,10 @@ fn hsm_findings(facts: &HsmFacts, version: &Result<String, String>) -> Vec<Findi
     findings
 }
 
-/// Returns whether anything shows that the site uses HSM. On other sites, a stopped HSM coordinator is not a failure.
+/// Returns whether anything shows that the site uses HSM. On other sites, a stopped HSM coordinator is not a
+/// failure.
 fn uses_hsm(facts: &HsmFacts) -> bool {
     facts.is_requested || !matches!(facts.daemon, Service::NoSign) || lustre::is_hsm_configured(facts)
-}
-
-/// Returns the findings for a service's alerts, shortened to [`MAX_ALERTS`]. `list_command` prints all alerts.
-fn alert_findings(check: Check, mut alerts: Vec<Finding>, list_command: &str) -> Vec<Finding> {
-    alerts.sort_by_key(|alert| alert.status != Status::Failed);
-    if let Some(worst_omitted) = alerts.get(MAX_ALERTS).map(|alert| alert.status) {
-        let omitted = alerts.split_off(MAX_ALERTS).len();
-        let fix = format!("run `{list_command}` to list all alerts");
-        alerts.push(check.finding(worst_omitted, format!("further alerts, not shown: {omitted}"), fix));
-    }
-    if alerts.is_empty() {
-        alerts.push(check.ok("no other alerts"));
-    }
-    alerts
 }
 
 #[cfg(not(feature = "ha"))]
@@ -82,8 +68,10 @@ mod ha {
 
 #[cfg(test)]
 mod tests {
+    use super::alerts::alert_findings;
     use super::*;
     use crate::doctor::facts::lustre::{Mdts, parse_parameters};
+    use crate::doctor::report::Status;
 
     /// Asserts the status of each finding of one check, and a text that its detail or fix contains.
     #[track_caller]
@@ -100,7 +88,8 @@ mod tests {
         );
     }
 
-    /// Returns the facts of a host that has no daemon and is not the MGS, given the output of `lctl get_param`.
+    /// Returns the facts of a host that has no daemon and is not the MGS, given the output of `lctl
+    /// get_param`.
     pub(super) fn hsm_facts(parameters: &str) -> HsmFacts {
         HsmFacts {
             is_requested: false,
@@ -108,7 +97,7 @@ mod tests {
             daemon: Service::NoSign,
             standby: None,
             mdts: Ok(Mdts { local: parse_parameters(parameters), ..Mdts::default() }),
-            mgs_logs: Err("not the MGS".into()),
+            mgs_logs: Err(Unreadable::NotRootOnMgs),
             has_udev_rule: true,
         }
     }

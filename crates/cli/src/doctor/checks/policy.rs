@@ -3,7 +3,7 @@
 use coordinatool_policy_core::alerts::Severity;
 use coordinatool_policy_core::status::Status as PolicyStatus;
 
-use super::alert_findings;
+use super::alerts::alert_findings;
 use crate::doctor::facts::Service;
 use crate::doctor::report::{Check, Finding, Status};
 

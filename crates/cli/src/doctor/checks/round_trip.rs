@@ -4,8 +4,9 @@ use std::io;
 
 use coordinatool_base::duration::span;
 
+use crate::doctor::messages::{Leftover, Step, StepError};
 use crate::doctor::report::{Check, Finding};
-use crate::doctor::round_trip::{Leftover, Outcome, Step, StepError};
+use crate::doctor::round_trip::Outcome;
 
 const FIND_ERROR: &str = "find the mover's error with `ctool request history`, then read that mover's log";
 
@@ -24,70 +25,90 @@ pub(in crate::doctor) fn findings(outcome: &Outcome) -> Vec<Finding> {
 
 fn steps(outcome: &Outcome) -> Finding {
     let check = Check::RoundTrip;
-    let elapsed = span(outcome.elapsed);
     let operation = outcome.step.operation();
-    let (cause, fix) = match &outcome.result {
-        Ok(archive_id) => {
-            return check.ok(format!(
-                "archived, released, restored, compared and removed a scratch file in {elapsed} (archive id {archive_id})"
-            ));
-        }
+    match &outcome.result {
+        Ok(archive_id) => check.ok(format!(
+            "archived, released, restored, compared and removed a scratch file in {} (archive id \
+             {archive_id})",
+            span(outcome.elapsed)
+        )),
+
+        // These two errors say nothing about the site.
         Err(StepError::Stopped) if outcome.interrupted => {
-            return check
-                .not_checked(format!("interrupted while trying to {operation}"), "run the round trip again");
+            check.not_checked(format!("interrupted while trying to {operation}"), "run the round trip again")
         }
         // `hsm_action_permission` (mdt/mdt_hsm_cdt_client.c): by default, users may only request restores.
-        Err(StepError::Rejected(libc::EPERM)) if outcome.step == Step::Archive => {
-            return check.not_checked(
-                "the MDT does not allow this user to archive files",
-                "run the round trip as root, or add ARCHIVE and REMOVE to mdt.*.hsm.user_request_mask",
-            );
+        Err(StepError::Rejected(libc::EPERM)) if outcome.step == Step::Archive => check.not_checked(
+            "the MDT does not allow this user to archive files",
+            "run the round trip as root, or add ARCHIVE and REMOVE to mdt.*.hsm.user_request_mask",
+        ),
+
+        Err(error) => {
+            let (cause, fix) = cause_and_fix(error, outcome);
+            check.failed(format!("cannot {operation}: {cause}"), fix)
         }
+    }
+}
+
+fn cause_and_fix(error: &StepError, outcome: &Outcome) -> (String, &'static str) {
+    match error {
         // `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c).
-        Err(StepError::Rejected(libc::EAGAIN)) => (
+        StepError::Rejected(libc::EAGAIN) => (
             "the MDT's HSM coordinator is stopped or still starting".to_owned(),
             "run `lctl set_param -P mdt.*.hsm_control=enabled` on the MGS",
         ),
-        Err(StepError::Rejected(errno)) => (
+        StepError::Rejected(errno) => (
             format!("Lustre rejected the request: {}", io::Error::from_raw_os_error(*errno)),
             "read the kernel log on this host and on the MDS",
         ),
-        Err(StepError::Stopped) => (
-            format!("the round trip timed out after {elapsed}"),
+
+        StepError::Stopped => (
+            format!("the round trip timed out after {}", span(outcome.elapsed)),
             "fix the other findings first; if the archive is slow or busy, raise --timeout",
         ),
-        Err(StepError::RequestFailed) => ("the request failed or was cancelled".to_owned(), FIND_ERROR),
-        Err(StepError::DataDiffers) => (
+        StepError::RequestFailed => ("the request failed or was cancelled".to_owned(), FIND_ERROR),
+        StepError::DataDiffers => (
             "it differs from the data that was archived".to_owned(),
             "release no more files until you have checked the copytool and the archive's storage",
         ),
-        Err(StepError::Other(error)) => {
+        StepError::Other(error) => {
             (error.clone(), "give --round-trip a directory in a working Lustre mount that you may write to")
         }
-    };
-    check.failed(format!("cannot {operation}: {cause}"), fix)
+    }
 }
 
 fn of_leftover(leftover: &Leftover, outcome: &Outcome) -> Finding {
     let check = Check::Cleanup;
-    let remove = |fid: &str, archive_id: &u32| {
-        let directory = outcome.path.parent().unwrap_or(&outcome.path).display();
-        format!("run `lfs hsm_remove --archive {archive_id} --mntpath {directory} '{fid}'` as root")
-    };
     match leftover {
         Leftover::File(cause) => check.warning(
             format!("cannot delete {}: {cause}", outcome.path.display()),
             "check that it is the scratch file, then delete it",
         ),
+
+        // A leftover copy has no file any more, so the fix names it by its FID.
         Leftover::PossibleCopy { fid, archive_id } => check.warning(
-            format!("archive {archive_id} may keep a copy of the scratch file {fid}, if a mover started to write one"),
-            format!("if the archive has the copy, {}", remove(fid, archive_id)),
+            format!(
+                "archive {archive_id} may keep a copy of the scratch file {fid}, if a mover started to write \
+                 one"
+            ),
+            format!("if the archive has the copy, {}", remove_command(outcome, fid, *archive_id)),
         ),
         Leftover::RemovalPending { fid, archive_id } => check.warning(
-            format!("requested the removal of the scratch file {fid} from archive {archive_id}, but did not see it complete"),
-            format!("if `ctool request history '{fid}'` shows no successful removal later, {}", remove(fid, archive_id)),
+            format!(
+                "requested the removal of the scratch file {fid} from archive {archive_id}, but did not \
+                 see it complete"
+            ),
+            format!(
+                "if `ctool request history '{fid}'` shows no successful removal later, {}",
+                remove_command(outcome, fid, *archive_id)
+            ),
         ),
     }
+}
+
+fn remove_command(outcome: &Outcome, fid: &str, archive_id: u32) -> String {
+    let directory = outcome.path.parent().unwrap_or(&outcome.path).display();
+    format!("run `lfs hsm_remove --archive {archive_id} --mntpath {directory} '{fid}'` as root")
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Reads the state of Lustre's imperative recovery, in which the MGS tells the clients that a target has restarted.
+//! Reads the state of Lustre's imperative recovery, in which the MGS tells the clients that a target has
+//! restarted.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::duration::span;
@@ -20,6 +21,30 @@ const REGISTRATION_RETRY_DELAY: Duration = Duration::from_millis(500);
 const PARAMS_LOG: &str = "params";
 const UDEV_RULE_DIRECTORIES: [&str; 4] =
     ["/etc/udev/rules.d", "/run/udev/rules.d", "/usr/lib/udev/rules.d", "/lib/udev/rules.d"];
+
+/// The reason why a fact about Lustre cannot be read on this host.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(in crate::doctor) enum Unreadable {
+    #[error("lctl is not installed on this host")]
+    NoLctl,
+    #[error("lctl did not finish within {}", span(*.0))]
+    Timeout(Duration),
+    #[error("cannot run lctl: {0}")]
+    Run(#[source] Arc<RunError>),
+    #[error("the Lustre kernel modules are not loaded on this host")]
+    NoModules,
+    #[error("no Lustre file system was found on this host")]
+    NoFileSystem,
+    #[error("this host has several file systems, and none was chosen with --fs")]
+    SeveralFileSystems,
+    #[error("only root on the MGS can read the persistent settings")]
+    NotRootOnMgs,
+    #[error("the MGS on this host lists no MDT of {fsname}")]
+    OtherMgs { fsname: String },
+    /// `message` is the first line of the error message of `lctl`.
+    #[error("cannot read the configuration log {name}: {message}")]
+    Log { name: String, message: String },
+}
 
 /// The MDTs of one file system.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -59,7 +84,8 @@ pub(in crate::doctor) struct MgsLogs {
 /// Returns `testfs` for `testfs-MDT0000`, and `None` for a name that is not an MDT's.
 pub(super) fn fsname_of(mdt: &str) -> Option<&str> {
     let (fsname, index) = mdt.rsplit_once("-MDT")?;
-    (index.len() == 4 && index.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(fsname)
+    let is_index = index.len() == 4 && index.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if is_index { Some(fsname) } else { None }
 }
 
 /// Returns whether udev has a rule for Lustre's events.
@@ -86,17 +112,14 @@ struct Output {
 }
 
 impl Output {
-    /// Returns the output of a command that succeeded, or the first line of its error message.
-    fn complete(self) -> Result<String, String> {
-        if self.exit_code == Some(0) {
-            return Ok(self.stdout);
-        }
-        Err(self.stderr.lines().next().unwrap_or("no error message").to_owned())
+    /// Returns the output of a command that succeeded.
+    fn if_successful(self) -> Option<String> {
+        if self.exit_code == Some(0) { Some(self.stdout) } else { None }
     }
 }
 
 impl Lctl {
-    async fn run(&self, arguments: &[&str]) -> Result<Output, String> {
+    async fn run(&self, arguments: &[&str]) -> Result<Output, Unreadable> {
         for path in LCTL_PATHS {
             let mut command = program::command(path);
             command.args(arguments);
@@ -107,26 +130,27 @@ impl Lctl {
                     exit_code: run.status.code(),
                 }),
                 Err(RunError::Start(error)) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(RunError::Timeout) => Err(format!("lctl did not finish within {}", span(self.timeout))),
-                Err(error) => Err(format!("cannot run lctl: {error}")),
+                Err(RunError::Timeout) => Err(Unreadable::Timeout(self.timeout)),
+                Err(error) => Err(Unreadable::Run(Arc::new(error))),
             };
         }
-        Err("lctl is not installed on this host".to_owned())
+        Err(Unreadable::NoLctl)
     }
 
-    pub async fn version(&self) -> Result<String, String> {
+    pub(super) async fn version(&self) -> Result<String, Unreadable> {
         let output = self.run(&["get_param", "-n", "version"]).await?;
-        output.complete().map_err(|_| "the Lustre kernel modules are not loaded on this host".to_owned())
+        output.if_successful().ok_or(Unreadable::NoModules)
     }
 
     /// Returns the MDTs that this host serves or connects to, of all file systems.
-    pub async fn mdt_devices(&self) -> Result<BTreeSet<String>, String> {
+    pub(super) async fn mdt_devices(&self) -> Result<BTreeSet<String>, Unreadable> {
         // lctl fails if one pattern matches nothing, and still prints the matches of the others.
         Ok(parse_mdt_devices(&self.run(&["list_param", "mdt.*", "mdc.*", "osp.*"]).await?.stdout))
     }
 
-    /// Reads the parameters of the local MDTs of a file system. `devices` is the result of [`Self::mdt_devices`].
-    pub async fn mdts(&self, fsname: &str, devices: &BTreeSet<String>) -> Result<Mdts, String> {
+    /// Reads the parameters of the local MDTs of a file system. `devices` is the result of
+    /// [`Self::mdt_devices`].
+    pub(super) async fn mdts(&self, fsname: &str, devices: &BTreeSet<String>) -> Result<Mdts, Unreadable> {
         let mut local = self.local_mdts(fsname).await?;
         if local.values().any(|mdt| {
             mdt.hsm_control.as_deref() == Some("enabled") && mdt.copytools.as_ref().is_some_and(Vec::is_empty)
@@ -134,12 +158,13 @@ impl Lctl {
             tokio::time::sleep(REGISTRATION_RETRY_DELAY).await;
             local = self.local_mdts(fsname).await?;
         }
+
         let is_remote = |mdt: &&String| fsname_of(mdt) == Some(fsname) && !local.contains_key(*mdt);
         let remote = devices.iter().filter(is_remote).cloned().collect();
         Ok(Mdts { local, remote })
     }
 
-    async fn local_mdts(&self, fsname: &str) -> Result<BTreeMap<String, Mdt>, String> {
+    async fn local_mdts(&self, fsname: &str) -> Result<BTreeMap<String, Mdt>, Unreadable> {
         let names = ["hsm_control", "hsm.max_requests", "hsm.default_archive_id", "hsm.agents"];
         let patterns = names.map(|name| format!("mdt.{fsname}-MDT*.{name}"));
         let mut arguments = vec!["get_param"];
@@ -147,11 +172,11 @@ impl Lctl {
         // Only root may read `hsm.agents`, so partial output is normal.
         let mut mdts = parse_parameters(&self.run(&arguments).await?.stdout);
 
-        // Up to Lustre 2.16, `lctl` prints nothing for an empty parameter (`read_param`, utils/lustre_cfg.c). Only the
-        // exit code of a separate call tells an empty list from an unreadable one.
+        // Up to Lustre 2.16, `lctl` prints nothing for an empty parameter (`read_param`, utils/lustre_cfg.c).
+        // Only the exit code of a separate call tells an empty list from an unreadable one.
         for (name, mdt) in mdts.iter_mut().filter(|(_, mdt)| mdt.copytools.is_none()) {
             let output = self.run(&["get_param", "-n", &format!("mdt.{name}.hsm.agents")]).await?;
-            if let Ok(list) = output.complete() {
+            if let Some(list) = output.if_successful() {
                 mdt.copytools = Some(list.lines().filter_map(parse_copytool).collect());
             }
         }
@@ -159,15 +184,16 @@ impl Lctl {
     }
 
     /// Reads the logs that apply to a file system's MDTs.
-    pub async fn mgs_logs(&self, fsname: &str) -> Result<MgsLogs, String> {
-        let Ok(list) = self.run(&["--device", "MGS", "llog_catlist"]).await?.complete() else {
-            return Err("only root on the MGS can read the persistent settings".to_owned());
+    pub(super) async fn mgs_logs(&self, fsname: &str) -> Result<MgsLogs, Unreadable> {
+        let Some(list) = self.run(&["--device", "MGS", "llog_catlist"]).await?.if_successful() else {
+            return Err(Unreadable::NotRootOnMgs);
         };
         let listed = list.lines().filter_map(|line| line.trim().strip_prefix("config_log: "));
         let mdts: Vec<&str> = listed.filter(|name| fsname_of(name) == Some(fsname)).collect();
         if mdts.is_empty() {
-            return Err(format!("the MGS on this host lists no MDT of {fsname}"));
+            return Err(Unreadable::OtherMgs { fsname: fsname.to_owned() });
         }
+
         // The list never includes the log `params`.
         let mut logs = MgsLogs { params: self.print_log(PARAMS_LOG).await?, ..MgsLogs::default() };
         for mdt in mdts {
@@ -177,19 +203,20 @@ impl Lctl {
     }
 
     /// Returns the state of imperative recovery for each file system whose MGS runs on this host.
-    pub async fn imperative_recovery(&self) -> BTreeMap<String, RecoveryState> {
+    pub(super) async fn imperative_recovery(&self) -> BTreeMap<String, RecoveryState> {
         // The check of Lustre's version reports an `lctl` that is missing or hangs.
         let output = self.run(&["get_param", "mgs.MGS.live.*"]).await;
         output.map(|output| imperative_recovery::parse(&output.stdout)).unwrap_or_default()
     }
 
-    async fn print_log(&self, name: &str) -> Result<String, String> {
+    async fn print_log(&self, name: &str) -> Result<String, Unreadable> {
         let output = self.run(&["--device", "MGS", "llog_print", name]).await?;
         // The log `params` does not exist before the first `set_param -P` (seen on Lustre 2.17.57).
         if name == PARAMS_LOG && output.exit_code == Some(libc::ENOENT) {
             return Ok(String::new());
         }
-        output.complete().map_err(|error| format!("cannot read the configuration log {name}: {error}"))
+        let message = output.stderr.lines().next().unwrap_or("no error message").to_owned();
+        output.if_successful().ok_or_else(|| Unreadable::Log { name: name.to_owned(), message })
     }
 }
 
@@ -208,7 +235,8 @@ fn parse_mdt_devices(listing: &str) -> BTreeSet<String> {
     listing.lines().filter_map(mdt_of).map(str::to_owned).collect()
 }
 
-/// Parses the output of `lctl get_param`. A value of one line follows the `=`; a longer value starts on the next line.
+/// Parses the output of `lctl get_param`. A value of one line follows the `=`; a longer value starts on the
+/// next line.
 pub(in crate::doctor) fn parse_parameters(output: &str) -> BTreeMap<String, Mdt> {
     let mut mdts: BTreeMap<String, Mdt> = BTreeMap::new();
     let mut current = None;
@@ -231,8 +259,8 @@ pub(in crate::doctor) fn parse_parameters(output: &str) -> BTreeMap<String, Mdt>
     mdts
 }
 
-/// Parses `uuid=UUID archive_id=ANY requests=[...]` or `... archive_id=1,2 ...` (`mdt_hsm_agent_debugfs_show`,
-/// mdt/mdt_hsm_cdt_agent.c).
+/// Parses `uuid=UUID archive_id=ANY requests=[...]` or `... archive_id=1,2 ...`
+/// (`mdt_hsm_agent_debugfs_show`, mdt/mdt_hsm_cdt_agent.c).
 fn parse_copytool(line: &str) -> Option<Copytool> {
     let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name));
     let archive_ids = field("archive_id=")?.split(',').filter_map(|id| id.parse().ok()).collect();

@@ -1,4 +1,5 @@
-//! Gathers the facts about a site. All queries have a timeout, and only the test of `buckets` writes anything.
+//! Gathers the facts about a site. All queries have a timeout, and only the test of `buckets` writes
+//! anything.
 
 pub(super) mod buckets;
 pub(super) mod imperative_recovery;
@@ -10,7 +11,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use coordinatool_hsm_core::ops::{Failover, Status as DaemonStatus};
+use coordinatool_base::error::Result;
+use coordinatool_hsm_api::{Failover, Status as DaemonStatus};
 use coordinatool_lustre::mount::client_mount_points;
 use coordinatool_policy_core::status::Status as PolicyStatus;
 use coordinatool_tls::mover::files::certificates;
@@ -18,29 +20,23 @@ use coordinatool_tls::mover::{Asking, Credentials};
 use coordinatool_tls::pki::peer::Facts as CertificateFacts;
 
 use self::imperative_recovery::RecoveryState;
-use self::lustre::{Lctl, Mdts, MgsLogs};
-pub(super) use self::services::Service;
-use super::worker::{Job, ProbeResult, Worker};
-use super::{Options, Part};
-use crate::hsm::failover::StandbyStatus;
+use self::lustre::{Lctl, Mdts, MgsLogs, Unreadable};
+pub(super) use self::services::{ManagerStatus, Service};
+use super::messages::{Job, ProbeResult};
+use super::worker::Worker;
 use crate::hsm::which_daemon;
+use crate::options::doctor::{DoctorOptions, Part};
+use crate::output::status::StandbyStatus;
 use crate::settings::Settings;
 
 const DEFAULT_TLS_DIRECTORY: &str = "/etc/coordinatool/tls";
-
-/// The status of the HA manager.
-#[cfg(feature = "ha")]
-pub(super) type ManagerStatus = coordinatool_ha_model::status::Status;
-/// This build cannot interpret the status of the HA manager.
-#[cfg(not(feature = "ha"))]
-pub(super) type ManagerStatus = serde::de::IgnoredAny;
 
 /// The input of all checks.
 #[derive(Debug)]
 pub(super) struct Facts {
     pub now: SystemTime,
     /// The output of `lctl get_param -n version`, or the reason why there is none.
-    pub version: Result<String, String>,
+    pub version: Result<String, Unreadable>,
     /// `None` if no mount was given and none could be chosen.
     pub mount: Option<MountFacts>,
     /// `None` with `--only ha`.
@@ -76,16 +72,14 @@ pub(super) struct HsmFacts {
     pub daemon: Service<DaemonStatus>,
     /// Set if only a standby could be queried. `daemon` is then out of reach.
     pub standby: Option<StandbyStatus>,
-    /// The error is the reason why the parameters could not be read.
-    pub mdts: Result<Mdts, String>,
-    /// The error is the reason why the logs could not be read.
-    pub mgs_logs: Result<MgsLogs, String>,
+    pub mdts: Result<Mdts, Unreadable>,
+    pub mgs_logs: Result<MgsLogs, Unreadable>,
     pub has_udev_rule: bool,
 }
 
 impl HsmFacts {
     /// Returns the failover group, as the active daemon or else a standby sees it.
-    pub fn failover(&self) -> Option<&Failover> {
+    pub(super) fn failover(&self) -> Option<&Failover> {
         match &self.daemon {
             Service::Running(status) => status.failover.as_ref(),
             _ => self.standby.as_ref().map(|standby| &standby.failover),
@@ -110,26 +104,17 @@ pub(super) enum Expiry {
 }
 
 /// Gathers all facts. An error means that an option or the configuration file is invalid.
-pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
+pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
     let settings = services::settings(options)?;
     let lctl = Lctl { timeout: options.probe_timeout };
     let mounts = client_mount_points();
 
-    let given_path = options.mount.as_ref().or(options.round_trip.as_ref());
+    // The file system is that of `--fs` or of a given path. Otherwise the HSM facts may reveal it.
     let mut mount = None;
     let mut fsname = options.daemon.place.fs.clone();
-    if let Some(path) = given_path {
+    if let Some(path) = options.mount.as_ref().or(options.round_trip.as_ref()) {
         let probed = probe_mount(path, options).await;
-        let found = match &probed.state {
-            MountState::Responds { fsname } => Some(fsname),
-            _ => mounts.iter().find(|(_, point)| path.starts_with(point)).map(|(fsname, _)| fsname),
-        };
-        if let (Some(given), Some(found)) = (&fsname, found)
-            && given != found
-        {
-            return Err(format!("--fs {given} contradicts {}, which is in {found}", path.display()));
-        }
-        fsname = fsname.or(found.cloned());
+        fsname = file_system_of(&probed, fsname, &mounts)?;
         mount = Some(probed);
     }
 
@@ -137,37 +122,15 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
     let mut buckets = Vec::new();
     let mut policy_engines = Vec::new();
     if options.includes(Part::Hsm) {
-        let (daemon, standby) = services::daemon(options, &settings, fsname.as_deref()).await?;
-        if let (None, Service::Running(status)) = (&fsname, &daemon) {
-            fsname = Some(status.fsname.clone());
-        }
-        let devices = lctl.mdt_devices().await;
-        if fsname.is_none() {
-            let served = devices.iter().flatten().filter_map(|mdt| lustre::fsname_of(mdt));
-            fsname = only(served.chain(mounts.keys().map(String::as_str)).collect()).map(str::to_owned);
-        }
-        let (mdts, mgs_logs) = match (&fsname, devices) {
-            (Some(fsname), Ok(devices)) => (lctl.mdts(fsname, &devices).await, lctl.mgs_logs(fsname).await),
-            (None, Ok(devices)) if devices.is_empty() => {
-                both_fail("no Lustre file system was found on this host")
-            }
-            (None, Ok(_)) => both_fail("this host has several file systems, and none was chosen with --fs"),
-            (_, Err(reason)) => both_fail(&reason),
-        };
+        let facts = gather_hsm(options, &settings, &lctl, fsname, &mounts).await?;
+        fsname = facts.fsname.clone();
+        hsm = Some(facts);
+
         let destinations = which_daemon::destinations(&options.daemon.place);
         buckets = buckets::test_all(&destinations, fsname.as_deref(), options.probe_timeout).await;
         policy_engines = services::policy_engines(options, fsname.as_deref()).await;
-        let is_requested = options.only.is_some() || options.round_trip.is_some();
-        hsm = Some(HsmFacts {
-            is_requested,
-            fsname: fsname.clone(),
-            daemon,
-            standby,
-            mdts,
-            mgs_logs,
-            has_udev_rule: lustre::has_udev_rule(),
-        });
     }
+
     if mount.is_none()
         && let Some(path) = fsname.and_then(|fsname| mounts.get(&fsname))
     {
@@ -180,6 +143,8 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
         manager = Some(services::manager(options).await?);
         imperative_recovery = lctl.imperative_recovery().await;
     }
+
+    // Each of the two services is optional, but the host of `--server` must run one of them.
     if let (Some(server), Some(hsm), Some(manager)) = (&options.daemon.remote.server, &mut hsm, &mut manager)
         && matches!((&hsm.daemon, &*manager), (Service::NoSign, Service::NoSign))
     {
@@ -187,6 +152,7 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
         hsm.daemon = Service::Down(cause.clone());
         *manager = Service::Down(cause);
     }
+
     Ok(Facts {
         now: SystemTime::now(),
         version: lctl.version().await,
@@ -200,23 +166,78 @@ pub(super) async fn gather(options: &Options) -> Result<Facts, String> {
     })
 }
 
-fn only(names: BTreeSet<&str>) -> Option<&str> {
-    names.first().copied().filter(|_| names.len() == 1)
+/// Returns the file system of a probed path, or else `given`, the value of `--fs`. Fails if the two differ.
+fn file_system_of(
+    probed: &MountFacts,
+    given: Option<String>,
+    mounts: &BTreeMap<String, PathBuf>,
+) -> Result<Option<String>> {
+    // The mount table also has the name of a file system that does not respond.
+    let found = match &probed.state {
+        MountState::Responds { fsname } => Some(fsname),
+        _ => mounts.iter().find(|(_, point)| probed.path.starts_with(point)).map(|(fsname, _)| fsname),
+    };
+    if let (Some(given), Some(found)) = (&given, found)
+        && given != found
+    {
+        return Err(format!("--fs {given} contradicts {}, which is in {found}", probed.path.display()).into());
+    }
+    Ok(given.or(found.cloned()))
 }
 
-fn both_fail<A, B>(reason: &str) -> (Result<A, String>, Result<B, String>) {
-    (Err(reason.to_owned()), Err(reason.to_owned()))
+/// Queries the daemon, the MDTs and the MGS. `fsname` is the file system that the command line selects.
+async fn gather_hsm(
+    options: &DoctorOptions,
+    settings: &Settings,
+    lctl: &Lctl,
+    mut fsname: Option<String>,
+    mounts: &BTreeMap<String, PathBuf>,
+) -> Result<HsmFacts> {
+    let (daemon, standby) = services::daemon(options, settings, fsname.as_deref()).await?;
+    let devices = lctl.mdt_devices().await;
+
+    // By default, check the daemon's file system, or else the only one that this host serves or mounts.
+    if let (None, Service::Running(status)) = (&fsname, &daemon) {
+        fsname = Some(status.fsname.clone());
+    }
+    if fsname.is_none() {
+        let served = devices.iter().flatten().filter_map(|mdt| lustre::fsname_of(mdt));
+        let names: BTreeSet<&str> = served.chain(mounts.keys().map(String::as_str)).collect();
+        if names.len() == 1 {
+            fsname = names.into_iter().next().map(str::to_owned);
+        }
+    }
+
+    let (mdts, mgs_logs) = match (&fsname, devices) {
+        (Some(fsname), Ok(devices)) => (lctl.mdts(fsname, &devices).await, lctl.mgs_logs(fsname).await),
+        (None, Ok(devices)) if devices.is_empty() => {
+            (Err(Unreadable::NoFileSystem), Err(Unreadable::NoFileSystem))
+        }
+        (None, Ok(_)) => (Err(Unreadable::SeveralFileSystems), Err(Unreadable::SeveralFileSystems)),
+        (_, Err(reason)) => (Err(reason.clone()), Err(reason)),
+    };
+
+    let is_requested = options.only.is_some() || options.round_trip.is_some();
+    Ok(HsmFacts {
+        is_requested,
+        fsname,
+        daemon,
+        standby,
+        mdts,
+        mgs_logs,
+        has_udev_rule: lustre::has_udev_rule(),
+    })
 }
 
-async fn probe_mount(path: &Path, options: &Options) -> MountFacts {
+async fn probe_mount(path: &Path, options: &DoctorOptions) -> MountFacts {
     let timeout = options.probe_timeout;
     let state = match Worker::start(&Job::ProbeMount(path.to_owned())) {
         Ok(mut worker) => {
             let result = tokio::time::timeout(timeout, worker.receive::<ProbeResult>()).await;
             worker.kill();
             match result {
-                Ok(Some(Ok(fsname))) => MountState::Responds { fsname },
-                Ok(Some(Err(error))) => MountState::Error(error),
+                Ok(Some(ProbeResult::Responds { fsname })) => MountState::Responds { fsname },
+                Ok(Some(ProbeResult::Failed { message })) => MountState::Error(message),
                 Ok(None) => {
                     MountState::Error("the process that probes the mount exited unexpectedly".to_owned())
                 }
@@ -228,8 +249,9 @@ async fn probe_mount(path: &Path, options: &Options) -> MountFacts {
     MountFacts { path: path.to_owned(), state }
 }
 
-/// Reads the certificates in the TLS directory, the one given with `--certificate`, and those in the configuration file.
-fn read_certificates(options: &Options, settings: &Settings) -> Vec<Certificate> {
+/// Reads the certificates in the TLS directory, the one given with `--certificate`, and those in the
+/// configuration file.
+fn read_certificates(options: &DoctorOptions, settings: &Settings) -> Vec<Certificate> {
     let directory = options.tls_dir.as_deref().unwrap_or(Path::new(DEFAULT_TLS_DIRECTORY));
     let mut found = Vec::new();
     let mut paths: BTreeSet<PathBuf> = options.daemon.remote.certificate.iter().cloned().collect();
@@ -244,12 +266,14 @@ fn read_certificates(options: &Options, settings: &Settings) -> Vec<Certificate>
             expiry: Expiry::Unknown(format!("cannot list the directory: {error}")),
         }),
     }
+
     if options.includes(Part::Hsm)
         && let Ok(Some(Credentials::Certificate { authority, certificate, .. })) =
             settings.security.credentials(Asking::Anybody)
     {
         paths.extend([authority, certificate]);
     }
+
     found.extend(paths.into_iter().map(|path| Certificate { expiry: read_expiry(&path), path }));
     found
 }
@@ -261,12 +285,16 @@ fn read_expiry(path: &Path) -> Expiry {
     if std::fs::File::open(path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
         return Expiry::Unknown("this user may not read the file".to_owned());
     }
-    let parsed = certificates(path).map_err(|error| error.what).and_then(|chain| {
-        chain.iter().map(|certificate| CertificateFacts::of(certificate)).collect::<Result<Vec<_>, _>>()
-    });
+
+    let chain = match certificates(path) {
+        Ok(chain) => chain,
+        Err(error) => return Expiry::Invalid(error.what),
+    };
+    let parsed: Result<Vec<_>, _> =
+        chain.iter().map(|certificate| CertificateFacts::parse(certificate)).collect();
     match parsed.map(|chain| chain.into_iter().min_by_key(|certificate| certificate.until)) {
         Ok(Some(first)) => Expiry::At(first.until, first.until_text),
         Ok(None) => Expiry::Invalid("the file contains no certificate".to_owned()),
-        Err(error) => Expiry::Invalid(error),
+        Err(error) => Expiry::Invalid(error.to_string()),
     }
 }

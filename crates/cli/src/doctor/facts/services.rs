@@ -5,24 +5,35 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coordinatool_base::duration::span;
+use coordinatool_base::error::Result;
 use coordinatool_base::sockets::{DIRECTORY, HA_SOCKET, HSM_PREFIX};
 use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::daemons::{self, ENABLED, sockets};
+use coordinatool_hsm_api::Status as DaemonStatus;
 use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
+use coordinatool_policy_core::status::Status as PolicyStatus;
 use hyper::StatusCode;
 use serde::Deserialize;
 
-use super::{DaemonStatus, ManagerStatus, PolicyStatus};
-use crate::doctor::Options;
-use crate::hsm::failover::{StandbyStatus, query_status};
-use crate::hsm::{Daemon, which_daemon};
+use crate::hsm::failover::query_status;
+use crate::hsm::which_daemon;
 use crate::local::includes_this_host;
+use crate::options::common::DaemonOptions;
+use crate::options::doctor::DoctorOptions;
+use crate::output::status::StandbyStatus;
 use crate::policy_engines;
-use crate::settings::Settings;
+use crate::settings::{Settings, System};
 use crate::status::is_not_served;
 
 const HA_SOCKET_VARIABLES: [&str; 2] = ["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"];
 const HA_CONFIG: &str = "/etc/coordinatool/ha.yaml";
+
+/// The status of the HA manager.
+#[cfg(feature = "ha")]
+pub(in crate::doctor) type ManagerStatus = coordinatool_ha_model::status::Status;
+/// This build cannot interpret the status of the HA manager.
+#[cfg(not(feature = "ha"))]
+pub(in crate::doctor) type ManagerStatus = serde::de::IgnoredAny;
 
 /// The result of searching for a service and querying its status.
 #[derive(Debug)]
@@ -30,41 +41,54 @@ pub(in crate::doctor) enum Service<T> {
     Running(Box<T>),
     /// The service should be reachable but is not. The text is the cause.
     Down(String),
-    /// The site uses the service, but it cannot be queried from this host or by this user. The text is the reason.
+    /// The site uses the service, but it cannot be queried from this host or by this user. The text is the
+    /// reason.
     OutOfReach(String),
     /// Nothing on this host shows that the site uses the service.
     NoSign,
 }
 
-pub(super) fn settings(options: &Options) -> Result<Settings, String> {
-    which_daemon::settings(&options.daemon.place, &crate::System).map_err(|error| error.message().to_owned())
+pub(super) fn settings(options: &DoctorOptions) -> Result<Settings> {
+    which_daemon::settings(&options.daemon.place, &System).map_err(|error| error.message().into())
 }
 
-/// Queries the daemon of `fsname`, or the only daemon on this host. Also returns a standby's status if the active
-/// daemon is out of reach.
+/// Queries the daemon of `fsname`, or the only daemon on this host. Also returns a standby's status if the
+/// active daemon is out of reach.
 pub(super) async fn daemon(
-    options: &Options,
+    options: &DoctorOptions,
     settings: &Settings,
     fsname: Option<&str>,
-) -> Result<(Service<DaemonStatus>, Option<StandbyStatus>), String> {
-    let Daemon { place, remote } = &options.daemon;
+) -> Result<(Service<DaemonStatus>, Option<StandbyStatus>)> {
+    let DaemonOptions { place, remote } = &options.daemon;
     let certificate = remote.certificate.as_deref();
-    let mut if_not_served = no_sign_if_optional(options);
-    let socket = || place.socket.clone().map_or_else(|| find_daemon(settings, fsname), Ok);
-    let api = match remote.open(HSM_PORT)? {
-        Some(remote) => Api::hsm(None, Some(remote), None),
-        None => match (socket(), which_daemon::listed_api(place, certificate)) {
-            (Ok(socket), _) => which_daemon::api_at(socket, place, certificate),
-            (Err(service @ Service::OutOfReach(_)), Some(api)) => {
-                if_not_served = Some(service);
-                api
-            }
-            (Err(service), _) => return Ok((service, None)),
-        },
-    };
+    if let Some(remote) = remote.open(HSM_PORT)? {
+        return Ok(
+            query_daemon(&Api::hsm(None, Some(remote), None), no_sign_if_optional(options), options).await
+        );
+    }
+
+    let socket = place.socket.clone().map_or_else(|| find_daemon(settings, fsname), Ok);
+    Ok(match (socket, which_daemon::listed_api(place, certificate)) {
+        (Ok(socket), _) => {
+            query_daemon(&which_daemon::api_at(socket, place, certificate), None, options).await
+        }
+        // The listed hosts need not offer their API. If they do not, the daemon stays out of reach.
+        (Err(service @ Service::OutOfReach(_)), Some(api)) => {
+            query_daemon(&api, Some(service), options).await
+        }
+        (Err(service), _) => (service, None),
+    })
+}
+
+/// Like [`query`], for an HSM daemon. Also returns a standby's status if only a standby responds.
+async fn query_daemon(
+    api: &Api,
+    if_not_served: Option<Service<DaemonStatus>>,
+    options: &DoctorOptions,
+) -> (Service<DaemonStatus>, Option<StandbyStatus>) {
     let mut standby = None;
     let status = async {
-        let status = query_status(&api, Duration::ZERO).await?;
+        let status = query_status(api, Duration::ZERO).await?;
         let invalid = |error: serde_json::Error| ApiError::Strange(error.to_string());
         if StandbyStatus::matches(&status) {
             standby = Some(StandbyStatus::deserialize(&status).map_err(invalid)?);
@@ -72,62 +96,81 @@ pub(super) async fn daemon(
         Box::<DaemonStatus>::deserialize(&status).map_err(invalid)
     };
     let service = query(status, if_not_served, options).await;
-    Ok(match standby {
+
+    match standby {
         Some(standby) => (Service::OutOfReach(standby.queue_unavailable.clone()), Some(standby)),
         None => (service, None),
-    })
+    }
 }
 
 /// Returns the socket of the local daemon, or the state of a daemon that has no socket here.
 fn find_daemon(settings: &Settings, fsname: Option<&str>) -> Result<PathBuf, Service<DaemonStatus>> {
-    // The daemon and its movers often share one configuration file, so `api_socket` does not imply a local daemon.
-    let is_remote = || settings.server_set && !includes_this_host(&settings.host);
-    match settings.api_socket.as_deref() {
-        Some(socket) if socket.eq_ignore_ascii_case("none") => {
-            return Err(Service::OutOfReach(
-                "the configuration disables its API (`api_socket none`)".to_owned(),
-            ));
+    if let Some(socket) = &settings.api_socket {
+        if socket.eq_ignore_ascii_case("none") {
+            let reason = "the configuration disables its API (`api_socket none`)";
+            return Err(Service::OutOfReach(reason.to_owned()));
         }
-        Some(socket) if may_exist(Path::new(socket)) || !is_remote() => return Ok(socket.into()),
-        _ => {}
+        // The daemon and its movers often share one configuration file, so `api_socket` does not imply a
+        // local daemon.
+        if may_exist(Path::new(socket)) || !is_configured_elsewhere(settings) {
+            return Ok(socket.into());
+        }
     }
+
     if Path::new(DIRECTORY).read_dir().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
         return Err(Service::OutOfReach(format!("this user may not list {DIRECTORY}")));
     }
+
     let all = sockets(Path::new(DIRECTORY), HSM_PREFIX);
     let matching: Vec<_> =
         all.iter().filter(|socket| fsname.is_none_or(|name| name == socket.fsname)).collect();
-    let units = enabled_units(|name| name.starts_with("coordinatool@") || name == "coordinatool.service");
-    Err(match matching.as_slice() {
-        [socket] => return Ok(socket.path.clone()),
-        [_, _, ..] => {
-            Service::OutOfReach("this host runs several daemons, and none was chosen with --fs".to_owned())
-        }
-        [] if units.len() > all.len() => Service::Down(format!(
-            "a daemon is enabled on this host ({}), but its socket is not in {DIRECTORY}",
-            units.join(", ")
+    match matching.as_slice() {
+        [socket] => Ok(socket.path.clone()),
+        [] => Err(daemon_without_socket(settings, all.len())),
+        _ => Err(Service::OutOfReach(
+            "this host runs several daemons, and none was chosen with --fs".to_owned(),
         )),
-        [] if is_remote() => {
-            Service::OutOfReach(format!("the daemon is configured to run on {}", settings.host))
-        }
-        [] if settings.server_set && all.is_empty() => Service::Down(format!(
-            "the daemon is configured to run on this host ({}), but its socket is not in {DIRECTORY}",
-            settings.host
-        )),
-        [] if !enabled_units(|name| name.starts_with("coordinatool-") && name.contains("-mover@"))
-            .is_empty() =>
-        {
-            Service::OutOfReach("this host runs a mover, but no daemon for the file system".to_owned())
-        }
-        [] => Service::NoSign,
-    })
+    }
 }
 
-pub(super) async fn manager(options: &Options) -> Result<Service<ManagerStatus>, String> {
+/// Infers the state of a daemon from systemd and the configuration. `other_sockets` is the number of daemons
+/// of other file systems on this host.
+fn daemon_without_socket(settings: &Settings, other_sockets: usize) -> Service<DaemonStatus> {
+    let units = enabled_units(|name| name.starts_with("coordinatool@") || name == "coordinatool.service");
+    if units.len() > other_sockets {
+        return Service::Down(format!(
+            "a daemon is enabled on this host ({}), but its socket is not in {DIRECTORY}",
+            units.join(", ")
+        ));
+    }
+
+    let host = &settings.host;
+    if is_configured_elsewhere(settings) {
+        return Service::OutOfReach(format!("the daemon is configured to run on {host}"));
+    }
+    if settings.server_set && other_sockets == 0 {
+        return Service::Down(format!(
+            "the daemon is configured to run on this host ({host}), but its socket is not in {DIRECTORY}"
+        ));
+    }
+
+    let movers = enabled_units(|name| name.starts_with("coordinatool-") && name.contains("-mover@"));
+    if !movers.is_empty() {
+        return Service::OutOfReach("this host runs a mover, but no daemon for the file system".to_owned());
+    }
+    Service::NoSign
+}
+
+fn is_configured_elsewhere(settings: &Settings) -> bool {
+    settings.server_set && !includes_this_host(&settings.host)
+}
+
+pub(super) async fn manager(options: &DoctorOptions) -> Result<Service<ManagerStatus>> {
     let from_environment =
         || HA_SOCKET_VARIABLES.iter().filter_map(std::env::var_os).find(|value| !value.is_empty());
     let given_socket = options.ha_socket.clone().or_else(|| from_environment().map(PathBuf::from));
     let is_enabled = |unit: &str| !enabled_units(|name| name == unit).is_empty();
+
     let api = if let Some(remote) = options.daemon.remote.open(HA_PORT)? {
         Api::remote(remote)
     } else if let Some(socket) = given_socket {
@@ -146,51 +189,62 @@ pub(super) async fn manager(options: &Options) -> Result<Service<ManagerStatus>,
 }
 
 /// Queries the policy engine of `fsname`, or all engines on this host.
-pub(super) async fn policy_engines(options: &Options, fsname: Option<&str>) -> Vec<Service<PolicyStatus>> {
+pub(super) async fn policy_engines(
+    options: &DoctorOptions,
+    fsname: Option<&str>,
+) -> Vec<Service<PolicyStatus>> {
     let mut engines = Vec::new();
     for socket in options.policy.sockets(&options.daemon, fsname) {
         engines.push(match socket {
             Ok(socket) => query(Api::new(&socket).get(policy_engines::STATUS_PATH), None, options).await,
-            Err(cause) => Service::Down(cause),
+            Err(missing) => Service::Down(missing.to_string()),
         });
     }
     engines
 }
 
 /// `--server` names a host without saying which of the two services it runs.
-fn no_sign_if_optional<T>(options: &Options) -> Option<Service<T>> {
-    (options.daemon.remote.server.is_some() && options.only.is_none()).then_some(Service::NoSign)
+fn no_sign_if_optional<T>(options: &DoctorOptions) -> Option<Service<T>> {
+    if options.daemon.remote.server.is_some() && options.only.is_none() {
+        Some(Service::NoSign)
+    } else {
+        None
+    }
 }
 
 /// Waits for a status. `if_not_served` replaces the failure if the host does not offer the API.
 async fn query<T>(
     status: impl Future<Output = Result<Box<T>, ApiError>>,
     if_not_served: Option<Service<T>>,
-    options: &Options,
+    options: &DoctorOptions,
 ) -> Service<T> {
     let timeout = options.probe_timeout;
     let Ok(response) = tokio::time::timeout(timeout, status).await else {
         return Service::Down(format!("no response within {}", span(timeout)));
     };
-    if let Some(service) = if_not_served.filter(|_| response.as_ref().is_err_and(is_not_served)) {
-        return service;
+
+    match (response, if_not_served) {
+        (Ok(status), _) => Service::Running(status),
+        (Err(error), Some(service)) if is_not_served(&error) => service,
+        (Err(error), _) => unavailable(error),
     }
-    match response {
-        Ok(status) => Service::Running(status),
-        Err(ApiError::Forbidden { socket, .. }) => {
+}
+
+/// Tells a service that this user may not query from one that does not work.
+fn unavailable<T>(error: ApiError) -> Service<T> {
+    match error {
+        ApiError::Forbidden { socket, .. } => {
             Service::OutOfReach(format!("this user may not connect to {}", socket.display()))
         }
-        Err(error @ ApiError::Refused { status: StatusCode::FORBIDDEN, .. }) => {
+        error @ ApiError::Refused { status: StatusCode::FORBIDDEN, .. } => {
             Service::OutOfReach(format!("access was denied: {error}"))
         }
-        Err(ApiError::NoManager { socket, why }) => {
+        ApiError::NoManager { socket, why } => {
             Service::Down(format!("cannot connect to {}: {why}", socket.display()))
         }
-        Err(ApiError::Lost(cause)) => Service::Down(format!("the connection failed: {cause}")),
-        Err(ApiError::Strange(cause)) => Service::Down(format!("cannot parse the response: {cause}")),
-        Err(error @ ApiError::Refused { .. }) => {
-            Service::Down(format!("the status query was rejected: {error}"))
-        }
+        ApiError::Lost(cause) => Service::Down(format!("the connection failed: {cause}")),
+        ApiError::Strange(cause) => Service::Down(format!("cannot parse the response: {cause}")),
+        error @ ApiError::Refused { .. } => Service::Down(format!("the status query was rejected: {error}")),
     }
 }
 

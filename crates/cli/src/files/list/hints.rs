@@ -2,8 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::parse::Exists;
-use super::spelling::{as_path, trimmed};
+use super::spelling::{Exists, as_path, trimmed};
 
 /// Limits the lookups for one line.
 const MAX_WORDS: usize = 32;
@@ -12,35 +11,60 @@ const COMBINING_ACCENTS: RangeInclusive<char> = '\u{300}'..='\u{36f}';
 
 /// Returns a likely formatting mistake in `name`, or `None` if the file is simply missing.
 pub(super) fn cause(name: &[u8], exists: Exists<'_>) -> Option<String> {
-    let cause = if name.contains(&0x1b) {
-        "the line contains terminal color codes; produce the list with --color=never"
-    } else if name.starts_with(b"[0x") && !name.contains(&b'/')
-        || name.starts_with(b"0x") && name.contains(&b':')
-    {
-        "a FID must be alone on its line and have the form [0x200000401:0x1:0x0]"
-    } else if let Some(word) = existing_word(name, exists) {
+    // Color codes and a mistyped FID also consist of several words, so they are tested first.
+    if name.contains(&0x1b) {
+        return Some(
+            "the line contains terminal color codes; produce the list with --color=never".to_owned(),
+        );
+    }
+    if resembles_fid(name) {
+        return Some("a FID must be alone on its line and have the form [0x200000401:0x1:0x0]".to_owned());
+    }
+
+    if let Some(word) = existing_word(name, exists) {
         return Some(format!(
-            "the line contains the name {:?} and other text; write one name per line, or a table with a `path` column",
+            "the line contains the name {:?} and other text; write one name per line, or a table with a \
+             `path` column",
             as_path(word)
         ));
-    } else if name.starts_with(b"~") || name.contains(&b'$') {
-        "`~` and variables are not expanded in a list"
+    }
+
+    unsupported_syntax(name).or_else(|| other_encoding(name)).map(str::to_owned)
+}
+
+fn resembles_fid(name: &[u8]) -> bool {
+    (name.starts_with(b"[0x") && !name.contains(&b'/')) || (name.starts_with(b"0x") && name.contains(&b':'))
+}
+
+/// Detects the syntax of a shell, a browser or Windows.
+fn unsupported_syntax(name: &[u8]) -> Option<&'static str> {
+    if name.starts_with(b"~") || name.contains(&b'$') {
+        Some("`~` and variables are not expanded in a list")
     } else if name.iter().any(|byte| b"*?".contains(byte)) {
-        "wildcards are not expanded in a list"
+        Some("wildcards are not expanded in a list")
     } else if name.starts_with(b"file:/") {
-        "write a path, not a URL"
+        Some("write a path, not a URL")
     } else if name.contains(&b'\\') {
-        "a backslash is neither a separator nor an escape in a list"
+        Some("a backslash is neither a separator nor an escape in a list")
     } else if [name.first(), name.last()].iter().any(|end| matches!(end, Some(b'"' | b'\''))) {
-        "a quote is not closed"
-    } else if str::from_utf8(name).is_err() {
-        "the line is not UTF-8; the list may be saved in another encoding than the file names"
-    } else if String::from_utf8_lossy(name).contains(|letter| COMBINING_ACCENTS.contains(&letter)) {
-        "the name has combining accents (Unicode NFD, as macOS writes it), and names are compared byte by byte"
+        Some("a quote is not closed")
     } else {
-        return None;
+        None
+    }
+}
+
+/// Detects a name that can look like an existing one, but has other bytes.
+fn other_encoding(name: &[u8]) -> Option<&'static str> {
+    let Ok(name) = str::from_utf8(name) else {
+        return Some("the line is not UTF-8; the list may be saved in another encoding than the file names");
     };
-    Some(cause.to_owned())
+    if name.contains(|letter| COMBINING_ACCENTS.contains(&letter)) {
+        return Some(
+            "the name has combining accents (Unicode NFD, as macOS writes it), and names are compared byte \
+             by byte",
+        );
+    }
+    None
 }
 
 /// Returns the longest word of a line that is an existing path, as in the output of `ls -l` or `du`.

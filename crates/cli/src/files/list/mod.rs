@@ -19,7 +19,7 @@ const MAX_LIST_BYTES: u64 = 1 << 30;
 
 /// A path to act on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Named {
+pub struct NamedPath {
     pub path: PathBuf,
     /// True if the path came from a list or a directory rather than from an argument. Such a path is skipped,
     /// and not a failure, if it is not a regular file.
@@ -30,28 +30,40 @@ pub struct Named {
 ///
 /// # Errors
 /// If the list cannot be read, or has a line that is not a path.
-pub fn read(path: &Path, null: bool) -> Result<Vec<Named>, String> {
+pub fn read(path: &Path, null: bool) -> Result<Vec<NamedPath>, String> {
     let named = |entry| match entry {
-        Entry::Path(path) => Some(Ok(Named { path, listed: true })),
+        Entry::Path(path) => Some(Ok(NamedPath { path, listed: true })),
         Entry::Comment => None,
         Entry::Fid(fid) => Some(Err(format!("{}: {fid} is a FID, not a path", path.display()))),
         Entry::Refused { line, cause, .. } => Some(Err(format!("{}:{line}: {cause}", path.display()))),
     };
-    entries(path, null)?.into_iter().filter_map(named).collect()
+    entries(path, null).map_err(|error| error.to_string())?.into_iter().filter_map(named).collect()
+}
+
+/// The reason why a list cannot be used at all.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error("cannot read the list {}: {source}", list.display())]
+    Io { list: PathBuf, source: io::Error },
+    #[error("the list {} is larger than 1 GiB; split it into several lists", list.display())]
+    TooLarge { list: PathBuf },
+    #[error("cannot read the list {}: {source}", list.display())]
+    NotAList { list: PathBuf, source: ListError },
 }
 
 /// Reads a list; `-` is standard input.
-pub(super) fn entries(path: &Path, null: bool) -> Result<Vec<Entry>, String> {
-    let content = match path.as_os_str() == "-" {
-        true => read_up_to(io::stdin(), MAX_LIST_BYTES + 1),
-        false => File::open(path).and_then(|file| read_up_to(file, MAX_LIST_BYTES + 1)),
+pub(super) fn entries(path: &Path, null: bool) -> Result<Vec<Entry>, ReadError> {
+    let content = if path.as_os_str() == "-" {
+        read_up_to(io::stdin(), MAX_LIST_BYTES + 1)
+    } else {
+        File::open(path).and_then(|file| read_up_to(file, MAX_LIST_BYTES + 1))
     };
-    let content = content.map_err(|error| format!("cannot read the list {}: {error}", path.display()))?;
+    let content = content.map_err(|source| ReadError::Io { list: path.to_owned(), source })?;
     if content.len() as u64 > MAX_LIST_BYTES {
-        return Err(format!("the list {} is larger than 1 GiB; split it into several lists", path.display()));
+        return Err(ReadError::TooLarge { list: path.to_owned() });
     }
-    parse(&content, null, &may_exist)
-        .map_err(|error| format!("cannot read the list {}: {error}", path.display()))
+
+    parse(&content, null, &may_exist).map_err(|source| ReadError::NotAList { list: path.to_owned(), source })
 }
 
 /// Returns false only if the path certainly does not exist. After any other error, the caller must not
@@ -64,10 +76,10 @@ pub(super) fn may_exist(path: &Path) -> bool {
 }
 
 /// Returns all regular files below a directory. Calls `failed` for each directory that cannot be read.
-pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Vec<Named> {
+pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Vec<NamedPath> {
     let mut found = Vec::new();
-    let mut left = vec![directory.to_owned()];
-    while let Some(directory) = left.pop() {
+    let mut unread = vec![directory.to_owned()];
+    while let Some(directory) = unread.pop() {
         let entries = match std::fs::read_dir(&directory) {
             Ok(entries) => entries,
             Err(error) => {
@@ -75,12 +87,13 @@ pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Ve
                 continue;
             }
         };
+
         for entry in entries {
             match entry.and_then(|entry| Ok((entry.path(), entry.file_type()?))) {
                 // The daemon's claim files are not user data.
                 Ok((path, _)) if path.ends_with(GUARD_DIRECTORY) => {}
-                Ok((path, kind)) if kind.is_dir() => left.push(path),
-                Ok((path, kind)) if kind.is_file() => found.push(Named { path, listed: true }),
+                Ok((path, kind)) if kind.is_dir() => unread.push(path),
+                Ok((path, kind)) if kind.is_file() => found.push(NamedPath { path, listed: true }),
                 // Skip symbolic links: the target is either outside the tree or is found anyway.
                 Ok(_) => {}
                 Err(error) => failed(directory.clone(), error),

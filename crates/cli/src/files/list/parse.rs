@@ -7,19 +7,18 @@
 use std::path::{Path, PathBuf};
 
 use coordinatool_base::config::decode;
+use coordinatool_cli_common::parallel::parallel_map;
 use lustreapi_sys::Fid;
 
 use super::hints;
-use super::spelling::{as_fid, as_path, is_plain, lfs_path, trimmed, unquoted, without_windows_marks};
+use super::spelling::{
+    Exists, as_fid, as_path, is_plain, lfs_path, trimmed, unquoted, without_windows_marks,
+};
 use super::table::{Table, is_column_title, is_robinhood_remark, robinhood_path, starts_with_cell_error};
-use crate::files::parallel_map;
 
 /// The first bytes of gzip, xz, zstd, zip (also xlsx and ods) and xls files.
 const BINARY_MAGICS: [&[u8]; 5] =
     [b"\x1f\x8b", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"PK\x03\x04", b"\xd0\xcf\x11\xe0"];
-
-/// Tests whether a path exists.
-pub(super) type Exists<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
 
 /// A line of a list that is not blank.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +76,7 @@ pub fn parse(
     null: bool,
     exists: &(dyn Fn(&Path) -> bool + Sync),
 ) -> Result<Vec<Entry>, ListError> {
-    let exact = |content| nul_separated(content).map(|name| Entry::Path(as_path(name).to_owned())).collect();
+    let exact = |content| nul_separated(content).map(path_entry).collect();
     if null {
         return Ok(exact(content));
     }
@@ -107,63 +106,75 @@ fn has_wide_characters(content: &[u8]) -> bool {
 
 /// Splits a list into its non-empty lines, and finds the tables among them.
 fn lines<'a>(content: &'a [u8], exists: Exists<'_>) -> Vec<Line<'a>> {
-    let names_file = |text: &[u8]| {
-        let unmarked = without_windows_marks(text);
-        [text, unmarked, trimmed(text)].into_iter().any(|name| exists(as_path(name)))
-    };
-    // A lone carriage return ends a line too, unless it is part of a name.
-    let texts = content.split(|byte| *byte == b'\n').flat_map(|text| {
-        let has_line_ends = trimmed(text).contains(&b'\r') && !names_file(text);
-        let text = if has_line_ends { text.strip_suffix(b"\r").unwrap_or(text) } else { text };
-        text.split(move |byte| has_line_ends && *byte == b'\r')
-    });
+    let texts = content.split(|byte| *byte == b'\n').flat_map(|text| split_at_carriage_returns(text, exists));
+
     let mut lines: Vec<Line<'a>> = Vec::new();
     let mut table = None;
     for (number, text) in (1..).zip(texts).filter(|(_, text)| !text.is_empty()) {
-        let header = Table::of_header(without_windows_marks(text));
-        let role = if (header.is_some() || lines.is_empty() && is_column_title(text)) && !names_file(text) {
-            if table.is_none() {
-                let names = lines.iter_mut().rev().take_while(|line| matches!(line.role, Role::Name));
-                names.for_each(|line| line.role = Role::AboveTable);
+        // A list with one column has only a title. An existing file is never a header, whatever its name.
+        let new_table = Table::of_header(without_windows_marks(text));
+        let looks_like_header = new_table.is_some() || (lines.is_empty() && is_column_title(text));
+        if !looks_like_header || names_file(text, exists) {
+            lines.push(Line { number, text, role: table.map_or(Role::Name, Role::Row) });
+            continue;
+        }
+
+        // The lines before the first header may be the title of the table.
+        if table.is_none() {
+            for line in lines.iter_mut().rev().take_while(|line| matches!(line.role, Role::Name)) {
+                line.role = Role::AboveTable;
             }
-            table = header;
-            Role::Header
-        } else {
-            table.map_or(Role::Name, Role::Row)
-        };
-        lines.push(Line { number, text, role });
+        }
+        table = new_table;
+        lines.push(Line { number, text, role: Role::Header });
     }
     lines
+}
+
+/// A lone carriage return ends a line too, unless it is part of a name.
+fn split_at_carriage_returns<'a>(text: &'a [u8], exists: Exists<'_>) -> Vec<&'a [u8]> {
+    if !trimmed(text).contains(&b'\r') || names_file(text, exists) {
+        return vec![text];
+    }
+    text.strip_suffix(b"\r").unwrap_or(text).split(|byte| *byte == b'\r').collect()
+}
+
+/// Returns whether a line is the name of an existing file, apart from blanks.
+fn names_file(text: &[u8], exists: Exists<'_>) -> bool {
+    [text, without_windows_marks(text), trimmed(text)].into_iter().any(|name| exists(as_path(name)))
+}
+
+fn path_entry(name: &[u8]) -> Entry {
+    Entry::Path(as_path(name).to_owned())
 }
 
 impl Line<'_> {
     /// Interprets the line. Returns `None` if it is blank.
     fn entry(&self, exists: Exists<'_>) -> Option<Entry> {
-        let path = |name: &[u8]| Some(Entry::Path(as_path(name).to_owned()));
         let table = match self.role {
             Role::Header => return Some(Entry::Comment),
-            Role::Name if is_plain(self.text) => return path(self.text),
+            Role::Name if is_plain(self.text) => return Some(path_entry(self.text)),
             Role::Name | Role::AboveTable => None,
             Role::Row(table) => Some(table),
         };
+
+        // The name may be only a part of the line: a cell of a table, or the path in another program's
+        // output.
         let unmarked = without_windows_marks(self.text);
         let bare = trimmed(unmarked);
-        let is_comment = bare.starts_with(b"#") && !starts_with_cell_error(bare) || is_robinhood_remark(bare);
+        let is_comment =
+            (bare.starts_with(b"#") && !starts_with_cell_error(bare)) || is_robinhood_remark(bare);
         let part = match table {
             Some(table) if !is_comment => table.file_cell(unmarked),
             _ => lfs_path(unmarked).or_else(|| robinhood_path(unmarked)),
         };
-        let mut spellings = vec![self.text.to_vec()];
-        for name in [Some(unmarked), part].into_iter().flatten() {
-            // Tables pad a cell on the left, so blanks on the right are more likely to belong to the name.
-            spellings.extend([name, name.trim_ascii_start(), trimmed(name)].map(<[u8]>::to_vec));
-            spellings.extend(unquoted(trimmed(name)));
-        }
-        spellings.dedup();
-        spellings.retain(|name| !name.is_empty());
+
+        // An existing file wins, even if its name looks like a comment, a blank line or a FID.
+        let spellings = self.spellings(part);
         if let Some(name) = spellings.iter().find(|name| exists(as_path(name))) {
-            return path(name);
+            return Some(path_entry(name));
         }
+
         if bare.is_empty() || table.is_some_and(|table| table.is_empty_row(bare)) {
             return None;
         }
@@ -174,16 +185,43 @@ impl Line<'_> {
         if let Some(fid) = as_fid(cleanest) {
             return Some(Entry::Fid(fid));
         }
-        let cause = if table.is_some() && part.is_none_or(|cell| trimmed(cell).is_empty()) {
-            Some("the row has no path in the column that the table's header names".to_owned())
-        } else if matches!(self.role, Role::AboveTable) {
-            Some("the line is above the header of a table; remove it, or begin it with `#`".to_owned())
-        } else {
-            hints::cause(cleanest, exists)
-        };
-        let Some(cause) = cause else { return path(cleanest) };
-        let cause = format!("no such file: {cause}");
-        Some(Entry::Refused { line: self.number, text: as_path(bare).to_owned(), cause })
+
+        // Without a visible mistake in the line, the file is simply missing, which the caller reports.
+        Some(match self.mistake(part, cleanest, exists) {
+            Some(cause) => Entry::Refused {
+                line: self.number,
+                text: as_path(bare).to_owned(),
+                cause: format!("no such file: {cause}"),
+            },
+            None => path_entry(cleanest),
+        })
+    }
+
+    /// Returns the names that the line may stand for, from the most literal to the most cleaned up. `part` is
+    /// the part of the line that should be the name.
+    fn spellings(&self, part: Option<&[u8]>) -> Vec<Vec<u8>> {
+        let mut spellings = vec![self.text.to_vec()];
+        for name in std::iter::once(without_windows_marks(self.text)).chain(part) {
+            // Tables pad a cell on the left, so blanks on the right are more likely to belong to the name.
+            spellings.extend([name, name.trim_ascii_start(), trimmed(name)].map(<[u8]>::to_vec));
+            spellings.extend(unquoted(trimmed(name)));
+        }
+        spellings.dedup();
+        spellings.retain(|name| !name.is_empty());
+        spellings
+    }
+
+    /// Returns the likely reason why the line names no existing file.
+    fn mistake(&self, part: Option<&[u8]>, cleanest: &[u8], exists: Exists<'_>) -> Option<String> {
+        match self.role {
+            Role::Row(_) if part.is_none_or(|cell| trimmed(cell).is_empty()) => {
+                Some("the row has no path in the column that the table's header names".to_owned())
+            }
+            Role::AboveTable => {
+                Some("the line is above the header of a table; remove it, or begin it with `#`".to_owned())
+            }
+            _ => hints::cause(cleanest, exists),
+        }
     }
 }
 
@@ -279,7 +317,8 @@ mod tests {
             "    file,    1.00 MB,  alice,   released,       /l/a\n    file,  2,  bob,     ,    /l/a, b\n";
         assert_eq!(read(rows), ["/l/a", "/l/a, b"]);
         let report = format!(
-            "filter path: /l\n    type, size, user, lhsm.status,   path\n{rows}\nTotal: 2 entries, 9 bytes (9)\n"
+            "filter path: /l\n    type, size, user, lhsm.status,   path\n{rows}\n\
+             Total: 2 entries, 9 bytes (9)\n"
         );
         assert_eq!(read(report), ["#", "#", "/l/a", "/l/a, b", "#"]);
         let by_ost = "type, size, path, stripe_cnt, stripe_size, pool, stripes, data_on_ost1\n\

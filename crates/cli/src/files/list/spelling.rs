@@ -1,4 +1,5 @@
-//! Ways in which editors and other programs decorate a file name on a line. All functions work on bytes, as file names do.
+//! Ways in which editors and other programs decorate a file name on a line. All functions work on bytes, as
+//! file names do.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -10,6 +11,9 @@ use memchr::memmem;
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// ASCII white space, and the invisible characters that come with text from web pages and spreadsheets.
 const BLANKS: [&str; 8] = [" ", "\t", "\r", "\x0b", "\x0c", "\u{a0}", "\u{200b}", BYTE_ORDER_MARK];
+
+/// Tests whether a path exists.
+pub(super) type Exists<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
 
 pub(super) fn as_path(name: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(name))
@@ -66,12 +70,13 @@ pub(super) fn unquoted(text: &[u8]) -> Vec<Vec<u8>> {
     names
 }
 
-/// The path in a line of `lfs hsm_state` (`PATH: (0x00000009) exists archived`) or `lfs path2fid` (`PATH: [FID]`).
+/// The path in a line of `lfs hsm_state` (`PATH: (0x00000009) exists archived`) or `lfs path2fid` (`PATH:
+/// [FID]`).
 pub(super) fn lfs_path(line: &[u8]) -> Option<&[u8]> {
     let (path, rest) = line.split_at(memmem::rfind(line, b": ")?);
     let rest = trimmed(rest.strip_prefix(b": ")?);
     let flags = rest.strip_prefix(b"(0x").and_then(|rest| rest.split_at_checked(8));
     let is_state = flags
         .is_some_and(|(digits, rest)| digits.iter().all(u8::is_ascii_hexdigit) && rest.starts_with(b")"));
-    (is_state || as_fid(rest).is_some()).then_some(path)
+    if is_state || as_fid(rest).is_some() { Some(path) } else { None }
 }

@@ -1,14 +1,15 @@
 //! Lists that are tables: the output of `rbh-report`, and CSV files with a header.
 //!
-//! `rbh-report` pads its fields and never quotes them (`dump_entries` in src/robinhood/rbh_report.c, Robinhood 3), so a path in
-//! it may contain the separator. A CSV parser would cut such a path.
+//! `rbh-report` pads its fields and never quotes them (`dump_entries` in src/robinhood/rbh_report.c,
+//! Robinhood 3), so a path in it may contain the separator. A CSV parser would cut such a path.
 
 use std::ops::Range;
 
 use super::spelling::{trimmed, unquoted};
 
 const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
-/// Titles of the column that identifies the file, the preferred ones first. Case, blanks and `_` do not matter.
+/// Titles of the column that identifies the file, the preferred ones first. Case, blanks and `_` do not
+/// matter.
 const FILE_COLUMNS: [&str; 5] = ["path", "fullpath", "filepath", "filename", "fid"];
 /// The values in the first column of `rbh-report --dump`.
 const ROBINHOOD_TYPES: [&str; 7] = ["file", "dir", "symlink", "chr", "blk", "fifo", "sock"];

@@ -1,21 +1,83 @@
-//! The arguments of the `ctool file` subcommands.
+//! The verbs of `ctool file`, and their arguments.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Subcommand};
+use coordinatool_cli_common::console::examples;
 use coordinatool_cli_common::text::duration;
 use lustreapi_sys::Fid;
 
-use super::operation::Aim;
-use crate::hsm::options::{MoverOptions, Plain};
+use super::common::JsonOption;
+use super::hsm::{ExplainOptions, MoverOptions};
 
 /// The help heading of the options that select files.
 const FILES: &str = "File selection";
 
+/// The verbs of `ctool file`.
+#[derive(Debug, Subcommand)]
+pub enum FileCommand {
+    /// Copy files to the archive
+    ///
+    /// A file whose copy is flagged as lost is marked dirty and archived again. --force does that for every
+    /// archived file, for example one that cannot be released after `lfs mirror extend`.
+    #[command(after_help = examples(&[
+        ("Archive a directory and wait for the result", "ctool file archive --recursive --wait run7"),
+        (
+            "Archive old files with a tag",
+            "find . -type f -mtime +90 -print0 | ctool file archive --data tag=old -",
+        ),
+    ]))]
+    Archive(ArchiveOptions),
+
+    /// Copy released files back from the archive
+    ///
+    /// Without --data, the request has the data `ahead=0`, so that it does not trigger `restore_ahead`. When
+    /// waiting, a file that comes back with a different size counts as failed.
+    #[command(after_help = examples(&[
+        (
+            "Stage a job's input, and give up after two hours",
+            "ctool file restore --from-file input.txt --timeout 2h",
+        ),
+    ]))]
+    Restore(SubmitOptions),
+
+    /// Free the space of archived files in Lustre
+    ///
+    /// The files stay visible, and Lustre restores one when it is read. Releasing takes effect immediately.
+    Release(ReleaseOptions),
+
+    /// Delete the archive's copy of files whose data is in Lustre
+    Remove(SubmitOptions),
+
+    /// Wait for requests that were submitted earlier
+    Wait(WaitOptions),
+
+    /// Show why a file's requests are waiting, and how its earlier requests ended
+    ///
+    /// For each request, the command shows its state, what blocks it, its position in the queue, and the
+    /// errors of earlier attempts. If the daemon has no request for the file, it queries the file's MDT.
+    /// Unlike the other `file` commands, this one needs access to the daemon.
+    Explain(ExplainOptions),
+}
+
+/// An HSM action.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum FileAction {
+    /// The archive has an up-to-date copy
+    Archive,
+    /// The data is in Lustre
+    Restore,
+    /// The data is only in the archive
+    #[value(skip)]
+    Release,
+    /// The archive has no copy
+    Remove,
+}
+
 /// The files to act on.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Files {
+pub struct FileSelection {
     /// Paths or FIDs; `-` reads a list from standard input
     #[arg(value_name = "FILE")]
     pub files: Vec<PathBuf>,
@@ -33,7 +95,7 @@ pub struct Files {
 
 /// The options that control a wait.
 #[derive(Debug, Clone, Copy, Default, Args)]
-pub struct Patience {
+pub struct WaitTimes {
     /// Stop waiting after this time, such as 90s, 30m or 2h, and exit with 124; the requests continue
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub timeout: Option<Duration>,
@@ -44,26 +106,26 @@ pub struct Patience {
 
 /// Options of `ctool file restore` and `ctool file remove`.
 #[derive(Debug, Clone, Args)]
-pub struct AskOptions {
+pub struct SubmitOptions {
     #[command(flatten)]
-    pub which: Files,
+    pub which: FileSelection,
     /// Wait until all requests have completed; implied by --timeout
     #[arg(short, long)]
     pub wait: bool,
     #[command(flatten)]
-    pub patience: Patience,
+    pub patience: WaitTimes,
     /// Data to pass to the copytool, such as `tag=a` (like `lfs hsm_archive --data`)
     #[arg(short = 'D', long, value_name = "DATA", default_value = "", hide_default_value = true)]
     pub data: String,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Options of `ctool file archive`.
 #[derive(Debug, Clone, Args)]
 pub struct ArchiveOptions {
     #[command(flatten)]
-    pub ask: AskOptions,
+    pub ask: SubmitOptions,
     /// Archive id [default: the id of the file's existing copy, or the MDT's default]
     #[arg(short = 'A', long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
     pub archive: u32,
@@ -76,38 +138,39 @@ pub struct ArchiveOptions {
 #[derive(Debug, Clone, Args)]
 pub struct WaitOptions {
     #[command(flatten)]
-    pub which: Files,
+    pub which: FileSelection,
     /// Action to wait for
     #[arg(long = "for", value_name = "ACTION", default_value = "restore")]
-    pub aim: Aim,
+    pub aim: FileAction,
     #[command(flatten)]
-    pub patience: Patience,
+    pub patience: WaitTimes,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Options of `ctool file release`, and of the older `release`, which also accepts a mover.
 #[derive(Debug, Clone, Args)]
 pub struct ReleaseOptions {
     #[command(flatten)]
-    pub which: Files,
+    pub which: FileSelection,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 impl ReleaseOptions {
     /// Returns the mover that the older `release` command refers to, if any. That is the case for a single
     /// argument that has no slash and is neither a FID nor a Lustre file in the working directory.
     pub fn mover(&self) -> Option<MoverOptions> {
-        let Files { files, from_file, recursive, .. } = &self.which;
+        let FileSelection { files, from_file, recursive, .. } = &self.which;
         let [name] = files.as_slice() else { return None };
         let mover = name.to_str().filter(|name| !name.contains('/') && *name != "-")?;
         if mover.parse::<Fid>().is_ok() {
             return None;
         }
-        let is_file = || coordinatool_lustre::file::look(Path::new(mover)).is_ok();
-        let is_mover = from_file.is_empty() && !recursive && !is_file();
-        is_mover.then(|| MoverOptions { mover: mover.to_owned(), plain: self.plain })
+        if !from_file.is_empty() || *recursive || coordinatool_lustre::file::look(Path::new(mover)).is_ok() {
+            return None;
+        }
+        Some(MoverOptions { mover: mover.to_owned(), plain: self.plain })
     }
 }
 
@@ -118,8 +181,11 @@ mod tests {
     #[test]
     fn the_old_release_takes_a_plain_word_for_a_mover() {
         let release = |files: &[&str]| {
-            let which = Files { files: files.iter().map(PathBuf::from).collect(), ..Files::default() };
-            ReleaseOptions { which, plain: Plain::default() }.mover().map(|options| options.mover)
+            let which = FileSelection {
+                files: files.iter().map(PathBuf::from).collect(),
+                ..FileSelection::default()
+            };
+            ReleaseOptions { which, plain: JsonOption::default() }.mover().map(|options| options.mover)
         };
         assert_eq!(release(&["mover1"]), Some("mover1".to_owned()));
         // The file exists, but is not on Lustre.

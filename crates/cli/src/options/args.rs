@@ -8,8 +8,13 @@
 use std::ffi::OsString;
 
 use coordinatool_base::config::keys::nearest_of;
-use coordinatool_base::config::{parse_int, parse_port};
+use coordinatool_base::config::{parse_number, parse_port, parse_seconds};
 use coordinatool_hsm_protocol::message::Lock;
+
+use super::aliases::command_names;
+
+/// The largest `int` of the C client.
+const MAX_NUMBER: u64 = i32::MAX as u64;
 
 /// The action that the command line selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,8 +117,8 @@ pub enum UsageError {
 
 /// Returns a hint that names the subcommand most similar to `word`.
 fn suggestion(word: &str) -> String {
-    let known = crate::router::command_names();
-    match nearest_of(word, known.iter().map(String::as_str).chain(["help"])) {
+    let names = command_names();
+    match nearest_of(word, names.iter().map(String::as_str).chain(["help"])) {
         Some(near) => format!("; did you mean `{near}`?"),
         None => " (see `coordinatool-client help`)".to_owned(),
     }
@@ -145,62 +150,78 @@ struct OptionSpec {
     opt: Opt,
     short: Option<char>,
     long: &'static str,
-    value: bool,
+    takes_value: bool,
     /// Whether the C client 0.4 has this long name. Newer names cannot be abbreviated, so that existing
     /// abbreviations stay unique.
     in_c: bool,
 }
 
-const fn known(opt: Opt, short: Option<char>, long: &'static str, value: bool) -> OptionSpec {
-    OptionSpec { opt, short, long, value, in_c: true }
+impl OptionSpec {
+    fn number(&self, value: &str) -> Result<u32, UsageError> {
+        parse_number(value, 0, MAX_NUMBER).map(|number| number as u32).map_err(|error| self.bad_value(error))
+    }
+
+    fn seconds(&self, value: &str) -> Result<u32, UsageError> {
+        parse_seconds(value, 0, MAX_NUMBER)
+            .map(|seconds| seconds as u32)
+            .map_err(|error| self.bad_value(error))
+    }
+
+    fn bad_value(&self, problem: impl ToString) -> UsageError {
+        UsageError::BadValue { option: self.long, problem: problem.to_string() }
+    }
+}
+
+const fn c_option(opt: Opt, short: Option<char>, long: &'static str, takes_value: bool) -> OptionSpec {
+    OptionSpec { opt, short, long, takes_value, in_c: true }
 }
 
 const OPTIONS: &[OptionSpec] = &[
-    known(Opt::Verbose, Some('v'), "verbose", false),
-    known(Opt::Version, Some('V'), "version", false),
-    known(Opt::Help, Some('h'), "help", false),
-    known(Opt::Quiet, Some('q'), "quiet", false),
-    known(Opt::Port, Some('p'), "port", true),
-    known(Opt::Host, Some('H'), "host", true),
-    known(Opt::Lock, None, "lock", false),
-    known(Opt::LockQuit, None, "lock-quit", false),
-    known(Opt::Unlock, None, "unlock", false),
-    known(Opt::Queue, Some('Q'), "queue", false),
-    known(Opt::Fsname, None, "fsname", true),
-    known(Opt::Drain, None, "drain", false),
-    known(Opt::Recv, Some('R'), "recv", false),
-    known(Opt::Archive, Some('A'), "archive", true),
-    known(Opt::Iters, Some('i'), "iters", true),
-    known(Opt::ClientId, Some('I'), "client-id", true),
+    c_option(Opt::Verbose, Some('v'), "verbose", false),
+    c_option(Opt::Version, Some('V'), "version", false),
+    c_option(Opt::Help, Some('h'), "help", false),
+    c_option(Opt::Quiet, Some('q'), "quiet", false),
+    c_option(Opt::Port, Some('p'), "port", true),
+    c_option(Opt::Host, Some('H'), "host", true),
+    c_option(Opt::Lock, None, "lock", false),
+    c_option(Opt::LockQuit, None, "lock-quit", false),
+    c_option(Opt::Unlock, None, "unlock", false),
+    c_option(Opt::Queue, Some('Q'), "queue", false),
+    c_option(Opt::Fsname, None, "fsname", true),
+    c_option(Opt::Drain, None, "drain", false),
+    c_option(Opt::Recv, Some('R'), "recv", false),
+    c_option(Opt::Archive, Some('A'), "archive", true),
+    c_option(Opt::Iters, Some('i'), "iters", true),
+    c_option(Opt::ClientId, Some('I'), "client-id", true),
     // The C client has only the short form.
-    OptionSpec { opt: Opt::Config, short: Some('c'), long: "config", value: true, in_c: false },
-    OptionSpec { opt: Opt::Timeout, short: None, long: "timeout", value: true, in_c: false },
+    OptionSpec { opt: Opt::Config, short: Some('c'), long: "config", takes_value: true, in_c: false },
+    OptionSpec { opt: Opt::Timeout, short: None, long: "timeout", takes_value: true, in_c: false },
 ];
 
 /// Returns each option's long name, short name and value name.
 pub fn long_options() -> impl Iterator<Item = (&'static str, Option<char>, Option<&'static str>)> {
-    OPTIONS.iter().map(|known| {
-        let value = match known.opt {
+    OPTIONS.iter().map(|spec| {
+        let value = match spec.opt {
             Opt::Config => "FILE",
             Opt::ClientId => "MOVER",
             Opt::Fsname => "FSNAME",
             _ => "VALUE",
         };
-        (known.long, known.short, known.value.then_some(value))
+        (spec.long, spec.short, spec.takes_value.then_some(value))
     })
 }
 
 fn find_long(name: &str) -> Result<&'static OptionSpec, UsageError> {
-    if let Some(exact) = OPTIONS.iter().find(|known| known.long == name) {
+    if let Some(exact) = OPTIONS.iter().find(|spec| spec.long == name) {
         return Ok(exact);
     }
     let fits: Vec<&OptionSpec> =
-        OPTIONS.iter().filter(|known| known.in_c && known.long.starts_with(name)).collect();
+        OPTIONS.iter().filter(|spec| spec.in_c && spec.long.starts_with(name)).collect();
     match fits[..] {
         [only] => Ok(only),
         [_, _, ..] => {
             let candidates =
-                fits.iter().map(|known| format!("`--{}`", known.long)).collect::<Vec<_>>().join(" or ");
+                fits.iter().map(|spec| format!("`--{}`", spec.long)).collect::<Vec<_>>().join(" or ");
             Err(UsageError::Ambiguous { name: name.to_owned(), candidates })
         }
         _ => Err(UsageError::Unknown(format!("--{name}"))),
@@ -214,83 +235,114 @@ fn find_long(name: &str) -> Result<&'static OptionSpec, UsageError> {
 /// # Errors
 /// Reports the first invalid argument.
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageError> {
-    let mut args = args.into_iter();
-    let mut next = move || args.next().map(|arg| arg.into_string().map_err(UsageError::NotText)).transpose();
-    let mut options = Options::default();
+    let mut parser = Parser { args: args.into_iter(), options: Options::default() };
     let mut words = Vec::new();
-    while let Some(arg) = next()? {
-        if arg == "--" {
-            while let Some(word) = next()? {
-                words.push(word);
-            }
-        } else if let Some(long) = arg.strip_prefix("--") {
-            let (name, value) = match long.split_once('=') {
-                Some((name, value)) => (name, Some(value.to_owned())),
-                None => (long, None),
-            };
-            let known = find_long(name)?;
-            let value = match (known.value, value) {
-                (true, None) => Some(next()?.ok_or_else(|| UsageError::NoValue(arg.clone()))?),
-                (false, Some(_)) => return Err(UsageError::UnwantedValue(known.long)),
-                (_, value) => value,
-            };
-            if let Some(command) = options.apply(known, value.unwrap_or_default())? {
-                return Ok(command);
-            }
-        } else if arg.len() > 1 && arg.starts_with('-') {
-            let mut letters = arg[1..].chars();
-            while let Some(letter) = letters.next() {
-                let known = OPTIONS.iter().find(|known| known.short == Some(letter));
-                let known = known.ok_or_else(|| UsageError::Unknown(format!("-{letter}")))?;
-                let value = match (known.value, letters.as_str()) {
-                    (false, _) => String::new(),
-                    (true, "") => next()?.ok_or_else(|| UsageError::NoValue(format!("-{letter}")))?,
-                    (true, _) => letters.by_ref().collect(),
-                };
-                if let Some(command) = options.apply(known, value)? {
-                    return Ok(command);
-                }
-            }
-        } else {
+    let mut options_have_ended = false;
+    while let Some(arg) = parser.next_arg()? {
+        if options_have_ended || arg == "-" || !arg.starts_with('-') {
             words.push(arg);
+        } else if arg == "--" {
+            options_have_ended = true;
+        } else if let Some(command) = parser.option(&arg)? {
+            return Ok(command);
         }
     }
+
+    // The C client takes no words, so any word but `help` is a misplaced or mistyped subcommand.
     let mut words = words.into_iter();
     match (words.next(), words.next()) {
-        (None, _) => Ok(Command::Run(options)),
+        (None, _) => Ok(Command::Run(parser.options)),
         (Some(word), None) if word == "help" => Ok(Command::Help),
         (Some(word), Some(extra)) if word == "help" => Err(UsageError::ExtraArgument(extra)),
-        (Some(word), _) if crate::router::command_names().contains(&word) => {
-            Err(UsageError::SubcommandNotFirst(word))
-        }
+        (Some(word), _) if command_names().contains(&word) => Err(UsageError::SubcommandNotFirst(word)),
         (Some(word), _) => Err(UsageError::UnknownSubcommand(word)),
+    }
+}
+
+/// The remaining arguments, and the options so far.
+struct Parser<I> {
+    args: I,
+    options: Options,
+}
+
+impl<I: Iterator<Item = OsString>> Parser<I> {
+    fn next_arg(&mut self) -> Result<Option<String>, UsageError> {
+        self.args.next().map(|arg| arg.into_string().map_err(UsageError::NotText)).transpose()
+    }
+
+    /// Takes the next argument as the value of `option`, even if it starts with `-`.
+    fn next_value(&mut self, option: String) -> Result<String, UsageError> {
+        self.next_arg()?.ok_or(UsageError::NoValue(option))
+    }
+
+    /// Applies an argument that starts with `-`. Returns a command if the argument ends the parsing.
+    fn option(&mut self, arg: &str) -> Result<Option<Command>, UsageError> {
+        match arg.strip_prefix("--") {
+            Some(long) => self.long_option(long),
+            None => self.short_options(&arg[1..]),
+        }
+    }
+
+    /// Applies `NAME` or `NAME=VALUE`.
+    fn long_option(&mut self, text: &str) -> Result<Option<Command>, UsageError> {
+        let (name, attached) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
+        let spec = find_long(name)?;
+        let value = match attached {
+            Some(value) if spec.takes_value => value.to_owned(),
+            Some(_) => return Err(UsageError::UnwantedValue(spec.long)),
+            None if spec.takes_value => self.next_value(format!("--{name}"))?,
+            None => String::new(),
+        };
+        self.options.apply(spec, value)
+    }
+
+    /// Applies a cluster such as `vvQ` or `Hhost`. An option that takes a value ends the cluster.
+    fn short_options(&mut self, cluster: &str) -> Result<Option<Command>, UsageError> {
+        let mut letters = cluster.chars();
+        while let Some(letter) = letters.next() {
+            let Some(spec) = OPTIONS.iter().find(|spec| spec.short == Some(letter)) else {
+                return Err(UsageError::Unknown(format!("-{letter}")));
+            };
+            let value = if !spec.takes_value {
+                String::new()
+            } else if letters.as_str().is_empty() {
+                self.next_value(format!("-{letter}"))?
+            } else {
+                letters.by_ref().collect()
+            };
+
+            if let Some(command) = self.options.apply(spec, value)? {
+                return Ok(Some(command));
+            }
+        }
+        Ok(None)
     }
 }
 
 impl Options {
     /// Applies one option. Returns a command if the option ends the parsing.
-    fn apply(&mut self, known: &OptionSpec, value: String) -> Result<Option<Command>, UsageError> {
-        let bad = |problem| UsageError::BadValue { option: known.long, problem };
-        // The cast cannot truncate, because the upper bound is `i32::MAX`.
-        let number = || parse_int(&value, 0, i32::MAX as u64).map(|number| number as u32).map_err(bad);
-        match known.opt {
+    fn apply(&mut self, spec: &OptionSpec, value: String) -> Result<Option<Command>, UsageError> {
+        match spec.opt {
             Opt::Help => return Ok(Some(Command::Help)),
             Opt::Version => return Ok(Some(Command::Version)),
+
             Opt::Verbose => self.verbosity = self.verbosity.saturating_add(1),
             Opt::Quiet => self.verbosity = self.verbosity.saturating_sub(1),
             Opt::Config => self.config = Some(value),
             Opt::Host => self.host = Some(value),
-            Opt::Port => self.port = Some(parse_port(&value).map_err(bad)?),
+            Opt::Port => self.port = Some(parse_port(&value).map_err(|problem| spec.bad_value(problem))?),
             Opt::ClientId => self.client_id = Some(value),
-            Opt::Archive => self.archive_ids.push(number()?),
-            Opt::Iters => self.iterations = Some(number()?),
-            Opt::Timeout => self.timeout = Some(number()?),
+            Opt::Archive => self.archive_ids.push(spec.number(&value)?),
+            Opt::Iters => self.iterations = Some(spec.number(&value)?),
+            Opt::Timeout => self.timeout = Some(spec.seconds(&value)?),
+
             Opt::Lock => self.mode = Mode::Lock(Lock::Locked),
             Opt::Unlock => self.mode = Mode::Lock(Lock::Unlocked),
             Opt::LockQuit => self.mode = Mode::Lock(Lock::LockedQuit),
             Opt::Queue => self.mode = Mode::Queue,
             Opt::Recv => (self.mode, self.iterations) = (Mode::Recv, None),
             Opt::Drain => (self.mode, self.iterations) = (Mode::Drain, None),
+
             Opt::Fsname if self.mode == Mode::Queue => self.fsname = Some(value),
             Opt::Fsname => return Err(UsageError::FsnameWithoutQueue),
         }
@@ -301,6 +353,7 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::options::help::about;
 
     fn read(line: &str) -> Result<Command, UsageError> {
         parse(line.split_whitespace().map(OsString::from))
@@ -364,6 +417,15 @@ mod tests {
         assert_eq!(options("-I m1").client_id.as_deref(), Some("m1"));
         assert_eq!(options("-Q --fsname testfs0").fsname.as_deref(), Some("testfs0"));
         assert_eq!(options("--timeout 5").timeout, Some(5));
+        assert_eq!(options("--timeout 2min").timeout, Some(120));
+    }
+
+    #[test]
+    fn every_c_option_is_described() {
+        assert_eq!(about("lock"), "stop dispatching requests to movers");
+        for (long, ..) in long_options() {
+            assert!(!about(long).is_empty(), "--{long}");
+        }
     }
 
     #[test]

@@ -1,23 +1,25 @@
 //! The command tree: `ctool NOUN VERB`.
 //!
 //! Help, shell completion and the man page are all generated from this definition. To add a noun, add a
-//! variant to [`Command`] and list it in a group in [`crate::help`]. Then run `cargo xtask man`.
+//! variant to [`Command`] and list it in a group in [`help`]. Then run `cargo xtask man`.
 
 use std::ffi::OsString;
-use std::process::ExitCode;
+use std::path::PathBuf;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap_complete::Shell;
 use coordinatool_cli_common::console::examples;
 use coordinatool_cli_common::copy::CopyCommand;
 use coordinatool_cli_common::policy::{AuditCommand, DataCommand};
 #[cfg(feature = "ha")]
 use coordinatool_cli_ha::{self as ha, WithManager};
 
-use crate::files::commands::FileCommand;
-use crate::hsm::WithDaemon;
-use crate::hsm::commands::{DaemonCommand, MoverCommand, RequestCommand};
-use crate::router::Program;
-use crate::{complete, doctor, external, help, psk, status};
+use super::common::{DaemonOptions, PolicyEngineOptions, WithDaemon};
+use super::doctor::DoctorOptions;
+use super::files::FileCommand;
+use super::help;
+use super::hsm_verbs::{DaemonCommand, MoverCommand, RequestCommand};
+use super::program::Program;
 
 #[derive(Debug, Parser)]
 #[command(version = coordinatool_base::VERSION, max_term_width = 110, disable_help_subcommand = true)]
@@ -38,15 +40,16 @@ pub enum Command {
         ("Show everything that runs on this host", "ctool status"),
         ("Watch another host", "ctool status --watch --server mgmt1"),
     ]))]
-    Status(status::Options),
+    Status(OverviewOptions),
 
     /// Check the site's setup and suggest fixes
     ///
-    /// The command checks Lustre's HSM settings, the daemon, its store and its movers, the S3 destinations, the HA
-    /// manager, its agents and their fence devices, and the certificates. Each check is reported as ok, warning, failed
-    /// or not checked. A check that cannot be made from this host names the host and the command for it. Without
+    /// The command checks Lustre's HSM settings, the daemon, its store and its movers, the S3 destinations,
+    /// the HA manager, its agents and their fence devices, and the certificates. Each check is reported as
+    /// ok, warning, failed or not checked. A check that cannot be made from this host names the host and the
+    /// command for it. Without
     /// --round-trip, no setting and no file is changed.
-    Doctor(doctor::Options),
+    Doctor(DoctorOptions),
 
     /// Archive, restore, release and explain files
     #[command(after_help = examples(&[
@@ -81,7 +84,7 @@ pub enum Command {
     /// Monitor, lock and reconcile the HSM daemon
     #[command(after_help = examples(&[
         ("Watch the queues and the throughput", "ctool hsm top"),
-        ("Stop dispatching requests, for maintenance of the archive", "ctool hsm lock"),
+        ("CommandError dispatching requests, for maintenance of the archive", "ctool hsm lock"),
         ("Hand over to a standby, for maintenance of this host", "ctool hsm switchover"),
     ]))]
     Hsm(WithDaemon<DaemonCommand>),
@@ -134,7 +137,7 @@ pub enum Command {
 
     /// Create and check pre-shared keys for TLS
     #[command(subcommand)]
-    Psk(psk::PskCommand),
+    Psk(PskCommand),
 
     /// Print a shell completion script
     ///
@@ -144,7 +147,7 @@ pub enum Command {
     #[command(after_help = examples(&[
         ("Enable completion in the current bash", "source <(ctool completion bash)"),
     ]))]
-    Completion(complete::Options),
+    Completion(CompletionOptions),
 }
 
 #[derive(Debug, Subcommand)]
@@ -155,6 +158,51 @@ pub enum CopyVerb {
     PolicyEngine(AuditCommand),
 }
 
+/// Options of `ctool status`.
+#[derive(Debug, Args)]
+pub struct OverviewOptions {
+    /// Print a JSON object with `hsm` and `policy` (lists with the status of each daemon or engine), `ha` and
+    /// `errors`; a service without a status is omitted
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Refresh every two seconds
+    #[arg(short, long)]
+    pub(crate) watch: bool,
+    /// Socket of the HA manager [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
+    #[cfg(feature = "ha")]
+    #[arg(long, value_name = "PATH", conflicts_with = "server")]
+    pub(crate) ha_socket: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) policy: PolicyEngineOptions,
+    #[command(flatten)]
+    pub(crate) daemon: DaemonOptions,
+}
+
+/// The verbs of `ctool psk`.
+#[derive(Debug, Subcommand)]
+pub enum PskCommand {
+    /// Write a new key to a file that only its owner can read
+    New {
+        /// File to create; an existing file is never overwritten
+        file: PathBuf,
+    },
+    /// Check a key file and print the key's id, which is the same for every copy of the key
+    Show {
+        /// Key file to check
+        file: PathBuf,
+    },
+}
+
+/// Options of `ctool completion`.
+#[derive(Debug, Args)]
+pub struct CompletionOptions {
+    /// Shell to print the script for
+    pub shell: Shell,
+    /// Program to complete [default: this one]
+    #[arg(long, value_name = "NAME", value_parser = ["ctool", "coordinatool-client", "halo"])]
+    pub program: Option<String>,
+}
+
 /// Returns the clap definition of the tree, named after `program`.
 pub fn command(program: Program) -> clap::Command {
     let root = Root::command().name(program.name()).bin_name(program.name());
@@ -162,36 +210,13 @@ pub fn command(program: Program) -> clap::Command {
     root.override_help(help)
 }
 
+/// Returns the help of `coordinatool-client`: the C-compatible options, followed by the commands.
+pub fn client_help() -> String {
+    help::of_client(&command(Program::Client))
+}
+
 /// Parses `args`, which exclude the program name.
 pub(crate) fn parse(program: Program, args: &[OsString]) -> Result<Command, clap::Error> {
     let matches = command(program).no_binary_name(true).try_get_matches_from(args)?;
     Ok(Root::from_arg_matches(&matches)?.command)
-}
-
-impl Command {
-    /// Runs the command, prints any error, and returns the exit code.
-    pub fn run(self) -> ExitCode {
-        match self {
-            Self::Status(options) => status::run(&options),
-            Self::Doctor(options) => doctor::run(options),
-            Self::File(args) => args.run(FileCommand::run),
-            Self::Copy(CopyVerb::Mover(_)) => external::run(external::MOVER),
-            Self::Copy(CopyVerb::PolicyEngine(_)) | Self::Data(_) => external::run(external::POLICY_ENGINE),
-            Self::Request(args) => args.run(RequestCommand::run),
-            Self::Mover(args) => args.run(MoverCommand::run),
-            Self::Hsm(args) => args.run(DaemonCommand::run),
-            #[cfg(feature = "ha")]
-            Self::Ha(options) => ha::run(options, complete::script),
-            #[cfg(feature = "ha")]
-            Self::Fs(args) => args.run(ha::fs::run_subcommand),
-            #[cfg(feature = "ha")]
-            Self::Job(args) => args.run(ha::jobs::run_subcommand),
-            #[cfg(feature = "ha")]
-            Self::Site(args) => args.run(ha::fs::commands::site),
-            #[cfg(feature = "ha")]
-            Self::Cert(command) => ha::ca::run(&command).into(),
-            Self::Psk(command) => psk::run(&command),
-            Self::Completion(options) => complete::run(&options),
-        }
-    }
 }

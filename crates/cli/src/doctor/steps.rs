@@ -1,7 +1,7 @@
 //! The steps of a round trip and its cleanup. This code runs in the doctor's child process and may block.
 //!
-//! The scratch file is created exclusively, requests name it by its FID, and its path is only unlinked while it still refers
-//! to the same inode. No other file is therefore changed.
+//! The scratch file is created exclusively, requests name it by its FID, and its path is only unlinked while
+//! it still refers to the same inode. No other file is therefore changed.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher as _, RandomState};
@@ -20,8 +20,7 @@ use lustreapi_sys::abi::{
 };
 use lustreapi_sys::request::UserRequest;
 
-use super::{COMPLETION_GRACE, Event, Leftover, Plan, Step, StepError};
-use crate::doctor::worker::send;
+use super::messages::{COMPLETION_GRACE, Event, Leftover, Plan, Step, StepError, send};
 
 const SCRATCH_BYTES: usize = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,7 +32,7 @@ impl StepError {
 }
 
 /// Runs the steps and the cleanup, and reports them to the doctor.
-pub(in crate::doctor) fn perform(plan: &Plan) {
+pub(super) fn perform(plan: &Plan) {
     let stop = StopRequest::on_end_of_input();
     let (file, scratch) = match ScratchFile::create(&plan.path) {
         Ok(created) => created,
@@ -42,6 +41,7 @@ pub(in crate::doctor) fn perform(plan: &Plan) {
             return send(&Event::CleanedUp(Vec::new()));
         }
     };
+
     let data = random_data();
     let leftovers = match write_and_close(file, &data).and_then(|()| RoundTrip::new(&scratch)) {
         Ok(mut trip) => {
@@ -56,7 +56,8 @@ pub(in crate::doctor) fn perform(plan: &Plan) {
     send(&Event::CleanedUp(leftovers));
 }
 
-/// Returns data that differs in every run, so that a stale copy or a file of zeros cannot pass the comparison.
+/// Returns data that differs in every run, so that a stale copy or a file of zeros cannot pass the
+/// comparison.
 fn random_data() -> Vec<u8> {
     let random = RandomState::new();
     (0..SCRATCH_BYTES / size_of::<u64>()).flat_map(|index| random.hash_one(index).to_ne_bytes()).collect()
@@ -118,7 +119,8 @@ impl<'a> ScratchFile<'a> {
     fn state(&self) -> Result<HsmFile, StepError> {
         self.check_identity().map_err(StepError::other)?;
         let state = file::look(self.path);
-        // If the file was replaced during the call, the result describes another file, or hides the real cause.
+        // If the file was replaced during the call, the result describes another file, or hides the real
+        // cause.
         self.check_identity().map_err(StepError::other)?;
         state.map_err(|error| StepError::Other(format!("cannot read its HSM state: {error}")))
     }
@@ -204,7 +206,8 @@ impl<'a> RoundTrip<'a> {
             .request(self.mount, &UserRequest { action, archive_id, flags: 0, files: &files, data: &[] })
     }
 
-    /// Waits until the MDT has completed the request, and fails unless the file's flags then satisfy `succeeded`.
+    /// Waits until the MDT has completed the request, and fails unless the file's flags then satisfy
+    /// `succeeded`.
     fn wait(&mut self, stop: &StopRequest, succeeded: fn(u32) -> bool) -> Result<(), StepError> {
         loop {
             // The MDT sets the flags before it completes the request (`mdt_hsm_update_request_state`,
@@ -222,7 +225,8 @@ impl<'a> RoundTrip<'a> {
         }
     }
 
-    /// Deletes the scratch file, cancels its request and has its archive copy removed, as far as each is needed.
+    /// Deletes the scratch file, cancels its request and has its archive copy removed, as far as each is
+    /// needed.
     fn clean_up(mut self) -> Vec<Leftover> {
         let is_pending = self.unfinished.is_some() && !self.completes_within(COMPLETION_GRACE);
         let is_removing = is_pending && self.unfinished == Some(HUA_REMOVE);
@@ -233,9 +237,10 @@ impl<'a> RoundTrip<'a> {
         self.state = self.scratch.state().unwrap_or(self.state);
         let HsmFile { flags, archive_id, .. } = self.state;
 
-        // The MDT rejects the removal of a released file's copy (`mdt_hsm_is_action_compat`, mdt/mdt_coordinator.c), and
-        // only root may request a removal for a deleted file (`mdt_hsm_register_hal`, mdt/mdt_hsm_cdt_client.c). The
-        // request is therefore tried both before and after the deletion. A removal that has just failed is not repeated.
+        // The MDT rejects the removal of a released file's copy (`mdt_hsm_is_action_compat`,
+        // mdt/mdt_coordinator.c), and only root may request a removal for a deleted file
+        // (`mdt_hsm_register_hal`, mdt/mdt_hsm_cdt_client.c). The request is therefore tried both before and
+        // after the deletion. A removal that has just failed is not repeated.
         let needs_removal = flags & HS_ARCHIVED != 0 && self.unfinished != Some(HUA_REMOVE);
         let remove = || needs_removal && self.request(HUA_REMOVE, archive_id).is_ok();
         let removed_early = remove();

@@ -1,8 +1,5 @@
 //! The top-level help of `ctool` and `coordinatool-client`. clap generates the help of all subcommands.
 
-use crate::router::Program;
-use crate::tree;
-
 /// The nouns of the command tree, by group. Nouns that this build lacks are skipped.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Overview", &["status", "doctor"]),
@@ -102,24 +99,11 @@ pub fn about(long: &str) -> &'static str {
     line.and_then(|line| line.get(DESCRIPTION_COLUMN..)).unwrap_or_default()
 }
 
-/// Returns the help of `coordinatool-client`: the C-compatible options, followed by the commands.
-pub fn text() -> String {
+/// Returns the help of `coordinatool-client` for the command tree `root`.
+pub(super) fn of_client(root: &clap::Command) -> String {
     let describe = |noun: &clap::Command| match noun.get_name() {
         "status" => "Show alerts and the state of HSM".to_owned(),
         _ => description(noun),
     };
-    C_OPTIONS.to_owned() + &command_list(&tree::command(Program::Client), describe)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_c_option_is_described() {
-        assert_eq!(about("lock"), "stop dispatching requests to movers");
-        for (long, ..) in crate::args::long_options() {
-            assert!(!about(long).is_empty(), "--{long}");
-        }
-    }
+    C_OPTIONS.to_owned() + &command_list(root, describe)
 }

@@ -4,45 +4,24 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use coordinatool_cli_common::text::duration;
 
-use super::record::moment;
+use super::common::JsonOption;
+use super::time::parse_time;
 
-/// The help heading of the options that select a daemon.
-const DAEMON: &str = "Daemon selection";
 /// The help heading of the options that select requests.
 const REQUESTS: &str = "Request filters";
 
 /// The help heading of the options that search the record files.
 const RECORD: &str = "Searching the record files";
 
-/// The options that select a daemon on this host.
-#[derive(Debug, Clone, Default, Args)]
-pub struct Place {
-    /// API socket of the HSM daemon [default: api_socket in the configuration, or the only socket in
-    /// /run/coordinatool]
-    #[arg(long, global = true, value_name = "PATH", help_heading = DAEMON)]
-    pub socket: Option<PathBuf>,
-    /// File system whose daemon to use, if this host runs several
-    #[arg(long, global = true, value_name = "FSNAME", conflicts_with = "socket", help_heading = DAEMON)]
-    pub fs: Option<String>,
-    /// Configuration file [default: $COORDINATOOL_CONF, /etc/coordinatool.conf]
-    #[arg(short, long, global = true, value_name = "FILE", help_heading = DAEMON)]
-    pub config: Option<PathBuf>,
-}
-
-/// The `--json` option.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub struct Plain {
-    /// Print JSON
-    #[arg(long)]
-    pub json: bool,
-}
+const ACTIONS: [&str; 3] = ["archive", "restore", "remove"];
 
 /// Options of `ctool hsm status`.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct StatusOptions {
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
     /// Refresh every two seconds
     #[arg(short, long)]
     pub watch: bool,
@@ -58,7 +37,7 @@ pub struct ExplainOptions {
     #[arg(long, value_name = "COOKIE")]
     pub cookie: Option<String>,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Options of `ctool request history`.
@@ -80,10 +59,10 @@ pub struct HistoryOptions {
     #[arg(short = 'n', long, value_name = "N")]
     pub limit: Option<usize>,
     /// Requests completed since this time: 2026-10-01, "2026-10-01 12:30", or 3d for three days ago
-    #[arg(long, value_name = "TIME", value_parser = moment, help_heading = RECORD)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time, help_heading = RECORD)]
     pub since: Option<i64>,
     /// Requests completed before this time
-    #[arg(long, value_name = "TIME", value_parser = moment, help_heading = RECORD)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time, help_heading = RECORD)]
     pub until: Option<i64>,
     /// Requests for files of this user (name or uid)
     #[arg(long, value_name = "USER", help_heading = RECORD)]
@@ -92,13 +71,13 @@ pub struct HistoryOptions {
     #[arg(short = 'A', long, value_name = "ID", help_heading = RECORD)]
     pub archive: Option<u32>,
     /// Requests with this action
-    #[arg(long, value_name = "ACTION", value_parser = ["archive", "restore", "remove"], ignore_case = true, help_heading = RECORD)]
+    #[arg(long, value_name = "ACTION", value_parser = ACTIONS, ignore_case = true, help_heading = RECORD)]
     pub action: Option<String>,
     /// Directory of the record files [default: record_dir in the configuration]
     #[arg(long, value_name = "PATH", help_heading = RECORD)]
     pub record_dir: Option<PathBuf>,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 impl HistoryOptions {
@@ -114,7 +93,7 @@ impl HistoryOptions {
 
 /// Options of `ctool hsm capacity`.
 #[derive(Debug, Clone, Args)]
-pub struct RoomOptions {
+pub struct CapacityOptions {
     /// Archive id to check
     #[arg(short = 'A', long, value_name = "ID")]
     pub archive: u32,
@@ -122,10 +101,10 @@ pub struct RoomOptions {
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     pub most: u64,
     /// Also limit them to the number that completes within this time at the current rate, such as 30m or 2h
-    #[arg(long, value_name = "TIME", value_parser = coordinatool_cli_common::text::duration)]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
     pub within: Option<Duration>,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Options of `ctool hsm top`.
@@ -135,13 +114,13 @@ pub struct TopOptions {
     #[arg(long)]
     pub once: bool,
     /// Refresh interval on a terminal, such as 2s or 1m
-    #[arg(short, long, value_name = "TIME", value_parser = coordinatool_cli_common::text::duration, default_value = "2s")]
+    #[arg(short, long, value_name = "TIME", value_parser = duration, default_value = "2s")]
     pub interval: Duration,
     /// Maximum number of tags, and of owners (the users, groups, projects or jobs of `fair_share`)
     #[arg(long, value_name = "N", default_value_t = 10)]
     pub tags: usize,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Options of `ctool hsm events`.
@@ -163,12 +142,12 @@ pub struct EventsOptions {
     #[arg(short = 'n', long, value_name = "N")]
     pub count: Option<std::num::NonZeroU64>,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Filters that select requests. A request must match all of them.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Selection {
+pub struct RequestFilters {
     /// Requests for these files: FIDs, or paths in a mounted file system
     #[arg(value_name = "FID|PATH", help_heading = REQUESTS)]
     pub files: Vec<String>,
@@ -185,7 +164,7 @@ pub struct Selection {
     #[arg(short = 'A', long, value_name = "ID", help_heading = REQUESTS)]
     pub archive: Option<u32>,
     /// Requests with this action
-    #[arg(long, value_name = "ACTION", value_parser = ["archive", "restore", "remove"], ignore_case = true, help_heading = REQUESTS)]
+    #[arg(long, value_name = "ACTION", value_parser = ACTIONS, ignore_case = true, help_heading = REQUESTS)]
     pub action: Option<String>,
     /// The request with this MDT cookie
     #[arg(long, value_name = "COOKIE", help_heading = REQUESTS)]
@@ -196,9 +175,9 @@ pub struct Selection {
 #[derive(Debug, Clone, Args)]
 pub struct RequestsOptions {
     #[command(flatten)]
-    pub which: Selection,
+    pub which: RequestFilters,
     /// Show only requests in this state
-    #[arg(long, value_name = "STATE", value_parser = coordinatool_hsm_core::ops::STATES)]
+    #[arg(long, value_name = "STATE", value_parser = coordinatool_hsm_api::STATES)]
     pub state: Option<String>,
     /// Show at most N requests
     #[arg(short = 'n', long, value_name = "N")]
@@ -212,7 +191,7 @@ pub struct RequestsOptions {
 #[derive(Debug, Clone, Args)]
 pub struct CancelOptions {
     #[command(flatten)]
-    pub which: Selection,
+    pub which: RequestFilters,
     /// Cancel only queued requests
     #[arg(long, conflicts_with = "running")]
     pub waiting: bool,
@@ -235,7 +214,7 @@ pub struct CancelOptions {
     #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
     pub examples: usize,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Options of `ctool mover drain`.
@@ -258,7 +237,7 @@ pub struct MoverOptions {
     #[arg(value_name = "MOVER")]
     pub mover: String,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Options of `ctool hsm resume`.
@@ -268,7 +247,7 @@ pub struct ResumeOptions {
     #[arg(value_name = "ARCHIVE")]
     pub archive_id: u32,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Options of `ctool mover limit`.
@@ -277,7 +256,7 @@ pub struct LimitOptions {
     #[command(flatten)]
     pub mover: MoverOptions,
     /// Maximum number of concurrent requests, or `off` to remove the limit
-    #[arg(value_name = "N|off", value_parser = limit)]
+    #[arg(value_name = "N|off", value_parser = parse_limit)]
     pub most: Limit,
 }
 
@@ -285,30 +264,34 @@ pub struct LimitOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit(pub Option<u32>);
 
-fn limit(text: &str) -> Result<Limit, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?} is neither a number nor `off`")]
+struct InvalidLimit(String);
+
+fn parse_limit(text: &str) -> Result<Limit, InvalidLimit> {
     if text == "off" {
         return Ok(Limit(None));
     }
-    text.parse().map(|most| Limit(Some(most))).map_err(|_| format!("{text:?} is neither a number nor `off`"))
+    text.parse().map(|limit| Limit(Some(limit))).map_err(|_| InvalidLimit(text.to_owned()))
 }
 
 /// The arguments of a command that acts on failed requests.
 #[derive(Debug, Clone, Args)]
-pub struct LettersOptions {
+pub struct FailedRequestsOptions {
     #[command(flatten)]
-    pub which: Selection,
+    pub which: RequestFilters,
     /// Select all failed requests
     #[arg(long)]
     pub all: bool,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
 }
 
 /// Options of `ctool request retry`.
 #[derive(Debug, Clone, Args)]
 pub struct RetryOptions {
     #[command(flatten)]
-    pub letters: LettersOptions,
+    pub letters: FailedRequestsOptions,
     /// Wait until each request has succeeded, has failed again (after any automatic retries) or was rejected
     /// by the MDT
     #[arg(long)]
@@ -331,5 +314,15 @@ pub struct ReconcileOptions {
     #[arg(long, value_name = "SCOPE", value_parser = ["own", "all", "none"])]
     pub adopt: Option<String>,
     #[command(flatten)]
-    pub plain: Plain,
+    pub plain: JsonOption,
+}
+
+/// Options of `ctool hsm switchover`.
+#[derive(Debug, Clone, Args)]
+pub struct SwitchoverOptions {
+    /// The standby that becomes active, as `ctool hsm status` names it [default: any healthy standby]
+    #[arg(long, value_name = "NAME")]
+    pub to: Option<String>,
+    #[command(flatten)]
+    pub plain: JsonOption,
 }

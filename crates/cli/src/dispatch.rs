@@ -1,0 +1,38 @@
+//! Calls the code of a parsed command.
+
+use std::process::ExitCode;
+
+#[cfg(feature = "ha")]
+use coordinatool_cli_ha as ha;
+
+use crate::options::tree::{Command, CopyVerb};
+use crate::outcome::exit_code;
+use crate::{complete, doctor, external, files, hsm, psk, status};
+
+/// Runs the command, prints any error, and returns the exit code.
+pub(crate) fn run(command: Command) -> ExitCode {
+    match command {
+        Command::Status(options) => exit_code(status::run(&options)),
+        Command::Doctor(options) => doctor::run(&options),
+        Command::File(args) => exit_code(files::run(args.command, &args.daemon)),
+        Command::Request(args) => exit_code(hsm::run_request_verb(args.command, &args.daemon)),
+        Command::Mover(args) => exit_code(hsm::run_mover_verb(args.command, &args.daemon)),
+        Command::Hsm(args) => exit_code(hsm::run_daemon_verb(args.command, &args.daemon)),
+        Command::Psk(command) => psk::run(&command),
+        Command::Completion(options) => complete::run(&options),
+
+        Command::Copy(CopyVerb::Mover(_)) => external::run(external::MOVER),
+        Command::Copy(CopyVerb::PolicyEngine(_)) | Command::Data(_) => external::run(external::POLICY_ENGINE),
+
+        #[cfg(feature = "ha")]
+        Command::Ha(options) => ha::run(options, complete::script),
+        #[cfg(feature = "ha")]
+        Command::Fs(args) => args.run(ha::fs::run_subcommand),
+        #[cfg(feature = "ha")]
+        Command::Job(args) => args.run(ha::jobs::run_subcommand),
+        #[cfg(feature = "ha")]
+        Command::Site(args) => args.run(ha::fs::commands::site),
+        #[cfg(feature = "ha")]
+        Command::Cert(command) => ha::ca::run(&command).into(),
+    }
+}

@@ -1,0 +1,55 @@
+//! Functions that earlier releases exported, and that the programs do not use.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use coordinatool_cli_common::console::usage;
+
+use crate::options::aliases;
+use crate::options::common::WithDaemon;
+use crate::options::files::FileCommand;
+use crate::options::program::Program;
+use crate::options::tree::{Command, PskCommand};
+use crate::outcome::CommandResult;
+use crate::{complete, dispatch, files, router};
+
+/// Runs an older HSM verb. `args` starts with the program name.
+pub fn hsm_main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    let args: Vec<OsString> = args.skip(1).collect();
+    aliases::parse_hsm_verb(Program::Client, &args).map_or_else(|error| usage(&error), dispatch::run)
+}
+
+/// Runs `coordinatool-client ha`. The first of `args` is ignored.
+#[cfg(feature = "ha")]
+pub fn ha_main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    run_noun("ha", args)
+}
+
+/// Runs `coordinatool-client psk`. The first of `args` is ignored.
+pub fn psk_main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    run_noun("psk", args)
+}
+
+fn run_noun(noun: &str, args: impl Iterator<Item = OsString>) -> ExitCode {
+    router::run(Program::Client, std::iter::once(noun.into()).chain(args.skip(1)).collect())
+}
+
+/// Returns the clap definition of `psk`.
+pub fn psk_command() -> clap::Command {
+    PskCommand::augment_subcommands(clap::Command::new("psk"))
+}
+
+/// Runs a verb that sends requests to Lustre or waits for them. Returns `None` for any other verb.
+pub fn run_file_verb(options: &aliases::Options) -> Option<CommandResult> {
+    match options.clone().into() {
+        Command::File(WithDaemon { command: FileCommand::Explain(_), .. }) => None,
+        Command::File(WithDaemon { daemon, command }) => Some(files::run(command, &daemon)),
+        _ => None,
+    }
+}
+
+/// Returns the completion script of `coordinatool-client`.
+pub fn completion(shell: clap_complete::Shell) -> String {
+    complete::script(shell, Program::Client.name())
+}
