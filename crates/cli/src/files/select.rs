@@ -65,7 +65,7 @@ impl FileSelection {
                     paths.push(NamedPath { path: directory.join(fid.file_name()), listed: list.is_some() })
                 }
                 Err(error) => {
-                    report.fail(Path::new(&fid.to_string()), format!("cannot state up this FID: {error}"))
+                    report.fail(Path::new(&fid.to_string()), format!("cannot look up this FID: {error}"))
                 }
             },
             Entry::Comment => report.left_out += 1,

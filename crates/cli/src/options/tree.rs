@@ -84,7 +84,7 @@ pub enum Command {
     /// Monitor, lock and reconcile the HSM daemon
     #[command(after_help = examples(&[
         ("Watch the queues and the throughput", "ctool hsm top"),
-        ("CommandError dispatching requests, for maintenance of the archive", "ctool hsm lock"),
+        ("Stop dispatching requests, for maintenance of the archive", "ctool hsm lock"),
         ("Hand over to a standby, for maintenance of this host", "ctool hsm switchover"),
     ]))]
     Hsm(WithDaemon<DaemonCommand>),
