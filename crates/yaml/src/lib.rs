@@ -3,6 +3,7 @@
 //! The parser does not recurse, and it limits nesting depth and size, also after aliases are expanded.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,8 @@ pub const MAX_NODES: usize = 2_000_000;
 const TEXT_BYTES_PER_NODE: usize = 256;
 /// Parsing stops after this many errors.
 const MAX_FAULTS: usize = 100;
+/// The parser numbers anchors from 1.
+const NO_ANCHOR: usize = 0;
 
 /// A source position. Line and column are 1-based.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -144,52 +147,55 @@ pub struct Fault {
 /// Returns all errors, including duplicate keys, up to the first one that makes the rest unreadable.
 pub fn parse(text: &str, file: usize) -> Result<Node, Vec<Fault>> {
     let mut builder = Builder::default();
-    let whole = Place { file, ..Place::default() };
+    let whole_file = Place { file, ..Place::default() };
     if text.len() > MAX_TEXT_BYTES {
-        builder.give_up(whole, format!("the file is larger than {MAX_TEXT_BYTES} bytes"), None);
+        builder.give_up(whole_file, format!("the file is larger than {MAX_TEXT_BYTES} bytes"), None);
     }
+
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
-    let mut documents = 0;
-    while !builder.stop && builder.faults.len() < MAX_FAULTS {
+    let mut has_document = false;
+    while !builder.has_given_up && builder.faults.len() < MAX_FAULTS {
         match parser.next_event() {
             None | Some(Ok((Event::StreamEnd, _))) => break,
-            Some(Ok((Event::DocumentStart(_), span))) => {
-                documents += 1;
-                if documents > 1 {
-                    let message =
-                        "a second document starts here, but the configuration must be a single YAML \
-                         document"
-                            .to_owned();
-                    builder.give_up(Place::of(file, span.start), message, Some("remove the `---` line"));
-                }
+            Some(Ok((Event::DocumentStart(_), span))) if has_document => {
+                let message = "a second document starts here, but the configuration must be a single YAML \
+                               document";
+                builder.give_up(
+                    Place::of(file, span.start),
+                    message.to_owned(),
+                    Some("remove the `---` line"),
+                );
             }
-            Some(Ok((event, span))) => builder.take(event, Place::of(file, span.start)),
+            Some(Ok((Event::DocumentStart(_), _))) => has_document = true,
+            Some(Ok((event, span))) => builder.handle(event, Place::of(file, span.start)),
             Some(Err(error)) => {
-                let place = Place::of(file, *error.marker());
-                let tab =
-                    tab_near(text, place).map(|tab| (tab, "indent with spaces; YAML does not allow tabs"));
-                let pasted = || {
-                    Some((
-                        no_break_space(text, place)?,
-                        "this line contains a no-break space; replace it with a normal space",
-                    ))
-                };
-                let comma = || {
-                    is_after_comma_in_parentheses(text, place).then_some((
-                        place,
-                        "in `{...}` or `[...]`, put single quotes around a value with commas",
-                    ))
-                };
-                let (cause, hint) = tab.or_else(pasted).or_else(comma).unzip();
-                builder.give_up(cause.unwrap_or(place), format!("invalid YAML: {}", error.info()), hint);
+                let (place, hint) = likely_cause(text, Place::of(file, *error.marker()));
+                builder.give_up(place, format!("invalid YAML: {}", error.info()), hint);
             }
         }
     }
+
     if builder.root.is_none() && builder.faults.is_empty() {
-        builder.fault(whole, "the file is empty".to_owned(), None);
+        builder.fault(whole_file, "the file is empty".to_owned(), None);
     }
-    builder.root.filter(|_| builder.faults.is_empty()).ok_or(builder.faults)
+    match builder.root {
+        Some(root) if builder.faults.is_empty() => Ok(root),
+        _ => Err(builder.faults),
+    }
+}
+
+/// Looks for a common mistake behind the syntax error at `place`. Returns the place to report, and a hint.
+fn likely_cause(text: &str, place: Place) -> (Place, Option<&'static str>) {
+    if let Some(tab) = tab_near(text, place) {
+        (tab, Some("indent with spaces; YAML does not allow tabs"))
+    } else if let Some(space) = no_break_space(text, place) {
+        (space, Some("this line contains a no-break space; replace it with a normal space"))
+    } else if is_after_comma_in_parentheses(text, place) {
+        (place, Some("in `{...}` or `[...]`, put single quotes around a value with commas"))
+    } else {
+        (place, None)
+    }
 }
 
 /// Recognizes a value such as `name in ("a", "b")`, which a one-line mapping or list splits at the comma.
@@ -224,7 +230,9 @@ fn no_break_space(text: &str, place: Place) -> Option<Place> {
 /// A list or mapping that is still being parsed.
 struct Frame {
     node: Node,
+    /// The parser's number for the anchor of this node, or [`NO_ANCHOR`].
     anchor: usize,
+    /// The keys so far, to detect duplicates.
     keys: BTreeSet<String>,
     /// The key whose value comes next.
     next: Option<Key>,
@@ -237,7 +245,7 @@ struct Builder {
     root: Option<Node>,
     nodes: usize,
     faults: Vec<Fault>,
-    stop: bool,
+    has_given_up: bool,
 }
 
 impl Builder {
@@ -261,10 +269,10 @@ impl Builder {
 
     fn give_up(&mut self, place: Place, message: String, hint: Option<&'static str>) {
         self.fault(place, message, hint);
-        self.stop = true;
+        self.has_given_up = true;
     }
 
-    fn take(&mut self, event: Event<'_>, place: Place) {
+    fn handle(&mut self, event: Event<'_>, place: Place) {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
                 let quoted =
@@ -280,28 +288,31 @@ impl Builder {
             }
             Event::SequenceEnd | Event::MappingEnd => match self.frames.pop() {
                 Some(frame) => self.add(frame.node, frame.anchor),
-                None => self.stop = true,
+                None => self.has_given_up = true,
             },
-            Event::Alias(anchor) => match self.anchors.get(&anchor) {
-                // The copy keeps the position of the anchored value.
-                Some(node) => {
-                    let size = node.size;
-                    let height = height(node);
-                    self.count(size, place);
-                    if self.frames.len() + height > MAX_DEPTH + 1 {
-                        self.give_up(
-                            place,
-                            format!("values are nested more than {MAX_DEPTH} levels deep"),
-                            None,
-                        );
-                    }
-                    if let Some(node) = self.anchors.get(&anchor).filter(|_| !self.stop).cloned() {
-                        self.add(node, 0);
-                    }
-                }
-                None => self.give_up(place, "this alias refers to a value that contains it".to_owned(), None),
-            },
+            Event::Alias(anchor) => self.expand_alias(anchor, place),
             _ => {}
+        }
+    }
+
+    /// Adds a copy of an anchored value. The copy keeps the position of the original.
+    fn expand_alias(&mut self, anchor: usize, place: Place) {
+        // A value is stored under its anchor only when it is complete.
+        let Some(node) = self.anchors.get(&anchor) else {
+            return self.give_up(place, "this alias refers to a value that contains it".to_owned(), None);
+        };
+
+        // Check the limits before copying, because nested aliases grow exponentially.
+        let depth = self.frames.len() + height(node);
+        self.count(node.size, place);
+        if depth > MAX_DEPTH + 1 {
+            self.give_up(place, format!("values are nested more than {MAX_DEPTH} levels deep"), None);
+        }
+
+        if !self.has_given_up
+            && let Some(node) = self.anchors.get(&anchor)
+        {
+            self.add(node.clone(), NO_ANCHOR);
         }
     }
 
@@ -334,7 +345,7 @@ impl Builder {
 
     fn count(&mut self, more: usize, place: Place) {
         self.nodes = self.nodes.saturating_add(more);
-        if self.nodes > MAX_NODES && !self.stop {
+        if self.nodes > MAX_NODES && !self.has_given_up {
             self.give_up(
                 place,
                 format!("the file has more than {MAX_NODES} values after expanding aliases"),
@@ -343,43 +354,57 @@ impl Builder {
         }
     }
 
+    /// Adds a complete value to the list or mapping that is open, or makes it the root.
     fn add(&mut self, node: Node, anchor: usize) {
+        // An anchored value is stored a second time, and that copy counts too.
         self.count(1, node.place);
-        if anchor != 0 {
+        if anchor != NO_ANCHOR {
             self.count(node.size, node.place);
         }
-        if self.stop {
+        if self.has_given_up {
             return;
         }
-        if anchor != 0 {
+        if anchor != NO_ANCHOR {
             self.anchors.insert(anchor, node.clone());
         }
-        let Some(Frame { node: above, keys, next, .. }) = self.frames.last_mut() else {
+
+        let Some(frame) = self.frames.last_mut() else {
             self.root = Some(node);
             return;
         };
-        match (&mut above.value, &*next) {
-            (Value::List(items), _) => {
-                above.size += node.size;
-                items.push(node);
-            }
-            (Value::Map(items), Some(key)) => {
-                above.size += key.text.len() / TEXT_BYTES_PER_NODE + node.size;
-                if keys.insert(key.text.clone()) {
-                    return items.extend(next.take().map(|key| (key, node)));
-                }
-                let first = items.iter().find(|(other, _)| other.text == key.text);
-                let place = key.place;
-                let line = first.map_or(0, |(other, _)| other.place.line);
-                self.fault(place, format!("duplicate key; it is already defined in line {line}"), None);
-                if let Some(frame) = self.frames.last_mut() {
-                    frame.next = None;
-                }
-            }
-            _ => match node.value {
-                Value::Scalar { text, .. } => *next = Some(Key { place: node.place, text }),
-                _ => self.give_up(node.place, "a key must be a string".to_owned(), None),
-            },
+        if let Value::List(items) = &mut frame.node.value {
+            frame.node.size += node.size;
+            items.push(node);
+            return;
+        }
+
+        // In a mapping, keys and values alternate.
+        if frame.next.is_some() {
+            self.add_entry(node);
+        } else if let Value::Scalar { text, .. } = node.value {
+            frame.next = Some(Key { place: node.place, text });
+        } else {
+            self.give_up(node.place, "a key must be a string".to_owned(), None);
+        }
+    }
+
+    /// Adds the value for the pending key of the mapping that is open.
+    fn add_entry(&mut self, value: Node) {
+        let Some(Frame { node: mapping, keys, next, .. }) = self.frames.last_mut() else { return };
+        let (Value::Map(entries), Some(key)) = (&mut mapping.value, next.as_ref()) else { return };
+        mapping.size += key.text.len() / TEXT_BYTES_PER_NODE + value.size;
+        if keys.insert(key.text.clone()) {
+            entries.extend(next.take().map(|key| (key, value)));
+            return;
+        }
+
+        // The key stays pending until the fault is recorded, so that it is part of the fault's path.
+        let first = entries.iter().find(|(other, _)| other.text == key.text);
+        let line = first.map_or(0, |(other, _)| other.place.line);
+        let place = key.place;
+        self.fault(place, format!("duplicate key; it is already defined in line {line}"), None);
+        if let Some(frame) = self.frames.last_mut() {
+            frame.next = None;
         }
     }
 }

@@ -68,40 +68,46 @@ pub(super) fn instantiate(
     groups: &mut Groups,
     resources: &mut Resources,
 ) {
-    if clones.iter().map(|(clone, members)| clone.hosts.len() * members.len()).sum::<usize>() > MAX_INSTANCES
-    {
-        return reader.error(
-            &Location::new(Place::default(), "clones"),
-            format!("the clones have more than {MAX_INSTANCES} resource instances in total"),
-        );
+    let total: usize = clones.iter().map(|(clone, members)| clone.hosts.len() * members.len()).sum();
+    if total > MAX_INSTANCES {
+        let message = format!("the clones have more than {MAX_INSTANCES} resource instances in total");
+        return reader.error(&Location::new(Place::default(), "clones"), message);
     }
+
     for (clone, members) in clones {
-        let written: BTreeMap<_, _> = members.iter().filter_map(|id| resources.remove_entry(id)).collect();
+        // The resources as written are only templates, and must not be managed themselves.
+        let templates: BTreeMap<_, _> = members.iter().filter_map(|id| resources.remove_entry(id)).collect();
+
         for host in &clone.hosts {
-            for instance in written.values().map(|resource| instance(resource, host)) {
-                if let Some(other) = resources.insert(instance.spec.id.clone(), Arc::new(instance)) {
-                    let message = format!(
-                        "the name of the clone instance {} is already used by another resource",
-                        other.spec.id
-                    );
+            for template in templates.values() {
+                let instance = instance(template, host);
+                let id = instance.spec.id.clone();
+                if resources.insert(id.clone(), Arc::new(instance)).is_some() {
+                    let message =
+                        format!("the name of the clone instance {id} is already used by another resource");
                     reader.error(&clone.at, message);
                 }
             }
-            let name = GroupId::from(clone.root.as_str());
-            let group = Group {
-                id: name.on(host),
-                root: clone.root.on(host),
-                members: members.iter().map(|member| member.on(host)).collect(),
-                home: host.clone(),
-                failover: Vec::new(),
-                auto_failback: false,
-                clone_of: Some(name),
-                prefers: Vec::new(),
-                rules: Default::default(),
-                position: groups.len(),
-            };
+
+            let group = group_of_instance(clone, members, host, groups.len());
             groups.insert(group.id.clone(), Arc::new(group));
         }
+    }
+}
+
+fn group_of_instance(clone: &RawClone, members: &[ResourceId], host: &HostId, position: usize) -> Group {
+    let name = GroupId::from(clone.root.as_str());
+    Group {
+        id: name.on(host),
+        root: clone.root.on(host),
+        members: members.iter().map(|member| member.on(host)).collect(),
+        home: host.clone(),
+        failover: Vec::new(),
+        auto_failback: false,
+        clone_of: Some(name),
+        prefers: Vec::new(),
+        rules: Default::default(),
+        position,
     }
 }
 

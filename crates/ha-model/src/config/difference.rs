@@ -19,17 +19,19 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     let mut lines = Vec::new();
     let changed = settings(&old.settings, &new.settings);
     lines.extend(changed.into_iter().map(|change| format!("~ cluster: {change}")));
-    parts(&mut lines, "host", &old.hosts, &new.hosts, host, |host| {
+    compare_objects(&mut lines, "host", &old.hosts, &new.hosts, host, |host| {
         format!(" ({}, {})", host.listens(), fencing(&host.fencing))
     });
-    parts(&mut lines, "resource", &old.resources, &new.resources, resource, |resource| {
+    compare_objects(&mut lines, "resource", &old.resources, &new.resources, resource, |resource| {
         format!(" ({}, group {})", resource.spec.kind, resource.group)
     });
-    parts(&mut lines, "group", &old.groups, &new.groups, group, |group| format!(" ({})", places(group)));
-    parts(&mut lines, "file system", &old.file_systems, &new.file_systems, file_system, |system| {
+    compare_objects(&mut lines, "group", &old.groups, &new.groups, group, |group| {
+        format!(" ({})", describe_hosts(group))
+    });
+    compare_objects(&mut lines, "file system", &old.file_systems, &new.file_systems, file_system, |system| {
         format!(" ({} targets, MGS on {})", system.targets.len(), system.mgs.name)
     });
-    parts(&mut lines, "zpool", &zpools_by_name(old), &zpools_by_name(new), zpool, |pool| {
+    compare_objects(&mut lines, "zpool", &zpools_by_name(old), &zpools_by_name(new), zpool, |pool| {
         format!(" ({} vdevs)", pool.vdevs.len())
     });
     if old.notify != new.notify {
@@ -38,7 +40,8 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     lines
 }
 
-fn parts<K: Ord + Display, V: PartialEq>(
+/// Adds the lines for one kind of object. `about` describes an object that is new.
+fn compare_objects<K: Ord + Display, V: PartialEq>(
     lines: &mut Vec<String>,
     object_type: &str,
     old: &BTreeMap<K, Arc<V>>,
@@ -61,20 +64,74 @@ fn parts<K: Ord + Display, V: PartialEq>(
     }
 }
 
-fn change(changes: &mut Vec<String>, name: &str, old: impl Display, new: impl Display) {
-    let old = old.to_string();
-    let new = new.to_string();
-    if old != new {
-        let or_nothing = |text: String| if text.is_empty() { "(nothing)".to_owned() } else { text };
-        changes.push(format!("{name} {} -> {}", or_nothing(old), or_nothing(new)));
+/// The changes of one object, each as a phrase such as `port 8000 -> 8001`.
+#[derive(Default)]
+struct Changes(Vec<String>);
+
+impl Changes {
+    /// Adds a change if the values are displayed differently.
+    fn compare(&mut self, name: &str, old: impl Display, new: impl Display) {
+        let old = old.to_string();
+        let new = new.to_string();
+        if old != new {
+            self.0.push(format!("{name} {} -> {}", or_nothing(&old), or_nothing(&new)));
+        }
+    }
+
+    fn compare_durations(&mut self, name: &str, old: Duration, new: Duration) {
+        self.compare(name, format_duration(old), format_duration(new));
+    }
+
+    /// Compares the entries of two maps. Values that differ but are displayed the same are secrets, and are
+    /// reported only as "changed".
+    fn compare_maps<V: PartialEq>(
+        &mut self,
+        prefix: &str,
+        old: &BTreeMap<String, V>,
+        new: &BTreeMap<String, V>,
+        display: impl Fn(&str, &V) -> String,
+    ) {
+        for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+            let values = [old.get(name), new.get(name)];
+            if values[0] == values[1] {
+                continue;
+            }
+
+            let [old, new] =
+                values.map(|value| value.map_or(NOTHING.to_owned(), |value| display(name, value)));
+            if old == new {
+                self.0.push(format!("{prefix} {name} changed"));
+            } else {
+                self.0.push(format!("{prefix} {name} {old} -> {new}"));
+            }
+        }
     }
 }
 
-fn time(time: Option<Duration>) -> String {
+const NOTHING: &str = "(nothing)";
+
+fn or_nothing(text: &str) -> &str {
+    if text.is_empty() { NOTHING } else { text }
+}
+
+/// Formats an optional value, or what applies without it.
+fn or_else(value: Option<impl Display>, absent: &str) -> String {
+    value.map_or(absent.to_owned(), |value| value.to_string())
+}
+
+fn fence_attempts(attempts: FenceAttempts) -> String {
+    match attempts {
+        FenceAttempts::OnceUntilReset => "once".to_owned(),
+        FenceAttempts::Within { count, window } => format!("{count} in {}", format_duration(window)),
+    }
+}
+
+fn time_or_default(time: Option<Duration>) -> String {
     time.map_or("(default)".to_owned(), format_duration)
 }
 
 fn settings(old: &Settings, new: &Settings) -> Vec<String> {
+    // The pattern has no `..`, so that a new setting cannot be forgotten here.
     let Settings {
         cluster,
         manage,
@@ -83,7 +140,7 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
         fresh_time,
         agent_grace,
         startup_fencing,
-        fence_attempts,
+        fence_attempts: attempts,
         power_on_after_fence,
         fence_monitor_interval,
         monitor_interval,
@@ -101,62 +158,40 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
         etcd,
         etcd_user,
     } = old;
-    let mut all = Vec::new();
-    let manages =
-        |manage: Option<bool>| manage.map_or("(command line)".to_owned(), |manage| manage.to_string());
-    let attempts = |attempts: FenceAttempts| match attempts {
-        FenceAttempts::OnceUntilReset => "once".to_owned(),
-        FenceAttempts::Within { count, window } => format!("{count} in {}", format_duration(window)),
-    };
-    change(&mut all, "name", cluster, &new.cluster);
-    change(&mut all, "manage", manages(*manage), manages(new.manage));
-    change(
-        &mut all,
-        "heartbeat_interval",
-        format_duration(*heartbeat_interval),
-        format_duration(new.heartbeat_interval),
-    );
-    change(&mut all, "detection_time", format_duration(*detection_time), format_duration(new.detection_time));
-    change(&mut all, "fresh_time", format_duration(*fresh_time), format_duration(new.fresh_time));
-    change(&mut all, "agent_grace", format_duration(*agent_grace), format_duration(new.agent_grace));
-    change(&mut all, "startup_fencing", startup_fencing, new.startup_fencing);
-    change(&mut all, "fence_attempts", attempts(*fence_attempts), attempts(new.fence_attempts));
-    change(&mut all, "power_on_after_fence", power_on_after_fence, new.power_on_after_fence);
-    change(
-        &mut all,
-        "fence_monitor_interval",
-        format_duration(*fence_monitor_interval),
-        format_duration(new.fence_monitor_interval),
-    );
-    change(
-        &mut all,
-        "monitor_interval",
-        format_duration(*monitor_interval),
-        format_duration(new.monitor_interval),
-    );
-    change(
-        &mut all,
-        "unfinished_limit",
-        format_duration(*unfinished_limit),
-        format_duration(new.unfinished_limit),
-    );
-    change(&mut all, "proof_age", format_duration(*proof_age), format_duration(new.proof_age));
-    change(&mut all, "monitor failures", monitor_failures, new.monitor_failures);
-    change(&mut all, "shutdown_wait", format_duration(*shutdown_wait), format_duration(new.shutdown_wait));
-    change(&mut all, "lustre_order", lustre_order, new.lustre_order);
-    change(&mut all, "check_service_nodes", check_service_nodes, new.check_service_nodes);
-    change(&mut all, "failback_after", format_duration(*failback_after), format_duration(new.failback_after));
-    change(&mut all, "leave_after", format_duration(*leave_after), format_duration(new.leave_after));
-    change(&mut all, "blast_radius", blast_radius_percent, new.blast_radius_percent);
-    change(&mut all, "web", web, new.web);
-    change(&mut all, "barred", list(barred), list(&new.barred));
+
+    let mut changes = Changes::default();
+    changes.compare("name", cluster, &new.cluster);
+    changes.compare("manage", or_else(*manage, "(command line)"), or_else(new.manage, "(command line)"));
+    changes.compare_durations("heartbeat_interval", *heartbeat_interval, new.heartbeat_interval);
+    changes.compare_durations("detection_time", *detection_time, new.detection_time);
+    changes.compare_durations("fresh_time", *fresh_time, new.fresh_time);
+    changes.compare_durations("agent_grace", *agent_grace, new.agent_grace);
+    changes.compare("startup_fencing", startup_fencing, new.startup_fencing);
+    changes.compare("fence_attempts", fence_attempts(*attempts), fence_attempts(new.fence_attempts));
+    changes.compare("power_on_after_fence", power_on_after_fence, new.power_on_after_fence);
+    changes.compare_durations("fence_monitor_interval", *fence_monitor_interval, new.fence_monitor_interval);
+    changes.compare_durations("monitor_interval", *monitor_interval, new.monitor_interval);
+    changes.compare_durations("unfinished_limit", *unfinished_limit, new.unfinished_limit);
+    changes.compare_durations("proof_age", *proof_age, new.proof_age);
+    changes.compare("monitor failures", monitor_failures, new.monitor_failures);
+    changes.compare_durations("shutdown_wait", *shutdown_wait, new.shutdown_wait);
+    changes.compare("lustre_order", lustre_order, new.lustre_order);
+    changes.compare("check_service_nodes", check_service_nodes, new.check_service_nodes);
+    changes.compare_durations("failback_after", *failback_after, new.failback_after);
+    changes.compare_durations("leave_after", *leave_after, new.leave_after);
+    changes.compare("blast_radius", blast_radius_percent, new.blast_radius_percent);
+    changes.compare("web", web, new.web);
+    changes.compare("barred", list(barred), list(&new.barred));
+
     if *etcd != new.etcd {
-        all.push("etcd settings changed".to_owned());
+        changes.0.push("etcd settings changed".to_owned());
     }
     if *etcd_user != new.etcd_user {
-        all.push("etcd user changed; each manager reads it from its own file when it starts".to_owned());
+        changes
+            .0
+            .push("etcd user changed; each manager reads it from its own file when it starts".to_owned());
     }
-    all
+    changes.0
 }
 
 fn fencing(levels: &[FenceLevel]) -> String {
@@ -171,25 +206,34 @@ fn fencing(levels: &[FenceLevel]) -> String {
 }
 
 fn host(old: &Host, new: &Host) -> Vec<String> {
-    let mut all = Vec::new();
-    change(&mut all, "address", old.listens(), new.listens());
-    change(&mut all, "self_protection", time(old.self_protection), time(new.self_protection));
-    let names = (fencing(&old.fencing), fencing(&new.fencing));
-    if names.0 != names.1 {
-        change(&mut all, "fencing", names.0, names.1);
-        return all;
+    let mut changes = Changes::default();
+    changes.compare("address", old.listens(), new.listens());
+    changes.compare(
+        "self_protection",
+        time_or_default(old.self_protection),
+        time_or_default(new.self_protection),
+    );
+
+    // The devices can be compared in pairs only if both hosts have the same ones.
+    let old_fencing = fencing(&old.fencing);
+    let new_fencing = fencing(&new.fencing);
+    if old_fencing != new_fencing {
+        changes.compare("fencing", old_fencing, new_fencing);
+        return changes.0;
     }
-    let devices = |host: &Host| -> Vec<Arc<FenceDevice>> {
-        host.fencing.iter().flat_map(|level| level.devices.clone()).collect()
-    };
-    for (old, new) in devices(old).iter().zip(&devices(new)) {
-        let name = |key: &str| format!("{} {key}", new.name);
-        change(&mut all, &name("timeout"), format_duration(old.timeout), format_duration(new.timeout));
-        change(&mut all, &name("delay"), format_duration(old.delay), format_duration(new.delay));
-        change(&mut all, &name("attempts"), old.attempts, new.attempts);
-        values(&mut all, &new.name, &old.parameters, &new.parameters, shown_fence_parameter);
+
+    for (old, new) in fence_devices(old).zip(fence_devices(new)) {
+        let device = &new.name;
+        changes.compare_durations(&format!("{device} timeout"), old.timeout, new.timeout);
+        changes.compare_durations(&format!("{device} delay"), old.delay, new.delay);
+        changes.compare(&format!("{device} attempts"), old.attempts, new.attempts);
+        changes.compare_maps(device, &old.parameters, &new.parameters, shown_fence_parameter);
     }
-    all
+    changes.0
+}
+
+fn fence_devices(host: &Host) -> impl Iterator<Item = &Arc<FenceDevice>> {
+    host.fencing.iter().flat_map(|level| &level.devices)
 }
 
 fn shown_fence_parameter(name: &str, parameter: &Parameter) -> String {
@@ -204,68 +248,51 @@ fn shown_text(name: &str, text: &str) -> String {
     if may_be_secret(name, text) { PLACEHOLDER.to_owned() } else { format!("{text:?}") }
 }
 
-/// Appends the changes between two maps. Values that differ but are displayed the same are secrets, and are
-/// reported only as "changed".
-fn values<V: PartialEq>(
-    changes: &mut Vec<String>,
-    of: &str,
-    old: &BTreeMap<String, V>,
-    new: &BTreeMap<String, V>,
-    shown: impl Fn(&str, &V) -> String,
-) {
-    for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
-        let old = old.get(name);
-        let new = new.get(name);
-        if old == new {
-            continue;
-        }
-        let text = |value: Option<&V>| value.map_or("(nothing)".to_owned(), |value| shown(name, value));
-        let old = text(old);
-        let new = text(new);
-        changes.push(match old == new {
-            true => format!("{of} {name} changed"),
-            false => format!("{of} {name} {old} -> {new}"),
-        });
-    }
-}
-
 fn resource(old: &Resource, new: &Resource) -> Vec<String> {
-    let mut all = Vec::new();
-    change(&mut all, "kind", &old.spec.kind, &new.spec.kind);
-    values(
-        &mut all,
+    let mut changes = Changes::default();
+    changes.compare("kind", &old.spec.kind, &new.spec.kind);
+    changes.compare_maps(
         "parameter",
         &old.definition().parameters,
         &new.definition().parameters,
         |name, text| shown_text(name, text),
     );
-    change(&mut all, "group", &old.group, &new.group);
-    let parent = |resource: &Resource| resource.parent.as_ref().map(ToString::to_string).unwrap_or_default();
-    change(&mut all, "depends on", parent(old), parent(new));
-    change(&mut all, "after", list(&old.after), list(&new.after));
-    change(&mut all, "start timeout", time(old.start_timeout), time(new.start_timeout));
-    change(&mut all, "stop timeout", time(old.stop_timeout), time(new.stop_timeout));
-    change(&mut all, "monitor timeout", time(old.monitor_timeout), time(new.monitor_timeout));
-    change(&mut all, "monitor interval", time(old.monitor_interval), time(new.monitor_interval));
-    change(&mut all, "monitor depth", old.monitor_depth, new.monitor_depth);
-    let failures = |resource: &Resource| {
-        resource.monitor_failures.map_or("(default)".to_owned(), |failures| failures.to_string())
-    };
-    change(&mut all, "monitor failures", failures(old), failures(new));
-    change(&mut all, "retries", old.failures.retries, new.failures.retries);
-    let threshold = |resource: &Resource| {
-        resource.failures.threshold.map_or("never".to_owned(), |threshold| threshold.to_string())
-    };
-    change(&mut all, "threshold", threshold(old), threshold(new));
-    change(&mut all, "window", format_duration(old.failures.window), format_duration(new.failures.window));
-    all
+
+    changes.compare("group", &old.group, &new.group);
+    changes.compare("depends on", list(&old.parent), list(&new.parent));
+    changes.compare("after", list(&old.after), list(&new.after));
+
+    changes.compare("start timeout", time_or_default(old.start_timeout), time_or_default(new.start_timeout));
+    changes.compare("stop timeout", time_or_default(old.stop_timeout), time_or_default(new.stop_timeout));
+    changes.compare(
+        "monitor timeout",
+        time_or_default(old.monitor_timeout),
+        time_or_default(new.monitor_timeout),
+    );
+    changes.compare(
+        "monitor interval",
+        time_or_default(old.monitor_interval),
+        time_or_default(new.monitor_interval),
+    );
+    changes.compare("monitor depth", old.monitor_depth, new.monitor_depth);
+    changes.compare(
+        "monitor failures",
+        or_else(old.monitor_failures, "(default)"),
+        or_else(new.monitor_failures, "(default)"),
+    );
+
+    let (old, new) = (old.failures, new.failures);
+    changes.compare("retries", old.retries, new.retries);
+    changes.compare("threshold", or_else(old.threshold, "never"), or_else(new.threshold, "never"));
+    changes.compare_durations("window", old.window, new.window);
+    changes.0
 }
 
 fn list(items: impl IntoIterator<Item: Display>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-fn places(group: &Group) -> String {
+fn describe_hosts(group: &Group) -> String {
     if group.rules.floats {
         format!("on any of {} hosts", group.hosts().count())
     } else if group.failover.is_empty() {
@@ -276,67 +303,77 @@ fn places(group: &Group) -> String {
 }
 
 fn group(old: &Group, new: &Group) -> Vec<String> {
-    let mut all = Vec::new();
-    change(&mut all, "home_host", &old.home, &new.home);
-    change(&mut all, "failover_hosts", list(&old.failover), list(&new.failover));
-    change(&mut all, "prefers", list(&old.prefers), list(&new.prefers));
-    change(&mut all, "auto_failback", old.auto_failback, new.auto_failback);
-    change(&mut all, "runs on any of its hosts", old.rules.floats, new.rules.floats);
-    let old = &old.rules;
-    let new = &new.rules;
-    change(&mut all, "apart_from", list(&old.apart_from), list(&new.apart_from));
-    change(&mut all, "together_with", list(&old.together_with), list(&new.together_with));
-    change(&mut all, "level", list(&old.level), list(&new.level));
+    let mut changes = Changes::default();
+    changes.compare("home_host", &old.home, &new.home);
+    changes.compare("failover_hosts", list(&old.failover), list(&new.failover));
+    changes.compare("prefers", list(&old.prefers), list(&new.prefers));
+    changes.compare("auto_failback", old.auto_failback, new.auto_failback);
+
+    let (old, new) = (&old.rules, &new.rules);
+    changes.compare("runs on any of its hosts", old.floats, new.floats);
+    changes.compare("apart_from", list(&old.apart_from), list(&new.apart_from));
+    changes.compare("together_with", list(&old.together_with), list(&new.together_with));
+    changes.compare("level", list(&old.level), list(&new.level));
     if old.test != new.test {
-        all.push("test changed".to_owned());
+        changes.0.push("test changed".to_owned());
     }
-    all
+    changes.0
 }
 
-/// Lists the changes of a file system. Changes of hosts, devices and mount points are listed under the
-/// resources and groups.
 fn zpools_by_name(config: &Config) -> BTreeMap<String, Arc<Zpool>> {
     config.zpools().map(|pool| (pool.name.clone(), Arc::new(pool))).collect()
 }
 
 fn zpool(old: &Zpool, new: &Zpool) -> Vec<String> {
-    let layout = |pool| list(NewPool::of(pool).map(|pool| pool.layout.join(" ")));
-    let serials =
-        |pool: &Zpool| list(pool.vdevs.iter().flat_map(|vdev| &vdev.disks).map(|disk| &disk.serial));
-
-    let mut all = Vec::new();
-    change(&mut all, "layout", layout(old), layout(new));
-    change(&mut all, "serials", serials(old), serials(new));
-    all
+    let mut changes = Changes::default();
+    changes.compare("layout", pool_layout(old), pool_layout(new));
+    changes.compare("serials", pool_serials(old), pool_serials(new));
+    changes.0
 }
 
+fn pool_layout(pool: &Zpool) -> String {
+    list(NewPool::of(pool).map(|pool| pool.layout.join(" ")))
+}
+
+fn pool_serials(pool: &Zpool) -> String {
+    list(pool.vdevs.iter().flat_map(|vdev| &vdev.disks).map(|disk| &disk.serial))
+}
+
+/// Lists the changes of a file system. Changes of hosts, devices and mount points are listed under the
+/// resources and groups.
 fn file_system(old: &FileSystem, new: &FileSystem) -> Vec<String> {
-    let mut all = Vec::new();
-    change(&mut all, "MGS on", &old.mgs.name, &new.mgs.name);
-    let hsm = |system: &FileSystem| {
-        let hsm = system.hsm.as_ref();
-        list(hsm.map(|hsm| format!("{} (hsm_wait {})", list(&hsm.daemons), format_duration(hsm.wait))))
-    };
-    change(&mut all, "hsm", hsm(old), hsm(new));
+    let mut changes = Changes::default();
+    changes.compare("MGS on", &old.mgs.name, &new.mgs.name);
+    changes.compare("hsm", hsm(old), hsm(new));
     for host in old.nids.keys().chain(new.nids.keys()).collect::<BTreeSet<_>>() {
-        let nids = |system: &FileSystem| list(system.nids.get(host).into_iter().flatten());
-        change(&mut all, &format!("NIDs of {host}"), nids(old), nids(new));
+        let [old, new] = [old, new].map(|system| list(system.nids.get(host).into_iter().flatten()));
+        changes.compare(&format!("NIDs of {host}"), old, new);
     }
-    let mut gone: BTreeMap<&str, &Target> = old.targets.iter().map(|old| (old.name.as_str(), old)).collect();
+
+    let mut unmatched: BTreeMap<&str, &Target> =
+        old.targets.iter().map(|old| (old.name.as_str(), old)).collect();
     for new in &new.targets {
-        let Some(old) = gone.remove(new.name.as_str()) else {
-            all.push(format!("target {} is added", new.name));
+        let target = &new.name;
+        let Some(old) = unmatched.remove(target.as_str()) else {
+            changes.0.push(format!("target {target} is added"));
             continue;
         };
-        let name = |key: &str| format!("{} {key}", new.name);
-        let options = |target: &Target| list(target.format.iter().flatten());
-        change(&mut all, &name("resource"), &old.resource, &new.resource);
-        change(&mut all, &name("serial"), list(&old.serial), list(&new.serial));
-        change(&mut all, &name("format"), old.format.is_some(), new.format.is_some());
-        change(&mut all, &name("format_options"), options(old), options(new));
+        changes.compare(&format!("{target} resource"), &old.resource, &new.resource);
+        changes.compare(&format!("{target} serial"), list(&old.serial), list(&new.serial));
+        changes.compare(&format!("{target} format"), old.format.is_some(), new.format.is_some());
+        let [old, new] = [old, new].map(|target| list(target.format.iter().flatten()));
+        changes.compare(&format!("{target} format_options"), old, new);
     }
-    all.extend(gone.keys().map(|name| format!("target {name} is removed")));
-    all
+
+    changes.0.extend(unmatched.keys().map(|target| format!("target {target} is removed")));
+    changes.0
+}
+
+fn hsm(system: &FileSystem) -> String {
+    match &system.hsm {
+        Some(hsm) => format!("{} (hsm_wait {})", list(&hsm.daemons), format_duration(hsm.wait)),
+        None => String::new(),
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! Parses `cluster.etcd`, and checks that the rest of the configuration is suitable for being stored in etcd.
 
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use super::check::Locations;
+use super::host::is_plain_host_name;
 use super::model::{Config, Etcd, EtcdUser};
 use super::read::{Field, Location, Reader, format_duration};
 use super::secrets::is_secret;
@@ -19,21 +21,29 @@ pub(super) fn read(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd> {
     let certificate = reader.text(&cluster.get("etcd_certificate"));
     let lease = reader.duration(&cluster.get("etcd_lease"), MIN_LEASE);
     let urls = reader.names(&etcd);
+
     if urls.is_empty() {
         reader.error(&etcd.at, "at least one etcd member is required");
-    } else if certificate.is_none() && cluster.has("etcd_user") {
-        let message = "etcd is used without certificates, so its password crosses the network in plain text";
-        reader.warn(&etcd.at, message, "set `etcd_certificate`".to_owned());
     } else if certificate.is_none() {
-        let message = "etcd is used without certificates, so anyone who can reach it can run commands as root on \
-             the servers";
+        let risk = if cluster.has("etcd_user") {
+            "its password crosses the network in plain text"
+        } else {
+            "anyone who can reach it can run commands as root on the servers"
+        };
+        let message = format!("etcd is used without certificates, so {risk}");
         reader.warn(&etcd.at, message, "set `etcd_certificate`".to_owned());
     }
-    let members = urls
-        .iter()
-        .filter_map(|(at, url)| member(url, certificate.is_some()).map_err(|why| reader.error(at, why)).ok());
+
+    let mut members = Vec::new();
+    for (at, url) in &urls {
+        match member(url, certificate.is_some()) {
+            Ok(member) => members.push(member),
+            Err(error) => reader.error(at, error.to_string()),
+        }
+    }
+
     let lease = lease.map_or(DEFAULT_LEASE, |lease| Duration::from_secs(lease.as_secs()));
-    Some(Etcd { members: members.collect(), certificate: certificate.map(str::to_owned), lease })
+    Some(Etcd { members, certificate: certificate.map(str::to_owned), lease })
 }
 
 /// Parses `etcd_user` and `etcd_password_file`.
@@ -54,56 +64,71 @@ pub(super) fn read_user(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd
     None
 }
 
-/// Parses the URL of an etcd member into host and port. The error does not quote the URL, which may contain a
-/// password.
-fn member(url: &str, has_certificate: bool) -> Result<(String, u16), &'static str> {
-    const INVALID_URL: &str = "invalid etcd member: expected https://HOST:PORT";
-    let rest = match (url.split_once("://"), has_certificate) {
-        (None, _) => url,
-        (Some(("https", rest)), true) | (Some(("http", rest)), false) => rest,
-        (Some(("https", _)), false) => return Err("an https URL requires `etcd_certificate`"),
-        (Some(("http", _)), true) => return Err("`etcd_certificate` requires an https URL"),
-        _ => return Err(INVALID_URL),
-    };
-    let rest = rest.trim_end_matches('/');
-    let (host, port) = match rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) {
-        Some((host, port)) => (host, port.parse().map_err(|_| INVALID_URL)?),
-        None => (rest, DEFAULT_PORT),
-    };
-    let host = host.trim_matches(['[', ']']);
-    let is_name =
-        !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    (is_name || host.parse::<std::net::Ipv6Addr>().is_ok())
-        .then(|| (host.to_owned(), port))
-        .ok_or(INVALID_URL)
+/// The reason why a URL is not an etcd member. It does not quote the URL, which may contain a password.
+#[derive(Debug, thiserror::Error)]
+enum InvalidMember {
+    #[error("invalid etcd member: expected https://HOST:PORT")]
+    Malformed,
+    #[error("an https URL requires `etcd_certificate`")]
+    NeedsCertificate,
+    #[error("`etcd_certificate` requires an https URL")]
+    NeedsHttps,
 }
 
-pub(super) fn check(reader: &mut Reader, config: &Config, places: &Locations) {
+/// Parses the URL of an etcd member into host and port.
+fn member(url: &str, has_certificate: bool) -> Result<(String, u16), InvalidMember> {
+    let address = match (url.split_once("://"), has_certificate) {
+        (None, _) => url,
+        (Some(("https", address)), true) | (Some(("http", address)), false) => address,
+        (Some(("https", _)), false) => return Err(InvalidMember::NeedsCertificate),
+        (Some(("http", _)), true) => return Err(InvalidMember::NeedsHttps),
+        _ => return Err(InvalidMember::Malformed),
+    };
+
+    // The colons of an IPv6 address in brackets do not start a port.
+    let address = address.trim_end_matches('/');
+    let (host, port) = match address.rsplit_once(':') {
+        Some((host, port)) if !address.ends_with(']') => {
+            (host, port.parse().map_err(|_| InvalidMember::Malformed)?)
+        }
+        _ => (address, DEFAULT_PORT),
+    };
+
+    let host = host.trim_matches(['[', ']']);
+    if !is_plain_host_name(host) && host.parse::<Ipv6Addr>().is_err() {
+        return Err(InvalidMember::Malformed);
+    }
+    Ok((host.to_owned(), port))
+}
+
+/// Reports settings that are unsafe with etcd.
+pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations) {
     let Some(etcd) = &config.settings.etcd else { return };
+
+    // The whole configuration is stored in etcd.
     for at in reader.secrets.clone() {
         let hint = "put it in a file on each manager's host, and name that file under `secrets`".to_owned();
         reader.error_with_hint(&at, "this secret would be stored in etcd", hint);
     }
-    for (id, at) in &places.resources {
-        let names = config.resources.get(id).into_iter().flat_map(|resource| resource.spec.parameters.keys());
-        for name in names.filter(|name| is_secret(name)) {
-            reader.warn(
-                at,
-                format!("the parameter {name} looks like a secret and is stored in etcd in plain text"),
-                None,
-            );
+    for (id, at) in &locations.resources {
+        let Some(resource) = config.resources.get(id) else { continue };
+        for name in resource.spec.parameters.keys().filter(|name| is_secret(name)) {
+            let message =
+                format!("the parameter {name} looks like a secret and is stored in etcd in plain text");
+            reader.warn(at, message, None);
         }
     }
-    // Allow for two lease periods, because etcd restarts all leases when it elects a new leader (`Promote` in
-    // `lease/lessor.go`).
-    let takeover = etcd.lease * 2 + Duration::from_secs(5);
-    for host in
-        config.hosts.values().filter(|host| host.self_protection.is_some_and(|lease| lease < takeover))
-    {
-        let message = format!("host {} may reset itself while a standby manager takes over", host.id);
-        let hint = format!("set its `self_protection` to at least {}", format_duration(takeover));
-        let place = places.hosts.get(&host.id).map(|at| at.place).unwrap_or_default();
-        reader.warn(&Location::new(place, "hosts"), message, hint);
+
+    // No manager contacts the hosts during a takeover. Allow for two lease periods, because etcd restarts all
+    // leases when it elects a new leader (`Promote` in `lease/lessor.go`).
+    let takeover_time = etcd.lease * 2 + Duration::from_secs(5);
+    for host in config.hosts.values() {
+        if host.self_protection.is_some_and(|lease| lease < takeover_time) {
+            let message = format!("host {} may reset itself while a standby manager takes over", host.id);
+            let hint = format!("set its `self_protection` to at least {}", format_duration(takeover_time));
+            let place = locations.hosts.get(&host.id).map(|at| at.place).unwrap_or_default();
+            reader.warn(&Location::new(place, "hosts"), message, hint);
+        }
     }
 }
 

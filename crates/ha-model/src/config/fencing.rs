@@ -19,6 +19,9 @@ const DEFAULT_ATTEMPTS: u32 = 2;
 const MAX_LEVELS: usize = 8;
 const MAX_DEVICES: usize = 16;
 
+/// The agents that HALO's `fence_agent` names without the prefix `fence_`.
+const HALO_AGENTS: [&str; 2] = ["powerman", "redfish"];
+
 /// Agents of the fence-agents project that are relevant for servers. Other names only cause a warning,
 /// because a site may have its own agents.
 const KNOWN_AGENTS: &[&str] = &[
@@ -140,92 +143,96 @@ pub(super) fn of_host(
     let parameters = host.get("fence_parameters");
     if agent.node.is_none() {
         if parameters.node.is_some() {
-            reader.warn(
-                &parameters.at,
-                "`fence_parameters` is ignored because the host has no `fence_agent`",
-                None,
-            );
+            let message = "`fence_parameters` is ignored because the host has no `fence_agent`";
+            reader.warn(&parameters.at, message, None);
         }
         return (levels(reader, &host.get("fencing")), None);
     }
-    let found = if host.has("fencing") {
-        let hint = "move the `fence_agent` device to the start of `fencing`";
-        reader.refuse(&agent.at, "`fence_agent` and `fencing` cannot be used together", Some(hint))
-    } else {
-        halo(reader, &agent, &parameters, name)
-    };
-    found
-        .map(|(device, host_name)| (vec![FenceLevel { devices: vec![Arc::new(device)] }], host_name))
-        .unwrap_or_default()
+
+    if host.has("fencing") {
+        let hint = "move the `fence_agent` device to the start of `fencing`".to_owned();
+        reader.error_with_hint(&agent.at, "`fence_agent` and `fencing` cannot be used together", hint);
+        return (Vec::new(), None);
+    }
+
+    // HALO's `fence_agent` is a single level with a single device.
+    match halo_device(reader, &agent, &parameters, name) {
+        Some((device, host_name)) => (vec![FenceLevel { devices: vec![Arc::new(device)] }], host_name),
+        None => (Vec::new(), None),
+    }
 }
 
 /// Parses HALO's `fence_agent` and `fence_parameters`. In addition to HALO's values, any fence agent's name
 /// is accepted.
-fn halo(
+fn halo_device(
     reader: &mut Reader,
-    field: &Field<'_>,
-    parameters: &Field<'_>,
-    name: &str,
+    agent_field: &Field<'_>,
+    parameters_field: &Field<'_>,
+    host: &str,
 ) -> Option<(FenceDevice, Option<String>)> {
-    let given = reader.texts(parameters);
-    let agent = reader.text(field)?;
-    let mut all: BTreeMap<String, Parameter> = BTreeMap::new();
-    let mut own = |key: &str, value: &str| all.insert(key.to_owned(), Parameter::Plain(value.to_owned()));
-    let needed: &[&str] = match agent {
-        "powerman" => {
-            own("ipaddr", "localhost");
-            own("plug", name);
-            &[]
-        }
-        "redfish" => {
-            own("ipaddr", name);
-            own("ssl-insecure", "true");
-            &["username", "password"]
-        }
-        "fence_test" => &["target", "test_id"],
-        _ => &[],
+    let given = reader.texts(parameters_field);
+    let agent = reader.text(agent_field)?;
+
+    // HALO passes some parameters to its agents by itself, and requires others from the file.
+    let (implied, required): (&[(&str, &str)], &[&str]) = match agent {
+        "powerman" => (&[("ipaddr", "localhost"), ("plug", host)], &[]),
+        "redfish" => (&[("ipaddr", host), ("ssl-insecure", "true")], &["username", "password"]),
+        "fence_test" => (&[], &["target", "test_id"]),
+        _ => (&[], &[]),
     };
-    for key in needed {
-        if !given.contains_key(*key) {
-            reader.error(
-                &parameters.at.reported_at(field.at.place),
-                format!("fence agent {agent} requires the parameter {key}"),
-            );
-        }
+    for key in required.iter().filter(|key| !given.contains_key(**key)) {
+        let at = parameters_field.at.reported_at(agent_field.at.place);
+        reader.error(&at, format!("fence agent {agent} requires the parameter {key}"));
     }
-    let program = match agent {
-        "powerman" | "redfish" => format!("fence_{agent}"),
-        _ => program(reader, agent, &field.at, &["powerman", "redfish"])?,
+
+    let program = if HALO_AGENTS.contains(&agent) {
+        format!("fence_{agent}")
+    } else {
+        program(reader, agent, &agent_field.at, &HALO_AGENTS)?
     };
-    let host_name =
-        (agent == "fence_test").then(|| given.get("target").map(|(_, text)| text.clone())).flatten();
-    given.into_iter().for_each(|(name, (at, text))| add_parameter(reader, &mut all, name, at, text));
-    Some((with_defaults(program, all), host_name))
+    let host_name = match given.get("target") {
+        Some((_, target)) if agent == "fence_test" => Some(target.clone()),
+        _ => None,
+    };
+
+    // A parameter in the file overrides an implied one.
+    let mut parameters = BTreeMap::new();
+    for (name, value) in implied {
+        parameters.insert((*name).to_owned(), Parameter::Plain((*value).to_owned()));
+    }
+    for (name, (at, text)) in given {
+        add_parameter(reader, &mut parameters, name, at, text);
+    }
+    Some((with_defaults(program, parameters), host_name))
 }
 
-/// Validates the name of a fence agent and returns the program to run.
-fn program(reader: &mut Reader, agent: &str, at: &Location, short: &[&str]) -> Option<String> {
+/// Validates the name of a fence agent and returns the program to run. `short_names` are the agents that
+/// this key also accepts without the prefix `fence_`.
+fn program(reader: &mut Reader, agent: &str, at: &Location, short_names: &[&str]) -> Option<String> {
     if KNOWN_AGENTS.contains(&agent) {
         return Some(agent.to_owned());
     }
-    // Compare names without the common `fence_` prefix, which would make all of them look similar.
-    let bare = |name: &str| name.strip_prefix("fence_").unwrap_or(name).to_owned();
-    let suggestion = |reader: &mut Reader| {
-        let names = KNOWN_AGENTS.iter().map(|name| name.trim_start_matches("fence_"));
-        let found = reader.nearest(&bare(agent), names)?;
-        let is_short = short.contains(&found) && !agent.starts_with("fence_");
-        let name = if is_short { found.to_owned() } else { format!("fence_{found}") };
-        Some(format!("did you mean {name}?"))
-    };
-    let plain = agent.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    if agent.starts_with("fence_") && plain {
-        let hint = suggestion(reader);
+    let suggestion = suggest_agent(reader, agent, short_names);
+
+    // A site may have its own agents.
+    let is_file_name = agent.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if agent.starts_with("fence_") && is_file_name {
         let message = format!("{} is not a known agent of the fence-agents project", sanitized(agent));
-        reader.warn(at, message, hint);
+        reader.warn(at, message, suggestion);
         return Some(agent.to_owned());
     }
-    let hint = suggestion(reader).unwrap_or_else(|| "fence agent names have the form fence_NAME".to_owned());
-    reader.refuse(at, format!("unknown fence agent {:?}", sanitized(agent)), Some(&hint))
+
+    let hint = suggestion.as_deref().unwrap_or("fence agent names have the form fence_NAME");
+    reader.refuse(at, format!("unknown fence agent {:?}", sanitized(agent)), Some(hint))
+}
+
+fn suggest_agent(reader: &mut Reader, agent: &str, short_names: &[&str]) -> Option<String> {
+    // Compare names without the common `fence_` prefix, which would make all of them look similar.
+    let known = KNOWN_AGENTS.iter().map(|name| name.trim_start_matches("fence_"));
+    let nearest = reader.nearest(agent.strip_prefix("fence_").unwrap_or(agent), known)?;
+
+    let prefix = if short_names.contains(&nearest) && !agent.starts_with("fence_") { "" } else { "fence_" };
+    Some(format!("did you mean {prefix}{nearest}?"))
 }
 
 /// Validates and adds a parameter. It is stored as a secret if [`is_secret`] matches its name.
@@ -275,6 +282,7 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
             );
         }
     };
+
     let mut devices = Vec::new();
     for item in items {
         let at = item.at.clone();
@@ -284,18 +292,20 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
         }
         devices.push(device);
     }
-    (!devices.is_empty()).then_some(FenceLevel { devices })
+    if devices.is_empty() { None } else { Some(FenceLevel { devices }) }
 }
 
 fn device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
     let fields = reader.fields(item, &keys::FENCE_DEVICE)?;
     let agent = fields.get("agent");
-    let plug = fields.get("plug");
     let agent = reader.name(&agent).and_then(|name| program(reader, name, &agent.at, &[]));
+
+    // Three keys contribute parameters: `parameters`, `plug` and `secrets`.
     let mut parameters = BTreeMap::new();
     for (name, (at, text)) in reader.texts(&fields.get("parameters")) {
         add_parameter(reader, &mut parameters, name, at, text);
     }
+    let plug = fields.get("plug");
     if let Some(text) = reader.text(&plug) {
         if parameters.contains_key("plug") {
             reader.error(&plug.at, "`plug` is already set in `parameters`");
@@ -303,14 +313,13 @@ fn device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
         add_parameter(reader, &mut parameters, "plug".to_owned(), plug.at, text.to_owned());
     }
     secrets(reader, &fields.get("secrets"), &mut parameters);
-    Some(FenceDevice {
-        timeout: reader
-            .duration(&fields.get("timeout"), Duration::from_millis(100))
-            .unwrap_or(DEFAULT_TIMEOUT),
-        delay: reader.duration(&fields.get("delay"), Duration::ZERO).unwrap_or_default(),
-        attempts: reader.whole(&fields.get("attempts"), 1..=100).unwrap_or(DEFAULT_ATTEMPTS),
-        ..with_defaults(agent?, parameters)
-    })
+
+    // These keys are read even if the agent is invalid, so that all errors are reported together.
+    let timeout =
+        reader.duration(&fields.get("timeout"), Duration::from_millis(100)).unwrap_or(DEFAULT_TIMEOUT);
+    let delay = reader.duration(&fields.get("delay"), Duration::ZERO).unwrap_or_default();
+    let attempts = reader.whole(&fields.get("attempts"), 1..=100).unwrap_or(DEFAULT_ATTEMPTS);
+    Some(FenceDevice { timeout, delay, attempts, ..with_defaults(agent?, parameters) })
 }
 
 fn with_defaults(agent: String, parameters: BTreeMap<String, Parameter>) -> FenceDevice {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::clones::{self, RawClone};
 use super::host::Hosts;
 use super::model::{Group, Resource, Rules};
-use super::order::{After, Order, order};
+use super::order::{After, StartOrder, start_order};
+use super::processes::Processes;
 use super::read::{Field, Location, Names, Reader};
 use super::resource::{self, RawResource};
 use super::shared::{self, ExtraParent};
@@ -17,6 +18,18 @@ use crate::ids::{GroupId, HostId, ResourceId};
 
 pub(super) type Groups = BTreeMap<GroupId, Arc<Group>>;
 pub(super) type Resources = BTreeMap<ResourceId, Arc<Resource>>;
+
+/// The pairs of keys that one group cannot have together. The error is reported at the second.
+const CONFLICTING_KEYS: [(&str, &str); 6] = [
+    ("processes", "root"),
+    ("root", "name"),
+    ("root", "level"),
+    ("hosts", "home_host"),
+    ("hosts", "failover_hosts"),
+    ("hosts", "auto_failback"),
+];
+/// The message about a longer dependency cycle is truncated.
+const MAX_NAMES_OF_CYCLE: usize = 8;
 
 /// The parent and the dependents of each resource, by index.
 pub(super) struct Forest {
@@ -33,7 +46,7 @@ struct Owners<'a> {
     forest: &'a Forest,
     owner: Vec<Option<GroupId>>,
     /// The source location of each group and clone.
-    places: BTreeMap<GroupId, Location>,
+    locations: BTreeMap<GroupId, Location>,
 }
 
 impl Owners<'_> {
@@ -45,13 +58,15 @@ impl Owners<'_> {
             reader.unknown(at, format!("there is no resource {name}"), name.as_str(), known);
             return None;
         };
+
         let id = GroupId::from(name.as_str());
-        if let Some(first) = self.places.get(&id) {
+        if let Some(first) = self.locations.get(&id) {
             let message =
                 format!("resource {id} is already the root of the group in {}", reader.line(first, at));
             return reader.refuse(at, message, None);
         }
-        self.places.insert(id.clone(), at.clone());
+        self.locations.insert(id.clone(), at.clone());
+
         if let Some(parent) = self.forest.parent[root] {
             let line = reader.line(&self.raw[parent].at, at);
             let parent = &self.raw[parent].spec.id;
@@ -59,6 +74,7 @@ impl Owners<'_> {
             let hint = format!("a group contains its root and all dependents, so make {parent} the root");
             return reader.refuse(at, message, Some(&hint));
         }
+
         let members = self.forest.subtree(root);
         for member in &members {
             self.owner[*member] = Some(id.clone());
@@ -68,6 +84,39 @@ impl Owners<'_> {
 
     fn names(&self, members: &[usize]) -> Vec<ResourceId> {
         members.iter().map(|member| self.raw[*member].spec.id.clone()).collect()
+    }
+
+    /// Claims the tree of each group. Returns the groups, and the `after` of each by the index of its root.
+    fn claim_groups(
+        &mut self,
+        reader: &mut Reader,
+        raw_groups: Vec<(usize, RawGroup)>,
+        clones: &[RawClone],
+    ) -> (Groups, Vec<(usize, Names)>) {
+        let mut groups = Groups::new();
+        let mut after_by_root = Vec::new();
+        for (position, raw) in raw_groups {
+            let Some(members) = self.claim(reader, &raw.root, &raw.at) else { continue };
+            after_by_root.push((members[0], raw.after));
+            let prefers = preferred(reader, raw.prefers, clones);
+
+            // A missing or unknown home host has been reported.
+            let Some(home) = raw.home else { continue };
+            let group = Group {
+                id: raw.root.as_str().into(),
+                root: raw.root,
+                members: self.names(&members),
+                home,
+                failover: raw.failover,
+                auto_failback: raw.auto_failback,
+                clone_of: None,
+                prefers,
+                rules: raw.rules,
+                position,
+            };
+            groups.insert(group.id.clone(), Arc::new(group));
+        }
+        (groups, after_by_root)
     }
 
     /// Claims the tree of each clone, and returns the clones with their members.
@@ -82,6 +131,8 @@ impl Owners<'_> {
             members.iter().for_each(|member| clones::check_member(reader, &clone, &self.raw[*member]));
             claimed.push((clone, self.names(&members)));
         }
+
+        // `after` cannot name a resource of a clone, which is replaced by one instance per host.
         let cloned: BTreeSet<&ResourceId> = claimed.iter().flat_map(|(_, members)| members).collect();
         for (at, name) in self.raw.iter().flat_map(|resource| &resource.after) {
             if cloned.contains(&ResourceId::from(name.as_str())) {
@@ -107,81 +158,102 @@ pub(super) fn read(
     mut raw: Vec<RawResource>,
     index: &mut BTreeMap<ResourceId, usize>,
 ) -> (Groups, Resources) {
-    let items = reader.list(field).unwrap_or_default();
-    let mut places: Vec<Location> = items.iter().map(|item| item.at.clone()).collect();
-    let mut written = Vec::new();
-    for (position, item) in items.into_iter().enumerate() {
-        let Some((group, processes)) = group(reader, item, hosts) else { continue };
-        processes.into_iter().for_each(|process| resource::add(reader, &mut raw, index, process));
-        written.push((position, group));
-    }
-    for group in derived {
-        places.push(group.at.clone());
-        written.push((places.len() - 1, group));
-    }
+    let (raw_groups, locations) = read_raw_groups(reader, field, derived, hosts, &mut raw, index);
     let index = &*index;
+
+    // A resource with several parents becomes a clone on the hosts of their groups.
     let mut forest = forest(reader, &raw, index);
-    let group_hosts = written
+    let group_hosts = raw_groups
         .iter()
         .filter(|(_, group)| !group.rules.floats)
         .map(|(_, group)| (&group.root, group.hosts()))
         .collect();
     let shared = shared::detach(reader, &raw, &mut forest, &group_hosts);
 
-    let mut groups = Groups::new();
-    let mut owners =
-        Owners { raw: &raw, index, forest: &forest, owner: vec![None; raw.len()], places: BTreeMap::new() };
-    let mut after = raw.iter().map(|resource| after(reader, resource, index)).collect::<Vec<_>>();
-    let mut groups_after: Vec<(usize, Names)> = Vec::new();
-
-    if places.is_empty() && clones.is_empty() {
+    let mut after: Vec<_> = raw.iter().map(|resource| after(reader, resource, index)).collect();
+    if locations.is_empty() && clones.is_empty() {
         reader.warn(&field.at, "there are no groups, so no resources are managed", None);
     }
-    for (position, group) in written {
-        let Some(members) = owners.claim(reader, &group.root, &group.at) else {
-            continue;
-        };
-        groups_after.push((members[0], group.after));
-        let prefers = preferred(reader, group.prefers, &clones);
-        let Some(home) = group.home else { continue };
-        let group = Group {
-            id: group.root.as_str().into(),
-            root: group.root,
-            members: owners.names(&members),
-            home,
-            failover: group.failover,
-            auto_failback: group.auto_failback,
-            clone_of: None,
-            prefers,
-            rules: group.rules,
-            position,
-        };
-        groups.insert(group.id.clone(), Arc::new(group));
-    }
+
+    // Assign each tree to its group or clone.
+    let mut owners = Owners {
+        raw: &raw,
+        index,
+        forest: &forest,
+        owner: vec![None; raw.len()],
+        locations: BTreeMap::new(),
+    };
+    let (mut groups, after_by_root) = owners.claim_groups(reader, raw_groups, &clones);
     let clones = clones.into_iter().chain(shared.iter().map(|shared| shared.clone.clone())).collect();
     let clones = owners.claim_clones(reader, clones);
     let owner = owners.owner;
     warn_about_ungrouped(reader, &raw, &forest, &owner);
-    for (root, names) in groups_after {
-        for (number, (at, name)) in names.into_iter().enumerate() {
-            let at = at.item(number);
-            match index.get(name.as_str()).filter(|_| groups.contains_key(name.as_str())) {
-                Some(other) => after[root].push(After { at, resources: forest.subtree(*other) }),
-                None => {
-                    let known = groups.keys().map(GroupId::as_str);
-                    reader.unknown(&at, format!("there is no group {name:?}"), &name, known);
-                }
-            }
-        }
+
+    // The `after` of a group makes its root wait for all resources of the other groups.
+    for (root, names) in after_by_root {
+        after[root].extend(after_groups(reader, names, &groups, index, &forest));
     }
-    let order = order(reader, &raw, &forest.parent, after);
-    let mut resources = resources(raw, &forest, owner, order);
-    rules::resolve(reader, &mut groups, &resources, &places);
+    let start_order = start_order(reader, &raw, &forest.parent, after);
+
+    let mut resources = resources(raw, &forest, owner, start_order);
+    rules::resolve(reader, &mut groups, &resources, &locations);
     clones::instantiate(reader, &clones, &mut groups, &mut resources);
     for shared in &shared {
         shared.attach(&mut resources);
     }
     (groups, resources)
+}
+
+/// Parses the groups and appends the `derived` ones. Returns the valid groups with their positions, and the
+/// location of each position. The processes of the groups are added to `raw` and `index`.
+fn read_raw_groups(
+    reader: &mut Reader,
+    field: &Field<'_>,
+    derived: Vec<RawGroup>,
+    hosts: &Hosts,
+    raw: &mut Vec<RawResource>,
+    index: &mut BTreeMap<ResourceId, usize>,
+) -> (Vec<(usize, RawGroup)>, Vec<Location>) {
+    let items = reader.list(field).unwrap_or_default();
+    let mut locations: Vec<Location> = items.iter().map(|item| item.at.clone()).collect();
+
+    let mut groups = Vec::new();
+    for (position, item) in items.into_iter().enumerate() {
+        let Some((group, processes)) = group(reader, item, hosts) else { continue };
+        for process in processes {
+            resource::add(reader, raw, index, process);
+        }
+        groups.push((position, group));
+    }
+
+    for group in derived {
+        locations.push(group.at.clone());
+        groups.push((locations.len() - 1, group));
+    }
+    (groups, locations)
+}
+
+/// Resolves the names in a group's `after`.
+fn after_groups(
+    reader: &mut Reader,
+    names: Names,
+    groups: &Groups,
+    index: &BTreeMap<ResourceId, usize>,
+    forest: &Forest,
+) -> Vec<After> {
+    let mut after = Vec::new();
+    for (number, (at, name)) in names.into_iter().enumerate() {
+        let at = at.item(number);
+        if groups.contains_key(name.as_str())
+            && let Some(root) = index.get(name.as_str())
+        {
+            after.push(After { at, resources: forest.subtree(*root) });
+        } else {
+            let known = groups.keys().map(GroupId::as_str);
+            reader.unknown(&at, format!("there is no group {name:?}"), &name, known);
+        }
+    }
+    after
 }
 
 /// Returns whether the group list is not empty and every group has `processes`.
@@ -253,53 +325,34 @@ fn find(
 
 /// Resolves the names in a resource's `after`.
 fn after(reader: &mut Reader, resource: &RawResource, index: &BTreeMap<ResourceId, usize>) -> Vec<After> {
-    let one = |(number, (at, name)): (usize, &(Location, String))| {
+    let mut after = Vec::new();
+    for (number, (at, name)) in resource.after.iter().enumerate() {
         let at = at.item(number);
-        Some(After { resources: vec![find(reader, index, &at, name)?], at })
-    };
-    resource.after.iter().enumerate().filter_map(one).collect()
+        if let Some(other) = find(reader, index, &at, name) {
+            after.push(After { at, resources: vec![other] });
+        }
+    }
+    after
 }
 
 /// Parses one group. Also returns the resources generated from its `processes`.
 fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGroup, Vec<RawResource>)> {
     let fields = reader.fields(item, &keys::GROUP)?;
-    let has = |key| fields.has(key);
-    for (one, other) in [
-        ("processes", "root"),
-        ("root", "name"),
-        ("root", "level"),
-        ("hosts", "home_host"),
-        ("hosts", "failover_hosts"),
-        ("hosts", "auto_failback"),
-    ] {
-        if has(one) && has(other) {
+    for (one, other) in CONFLICTING_KEYS {
+        if fields.has(one) && fields.has(other) {
             reader.error(&fields.at.key(other), format!("this key cannot be used in a group with `{one}`"));
         }
     }
-    let processes = if has("processes") { processes::read(reader, &fields)? } else { Default::default() };
-    let root = reader.name(&fields.get(if has("processes") { "name" } else { "root" }));
-    let mut any = rules::hosts(reader, &fields, hosts);
-    let mut home = any.pop_first();
-    if !has("hosts") {
-        let field = fields.get("home_host");
-        home = reader.name(&field).and_then(|name| hosts.resolve(reader, &field.at, name));
-    } else if home.is_none() {
-        reader.error(&fields.at.key("hosts"), "the group has no host to run on");
-    }
-    let mut failover: Vec<HostId> = any.into_iter().collect();
-    let mut listed = BTreeSet::new();
-    for item in reader.list(&fields.get("failover_hosts")).unwrap_or_default() {
-        let Some(id) = reader.text(&item).and_then(|name| hosts.resolve(reader, &item.at, name)) else {
-            continue;
-        };
-        if home.as_ref() == Some(&id) {
-            reader.error(&item.at, format!("{id} is the home host and cannot also be a failover host"));
-        } else if !listed.insert(id.clone()) {
-            reader.error(&item.at, format!("{id} is already in this list"));
-        } else {
-            failover.push(id);
-        }
-    }
+
+    // A group of processes gets a generated root, which has the group's name.
+    let (processes, root_key) = if fields.has("processes") {
+        (processes::read(reader, &fields)?, "name")
+    } else {
+        (Processes::default(), "root")
+    };
+    let root = reader.name(&fields.get(root_key));
+
+    let (home, failover) = group_hosts(reader, &fields, hosts);
     let auto_failback = reader.boolean(&fields.get("auto_failback")).unwrap_or(false);
     let group = RawGroup {
         at: fields.get("root").at,
@@ -314,6 +367,36 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
     Some((group, processes.resources))
 }
 
+/// Returns the home host and the failover hosts: from `home_host` and `failover_hosts`, or from `hosts`.
+fn group_hosts(reader: &mut Reader, fields: &Field<'_>, hosts: &Hosts) -> (Option<HostId>, Vec<HostId>) {
+    let mut host_set = rules::hosts(reader, fields, hosts);
+    let home = if fields.has("hosts") {
+        if host_set.is_empty() {
+            reader.error(&fields.at.key("hosts"), "the group has no host to run on");
+        }
+        host_set.pop_first()
+    } else {
+        let field = fields.get("home_host");
+        reader.name(&field).and_then(|name| hosts.resolve(reader, &field.at, name))
+    };
+
+    let mut failover: Vec<HostId> = host_set.into_iter().collect();
+    let mut listed = BTreeSet::new();
+    for item in reader.list(&fields.get("failover_hosts")).unwrap_or_default() {
+        let Some(id) = reader.text(&item).and_then(|name| hosts.resolve(reader, &item.at, name)) else {
+            continue;
+        };
+        if home.as_ref() == Some(&id) {
+            reader.error(&item.at, format!("{id} is the home host and cannot also be a failover host"));
+        } else if !listed.insert(id.clone()) {
+            reader.error(&item.at, format!("{id} is already in this list"));
+        } else {
+            failover.push(id);
+        }
+    }
+    (home, failover)
+}
+
 /// Builds the dependency trees. A resource with several parents is placed under the first. Cycles are reported and
 /// broken.
 fn forest(reader: &mut Reader, raw: &[RawResource], index: &BTreeMap<ResourceId, usize>) -> Forest {
@@ -322,67 +405,46 @@ fn forest(reader: &mut Reader, raw: &[RawResource], index: &BTreeMap<ResourceId,
         children: vec![Vec::new(); raw.len()],
         extra_parents: BTreeMap::new(),
     };
-    for (number, resource) in raw.iter().enumerate() {
+
+    for (parent, resource) in raw.iter().enumerate() {
         for (position, (at, name)) in resource.dependents.iter().enumerate() {
             let at = at.item(position);
             let Some(child) = find(reader, index, &at, name) else { continue };
-            if child == number {
+            if child == parent {
                 reader.error(&at, format!("{name} depends on itself"));
-                continue;
-            }
-            match forest.parent[child] {
-                Some(parent) if parent == number => {
-                    reader.error(&at, format!("{name} is already in this list"));
-                }
-                Some(_) => {
-                    forest.extra_parents.entry(child).or_default().push(ExtraParent { at, parent: number })
-                }
-                None => {
-                    forest.parent[child] = Some(number);
-                    forest.children[number].push(child);
-                }
+            } else if forest.parent[child] == Some(parent) {
+                reader.error(&at, format!("{name} is already in this list"));
+            } else if forest.parent[child].is_some() {
+                forest.extra_parents.entry(child).or_default().push(ExtraParent { at, parent });
+            } else {
+                forest.parent[child] = Some(parent);
+                forest.children[parent].push(child);
             }
         }
     }
+
+    // All later walks up or down a tree rely on there being no cycle.
     break_cycles(reader, raw, &mut forest);
     forest
 }
 
 /// Reports each dependency cycle once, and breaks it at its first resource.
 fn break_cycles(reader: &mut Reader, raw: &[RawResource], forest: &mut Forest) {
-    // Records which walk first visited each resource. Every resource has at most one parent, so a walk never
-    // branches.
-    let mut walked: Vec<Option<usize>> = vec![None; raw.len()];
+    let mut visited_from = vec![None; raw.len()];
     for start in 0..raw.len() {
-        let mut at = start;
-        let closes = loop {
-            match walked[at] {
-                Some(walk) if walk == start => break Some(at),
-                Some(_) => break None,
-                None => walked[at] = Some(start),
-            }
-            match forest.parent[at] {
-                Some(parent) => at = parent,
-                None => break None,
-            }
-        };
-        let Some(closes) = closes else { continue };
-        let mut cycle = vec![closes];
-        let mut at = closes;
-        while let Some(parent) = forest.parent[at].filter(|parent| *parent != closes) {
-            cycle.push(parent);
-            at = parent;
-        }
-        let first = cycle.iter().copied().min().unwrap_or(closes);
-        const MAX_NAMES_SHOWN: usize = 8;
+        let Some(entry) = forest.walk_to_cycle(start, &mut visited_from) else { continue };
+        let cycle = forest.cycle_through(entry);
+        let first = cycle.iter().copied().min().unwrap_or(entry);
+
         let mut names: Vec<&str> =
-            cycle.iter().take(MAX_NAMES_SHOWN).map(|at| raw[*at].spec.id.as_str()).collect();
-        if cycle.len() > MAX_NAMES_SHOWN {
+            cycle.iter().take(MAX_NAMES_OF_CYCLE).map(|member| raw[*member].spec.id.as_str()).collect();
+        if cycle.len() > MAX_NAMES_OF_CYCLE {
             names.push("...");
         }
-        names.push(raw[closes].spec.id.as_str());
-        let message = format!("dependency cycle: {}", names.join(" after "));
-        reader.error(&raw[first].at.key("dependents"), message);
+        names.push(raw[entry].spec.id.as_str());
+        reader
+            .error(&raw[first].at.key("dependents"), format!("dependency cycle: {}", names.join(" after ")));
+
         if let Some(parent) = forest.parent[first].take() {
             forest.children[parent].retain(|child| *child != first);
         }
@@ -390,6 +452,24 @@ fn break_cycles(reader: &mut Reader, raw: &[RawResource], forest: &mut Forest) {
 }
 
 impl Forest {
+    /// Follows the parents from `start`, and returns the first resource that this walk reaches twice.
+    ///
+    /// `visited_from` records the start of the walk that first reached each resource. A walk never branches,
+    /// so it can end where it meets an earlier walk.
+    fn walk_to_cycle(&self, start: usize, visited_from: &mut [Option<usize>]) -> Option<usize> {
+        let mut current = start;
+        while visited_from[current].is_none() {
+            visited_from[current] = Some(start);
+            current = self.parent[current]?;
+        }
+        if visited_from[current] == Some(start) { Some(current) } else { None }
+    }
+
+    /// Returns the resources of the cycle that contains `entry`, each followed by its parent.
+    fn cycle_through(&self, entry: usize) -> Vec<usize> {
+        std::iter::successors(Some(entry), |member| self.parent[*member].filter(|parent| *parent != entry))
+            .collect()
+    }
     /// Returns `root` and all its descendants: each parent before its children, and children in file order.
     pub fn subtree(&self, root: usize) -> Vec<usize> {
         let mut all = Vec::new();
@@ -423,21 +503,26 @@ fn warn_about_ungrouped(
     }
 }
 
-fn resources(raw: Vec<RawResource>, forest: &Forest, owner: Vec<Option<GroupId>>, order: Order) -> Resources {
+/// Completes the resources that belong to a group or clone, and drops the others.
+fn resources(
+    raw: Vec<RawResource>,
+    forest: &Forest,
+    owner: Vec<Option<GroupId>>,
+    mut start_order: StartOrder,
+) -> Resources {
     let names: Vec<ResourceId> = raw.iter().map(|raw| raw.spec.id.clone()).collect();
+
     let mut resources = Resources::new();
-    let order = order.after.into_iter().zip(order.targets);
-    for (number, ((raw, owner), (after, targets_before))) in raw.into_iter().zip(owner).zip(order).enumerate()
-    {
+    for (index, (raw, owner)) in raw.into_iter().zip(owner).enumerate() {
         let Some(group) = owner else { continue };
         let resource = Resource {
             identity: Resource::identify(&raw.spec),
             spec: raw.spec,
             group,
-            parent: forest.parent[number].map(|parent| names[parent].clone()),
-            children: forest.children[number].iter().map(|child| names[*child].clone()).collect(),
-            after,
-            targets_before,
+            parent: forest.parent[index].map(|parent| names[parent].clone()),
+            children: forest.children[index].iter().map(|child| names[*child].clone()).collect(),
+            after: std::mem::take(&mut start_order.after[index]),
+            targets_before: Arc::clone(&start_order.targets[index]),
             start_timeout: raw.start_timeout,
             stop_timeout: raw.stop_timeout,
             monitor_timeout: raw.monitor_timeout,

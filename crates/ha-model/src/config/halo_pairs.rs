@@ -13,31 +13,40 @@ use super::yaml::{Key, Node, Place, Value};
 type Entry = (Key, Node);
 
 /// Converts a configuration in the old format. Any other configuration is returned unchanged.
-pub(super) fn current(reader: &mut Reader, root: Node) -> Node {
+pub(super) fn to_current_format(reader: &mut Reader, root: Node) -> Node {
     let Value::Map(entries) = &root.value else { return root };
-    let has = |name: &str| root.get(name).is_some();
-    let below_hosts = list(root.get("hosts")).iter().any(|host| host.get("resources").is_some());
-    if has("resources") || has("resource_groups") || !(below_hosts || has("failover_pairs")) {
+    if !is_old_format(&root) {
         return root;
     }
+
     let pairs = pairs(reader, list(root.get("failover_pairs")));
-    let mut all = Collected::default();
-    let mut kept: Vec<Entry> = Vec::new();
+    let mut collected = Collected::default();
+    let mut converted: Vec<Entry> = Vec::new();
     for (key, node) in entries {
         match (key.text.as_str(), &node.value) {
             ("failover_pairs", _) => {}
             ("hosts", Value::List(hosts)) => {
-                let hosts =
-                    hosts.iter().enumerate().map(|(index, host)| all.host(reader, index, host, &pairs));
-                kept.push((key.clone(), Node::new(node.place, Value::List(hosts.collect()))));
+                let hosts = hosts
+                    .iter()
+                    .enumerate()
+                    .map(|(index, host)| collected.take_from_host(reader, index, host, &pairs));
+                converted.push((key.clone(), Node::new(node.place, Value::List(hosts.collect()))));
             }
-            _ => kept.push((key.clone(), node.clone())),
+            _ => converted.push((key.clone(), node.clone())),
         }
     }
-    for (name, items) in [("resources", all.resources), ("resource_groups", all.groups)] {
-        kept.push(entry(root.place, name, Value::List(items)));
+
+    converted.push(entry(root.place, "resources", Value::List(collected.resources)));
+    converted.push(entry(root.place, "resource_groups", Value::List(collected.groups)));
+    Node::new(root.place, Value::Map(converted))
+}
+
+fn is_old_format(root: &Node) -> bool {
+    if root.get("resources").is_some() || root.get("resource_groups").is_some() {
+        return false;
     }
-    Node::new(root.place, Value::Map(kept))
+    root.get("failover_pairs").is_some()
+        || list(root.get("hosts")).iter().any(|host| host.get("resources").is_some())
 }
 
 /// Maps each host, as spelled in the file, to its failover partners.
@@ -67,9 +76,11 @@ struct Collected {
 
 impl Collected {
     /// Collects a host's resources, and returns the host without them.
-    fn host(&mut self, reader: &mut Reader, index: usize, host: &Node, pairs: &Pairs) -> Node {
+    fn take_from_host(&mut self, reader: &mut Reader, index: usize, host: &Node, pairs: &Pairs) -> Node {
         let Value::Map(entries) = &host.value else { return host.clone() };
         let resources = host.get("resources").and_then(Node::entries).unwrap_or_default();
+
+        // Turn each `requires` around into `dependents`. A resource that requires nothing is the root of a group.
         let mut dependents: BTreeMap<&str, Vec<Node>> =
             resources.iter().map(|(key, _)| (key.text.as_str(), Vec::new())).collect();
         for (key, resource) in resources {
@@ -86,18 +97,26 @@ impl Collected {
                 }
             }
         }
-        for (key, resource) in resources {
-            let mut entries = vec![entry(key.place, "name", text(&key.text))];
-            if let Value::Map(given) = &resource.value {
-                entries.extend(given.iter().filter(|(key, _)| key.text != "requires").cloned());
-            }
-            let dependents = dependents.remove(key.text.as_str()).unwrap_or_default();
-            entries.push(entry(key.place, "dependents", Value::List(dependents)));
-            self.resources.push(Node::new(key.place, Value::Map(entries)));
+
+        for (name, old) in resources {
+            self.resources.push(resource(
+                name,
+                old,
+                dependents.remove(name.text.as_str()).unwrap_or_default(),
+            ));
         }
-        let kept = entries.iter().filter(|(key, _)| key.text != "resources").cloned().collect();
-        Node::new(host.place, Value::Map(kept))
+
+        let without_resources = entries.iter().filter(|(key, _)| key.text != "resources").cloned().collect();
+        Node::new(host.place, Value::Map(without_resources))
     }
+}
+
+/// Builds an entry of `resources` from a resource in the old format.
+fn resource(name: &Key, old: &Node, dependents: Vec<Node>) -> Node {
+    let mut entries = vec![entry(name.place, "name", text(&name.text))];
+    entries.extend(old.entries().into_iter().flatten().filter(|(key, _)| key.text != "requires").cloned());
+    entries.push(entry(name.place, "dependents", Value::List(dependents)));
+    Node::new(name.place, Value::Map(entries))
 }
 
 /// Builds the group for a root resource that is nested under `host`.

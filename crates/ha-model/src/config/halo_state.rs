@@ -6,6 +6,7 @@
 //! daylight saving time ends.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use crate::ids::{FenceId, GroupId, HostId};
 use crate::state::record::{EVENTS, Event, GroupFlags, HostFlags, Record};
@@ -26,6 +27,46 @@ const MAX_FIELD: usize = 4096;
 /// Maximum number of damaged lines that are reported individually.
 const MAX_WARNINGS: usize = 50;
 
+/// The reason why a text is not a record.
+#[derive(Debug, thiserror::Error)]
+enum DamagedRecord {
+    #[error("truncated record")]
+    Truncated,
+    #[error("invalid record: the line does not start with a timestamp")]
+    NoTimestamp,
+    #[error("invalid record: missing tab after the timestamp")]
+    NoTab,
+    #[error("unknown event {0:?}")]
+    UnknownEvent(String),
+    #[error("{0} record without a valid host or group name")]
+    InvalidObject(String),
+}
+
+/// The warnings about damaged lines. Those beyond [`MAX_WARNINGS`] are only counted.
+#[derive(Default)]
+struct Warnings {
+    messages: Vec<String>,
+    omitted: usize,
+}
+
+impl Warnings {
+    fn add(&mut self, line_number: usize, warning: impl Display) {
+        if self.messages.len() < MAX_WARNINGS {
+            self.messages.push(format!("line {line_number}: {warning}"));
+        } else {
+            self.omitted += 1;
+        }
+    }
+
+    fn into_messages(mut self) -> Vec<String> {
+        if self.omitted > 0 {
+            self.messages.push(format!("and {} more warnings", self.omitted));
+        }
+        self.messages
+    }
+}
+
+/// A record of HALO's state file.
 struct Line<'a> {
     at: i64,
     event: &'a str,
@@ -36,128 +77,112 @@ struct Line<'a> {
 /// Imports a state file, skipping damaged records. Times in the future are clamped to `now` (wall clock,
 /// nanoseconds).
 pub fn import(text: &[u8], now: i64) -> Imported {
-    let mut imported = Imported::default();
     let text = String::from_utf8_lossy(text);
-    let lines = lines(&text, now, &mut imported.warnings);
+    let (lines, mut warnings) = parse_lines(&text, now);
     if lines.is_empty() {
-        return imported;
+        return Imported { records: Vec::new(), warnings };
     }
-    imported
-        .warnings
-        .insert(0, "the times in HALO's state file have no time zone and are read as UTC".to_owned());
-    let mut unmanaged: BTreeMap<&str, bool> = BTreeMap::new();
-    let mut deactivated: BTreeMap<&str, bool> = BTreeMap::new();
-    let mut fenced: BTreeMap<&str, Option<&Line<'_>>> = BTreeMap::new();
-    let mut history = Vec::new();
-    for line in &lines {
-        match line.event {
-            "manage" | "unmanage" => {
-                unmanaged.insert(line.object, line.event == "unmanage");
-            }
-            "activate" | "deactivate" => {
-                deactivated.insert(line.object, line.event == "deactivate");
-            }
-            "fence" | "reset" => {
-                fenced.insert(line.object, Some(line).filter(|_| line.event == "fence"));
-            }
-            _ => {}
-        }
-        history.push(match line.event {
-            "clear" => Record::EventsCleared { at: line.at },
-            event => Record::Event(Event {
-                at: line.at,
-                event: event.to_owned(),
-                object: line.object.to_owned(),
-                host: None,
-                by: "HALO".to_owned(),
-                comment: Some(line.comment.clone()).filter(|comment| !comment.is_empty()),
-            }),
-        });
-    }
-    imported.records.extend(history.drain(history.len().saturating_sub(EVENTS)..));
-    for group in unmanaged.iter().filter(|(_, unmanaged)| **unmanaged).map(|(group, _)| GroupId::from(*group))
-    {
+    warnings.insert(0, "the times in HALO's state file have no time zone and are read as UTC".to_owned());
+
+    // The state keeps only the newest events.
+    let mut records: Vec<Record> =
+        lines[lines.len().saturating_sub(EVENTS)..].iter().map(history_record).collect();
+
+    for line in still_in_effect(&lines, "unmanage", "manage") {
         let flags = GroupFlags { unmanaged: true, ..GroupFlags::default() };
-        imported.records.push(Record::GroupFlags { group, flags });
+        records.push(Record::GroupFlags { group: GroupId::from(line.object), flags });
     }
-    for host in
-        deactivated.iter().filter(|(_, deactivated)| **deactivated).map(|(host, _)| HostId::from(*host))
-    {
+    for line in still_in_effect(&lines, "deactivate", "activate") {
         let flags = HostFlags { deactivated: true, ..HostFlags::default() };
-        imported.records.push(Record::HostFlags { host, flags });
+        records.push(Record::HostFlags { host: HostId::from(line.object), flags });
     }
-    let fences = fenced.iter().filter_map(|(host, line)| Some((*host, (*line)?)));
-    for (number, (host, line)) in (1..).zip(fences) {
-        let id = FenceId(number);
-        let host = HostId::from(host);
-        let at = line.at;
-        let reason = format!("fenced by HALO: {}", line.comment);
-        let reason = reason.trim_end_matches(": ").to_owned();
-        imported.records.push(Record::FenceIntent {
-            id,
-            host: host.clone(),
-            action: "off".to_owned(),
-            until: at,
-            automatic: true,
-            reason,
-            at,
-        });
-        let result = "imported from HALO's state file".to_owned();
-        imported.records.push(Record::FenceResult { id, host, success: true, result, at });
+    for (number, line) in (1..).zip(still_in_effect(&lines, "fence", "reset")) {
+        records.extend(fence_records(FenceId(number), line));
     }
-    imported
+    Imported { records, warnings }
 }
 
-/// Returns all valid records of the file, and adds warnings for the rest.
-fn lines<'a>(text: &'a str, now: i64, warnings: &mut Vec<String>) -> Vec<Line<'a>> {
-    let mut lines: Vec<Line<'a>> = Vec::new();
-    let mut damaged = 0_usize;
-    let mut warn = |number: usize, warning: &str| {
-        damaged += 1;
-        if damaged <= MAX_WARNINGS {
-            warnings.push(format!("line {number}: {warning}"));
+/// Returns each object's last line with `event`, unless a line with `opposite` follows it. The result is
+/// sorted by object.
+fn still_in_effect<'a>(lines: &'a [Line<'a>], event: &str, opposite: &str) -> Vec<&'a Line<'a>> {
+    let mut by_object = BTreeMap::new();
+    for line in lines {
+        if line.event == event {
+            by_object.insert(line.object, line);
+        } else if line.event == opposite {
+            by_object.remove(line.object);
         }
-    };
+    }
+    by_object.into_values().collect()
+}
+
+fn history_record(line: &Line<'_>) -> Record {
+    if line.event == "clear" {
+        return Record::EventsCleared { at: line.at };
+    }
+    Record::Event(Event {
+        at: line.at,
+        event: line.event.to_owned(),
+        object: line.object.to_owned(),
+        host: None,
+        by: "HALO".to_owned(),
+        comment: Some(line.comment.clone()).filter(|comment| !comment.is_empty()),
+    })
+}
+
+/// Returns the records of a completed automatic fencing, so that the host counts as fenced until it is reset.
+fn fence_records(id: FenceId, line: &Line<'_>) -> [Record; 2] {
+    let host = HostId::from(line.object);
+    let at = line.at;
+    let reason = format!("fenced by HALO: {}", line.comment).trim_end_matches(": ").to_owned();
+    let action = "off".to_owned();
+    let result = "imported from HALO's state file".to_owned();
+    [
+        Record::FenceIntent { id, host: host.clone(), action, until: at, automatic: true, reason, at },
+        Record::FenceResult { id, host, success: true, result, at },
+    ]
+}
+
+/// Returns all valid records of the file, and warnings about the rest.
+fn parse_lines(text: &str, now: i64) -> (Vec<Line<'_>>, Vec<String>) {
+    let mut lines: Vec<Line<'_>> = Vec::new();
+    let mut warnings = Warnings::default();
     for (number, text) in (1..).zip(text.split('\n')) {
         let mut rest = text.strip_suffix('\r').unwrap_or(text);
         if rest.trim().is_empty() {
             continue;
         }
         if rest.contains('\u{fffd}') {
-            warn(number, "replaced bytes that are not valid UTF-8");
+            warnings.add(number, "replaced bytes that are not valid UTF-8");
         }
+
         // A truncated record has no newline, so the next record is on the same line.
-        loop {
-            let next =
-                (1..rest.len()).find(|at| rest.is_char_boundary(*at) && starts_with_record(&rest[*at..]));
-            let (one, after) = rest.split_at(next.unwrap_or(rest.len()));
-            match record(one, now) {
-                Ok(line) => lines.push(line),
+        while !rest.is_empty() {
+            let (first, following) = split_before_next_record(rest);
+            match (record(first, now), lines.last_mut()) {
+                (Ok(line), _) => lines.push(line),
                 // HALO does not escape comments, so a comment can span several lines.
-                Err(_) if !lines.is_empty() && time(one).is_none() && !is_truncated_time(one) => {
-                    warn(number, "treated as a continuation of the previous comment");
-                    if let Some(last) =
-                        lines.last_mut().filter(|last| last.comment.len() + one.len() < MAX_FIELD)
-                    {
-                        last.comment.push(' ');
-                        last.comment.push_str(one.trim());
+                (Err(DamagedRecord::NoTimestamp), Some(previous)) => {
+                    warnings.add(number, "treated as a continuation of the previous comment");
+                    if previous.comment.len() + first.len() < MAX_FIELD {
+                        previous.comment.extend([" ", first.trim()]);
                     }
                 }
-                Err(message) => warn(number, &message),
+                (Err(damage), _) => warnings.add(number, damage),
             }
-            if next.is_some() {
-                warn(number, "two records on one line");
+
+            if !following.is_empty() {
+                warnings.add(number, "two records on one line");
             }
-            rest = after;
-            if rest.is_empty() {
-                break;
-            }
+            rest = following;
         }
     }
-    if damaged > MAX_WARNINGS {
-        warnings.push(format!("and {} more warnings", damaged - MAX_WARNINGS));
-    }
-    lines
+    (lines, warnings.into_messages())
+}
+
+fn split_before_next_record(text: &str) -> (&str, &str) {
+    let next = (1..text.len()).find(|at| text.is_char_boundary(*at) && starts_with_record(&text[*at..]));
+    text.split_at(next.unwrap_or(text.len()))
 }
 
 /// Returns whether `text` starts with a record: a timestamp and a known event.
@@ -171,22 +196,23 @@ fn starts_with_record(text: &str) -> bool {
         })
 }
 
-fn record(text: &str, now: i64) -> Result<Line<'_>, String> {
+fn record(text: &str, now: i64) -> Result<Line<'_>, DamagedRecord> {
     if is_truncated_time(text) {
-        return Err("truncated record".to_owned());
+        return Err(DamagedRecord::Truncated);
     }
-    let (at, rest) = time(text).ok_or("invalid record: the line does not start with a timestamp")?;
-    let mut fields =
-        rest.strip_prefix('\t').ok_or("invalid record: missing tab after the timestamp")?.splitn(3, '\t');
+    let (at, rest) = time(text).ok_or(DamagedRecord::NoTimestamp)?;
+    let mut fields = rest.strip_prefix('\t').ok_or(DamagedRecord::NoTab)?.splitn(3, '\t');
+
     let event = fields.next().unwrap_or_default();
-    let object = fields.next().unwrap_or_default().trim();
     if !EVENT_KINDS.contains(&event) {
-        let event: String = event.chars().take(40).collect();
-        return Err(format!("unknown event {event:?}"));
+        return Err(DamagedRecord::UnknownEvent(event.chars().take(40).collect()));
     }
+
+    let object = fields.next().unwrap_or_default().trim();
     if object.is_empty() || object.len() > MAX_FIELD {
-        return Err(format!("{event} record without a valid host or group name"));
+        return Err(DamagedRecord::InvalidObject(event.to_owned()));
     }
+
     let comment = fields.next().unwrap_or_default().trim().chars().take(MAX_FIELD).collect();
     Ok(Line { at: at.min(now), event, object, comment })
 }
@@ -211,29 +237,33 @@ fn is_truncated_time(text: &str) -> bool {
 /// Parses the timestamp at the start of `text`. Returns nanoseconds since the Unix epoch, and the remaining
 /// text.
 fn time(text: &str) -> Option<(i64, &str)> {
-    let date = text.get(..TIME_TEMPLATE.len())?;
-    let mut rest = text.get(TIME_TEMPLATE.len()..)?;
+    let (date, rest) = text.split_at_checked(TIME_TEMPLATE.len())?;
+    let seconds = seconds_since_epoch(date)?;
+
+    // The fraction is optional, and is padded or cut to nine digits.
+    let (nanos, rest) = match rest.strip_prefix('.') {
+        Some(fraction) => {
+            let (digits, rest) = fraction.split_at(fraction.bytes().take_while(u8::is_ascii_digit).count());
+            (format!("{digits:0<9.9}").parse().ok()?, rest)
+        }
+        None => (0, rest),
+    };
+    Some((seconds.checked_mul(1_000_000_000)?.checked_add(nanos)?, rest))
+}
+
+/// Parses a text in the form of [`TIME_TEMPLATE`].
+fn seconds_since_epoch(date: &str) -> Option<i64> {
     if !date.bytes().enumerate().all(fits_time) {
         return None;
     }
-    let number = |from: usize, to: usize| date.get(from..to)?.parse::<i64>().ok();
-    let year = number(0, 4)?;
-    let month = number(5, 7)?;
-    let day = number(8, 10)?;
-    let hour = number(11, 13)?;
-    let minute = number(14, 16)?;
-    let second = number(17, 19)?;
+
+    let numbers: Vec<i64> =
+        date.split(['-', 'T', ' ', ':']).filter_map(|digits| digits.parse().ok()).collect();
+    let [year, month, day, hour, minute, second] = numbers[..] else { return None };
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    let mut nanos = 0;
-    if let Some(part) = rest.strip_prefix('.') {
-        let digits = part.bytes().take_while(u8::is_ascii_digit).count();
-        nanos = format!("{:0<9.9}", &part[..digits]).parse().ok()?;
-        rest = &part[digits..];
-    }
-    let seconds = days(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second;
-    Some((seconds.checked_mul(1_000_000_000)?.checked_add(nanos)?, rest))
+    Some(days(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second)
 }
 
 /// Returns the days since 1970-01-01 in the Gregorian calendar. The calculation starts the year in March, so

@@ -13,28 +13,64 @@ use crate::ids::HostId;
 /// The default port of agents, the same as in HALO.
 pub const DEFAULT_PORT: u16 = 8000;
 
+const OTHER_PORT_HINT: &str =
+    "a different port does not make a different host; use two names with the same `address`";
+
+/// The reason why a name does not identify a host.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnknownHost {
+    #[error("{count} hosts have the name {name:?}; add the port")]
+    Ambiguous { name: String, count: usize },
+    #[error("there is no host {0:?} in `hosts`")]
+    Missing(String),
+}
+
+/// The reason why a text is not a host name with an optional port.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum InvalidAddress<'a> {
+    #[error("missing ] after the IPv6 address")]
+    UnclosedBracket,
+    #[error("{0:?} is not an IPv6 address")]
+    NotIpv6(&'a str),
+    #[error("expected :PORT after the address, found {0:?}")]
+    TrailingText(&'a str),
+    #[error("{0:?} is neither NAME:PORT nor an IPv6 address; write [ADDRESS]:PORT")]
+    TooManyColons(&'a str),
+    #[error("{0:?} is not a valid host name")]
+    Name(&'a str),
+    #[error("{0:?} is not a port; use a number from 1 to 65535")]
+    Port(&'a str),
+}
+
 /// The parsed hosts, and the names by which groups can refer to them.
 #[derive(Default)]
 pub(super) struct Hosts {
     pub all: BTreeMap<HostId, Arc<Host>>,
     /// The source location of each host.
-    pub places: BTreeMap<HostId, Location>,
-    spelled: BTreeMap<String, HostId>,
+    pub locations: BTreeMap<HostId, Location>,
+    /// Hosts by their `hostname` as it is written, which may include the port.
+    by_hostname: BTreeMap<String, HostId>,
     /// Hosts by their name without the port.
-    short: BTreeMap<String, Vec<HostId>>,
+    by_name: BTreeMap<String, Vec<HostId>>,
     /// Names of invalid hosts whose errors were already reported.
-    refused: BTreeSet<String>,
+    invalid_names: BTreeSet<String>,
 }
 
 impl Hosts {
     /// Returns all names that refer to a host.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.spelled.keys().chain(self.short.keys()).map(String::as_str)
+        self.by_hostname.keys().chain(self.by_name.keys()).map(String::as_str)
     }
 
     /// Like [`Self::find`], but reports the error to `reader`.
     pub fn resolve(&self, reader: &mut Reader, at: &Location, name: &str) -> Option<HostId> {
-        self.find(name).map_err(|message| reader.unknown(at, message, name, self.names())).ok()?.cloned()
+        match self.find(name) {
+            Ok(id) => id.cloned(),
+            Err(error) => {
+                reader.unknown(at, error.to_string(), name, self.names());
+                None
+            }
+        }
     }
 
     /// Looks up a host by its `hostname`, with or without the port. Returns `None` for a host whose
@@ -42,87 +78,96 @@ impl Hosts {
     ///
     /// # Errors
     /// Fails if the name is unknown or ambiguous.
-    pub fn find(&self, name: &str) -> Result<Option<&HostId>, String> {
-        if self.refused.contains(name) {
+    pub fn find(&self, name: &str) -> Result<Option<&HostId>, UnknownHost> {
+        if self.invalid_names.contains(name) {
             return Ok(None);
         }
-        if let Some(id) = self.spelled.get(name).or_else(|| self.all.get_key_value(name).map(|(id, _)| id)) {
+        if let Some(id) =
+            self.by_hostname.get(name).or_else(|| self.all.get_key_value(name).map(|(id, _)| id))
+        {
             return Ok(Some(id));
         }
-        match self.short.get(name).map(Vec::as_slice) {
+        match self.by_name.get(name).map(Vec::as_slice) {
             Some([id]) => Ok(Some(id)),
-            Some(several) => Err(format!("{} hosts have the name {name:?}; add the port", several.len())),
-            None => Err(format!("there is no host {name:?} in `hosts`")),
+            Some(several) => Err(UnknownHost::Ambiguous { name: name.to_owned(), count: several.len() }),
+            None => Err(UnknownHost::Missing(name.to_owned())),
         }
     }
 }
 
 /// Parses all hosts.
 pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
-    let mut hosts = Hosts::default();
-    // An agent serves exactly one host, so each address and port may appear only once.
-    let mut listeners: BTreeMap<(String, u16), (HostId, usize)> = BTreeMap::new();
     let items = reader.list(field).unwrap_or_default();
     if items.is_empty() && field.node.is_some() {
         reader.error(&field.at, "at least one host is required");
     }
+
+    let mut hosts = Hosts::default();
+    let mut host_and_line_by_address: BTreeMap<(String, u16), (HostId, usize)> = BTreeMap::new();
     for (position, item) in items.into_iter().enumerate() {
         let Some(fields) = reader.fields(item, &keys::HOST) else { continue };
-        let spelled = reader.name(&fields.get("hostname"));
-        let found = host(reader, &fields, spelled, position);
-        let Some(spelled) = spelled.map(str::to_owned) else { continue };
-        let Some((host, name)) = found else {
-            hosts.refused.insert(spelled);
+
+        // The other keys are read even without a `hostname`, so that all errors are reported together.
+        let hostname = reader.name(&fields.get("hostname"));
+        let parsed = host(reader, &fields, hostname, position);
+        let Some(hostname) = hostname.map(str::to_owned) else { continue };
+        let Some((host, name)) = parsed else {
+            hosts.invalid_names.insert(hostname);
             continue;
         };
+
         let id = host.id.clone();
-        if let Some(first) = hosts.places.get(&id) {
+        if let Some(first) = hosts.locations.get(&id) {
             let message = format!("host {id} is already defined in line {}", first.place.line);
             let mut hint = None;
-            if !hosts.spelled.contains_key(&spelled) {
-                hint = Some(
-                    "a different port does not make a different host; use two names with the same \
-                         `address`"
-                        .to_owned(),
-                );
-                hosts.refused.insert(spelled);
+            if !hosts.by_hostname.contains_key(&hostname) {
+                hint = Some(OTHER_PORT_HINT.to_owned());
+                hosts.invalid_names.insert(hostname);
             }
             reader.error_with_hint(&fields.at.key("hostname"), message, hint);
             continue;
         }
-        let listener = (host.address.clone(), host.port);
-        if let Some((other, line)) = listeners.get(&listener) {
-            let message = format!(
-                "address {} port {} is already used by host {other} in line {line}",
-                host.address, host.port
-            );
+
+        // An agent serves exactly one host, so each address and port may appear only once.
+        let Host { address, port, .. } = &host;
+        let earlier =
+            host_and_line_by_address.insert((address.clone(), *port), (id.clone(), fields.at.place.line));
+        if let Some((other, line)) = earlier {
+            let message =
+                format!("address {address} port {port} is already used by host {other} in line {line}");
             reader.error(&fields.at, message);
         }
-        listeners.insert(listener, (id.clone(), fields.at.place.line));
-        hosts.places.insert(id.clone(), fields.at);
-        hosts.spelled.insert(spelled, id.clone());
-        hosts.short.entry(name).or_default().push(id.clone());
+
+        hosts.locations.insert(id.clone(), fields.at);
+        hosts.by_hostname.insert(hostname, id.clone());
+        hosts.by_name.entry(name).or_default().push(id.clone());
         hosts.all.insert(id, Arc::new(host));
     }
     hosts
 }
 
-/// Parses the host whose `hostname` is `spelled`. Also returns that name without the port.
+/// Parses a host. Also returns its `hostname` without the port.
 fn host(
     reader: &mut Reader,
     fields: &Field<'_>,
-    spelled: Option<&str>,
+    hostname: Option<&str>,
     position: usize,
 ) -> Option<(Host, String)> {
-    let parts = spelled
-        .and_then(|text| split(text).map_err(|why| reader.error(&fields.get("hostname").at, why)).ok());
-    let (name, in_name) = parts.unwrap_or_default();
+    let name_and_port = match hostname.map(split).transpose() {
+        Ok(name_and_port) => name_and_port,
+        Err(error) => reader.refuse(&fields.get("hostname").at, error.to_string(), None),
+    };
+    let (name, port_in_name) = name_and_port.unwrap_or_default();
+
     let address = address(reader, &fields.get("address")).unwrap_or(name).to_owned();
-    let port = port(reader, &fields.get("port"), in_name);
-    let (fencing, host_name) = fencing::of_host(reader, fields, name);
+    let port = port(reader, &fields.get("port"), port_in_name);
+    let (fencing, name_from_fence_agent) = fencing::of_host(reader, fields, name);
     let self_protection = reader.duration(&fields.get("self_protection"), Duration::from_secs(1));
-    let id = HostId::from(host_name.as_deref().unwrap_or(name));
-    parts.map(|_| (Host { id, address, port, fencing, self_protection, position }, name.to_owned()))
+
+    // Fail only now, so that the errors of the other keys have been reported too.
+    name_and_port?;
+    let id = HostId::from(name_from_fence_agent.as_deref().unwrap_or(name));
+    Some((Host { id, address, port, fencing, self_protection, position }, name.to_owned()))
 }
 
 fn address<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
@@ -131,7 +176,7 @@ fn address<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
         Ok((_, Some(_))) => {
             reader.refuse(&field.at, "`address` cannot contain a port", Some("use the key `port`"))
         }
-        Err(message) => reader.refuse(&field.at, message, None),
+        Err(error) => reader.refuse(&field.at, error.to_string(), None),
     }
 }
 
@@ -146,39 +191,47 @@ fn port(reader: &mut Reader, field: &Field<'_>, in_name: Option<u16>) -> u16 {
 }
 
 /// Splits `name`, `name:port`, `[::1]:port` or `::1` into name and port.
-fn split(text: &str) -> Result<(&str, Option<u16>), String> {
-    let (name, port) = if let Some(rest) = text.strip_prefix('[') {
-        let (name, rest) = rest.split_once(']').ok_or("missing ] after the IPv6 address")?;
-        if name.parse::<Ipv6Addr>().is_err() {
-            return Err(format!("{name:?} is not an IPv6 address"));
-        }
-        match rest.strip_prefix(':') {
-            Some(port) => (name, Some(port)),
-            None if rest.is_empty() => (name, None),
-            None => return Err(format!("expected :PORT after the address, found {rest:?}")),
-        }
-    } else if text.parse::<Ipv6Addr>().is_ok() {
-        (text, None)
-    } else if text.matches(':').count() > 1 {
-        return Err(format!("{text:?} is neither NAME:PORT nor an IPv6 address; write [ADDRESS]:PORT"));
-    } else {
-        match text.split_once(':') {
-            Some((name, port)) => (name, Some(port)),
-            None => (text, None),
-        }
-    };
-    let fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':' | '%');
-    if name.is_empty() || name.starts_with(['-', '.']) || !name.chars().all(fine) {
-        return Err(format!("{name:?} is not a valid host name"));
+fn split(text: &str) -> Result<(&str, Option<u16>), InvalidAddress<'_>> {
+    let (name, port) = split_at_port(text)?;
+
+    let has_valid_characters = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:%".contains(c));
+    if name.is_empty() || name.starts_with(['-', '.']) || !has_valid_characters {
+        return Err(InvalidAddress::Name(name));
     }
-    let port = match port {
-        None => None,
-        Some(port) => match port.parse() {
-            Ok(0) | Err(_) => return Err(format!("{port:?} is not a port; use a number from 1 to 65535")),
-            Ok(port) => Some(port),
-        },
-    };
-    Ok((name, port))
+
+    let Some(port) = port else { return Ok((name, None)) };
+    match port.parse() {
+        Ok(0) | Err(_) => Err(InvalidAddress::Port(port)),
+        Ok(port) => Ok((name, Some(port))),
+    }
+}
+
+/// Finds the colon before the port. The colons of an IPv6 address are not that colon.
+fn split_at_port(text: &str) -> Result<(&str, Option<&str>), InvalidAddress<'_>> {
+    if let Some(bracketed) = text.strip_prefix('[') {
+        let (address, rest) = bracketed.split_once(']').ok_or(InvalidAddress::UnclosedBracket)?;
+        if address.parse::<Ipv6Addr>().is_err() {
+            return Err(InvalidAddress::NotIpv6(address));
+        }
+        if !rest.is_empty() && !rest.starts_with(':') {
+            return Err(InvalidAddress::TrailingText(rest));
+        }
+        return Ok((address, rest.strip_prefix(':')));
+    }
+
+    if text.parse::<Ipv6Addr>().is_ok() {
+        return Ok((text, None));
+    }
+    match text.split_once(':') {
+        Some((_, port)) if port.contains(':') => Err(InvalidAddress::TooManyColons(text)),
+        Some((name, port)) => Ok((name, Some(port))),
+        None => Ok((text, None)),
+    }
+}
+
+/// Returns whether `text` can be a DNS name or an IPv4 address.
+pub(super) fn is_plain_host_name(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 #[cfg(test)]
@@ -194,26 +247,20 @@ mod tests {
             ("[::1]:8000", Ok(("::1", Some(8000)))),
             ("[fe80::1]", Ok(("fe80::1", None))),
             ("fe80::1", Ok(("fe80::1", None))),
-            ("oss1:", Err("port")),
-            ("oss1:x", Err("port")),
-            ("oss1:65536", Err("port")),
-            ("oss1:0", Err("port")),
-            ("a:b:c", Err("IPv6")),
-            ("[::1", Err("missing ]")),
-            ("[oss1]:8000", Err("IPv6")),
-            ("[::1]8000", Err("PORT")),
-            (":8000", Err("host name")),
-            ("a b", Err("host name")),
-            ("../x", Err("host name")),
+            ("oss1:", Err(InvalidAddress::Port(""))),
+            ("oss1:x", Err(InvalidAddress::Port("x"))),
+            ("oss1:65536", Err(InvalidAddress::Port("65536"))),
+            ("oss1:0", Err(InvalidAddress::Port("0"))),
+            ("a:b:c", Err(InvalidAddress::TooManyColons("a:b:c"))),
+            ("[::1", Err(InvalidAddress::UnclosedBracket)),
+            ("[oss1]:8000", Err(InvalidAddress::NotIpv6("oss1"))),
+            ("[::1]8000", Err(InvalidAddress::TrailingText("8000"))),
+            (":8000", Err(InvalidAddress::Name(""))),
+            ("a b", Err(InvalidAddress::Name("a b"))),
+            ("../x", Err(InvalidAddress::Name("../x"))),
         ];
         for (text, expected) in table {
-            match (split(text), expected) {
-                (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{text}"),
-                (Err(message), Err(expected_text)) => {
-                    assert!(message.contains(expected_text), "{text}: {message}")
-                }
-                (found, _) => panic!("{text}: {found:?}"),
-            }
+            assert_eq!(split(text), expected, "{text}");
         }
     }
 }

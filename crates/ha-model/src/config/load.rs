@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::check::Locations;
 use super::file_systems::Systems;
 use super::model::Config;
 use super::problem::Problem;
 use super::read::{Field, Location, Reader};
-use super::yaml::{self, Node, Place};
+use super::yaml::{Node, Place};
 use super::{check, clones, etcd, groups, halo_pairs, host, keys, notify, resource, settings};
 use crate::ids::{HostId, ResourceId};
 
@@ -77,26 +78,30 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
 pub fn load_with(text: &str, file: &str, extra_files: &[File]) -> Result<Loaded, Vec<Problem>> {
     let names = [file].into_iter().chain(extra_files.iter().map(|file| file.name.as_str()));
     let mut reader = Reader::new(names.map(str::to_owned).collect());
-    let mut parse = |text, number| {
-        yaml::parse(text, number)
-            .map_err(|faults| faults.into_iter().for_each(|fault| reader.fault(fault)))
-            .ok()
-    };
-    let root = parse(text, 0);
+
+    // Parse all files before giving up, so that their syntax errors are reported together.
+    let root = reader.parse(text, 0);
     if root.as_ref().and_then(Node::entries).is_none() && is_toml(text) {
         return Err(vec![Problem::of_file(file, TOML_ERROR).hint(TOML_HINT)]);
     }
-    let roots: Vec<Node> =
-        extra_files.iter().zip(1..).filter_map(|(file, number)| parse(&file.text, number)).collect();
-    let Some(root) = root.filter(|_| reader.errors.is_empty()) else { return Err(reader.errors) };
-    let root = halo_pairs::current(&mut reader, root);
+    let extra_roots: Vec<Node> =
+        extra_files.iter().zip(1..).filter_map(|(file, number)| reader.parse(&file.text, number)).collect();
+    let root = match root {
+        Some(root) if reader.errors.is_empty() => halo_pairs::to_current_format(&mut reader, root),
+        _ => return Err(reader.errors),
+    };
+
     let Some(fields) = reader.fields(Field::new(&root, String::new()), &keys::TOP) else {
         return Err(reader.errors);
     };
-    let (mut config, places) = read(&mut reader, &fields, extra_files.iter().zip(&roots));
-    check::check(&mut reader, &config, &places);
-    etcd::check(&mut reader, &config, &places);
-    config.source = config.settings.etcd.as_ref().map(|_| etcd::source(&root, &roots).into());
+    let (mut config, locations) = read(&mut reader, &fields, extra_files, &extra_roots);
+    check::check(&mut reader, &config, &locations);
+    etcd::check(&mut reader, &config, &locations);
+    if config.settings.etcd.is_some() {
+        config.source = Some(etcd::source(&root, &extra_roots).into());
+    }
+
+    // The problems of the main file come first.
     for problems in [&mut reader.errors, &mut reader.warnings] {
         problems.sort_by_key(|problem| {
             (problem.file != file, problem.file.clone(), problem.line, problem.column)
@@ -105,35 +110,49 @@ pub fn load_with(text: &str, file: &str, extra_files: &[File]) -> Result<Loaded,
     if !reader.errors.is_empty() {
         return Err(reader.errors);
     }
-    let host_lines = places.hosts.iter().map(|(id, at)| (id.clone(), at.place.line)).collect();
-    let mut resource_lines: BTreeMap<ResourceId, usize> =
-        places.resources.iter().map(|(id, at)| (id.clone(), at.place.line)).collect();
-    for group in config.groups.values() {
-        let line = group.clone_of.as_ref().and_then(|clone| resource_lines.get(clone.as_str()).copied());
-        resource_lines.extend(group.members.iter().filter_map(|member| Some((member.clone(), line?))));
-    }
-    let elsewhere = places.resources.iter().filter(|(_, at)| at.place.file > 0);
-    let resource_files = elsewhere.map(|(id, at)| (id.clone(), reader.file(at).to_owned())).collect();
-    let secrets = reader.secrets.into_iter().map(|at| (at.place.line, at.path)).collect();
-    let file = file.to_owned();
-    let warnings = reader.warnings;
-    Ok(Loaded { config, warnings, file, host_lines, resource_lines, resource_files, secrets })
+
+    let in_extra_files = locations.resources.iter().filter(|(_, at)| at.place.file > 0);
+    Ok(Loaded {
+        file: file.to_owned(),
+        host_lines: locations.hosts.iter().map(|(id, at)| (id.clone(), at.place.line)).collect(),
+        resource_lines: resource_lines(&config, &locations),
+        resource_files: in_extra_files.map(|(id, at)| (id.clone(), reader.file(at).to_owned())).collect(),
+        secrets: reader.secrets.into_iter().map(|at| (at.place.line, at.path)).collect(),
+        warnings: reader.warnings,
+        config,
+    })
 }
 
-fn read<'a>(
+/// Returns the line of each resource. The resources of a clone's instances get the line of the clone's root.
+fn resource_lines(config: &Config, locations: &Locations) -> BTreeMap<ResourceId, usize> {
+    let mut lines: BTreeMap<ResourceId, usize> =
+        locations.resources.iter().map(|(id, at)| (id.clone(), at.place.line)).collect();
+    for group in config.groups.values() {
+        if let Some(clone) = &group.clone_of
+            && let Some(&line) = lines.get(clone.as_str())
+        {
+            lines.extend(group.members.iter().map(|member| (member.clone(), line)));
+        }
+    }
+    lines
+}
+
+/// Reads the sections of the main file, and the files of `ha.d`, whose trees are `extra_roots`.
+fn read(
     reader: &mut Reader,
     fields: &Field<'_>,
-    extra_files: impl Iterator<Item = (&'a File, &'a Node)>,
-) -> (Config, check::Locations) {
+    extra_files: &[File],
+    extra_roots: &[Node],
+) -> (Config, Locations) {
     let settings = settings::read(reader, fields.get("cluster"));
-    let mut config =
-        Config { settings, notify: notify::read(reader, &fields.get("notify")), ..Config::default() };
+    let notify = notify::read(reader, &fields.get("notify"));
+    let mut config = Config { settings, notify, ..Config::default() };
+
     // `resources` and `resource_groups` are optional if the servers run nothing yet, or only file systems.
-    // Process groups need no `resources`.
+    // Clones may exist only to serve targets, which generate their own groups. Process groups need no
+    // `resources`.
     let groups = fields.get("resource_groups");
-    // Clones may exist only to serve targets, which generate their own groups.
-    let mut extra_files = extra_files.peekable();
-    let has_targets = fields.has("file_systems") || extra_files.peek().is_some();
+    let has_targets = fields.has("file_systems") || !extra_files.is_empty();
     let needs_groups = if fields.has("clones") { !has_targets } else { fields.has("resources") };
     let needs_resources = groups.node.is_some_and(|groups| !groups::are_processes(groups));
     for (key, is_needed) in
@@ -143,27 +162,33 @@ fn read<'a>(
             reader.error(&Location::new(Place::default(), key), "this required key is missing");
         }
     }
+
     let hosts = host::read(reader, &fields.get("hosts"));
     let (mut raw, mut index) = resource::read(reader, &fields.get("resources"));
     let mut systems = Systems::default();
     for item in reader.list(&fields.get("file_systems")).unwrap_or_default() {
         systems.read(reader, item, None, &hosts);
     }
-    for (file, root) in extra_files {
+    for (file, root) in extra_files.iter().zip(extra_roots) {
         systems.read(reader, Field::new(root, String::new()), file.stem(), &hosts);
     }
-    let written = raw.len();
-    let of_targets = systems.join(reader, &mut raw, &mut index);
-    let derived = raw[written..].iter().map(|raw| raw.spec.id.clone()).collect();
+
+    // Pools and targets become ordinary resources and groups.
+    let written_count = raw.len();
+    let derived_groups = systems.join(reader, &mut raw, &mut index);
+    let derived = raw[written_count..].iter().map(|raw| raw.spec.id.clone()).collect();
     let resources = raw.iter().map(|raw| (raw.spec.id.clone(), raw.at.clone())).collect();
+
+    // If `resource_groups` is missing, further errors would only be consequences of that.
     if groups.node.is_some() || !needs_groups {
         let clones = clones::read(reader, &fields.get("clones"), &hosts);
         (config.groups, config.resources) =
-            groups::read(reader, &groups, of_targets, clones, &hosts, raw, &mut index);
+            groups::read(reader, &groups, derived_groups, clones, &hosts, raw, &mut index);
         config.file_systems = systems.resolve(reader, &config);
     }
+
     config.hosts = hosts.all;
-    (config, check::Locations { hosts: hosts.places, resources, derived })
+    (config, Locations { hosts: hosts.locations, resources, derived })
 }
 
 #[cfg(test)]

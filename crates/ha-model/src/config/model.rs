@@ -35,6 +35,20 @@ pub struct Config {
     pub source: Option<Arc<str>>,
 }
 
+impl Config {
+    pub fn hosts_in_file_order(&self) -> Vec<&Host> {
+        let mut hosts: Vec<&Host> = self.hosts.values().map(AsRef::as_ref).collect();
+        hosts.sort_by_key(|host| host.position);
+        hosts
+    }
+
+    pub fn groups_in_file_order(&self) -> Vec<&Group> {
+        let mut groups: Vec<&Group> = self.groups.values().map(AsRef::as_ref).collect();
+        groups.sort_by_key(|group| group.position);
+        groups
+    }
+}
+
 /// A receiver of notifications.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notify {

@@ -7,7 +7,7 @@ use super::keys;
 use super::model::{Notify, NotifyWay, Parameter, Topic};
 use super::problem::Problem;
 use super::read::{Field, Reader};
-use super::yaml::{self, Node};
+use super::yaml::Node;
 use crate::status::Severity;
 
 /// The conventional path of the mail submission program on Unix.
@@ -27,26 +27,24 @@ const RECEIVERS_FILE: keys::Section =
 pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Problem>> {
     let mut reader = Reader::new(vec![file.to_owned()]);
     let mut receivers = Vec::new();
-    match yaml::parse(text, 0) {
-        Ok(root) => {
-            if let Some(fields) = reader.fields(Field::new(&root, String::new()), &RECEIVERS_FILE) {
-                receivers = read(&mut reader, &fields.get("notify"));
-            }
-        }
-        Err(faults) => faults.into_iter().for_each(|fault| reader.fault(fault)),
+    if let Some(root) = reader.parse(text, 0)
+        && let Some(fields) = reader.fields(Field::new(&root, String::new()), &RECEIVERS_FILE)
+    {
+        receivers = read(&mut reader, &fields.get("notify"));
     }
     if !reader.errors.is_empty() {
         return Err(reader.errors);
     }
+
     if receivers.is_empty() {
-        return Err(vec![
-            Problem::of_file(file, "the file has no receiver").hint("write `notify: [{mail: root}]`"),
-        ]);
+        let problem = Problem::of_file(file, "the file has no receiver");
+        return Err(vec![problem.hint("write `notify: [{mail: root}]`")]);
     }
+
+    // Only the HA manager sends the other topics.
     if receivers.iter().any(|receiver| !receiver.about.contains(&Topic::Alerts)) {
-        let problem =
-            Problem::of_file(file, "a receiver would get no messages, because its `about` lacks `alerts`");
-        return Err(vec![problem]);
+        let message = "a receiver would get no messages, because its `about` lacks `alerts`";
+        return Err(vec![Problem::of_file(file, message)]);
     }
     Ok(receivers)
 }
@@ -62,46 +60,8 @@ pub(super) fn read(reader: &mut Reader, notify: &Field<'_>) -> Vec<Arc<Notify>> 
 
 fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
     let fields = reader.fields(item, &keys::NOTIFY)?;
-    let mut secrets = secrets(reader, &fields.get("secrets"));
-    let given = |way: &&str| fields.has(way) || secrets.contains_key(*way);
-    let ways: Vec<&str> = ["mail", "webhook", "program"].into_iter().filter(given).collect();
-    let &[way] = ways.as_slice() else {
-        return reader.refuse(
-            &fields.at,
-            "a receiver needs exactly one of `mail`, `webhook` and `program`",
-            None,
-        );
-    };
-    for (name, wanted) in [("from", "mail"), ("sendmail", "mail"), ("secrets", "webhook")] {
-        if fields.has(name) && way != wanted {
-            reader.error(&fields.get(name).at, format!("this key can be used only with `{wanted}`"));
-        }
-    }
-    let way = match way {
-        "mail" => NotifyWay::Mail {
-            to: words(reader, &fields, "mail")?,
-            from: words(reader, &fields, "from").and_then(|from| from.into_iter().next()),
-            sendmail: file(reader, &fields.get("sendmail")).unwrap_or(DEFAULT_SENDMAIL).to_owned(),
-        },
-        "webhook" => NotifyWay::Webhook {
-            url: secrets.remove("webhook").or_else(|| url(reader, &fields.get("webhook")))?,
-            authorization: secrets.remove("authorization"),
-        },
-        _ => {
-            let words = words(reader, &fields, "program")?;
-            if !words.first().is_some_and(|program| program.starts_with('/')) {
-                let hint = Some("to pass arguments, write a list");
-                return reader.refuse(
-                    &fields.at.key("program"),
-                    "expected the absolute path of a program",
-                    hint,
-                );
-            }
-            NotifyWay::Program { words }
-        }
-    };
     Some(Notify {
-        way,
+        way: delivery_method(reader, &fields)?,
         severity: severity(reader, &fields.get("severity")).unwrap_or(Severity::Warning),
         per_hour: reader.whole(&fields.get("per_hour"), 1..=3600).unwrap_or(DEFAULT_MESSAGES_PER_HOUR),
         about: about(reader, &fields.get("about"))
@@ -109,26 +69,66 @@ fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
     })
 }
 
+fn delivery_method(reader: &mut Reader, fields: &Field<'_>) -> Option<NotifyWay> {
+    // The URL of a webhook may be a secret, so it can be given under `secrets` instead.
+    let mut secrets = secrets(reader, &fields.get("secrets"));
+    let mut methods = vec!["mail", "webhook", "program"];
+    methods.retain(|method| fields.has(method) || secrets.contains_key(*method));
+    let [method] = methods[..] else {
+        let message = "a receiver needs exactly one of `mail`, `webhook` and `program`";
+        return reader.refuse(&fields.at, message, None);
+    };
+
+    for (key, required_method) in [("from", "mail"), ("sendmail", "mail"), ("secrets", "webhook")] {
+        if fields.has(key) && method != required_method {
+            reader.error(&fields.get(key).at, format!("this key can be used only with `{required_method}`"));
+        }
+    }
+
+    Some(match method {
+        "mail" => NotifyWay::Mail {
+            to: words(reader, fields, "mail")?,
+            from: words(reader, fields, "from").and_then(|from| from.into_iter().next()),
+            sendmail: file(reader, &fields.get("sendmail")).unwrap_or(DEFAULT_SENDMAIL).to_owned(),
+        },
+        "webhook" => NotifyWay::Webhook {
+            url: secrets.remove("webhook").or_else(|| url(reader, &fields.get("webhook")))?,
+            authorization: secrets.remove("authorization"),
+        },
+        _ => NotifyWay::Program { words: command_line(reader, fields)? },
+    })
+}
+
+fn command_line(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
+    let words = words(reader, fields, "program")?;
+    if !words.first().is_some_and(|program| program.starts_with('/')) {
+        let hint = Some("to pass arguments, write a list");
+        return reader.refuse(&fields.at.key("program"), "expected the absolute path of a program", hint);
+    }
+    Some(words)
+}
+
 /// Parses a string or a list of strings. None may be empty or contain a control character. Except under
 /// `program`, none may start with `-`, because it would be read as an option.
 fn words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Option<Vec<String>> {
+    const COMPLAINT: &str = "cannot be used here: it is empty, starts with - or contains a control character";
+
     let Field { at, node } = fields.get(key);
-    let items = node?.items().unwrap_or(std::slice::from_ref(node?));
+    let node = node?;
+    let items = node.items().unwrap_or(std::slice::from_ref(node));
     if !(1..=MAX_WORDS).contains(&items.len()) {
         return reader.refuse(&at, format!("expected 1 to {MAX_WORDS} strings"), None);
     }
-    let fits = |text: &str| {
-        let is_option = text.starts_with('-') && key != "program";
-        !text.is_empty() && !is_option && !text.contains(char::is_control)
-    };
-    let word = |node| {
-        reader.text_matching(
-            &Field::new(node, at.path.clone()),
-            "cannot be used here: it is empty, starts with - or contains a control character",
-            fits,
-        )
-    };
-    items.iter().map(word).map(|word| word.map(str::to_owned)).collect()
+
+    let mut words = Vec::new();
+    for item in items {
+        let word = reader.text_matching(&Field::new(item, at.path.clone()), COMPLAINT, |text| {
+            let is_option = text.starts_with('-') && key != "program";
+            !text.is_empty() && !is_option && !text.contains(char::is_control)
+        })?;
+        words.push(word.to_owned());
+    }
+    Some(words)
 }
 
 fn file<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {

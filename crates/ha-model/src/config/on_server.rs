@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::load::Loaded;
-use super::model::{Config, Parameter, Resource};
+use super::model::{Config, Host, Parameter, Resource};
 use super::problem::Problem;
-use crate::ids::{HostId, StorageName};
+use crate::ids::{HostId, ResourceId, StorageName};
 use crate::storage;
 
 /// Queries the software installed on a machine. The default methods report no problem, for facts that the
@@ -45,80 +45,110 @@ pub trait Installed {
 /// Reports each missing or unusable agent and secret file of a configuration once.
 pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Problem> {
     let mut problems = Vec::new();
+    // Many hosts or resources use the same agent or file, which is reported only for the first.
     let mut reported = BTreeSet::new();
-    let mut report = |(file, line): (&str, usize), subject: &str, key: String, answer: Result<(), String>| {
-        if let Err(message) = answer
-            && reported.insert(subject.to_owned())
-        {
-            problems.push(Problem { line, key, ..Problem::of_file(file, message) });
-        }
-    };
+
     for (id, host) in &loaded.config.hosts {
-        let line = (loaded.file.as_str(), loaded.host_lines.get(id).copied().unwrap_or(0));
-        for device in host.fencing.iter().flat_map(|level| &level.devices) {
-            let key = format!("hosts[{}]", host.position);
-            report(line, &device.agent, key.clone(), installed.fence_agent(&device.agent));
-            for parameter in device.parameters.values() {
-                if let Parameter::File(file) = parameter {
-                    report(
-                        line,
-                        file,
-                        key.clone(),
-                        installed.secret(file).map_err(|error| format!("{file}: {error}")),
-                    );
-                }
+        let line = loaded.host_lines.get(id).copied().unwrap_or(0);
+        for (subject, message) in fencing_problems(host, installed) {
+            if reported.insert(subject) {
+                let key = format!("hosts[{}]", host.position);
+                problems.push(Problem { line, key, ..Problem::of_file(&loaded.file, message) });
             }
         }
     }
+
     for (id, resource) in &loaded.config.resources {
-        let kind = &resource.spec.kind;
-        let line = loaded.place_of(id);
-        if kind != crate::process::KIND {
-            report(line, kind, format!("resource {id}"), installed.resource_agent(kind));
-        }
-        // `lustre_is_mounted` in lustre/conf/resource/Lustre compares names as text.
-        let target = parameter(resource, "target").filter(|_| kind == "lustre/Lustre");
-        let name = target.and_then(|target| installed.mounted_as(target));
-        if let (Some(target), Some(name)) = (target, name.filter(|name| Some(name.as_str()) != target)) {
-            let message = format!(
-                "{kind} reports {target} as not mounted even when it is, because the kernel lists \
-                     the device as {name}; use that name as `target`"
-            );
-            report(line, target, format!("resource {id}"), Err(message));
+        for (subject, message) in resource_problems(resource, installed) {
+            if reported.insert(subject) {
+                problems.push(problem_of_resource(loaded, id, message));
+            }
         }
     }
+
     problems.sort_by_key(|problem| (problem.file != loaded.file, problem.file.clone(), problem.line));
     problems
+}
+
+/// Returns each unusable fence agent and secret file of a host, with the reason.
+fn fencing_problems<'a>(host: &'a Host, installed: &dyn Installed) -> Vec<(&'a str, String)> {
+    let mut problems = Vec::new();
+    for device in host.fencing.iter().flat_map(|level| &level.devices) {
+        if let Err(message) = installed.fence_agent(&device.agent) {
+            problems.push((device.agent.as_str(), message));
+        }
+        for parameter in device.parameters.values() {
+            if let Parameter::File(file) = parameter
+                && let Err(error) = installed.secret(file)
+            {
+                problems.push((file.as_str(), format!("{file}: {error}")));
+            }
+        }
+    }
+    problems
+}
+
+/// Returns the resource's agent if it is unusable, and its device if the agent would not recognize it, each
+/// with the reason.
+fn resource_problems<'a>(resource: &'a Resource, installed: &dyn Installed) -> Vec<(&'a str, String)> {
+    let mut problems = Vec::new();
+    let kind = resource.spec.kind.as_str();
+    if kind != crate::process::KIND
+        && let Err(message) = installed.resource_agent(kind)
+    {
+        problems.push((kind, message));
+    }
+
+    // `lustre_is_mounted` in lustre/conf/resource/Lustre compares names as text.
+    if kind == "lustre/Lustre"
+        && let Some(target) = parameter(resource, "target")
+        && let Some(kernel_name) = installed.mounted_as(target)
+        && kernel_name != target
+    {
+        let message = format!(
+            "{kind} reports {target} as not mounted even when it is, because the kernel lists the device as \
+             {kernel_name}; use that name as `target`"
+        );
+        problems.push((target, message));
+    }
+    problems
+}
+
+fn problem_of_resource(loaded: &Loaded, id: &ResourceId, message: String) -> Problem {
+    let (file, line) = loaded.place_of(id);
+    Problem { line, key: format!("resource {id}"), ..Problem::of_file(file, message) }
 }
 
 /// Reports resources that are duplicates according to their agent's metadata. `unique` maps each kind to the
 /// parameters that the metadata marks as unique.
 pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> Vec<Problem> {
-    let mut seen: BTreeMap<(&str, Vec<&str>), Vec<&Resource>> = BTreeMap::new();
+    let mut by_kind_and_values: BTreeMap<(&str, Vec<&str>), Vec<&Resource>> = BTreeMap::new();
     let mut problems = Vec::new();
     for (id, resource) in &loaded.config.resources {
-        let Some(names) = unique.get(&resource.spec.kind) else { continue };
-        let given = |name: &String| resource.spec.parameters.get(name).map(String::as_str);
-        let values: Vec<&str> = names.iter().filter_map(given).collect();
-        if values.is_empty() || storage::is_remote(&resource.spec) || Resource::is_instance(&resource.spec) {
+        let spec = &resource.spec;
+        let Some(names) = unique.get(&spec.kind) else { continue };
+        let values: Vec<&str> =
+            names.iter().filter_map(|name| spec.parameters.get(name)).map(String::as_str).collect();
+
+        // Network file systems and clone instances are meant to run on several hosts.
+        if values.is_empty() || storage::is_remote(spec) || Resource::is_instance(spec) {
             continue;
         }
-        let is_local = StorageName::of(&resource.spec).is_some_and(|name| name.is_host_local());
-        let earlier = seen.entry((&resource.spec.kind, values)).or_default();
-        let other =
-            earlier.iter().copied().find(|other| !is_local || loaded.config.share_a_host(resource, other));
-        earlier.push(resource);
-        if let Some(other) = other {
-            let other = &other.spec.id;
-            let names = names.join(", ");
+
+        // A host-local name refers to two devices if the resources have no host in common.
+        let is_host_local = StorageName::of(spec).is_some_and(|name| name.is_host_local());
+        let earlier = by_kind_and_values.entry((&spec.kind, values)).or_default();
+        if let Some(other) =
+            earlier.iter().find(|other| !is_host_local || loaded.config.share_a_host(resource, other))
+        {
             let message = format!(
-                "resource {id} duplicates {other}: both have the same {names}, which the resource \
-                     agent marks as unique"
+                "resource {id} duplicates {}: both have the same {}, which the resource agent marks as unique",
+                other.spec.id,
+                names.join(", ")
             );
-            let (file, line) = loaded.place_of(id);
-            let key = format!("resource {id}");
-            problems.push(Problem { line, key, ..Problem::of_file(file, message) });
+            problems.push(problem_of_resource(loaded, id, message));
         }
+        earlier.push(resource);
     }
     problems
 }
@@ -191,79 +221,94 @@ impl<'a> Managed<'a> {
 /// pools without multihost protection.
 pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<Problem> {
     let managed = Managed::on(config, host);
+    let mut problems = check_fstab(files.fstab, &managed);
+    problems.extend(check_ldev_conf(files.ldev, &managed));
+    for (pool, resource) in &managed.pools {
+        problems.extend(check_pool(pool, resource, files));
+    }
+    problems
+}
+
+fn check_fstab(fstab: &str, managed: &Managed<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let mut report = |file: &str, line: usize, key: &str, message: String, hint: &str| {
-        problems.push(Problem { line, key: key.to_owned(), ..Problem::of_file(file, message) }.hint(hint));
-    };
-    for (number, line) in files.fstab.lines().enumerate() {
+    for (number, line) in (1..).zip(fstab.lines()) {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let &[device, directory, _kind, options, ..] = fields.as_slice() else { continue };
-        if device.starts_with('#') {
+        let [device, directory, _type, options, ..] = fields[..] else { continue };
+
+        // With `x-systemd.automount`, the first access mounts the device in spite of `noauto`.
+        let options: Vec<&str> = options.split(',').collect();
+        let is_manual = options.contains(&"noauto") && !options.contains(&"x-systemd.automount");
+        if device.starts_with('#') || is_manual {
             continue;
         }
-        let by_hand = options.split(',').any(|option| option == "noauto")
-            && !options.split(',').any(|option| option == "x-systemd.automount");
-        let mount_point = managed.mount_points.get(directory.trim_end_matches('/')).copied();
-        if let Some(resource) = managed.device(device).or(mount_point).filter(|_| !by_hand) {
+
+        let by_mount_point = managed.mount_points.get(directory.trim_end_matches('/')).copied();
+        if let Some(resource) = managed.device(device).or(by_mount_point) {
             let message = format!(
-                "{device} is mounted at boot, but is managed as resource {resource}, which risks a \
-                 double mount"
+                "{device} is mounted at boot, but is managed as resource {resource}, which risks a double mount"
             );
-            report("/etc/fstab", number + 1, device, message, "remove the line, or add the option noauto");
-        }
-    }
-    for (number, line) in files.ldev.lines().enumerate() {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let &[_local, _foreign, _label, device, ..] = fields.as_slice() else { continue };
-        let device = device.strip_prefix("zfs:").or_else(|| device.strip_prefix("md:")).unwrap_or(device);
-        if let Some(resource) = managed.device(device).filter(|_| !fields[0].starts_with('#')) {
-            let message = format!(
-                "lustre.service mounts {device} at boot, but it is managed as resource {resource}, \
-                     which risks a double mount"
-            );
-            report("/etc/ldev.conf", number + 1, device, message, "run `systemctl disable lustre.service`");
-        }
-    }
-    for (pool, resource) in &managed.pools {
-        if in_cache(files.zpool_cache, pool) {
-            let message = format!(
-                "pool {pool} is imported at boot, but is managed as resource {resource}, which risks a \
-                 double import"
-            );
-            report(
-                "/etc/zfs/zpool.cache",
-                0,
-                pool,
-                message,
-                &format!("run `zpool set cachefile=none {pool}`"),
-            );
-        }
-        if files.zfs_import_scan {
-            let message = format!(
-                "this service imports pool {pool} at boot, but the pool is managed as resource \
-                 {resource}, which risks a double import"
-            );
-            report(
-                "zfs-import-scan.service",
-                0,
-                pool,
-                message,
-                "run `systemctl disable zfs-import-scan.service`",
-            );
-        }
-        let multihost = files.multihost.lines().filter_map(|line| line.split_once('\t'));
-        for _ in multihost.filter(|(name, value)| name == pool && value.trim() == "off") {
-            let message = format!("pool {pool} has no protection against a double import (multihost=off)");
-            report(
-                "zpool",
-                0,
-                pool,
-                message,
-                &format!("give each host a hostid and run `zpool set multihost=on {pool}`"),
-            );
+            let problem = problem_at("/etc/fstab", number, device, message);
+            problems.push(problem.hint("remove the line, or add the option noauto"));
         }
     }
     problems
+}
+
+fn check_ldev_conf(ldev_conf: &str, managed: &Managed<'_>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (number, line) in (1..).zip(ldev_conf.lines()) {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [local_host, _foreign_host, _label, device, ..] = fields[..] else { continue };
+        if local_host.starts_with('#') {
+            continue;
+        }
+
+        let device = device.strip_prefix("zfs:").or_else(|| device.strip_prefix("md:")).unwrap_or(device);
+        if let Some(resource) = managed.device(device) {
+            let message = format!(
+                "lustre.service mounts {device} at boot, but it is managed as resource {resource}, which \
+                 risks a double mount"
+            );
+            let problem = problem_at("/etc/ldev.conf", number, device, message);
+            problems.push(problem.hint("run `systemctl disable lustre.service`"));
+        }
+    }
+    problems
+}
+
+/// Reports the ways in which the pool of `resource` could be imported on two hosts.
+fn check_pool(pool: &str, resource: &str, files: &HostFiles<'_>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if in_cache(files.zpool_cache, pool) {
+        let message = format!(
+            "pool {pool} is imported at boot, but is managed as resource {resource}, which risks a double \
+             import"
+        );
+        let problem = problem_at("/etc/zfs/zpool.cache", 0, pool, message);
+        problems.push(problem.hint(format!("run `zpool set cachefile=none {pool}`")));
+    }
+
+    if files.zfs_import_scan {
+        let message = format!(
+            "this service imports pool {pool} at boot, but the pool is managed as resource {resource}, \
+             which risks a double import"
+        );
+        let problem = problem_at("zfs-import-scan.service", 0, pool, message);
+        problems.push(problem.hint("run `systemctl disable zfs-import-scan.service`"));
+    }
+
+    for (name, multihost) in files.multihost.lines().filter_map(|line| line.split_once('\t')) {
+        if name == pool && multihost.trim() == "off" {
+            let message = format!("pool {pool} has no protection against a double import (multihost=off)");
+            let hint = format!("give each host a hostid and run `zpool set multihost=on {pool}`");
+            problems.push(problem_at("zpool", 0, pool, message).hint(hint));
+        }
+    }
+    problems
+}
+
+fn problem_at(file: &str, line: usize, key: &str, message: String) -> Problem {
+    Problem { line, key: key.to_owned(), ..Problem::of_file(file, message) }
 }
 
 /// Returns whether a pool is listed in a `zpool.cache`. The file is an XDR-encoded name-value list, in which

@@ -17,7 +17,7 @@ pub(super) struct After {
 }
 
 /// The predecessors of each resource in the start order.
-pub(super) struct Order {
+pub(super) struct StartOrder {
     /// Predecessors from the `after` of the resource or its group.
     pub after: Vec<Vec<ResourceId>>,
     /// Predecessors from Lustre's start order.
@@ -25,61 +25,81 @@ pub(super) struct Order {
 }
 
 /// Computes the start order and reports cycles. `parent` and `after` have one element per resource.
-pub(super) fn order(
+pub(super) fn start_order(
     reader: &mut Reader,
     raw: &[RawResource],
     parent: &[Option<usize>],
     mut after: Vec<Vec<After>>,
-) -> Order {
-    let sequence = match sequence(parent, &after) {
+) -> StartOrder {
+    let sequence = match sort_topologically(parent, &after) {
         Ok(sequence) => sequence,
         Err(cycle) => {
-            let names: Vec<&str> = cycle.iter().map(|at| raw[*at].spec.id.as_str()).collect();
-            let written = cycle.iter().find_map(|at| after[*at].first());
-            let at = written.map(|written| written.at.clone()).unwrap_or_default();
+            // The trees have no cycles, so one of these resources has an `after` to report the error at.
+            let names: Vec<&str> = cycle.iter().map(|index| raw[*index].spec.id.as_str()).collect();
+            let entry = cycle.iter().find_map(|index| after[*index].first());
+            let at = entry.map(|entry| entry.at.clone()).unwrap_or_default();
             reader.error(&at, format!("the start order has a cycle: {}", names.join(" after ")));
+
             after.iter_mut().for_each(Vec::clear);
             Vec::new()
         }
     };
-    let names = |all: &Vec<After>| {
-        let all: BTreeSet<usize> = all.iter().flat_map(|after| after.resources.iter().copied()).collect();
-        all.into_iter().map(|at| raw[at].spec.id.clone()).collect()
-    };
-    Order { targets: targets(raw, parent, &after, &sequence), after: after.iter().map(names).collect() }
+
+    StartOrder {
+        targets: earlier_targets(raw, parent, &after, &sequence),
+        after: after.iter().map(|entries| resource_names(raw, entries)).collect(),
+    }
 }
 
-/// Sorts the resources topologically. On failure, returns a cycle.
-fn sequence(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<Vec<usize>, Vec<usize>> {
-    let before = |at: usize| {
-        parent[at].into_iter().chain(after[at].iter().flat_map(|after| &after.resources).copied())
-    };
-    let mut open: Vec<usize> = (0..parent.len()).map(|at| before(at).count()).collect();
-    let mut followers: Vec<Vec<usize>> = vec![Vec::new(); parent.len()];
-    for at in 0..parent.len() {
-        before(at).for_each(|before| followers[before].push(at));
+/// Returns the resources of an `after` list in file order, each only once.
+fn resource_names(raw: &[RawResource], entries: &[After]) -> Vec<ResourceId> {
+    let indexes: BTreeSet<usize> = entries.iter().flat_map(|entry| entry.resources.iter().copied()).collect();
+    indexes.into_iter().map(|index| raw[index].spec.id.clone()).collect()
+}
+
+/// Returns the resources that a resource waits for: its parent, and those in its `after`.
+fn predecessors(index: usize, parent: &[Option<usize>], after: &[Vec<After>]) -> impl Iterator<Item = usize> {
+    parent[index].into_iter().chain(after[index].iter().flat_map(|entry| &entry.resources).copied())
+}
+
+/// Sorts the resources so that each follows its predecessors. On failure, returns a cycle.
+fn sort_topologically(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<Vec<usize>, Vec<usize>> {
+    let count = parent.len();
+    let mut unsorted_predecessors = vec![0_usize; count];
+    let mut successors: Vec<Vec<usize>> = vec![Vec::new(); count];
+    for (index, unsorted) in unsorted_predecessors.iter_mut().enumerate() {
+        for predecessor in predecessors(index, parent, after) {
+            *unsorted += 1;
+            successors[predecessor].push(index);
+        }
     }
-    let mut ready: VecDeque<usize> = (0..parent.len()).filter(|at| open[*at] == 0).collect();
+
+    // A resource is ready when all its predecessors are in the sequence.
+    let mut ready: VecDeque<usize> = (0..count).filter(|index| unsorted_predecessors[*index] == 0).collect();
     let mut sequence = Vec::new();
     while let Some(next) = ready.pop_front() {
         sequence.push(next);
-        for follower in &followers[next] {
-            open[*follower] -= 1;
-            if open[*follower] == 0 {
-                ready.push_back(*follower);
+        for successor in &successors[next] {
+            unsorted_predecessors[*successor] -= 1;
+            if unsorted_predecessors[*successor] == 0 {
+                ready.push_back(*successor);
             }
         }
     }
-    let Some(mut at) = open.iter().position(|open| *open > 0) else { return Ok(sequence) };
+    let Some(mut current) = unsorted_predecessors.iter().position(|count| *count > 0) else {
+        return Ok(sequence);
+    };
+
     // Every remaining resource waits for another remaining one, so following predecessors leads into a cycle.
-    let mut way = Vec::new();
-    while !way.contains(&at) {
-        way.push(at);
-        at = before(at).find(|before| open[*before] > 0).unwrap_or(at);
+    let mut path = Vec::new();
+    while !path.contains(&current) {
+        path.push(current);
+        let remaining = predecessors(current, parent, after).find(|other| unsorted_predecessors[*other] > 0);
+        current = remaining.unwrap_or(current);
     }
-    let begin = way.iter().position(|step| *step == at).unwrap_or(0);
-    way.push(at);
-    Err(way.split_off(begin))
+    let cycle_start = path.iter().position(|step| *step == current).unwrap_or(0);
+    path.push(current);
+    Err(path.split_off(cycle_start))
 }
 
 /// The role of a target, in Lustre's start order. A new target cannot start without its MGS, and clients and
@@ -112,71 +132,77 @@ impl Member {
     }
 }
 
-/// Returns, for each resource, the targets that start before it. Explicit dependencies override the roles: a
-/// resource ranks at least as late as every resource that it waits for.
-fn targets(
+/// Returns, for each resource, the targets that start before it. `sequence` is the topological order.
+fn earlier_targets(
     raw: &[RawResource],
     parent: &[Option<usize>],
     after: &[Vec<After>],
     sequence: &[usize],
 ) -> Vec<Arc<[ResourceId]>> {
-    let mut found: Vec<Arc<[ResourceId]>> = vec![Arc::from([]); raw.len()];
-    let mut rank = vec![0; raw.len()];
-    // Targets by file system name, then by rank.
-    let mut ranked: BTreeMap<String, BTreeMap<usize, Vec<usize>>> = BTreeMap::new();
-    let mut roles = vec![None; raw.len()];
-    for at in sequence {
-        let before =
-            parent[*at].into_iter().chain(after[*at].iter().flat_map(|after| &after.resources).copied());
-        rank[*at] = before.map(|before| rank[before]).max().unwrap_or(0);
-        let known = raw[*at].member.as_ref().map(|member| (member.system.clone(), member.role));
-        if let Some((name, role)) = known.or_else(|| role(&raw[*at].spec)) {
-            rank[*at] = rank[*at].max(role as usize);
-            ranked.entry(name).or_default().entry(rank[*at]).or_default().push(*at);
-            roles[*at] = Some(role);
+    // Explicit dependencies override the roles: a resource ranks at least as late as every resource that it
+    // waits for.
+    let mut ranks = vec![0; raw.len()];
+    let mut is_mgs = vec![false; raw.len()];
+    let mut by_system_and_rank: BTreeMap<String, BTreeMap<usize, Vec<usize>>> = BTreeMap::new();
+    for &index in sequence {
+        ranks[index] = predecessors(index, parent, after).map(|other| ranks[other]).max().unwrap_or(0);
+
+        let configured = raw[index].member.as_ref().map(|member| (member.system.clone(), member.role));
+        if let Some((system, role)) = configured.or_else(|| guess_role(&raw[index].spec)) {
+            ranks[index] = ranks[index].max(role as usize);
+            is_mgs[index] = role == Role::Mgs;
+            by_system_and_rank.entry(system).or_default().entry(ranks[index]).or_default().push(index);
         }
     }
-    // One MGS may serve many file systems.
-    let servers: Vec<usize> = (0..raw.len()).filter(|at| roles[*at] == Some(Role::Mgs)).collect();
-    for ranks in ranked.values() {
-        let own = ranks.values().flatten().any(|at| roles[*at] == Some(Role::Mgs));
-        let shared = ranks.values().flatten().find_map(|at| raw[*at].member.as_ref()?.shared_mgs);
-        let serves = |at: usize| shared.map_or(!own, |shared| shared == at);
-        for (present, members) in ranks {
-            let lower = ranks.range(..present).flat_map(|(_, members)| members);
-            let others = servers.iter().filter(|at| serves(**at) && rank[**at] < *present);
-            let before: Arc<[ResourceId]> = lower.chain(others).map(|at| raw[*at].spec.id.clone()).collect();
-            for member in members {
-                found[*member] = Arc::clone(&before);
+
+    let all_mgs: Vec<usize> = (0..raw.len()).filter(|index| is_mgs[*index]).collect();
+    let mut earlier: Vec<Arc<[ResourceId]>> = vec![Arc::from([]); raw.len()];
+    for by_rank in by_system_and_rank.values() {
+        // One MGS may serve many file systems. If the file system's MGS is unknown, wait for every MGS.
+        let has_own_mgs = by_rank.values().flatten().any(|index| is_mgs[*index]);
+        let shared_mgs = by_rank.values().flatten().find_map(|index| raw[*index].member.as_ref()?.shared_mgs);
+        let mut foreign_mgs = all_mgs.clone();
+        foreign_mgs.retain(|mgs| shared_mgs.map_or(!has_own_mgs, |shared| shared == *mgs));
+
+        for (rank, targets) in by_rank {
+            let own = by_rank.range(..rank).flat_map(|(_, targets)| targets);
+            let foreign = foreign_mgs.iter().filter(|mgs| ranks[**mgs] < *rank);
+            let ids: Arc<[ResourceId]> =
+                own.chain(foreign).map(|index| raw[*index].spec.id.clone()).collect();
+            for target in targets {
+                earlier[*target] = Arc::clone(&ids);
             }
         }
     }
-    found
+    earlier
 }
 
 /// Guesses a target's file system and role from the name of its resource, device or mount point, such as
 /// `scratch-MDT0000`, `ost3` or `/dev/mapper/mgs`.
-fn role(spec: &ResourceSpec) -> Option<(String, Role)> {
+fn guess_role(spec: &ResourceSpec) -> Option<(String, Role)> {
     if !storage::is_target(spec) {
         return None;
     }
     let last = |name: &str| spec.parameters.get(name)?.trim_end_matches('/').rsplit('/').next();
     let names = [Some(spec.id.as_str()), storage::device(spec).and_then(|device| device.rsplit('/').next())];
     let names = names.into_iter().chain(["mountpoint", "directory"].map(last));
-    names.flatten().find_map(role_by)
+    names.flatten().find_map(role_in_name)
 }
 
-fn role_by(name: &str) -> Option<(String, Role)> {
+fn role_in_name(name: &str) -> Option<(String, Role)> {
     let name = name.to_ascii_lowercase();
     for (word, role) in [("mgs", Role::Mgs), ("mgt", Role::Mgs), ("mdt", Role::Mdt), ("ost", Role::Ost)] {
         for (at, _) in name.match_indices(word) {
             let before = &name[..at];
             let rest = &name[at + word.len()..];
             let index: &str = rest.split(|c: char| !c.is_ascii_hexdigit()).next().unwrap_or_default();
+
+            // The word must stand alone, so that `host` or `ostrich` is not taken for an OST.
             let word_ends = role == Role::Mgs || !rest.starts_with(|c: char| c.is_ascii_alphabetic());
             if before.ends_with(|c: char| c.is_ascii_alphabetic()) || !word_ends {
                 continue;
             }
+
             let first = role == Role::Mdt && index.bytes().all(|digit| digit == b'0');
             let system = before.trim_end_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned();
             return Some((system, if first { Role::Mdt0000 } else { role }));
@@ -192,7 +218,7 @@ mod tests {
 
     #[test]
     fn roles_are_guessed_from_names() {
-        let role = |name: &str| role_by(name).map(|(system, role)| (system, role as usize));
+        let role = |name: &str| role_in_name(name).map(|(system, role)| (system, role as usize));
         for (name, system, rank) in [
             ("mgs", "", 1),
             ("MGT", "", 1),

@@ -47,40 +47,56 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes>
             format!("the group's commands exceed {MAX_COMMAND_BYTES} bytes in total; move them into scripts");
         reader.error(&fields.at.key("processes"), message);
     }
-    let of = |level| {
-        all.iter().filter(move |process| process.mode != Mode::Off && process.levels.contains::<str>(level))
-    };
-    let level = if fields.has("level") { reader.name(&fields.get("level"))? } else { "start" };
-    if matches!(level, "plan" | "test") {
-        reader.error(
-            &fields.at.key("level"),
-            format!("a group cannot stay in the level {level}, which runs only as a check"),
-        );
-    } else if level != "stop" && of(level).next().is_none() {
-        let hint = reader.suggest(level, all.iter().flat_map(|process| &process.levels).map(String::as_str));
-        reader.warn(&fields.at.key("level"), format!("no process of {group} has the level {level}"), hint);
+    let level = read_level(reader, fields, &group, &all)?;
+
+    // The root runs the commands of the `stop` level when it is stopped.
+    let stop: Vec<String> = in_level(&all, "stop").map(|process| process.command.clone()).collect();
+    let root = Task::Root(stop.clone()).spec(group.as_str().into(), &group);
+    let stop_timeout = in_level(&all, "stop").map(|process| process.timeout).reduce(|sum, more| sum + more);
+    let mut resources = vec![RawResource { stop_timeout, ..RawResource::new(fields.at.clone(), root) }];
+
+    // Each process depends on the previous one, so that they start in file order.
+    if level != "stop" {
+        for process in in_level(&all, level) {
+            let parent = resources.last_mut()?;
+            let at = parent.at.key("dependents").reported_at(process.at.place);
+            parent.dependents.push((at, process.name.to_owned()));
+
+            let spec = Task::Process(process.mode, process.command.clone()).spec(process.name.into(), &group);
+            let start_timeout = Some(process.timeout);
+            resources.push(RawResource { start_timeout, ..RawResource::new(process.at.clone(), spec) });
+        }
     }
 
-    let stop: Vec<String> = of("stop").map(|process| process.command.clone()).collect();
-    let root = Task::Root(stop.clone()).spec(group.as_str().into(), &group);
-    let stop_timeout = of("stop").map(|process| process.timeout).reduce(|sum, more| sum + more);
-    let mut resources = vec![RawResource { stop_timeout, ..RawResource::new(fields.at.clone(), root) }];
-    for process in of(level).filter(|_| level != "stop") {
-        let parent = resources.last_mut()?;
-        parent
-            .dependents
-            .push((parent.at.key("dependents").reported_at(process.at.place), process.name.to_owned()));
-        let spec = Task::Process(process.mode, process.command.clone()).spec(process.name.into(), &group);
-        resources.push(RawResource {
-            start_timeout: Some(process.timeout),
-            ..RawResource::new(process.at.clone(), spec)
-        });
-    }
-    let tests = of("test").filter(|process| !process.levels.contains("plan"));
-    let checks = of("plan")
+    // A process that is in both levels runs only once.
+    let tests = in_level(&all, "test").filter(|process| !process.levels.contains("plan"));
+    let checks = in_level(&all, "plan")
         .chain(tests)
-        .map(|process| Check { command: process.command.clone(), counts: process.mode == Mode::Test });
-    Some(Processes { level: Some(level.to_owned()), resources, checks: checks.collect(), stop })
+        .map(|process| Check { command: process.command.clone(), counts: process.mode == Mode::Test })
+        .collect();
+    Some(Processes { level: Some(level.to_owned()), resources, checks, stop })
+}
+
+fn read_level<'a>(
+    reader: &mut Reader,
+    fields: &Field<'a>,
+    group: &GroupId,
+    all: &[Process<'_>],
+) -> Option<&'a str> {
+    let level = if fields.has("level") { reader.name(&fields.get("level"))? } else { "start" };
+    let at = fields.at.key("level");
+    if matches!(level, "plan" | "test") {
+        reader.error(&at, format!("a group cannot stay in the level {level}, which runs only as a check"));
+    } else if level != "stop" && in_level(all, level).next().is_none() {
+        let hint = reader.suggest(level, all.iter().flat_map(|process| &process.levels).map(String::as_str));
+        reader.warn(&at, format!("no process of {group} has the level {level}"), hint);
+    }
+    Some(level)
+}
+
+/// Returns the processes that run in a level.
+fn in_level<'a>(all: &'a [Process<'a>], level: &'a str) -> impl Iterator<Item = &'a Process<'a>> {
+    all.iter().filter(move |process| process.mode != Mode::Off && process.levels.contains(level))
 }
 
 fn name<'a>(reader: &mut Reader, fields: &Field<'a>) -> Option<&'a str> {
@@ -101,7 +117,11 @@ fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
     if command.trim().is_empty() || command.contains('\0') {
         reader.error(&fields.at.key("command"), "a shell command is required");
     }
-    let mode = mode.parse().map_err(|why: String| reader.error(&fields.at.key("mode"), why)).ok()?;
+    let mode = match mode.parse::<Mode>() {
+        Ok(mode) => mode,
+        Err(error) => return reader.refuse(&fields.at.key("mode"), error.to_string(), None),
+    };
+
     let mut levels: BTreeSet<_> =
         reader.one_or_more(&fields.get("levels")).into_iter().map(|(_, level)| level).collect();
     if !fields.has("levels") {
@@ -113,6 +133,7 @@ fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
         let message = format!("mode respawn is not allowed in the level {level}, whose processes must exit");
         reader.error_with_hint(&fields.at.key("mode"), message, "use mode wait or test".to_owned());
     }
+
     let timeout = reader.duration(&fields.get("timeout"), Duration::from_secs(1)).unwrap_or(DEFAULT_TIMEOUT);
     Some(Process { at: fields.at, name: name?, command, mode, levels, timeout })
 }

@@ -10,7 +10,7 @@ use coordinatool_base::duration;
 
 use super::keys::Section;
 use super::problem::{Problem, sanitized};
-use super::yaml::{Fault, Node, Place};
+use super::yaml::{self, Fault, Node, Place};
 
 /// Limits the number of "did you mean" searches, because each is slow.
 const MAX_SUGGESTIONS: usize = 100;
@@ -155,8 +155,16 @@ impl Reader {
         self.warnings.push(self.problem(at, message.into(), hint.into()));
     }
 
-    pub fn fault(&mut self, Fault { place, path, message, hint }: Fault) {
-        self.error_with_hint(&Location { place, path }, message, hint.map(str::to_owned));
+    /// Parses the text of the file with this index, and reports its syntax errors.
+    pub fn parse(&mut self, text: &str, file: usize) -> Option<Node> {
+        let faults = match yaml::parse(text, file) {
+            Ok(root) => return Some(root),
+            Err(faults) => faults,
+        };
+        for Fault { place, path, message, hint } in faults {
+            self.error_with_hint(&Location { place, path }, message, hint.map(str::to_owned));
+        }
+        None
     }
 
     /// Calls [`nearest`], but returns `None` after [`MAX_SUGGESTIONS`] calls.

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::config::suggest::nearest;
+
 use super::keys;
 use super::model::{FailurePolicy, INSTANCE_HOST};
 use super::order::Member;
@@ -25,7 +27,7 @@ const REQUIRED_PARAMETERS: &[(&str, &[&str])] = &[
 ];
 
 /// The bundled resource agent for systemd units (`conf/ocf/systemd`), and the prefix of its shorthand
-/// `systemd:SYSTEMD_PREFIX`.
+/// `systemd:UNIT`.
 const SYSTEMD_KIND: &str = "coordinatool/systemd";
 const SYSTEMD_PREFIX: &str = "systemd:";
 /// The other bundled agents in `conf/ocf`, which can be named without a provider.
@@ -101,24 +103,29 @@ pub(super) fn read(
 fn resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
     let fields = reader.fields(item, &keys::RESOURCE)?;
     let name = reader.name(&fields.get("name"));
-    let kind = kind(reader, &fields.get("kind"));
-    let mut parameters = parameters(reader, &fields, kind.as_deref().unwrap_or_default());
-    if let Some(unit) = kind.as_deref().and_then(|kind| kind.strip_prefix(SYSTEMD_PREFIX))
-        && parameters.insert("unit".to_owned(), unit.to_owned()).is_some()
-    {
-        reader.error(
-            &fields.at.key("parameters"),
-            "the parameter `unit` cannot be used with `kind: systemd:UNIT`, which already names the unit",
-        );
+    let mut kind = kind(reader, &fields.get("kind")).unwrap_or_default();
+    let mut parameters = parameters(reader, &fields, &kind);
+
+    // Expand the shorthand `systemd:UNIT`.
+    if let Some(unit) = kind.strip_prefix(SYSTEMD_PREFIX) {
+        if parameters.insert("unit".to_owned(), unit.to_owned()).is_some() {
+            reader.error(
+                &fields.at.key("parameters"),
+                "the parameter `unit` cannot be used with `kind: systemd:UNIT`, which already names the unit",
+            );
+        }
+        kind = SYSTEMD_KIND.to_owned();
     }
-    let kind = kind.map(|kind| if kind.starts_with(SYSTEMD_PREFIX) { SYSTEMD_KIND.to_owned() } else { kind });
+
     let dependents = reader.names(&fields.get("dependents"));
     let after = reader.names(&fields.get("after"));
-    let spec =
-        ResourceSpec { id: name.unwrap_or_default().into(), kind: kind.unwrap_or_default(), parameters };
+    let spec = ResourceSpec { id: name.unwrap_or_default().into(), kind, parameters };
     let mut raw = RawResource { dependents, after, ..RawResource::new(fields.at.clone(), spec) };
     read_tuning(reader, &fields, &mut raw);
-    name.is_some().then_some(raw)
+
+    // Fail only now, so that the errors of the other keys have been reported too.
+    name?;
+    Some(raw)
 }
 
 /// Parses the keys `operations` and `failures`.
@@ -133,51 +140,51 @@ pub(super) fn read_tuning(reader: &mut Reader, fields: &Field<'_>, raw: &mut Raw
 
 fn kind(reader: &mut Reader, field: &Field<'_>) -> Option<String> {
     let kind = reader.name(field)?;
+    if BUNDLED_AGENTS.contains(&kind) {
+        return Some(format!("coordinatool/{kind}"));
+    }
+
+    // The two parts become a path below the OCF root, which they must not leave.
+    let is_ocf_agent =
+        kind.split_once('/').is_some_and(|(provider, name)| is_file_name(provider) && is_file_name(name));
+    if is_ocf_agent || kind.strip_prefix(SYSTEMD_PREFIX).is_some_and(is_unit_name) {
+        return Some(kind.to_owned());
+    }
+
     let message = format!("{:?} is not a valid resource agent name", sanitized(kind));
-    let unit = |text: &str| {
-        !text.starts_with('-') && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')
-    };
-    match kind.split_once('/') {
-        _ if kind.strip_prefix(SYSTEMD_PREFIX).is_some_and(|name| !name.is_empty() && unit(name)) => {
-            Some(kind.to_owned())
-        }
-        None if BUNDLED_AGENTS.contains(&kind) => Some(format!("coordinatool/{kind}")),
-        Some((provider, name)) if is_file_name(provider) && is_file_name(name) => Some(kind.to_owned()),
-        Some(_) if kind.contains("..") || kind.starts_with('/') => {
-            reader.refuse(&field.at, message, Some("the agent must be inside resource.d of the OCF root"))
-        }
-        _ => {
-            let pacemaker = kind.strip_prefix("ocf:").map(|rest| rest.replace(':', "/"));
-            let known = REQUIRED_PARAMETERS.iter().find(|(known, _)| known.ends_with(&format!("/{kind}")));
-            let suggestion = pacemaker.or_else(|| known.map(|(known, _)| (*known).to_owned()));
-            let hint = suggestion.map(|suggestion| format!("did you mean {suggestion}?"));
-            reader.refuse(
-                &field.at,
-                message,
-                hint.as_deref().or(Some("expected provider/type, such as lustre/Lustre")),
-            )
-        }
+    reader.refuse(&field.at, message, Some(&hint_for_kind(kind)))
+}
+
+fn is_unit_name(text: &str) -> bool {
+    !text.is_empty()
+        && !text.starts_with('-')
+        && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')
+}
+
+/// Returns advice for an invalid `kind`.
+fn hint_for_kind(kind: &str) -> String {
+    if kind.starts_with('/') || (kind.contains('/') && kind.contains("..")) {
+        return "the agent must be inside resource.d of the OCF root".to_owned();
+    }
+
+    // Recognize Pacemaker's `ocf:provider:type`, and a well-known type without its provider.
+    if let Some(provider_and_type) = kind.strip_prefix("ocf:") {
+        return format!("did you mean {}?", provider_and_type.replace(':', "/"));
+    }
+    match REQUIRED_PARAMETERS.iter().find(|(known, _)| known.ends_with(&format!("/{kind}"))) {
+        Some((known, _)) => format!("did you mean {known}?"),
+        None => "expected provider/type, such as lustre/Lustre".to_owned(),
     }
 }
 
 fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<String, String> {
     let at = fields.at.key("parameters");
-    let required =
-        REQUIRED_PARAMETERS.iter().find(|(known, _)| *known == kind).map_or(&[][..], |(_, names)| names);
     let given = reader.texts(&fields.get("parameters"));
     if given.len() > MAX_PARAMETERS {
         reader.error(&at, format!("a resource can have at most {MAX_PARAMETERS} parameters"));
     }
-    for name in required {
-        if !given.contains_key(*name) {
-            let near = given
-                .iter()
-                .find(|(given, _)| coordinatool_base::config::suggest::nearest(given, [*name]).is_some());
-            let place = near.map_or(at.place, |(_, (near, _))| near.place);
-            let hint = near.map(|(given, _)| format!("found {}; did you mean {name}?", sanitized(given)));
-            reader.warn(&at.reported_at(place), format!("{kind} requires the parameter {name}"), hint);
-        }
-    }
+    warn_about_missing_parameters(reader, &at, kind, &given);
+
     let mut parameters = BTreeMap::new();
     for (name, (at, value)) in given {
         if !is_parameter(&name) {
@@ -200,19 +207,56 @@ fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<S
     parameters
 }
 
+/// Warns about each parameter that a well-known kind requires but `given` lacks.
+fn warn_about_missing_parameters(
+    reader: &mut Reader,
+    at: &Location,
+    kind: &str,
+    given: &BTreeMap<String, (Location, String)>,
+) {
+    let Some((_, required)) = REQUIRED_PARAMETERS.iter().find(|(known, _)| *known == kind) else { return };
+    for name in required.iter().filter(|name| !given.contains_key(**name)) {
+        let message = format!("{kind} requires the parameter {name}");
+        match given.iter().find(|(other, _)| nearest(other, [*name]).is_some()) {
+            Some((misspelled, (misspelled_at, _))) => {
+                let hint = format!("found {}; did you mean {name}?", sanitized(misspelled));
+                reader.warn(&at.reported_at(misspelled_at.place), message, hint);
+            }
+            None => reader.warn(at, message, None),
+        }
+    }
+}
+
 fn operations(reader: &mut Reader, fields: &Field<'_>, raw: &mut RawResource) {
-    let operation = |reader: &mut Reader, name, section| {
-        let fields = reader.fields(fields.get(name), section)?;
-        let mut time = |key| reader.duration(&fields.get(key), Duration::from_millis(10));
-        let timeout = time("timeout");
-        let interval = time("interval");
-        let depth = reader.whole(&fields.get("depth"), 0..=u8::MAX).unwrap_or(0);
-        Some((timeout, interval, depth, monitor_failures(reader, &fields)))
-    };
-    raw.start_timeout = operation(reader, "start", &keys::OPERATION).and_then(|(timeout, ..)| timeout);
-    raw.stop_timeout = operation(reader, "stop", &keys::OPERATION).and_then(|(timeout, ..)| timeout);
-    (raw.monitor_timeout, raw.monitor_interval, raw.monitor_depth, raw.monitor_failures) =
-        operation(reader, "monitor", &keys::MONITOR).unwrap_or_default();
+    raw.start_timeout = operation(reader, fields.get("start"), &keys::OPERATION).timeout;
+    raw.stop_timeout = operation(reader, fields.get("stop"), &keys::OPERATION).timeout;
+
+    let monitor = operation(reader, fields.get("monitor"), &keys::MONITOR);
+    raw.monitor_timeout = monitor.timeout;
+    raw.monitor_interval = monitor.interval;
+    raw.monitor_depth = monitor.depth;
+    raw.monitor_failures = monitor.failures;
+}
+
+/// The settings of one operation. Only a monitor has more than a timeout.
+#[derive(Default)]
+struct OperationSettings {
+    timeout: Option<Duration>,
+    interval: Option<Duration>,
+    depth: u8,
+    failures: Option<u32>,
+}
+
+fn operation(reader: &mut Reader, field: Field<'_>, section: &keys::Section) -> OperationSettings {
+    const MIN_TIME: Duration = Duration::from_millis(10);
+
+    let Some(fields) = reader.fields(field, section) else { return OperationSettings::default() };
+    OperationSettings {
+        timeout: reader.duration(&fields.get("timeout"), MIN_TIME),
+        interval: reader.duration(&fields.get("interval"), MIN_TIME),
+        depth: reader.whole(&fields.get("depth"), 0..=u8::MAX).unwrap_or(0),
+        failures: monitor_failures(reader, &fields),
+    }
 }
 
 fn failures(reader: &mut Reader, fields: &Field<'_>) -> FailurePolicy {

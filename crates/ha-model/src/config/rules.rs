@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinatool_base::config::nodeset::NodeSet;
 
 use super::groups::{Groups, Resources};
-use super::host::Hosts;
+use super::host::{Hosts, UnknownHost};
 use super::model::{Group, Rules, Test};
 use super::processes::Processes;
 use super::read::{Field, Location, Reader};
@@ -29,18 +29,28 @@ pub(super) fn has_device(spec: &ResourceSpec) -> bool {
 /// Parses the key `hosts`, expanding `any` and node sets.
 pub(super) fn hosts(reader: &mut Reader, fields: &Field<'_>, all: &Hosts) -> BTreeSet<HostId> {
     let mut hosts = BTreeSet::new();
-    for (at, set) in reader.one_or_more(&fields.get("hosts")) {
-        if set == "any" && !all.all.contains_key("any") {
+    for (at, text) in reader.one_or_more(&fields.get("hosts")) {
+        if text == "any" && !all.all.contains_key("any") {
             return all.all.keys().cloned().collect();
         }
-        let found = set.parse::<NodeSet>().map_err(|error| error.to_string()).and_then(|set| {
-            set.names().try_for_each(|name| all.find(&name).map(|host| hosts.extend(host.cloned())))
-        });
-        if let Err(message) = found {
-            reader.unknown(&at, message, &set, all.names().chain(["any"]));
+
+        // Only the first error of a node set is reported.
+        let error = match text.parse::<NodeSet>() {
+            Ok(set) => add_hosts(&set, all, &mut hosts).err().map(|error| error.to_string()),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(message) = error {
+            reader.unknown(&at, message, &text, all.names().chain(["any"]));
         }
     }
     hosts
+}
+
+fn add_hosts(set: &NodeSet, all: &Hosts, hosts: &mut BTreeSet<HostId>) -> Result<(), UnknownHost> {
+    for name in set.names() {
+        hosts.extend(all.find(&name)?.cloned());
+    }
+    Ok(())
 }
 
 pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processes) -> Rules {
@@ -52,11 +62,13 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processe
     let interval = reader.duration(&fields.get("test_interval"), Duration::ZERO).unwrap_or(MINUTE);
     let timeout = reader.duration(&fields.get("test_timeout"), Duration::from_millis(10)).unwrap_or(MINUTE);
     let test = Test { checks, cleanup: processes.stop.clone(), interval, timeout };
+
     let mut together = reader.one_or_more(&fields.get("together_with")).into_iter();
     let together_with = together.next().map(|(_, name)| name.into());
     if let Some((at, _)) = together.next() {
         reader.error(&at, "`together_with` accepts only one group");
     }
+
     let apart = reader.one_or_more(&fields.get("apart_from"));
     Rules {
         floats: fields.has("hosts"),
@@ -67,11 +79,17 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processe
     }
 }
 
-/// Makes `apart_from` symmetric, and reports rules that cannot be satisfied. `places` is indexed by
+/// Makes `apart_from` symmetric, and reports rules that cannot be satisfied. `locations` is indexed by
 /// [`Group::position`].
-pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Resources, places: &[Location]) {
+pub(super) fn resolve(
+    reader: &mut Reader,
+    groups: &mut Groups,
+    resources: &Resources,
+    locations: &[Location],
+) {
+    // The loop reads a copy, because it changes the other groups.
     for group in groups.clone().values() {
-        let at = &places[group.position];
+        let at = &locations[group.position];
         let Rules { floats, apart_from, together_with, .. } = &group.rules;
         for other in apart_from.iter().chain(together_with) {
             if *other == group.id || !groups.contains_key(other) {
@@ -79,30 +97,40 @@ pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Reso
                 reader.unknown(at, format!("there is no other group {other:?}"), other.as_str(), known);
             }
         }
+
         for other in apart_from {
-            groups.get_mut(other).map(|other| Arc::make_mut(other).rules.apart_from.insert(group.id.clone()));
+            if let Some(other) = groups.get_mut(other) {
+                Arc::make_mut(other).rules.apart_from.insert(group.id.clone());
+            }
         }
-        if let Some(why) =
-            together_with.as_ref().and_then(|other| cannot_follow(group, groups.get(other)?, groups))
+
+        if let Some(leader) = together_with.as_ref().and_then(|leader| groups.get(leader))
+            && let Some(reason) = cannot_follow(group, leader, groups)
         {
-            reader.error(&at.key("together_with"), why);
+            reader.error(&at.key("together_with"), reason);
         }
-        let mut members = group.members.iter().filter_map(|member| resources.get(member));
-        if let Some(member) = members.find(|member| *floats && has_device(&member.spec)) {
-            let message = format!(
-                "`hosts` cannot be used here: {} has a device, so it must be probed on every host \
-                     that can access the device",
-                member.spec.id
-            );
-            reader.error_with_hint(
-                &at.key("hosts"),
-                message,
-                "use `home_host` and `failover_hosts`".to_owned(),
-            );
+
+        if *floats {
+            check_has_no_device(reader, group, resources, at);
         }
     }
 }
 
+/// A group with `hosts` is probed only where it has run, so a device that is mounted elsewhere would go
+/// unnoticed.
+fn check_has_no_device(reader: &mut Reader, group: &Group, resources: &Resources, at: &Location) {
+    let mut members = group.members.iter().filter_map(|member| resources.get(member));
+    if let Some(member) = members.find(|member| has_device(&member.spec)) {
+        let message = format!(
+            "`hosts` cannot be used here: {} has a device, so it must be probed on every host that can \
+             access the device",
+            member.spec.id
+        );
+        reader.error_with_hint(&at.key("hosts"), message, "use `home_host` and `failover_hosts`".to_owned());
+    }
+}
+
+/// Returns the reason why `group` cannot always run on the host of `leader`.
 fn cannot_follow(group: &Group, leader: &Group, groups: &Groups) -> Option<String> {
     let id = &leader.id;
     if let Some(first) = &leader.rules.together_with {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use coordinatool_base::config::Permission;
+
 use super::keys;
 use super::model::{FenceAttempts, Settings};
 use super::read::{Field, Reader, format_duration};
@@ -17,26 +19,30 @@ pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
 
     settings.cluster = reader.optional_name(&fields.get("name")).map_or(settings.cluster, str::to_owned);
     settings.manage = reader.boolean(&fields.get("manage"));
-    let mut flag = |key, value: &mut bool| *value = reader.boolean(&fields.get(key)).unwrap_or(*value);
-    flag("startup_fencing", &mut settings.startup_fencing);
-    flag("lustre_order", &mut settings.lustre_order);
-    flag("check_service_nodes", &mut settings.check_service_nodes);
-    flag("power_on_after_fence", &mut settings.power_on_after_fence);
+    for (key, value) in [
+        ("startup_fencing", &mut settings.startup_fencing),
+        ("lustre_order", &mut settings.lustre_order),
+        ("check_service_nodes", &mut settings.check_service_nodes),
+        ("power_on_after_fence", &mut settings.power_on_after_fence),
+    ] {
+        *value = reader.boolean(&fields.get(key)).unwrap_or(*value);
+    }
 
-    let mut time = |key, value: &mut Duration, min| {
+    for (key, value, min) in [
+        ("heartbeat_interval", &mut settings.heartbeat_interval, MIN_INTERVAL),
+        ("detection_time", &mut settings.detection_time, MIN_INTERVAL),
+        ("fresh_time", &mut settings.fresh_time, MIN_INTERVAL),
+        ("agent_grace", &mut settings.agent_grace, Duration::ZERO),
+        ("fence_monitor_interval", &mut settings.fence_monitor_interval, Duration::ZERO),
+        ("monitor_interval", &mut settings.monitor_interval, MIN_INTERVAL),
+        ("shutdown_wait", &mut settings.shutdown_wait, Duration::ZERO),
+        ("failback_after", &mut settings.failback_after, Duration::ZERO),
+        ("leave_after", &mut settings.leave_after, MIN_INTERVAL),
+        ("unfinished_limit", &mut settings.unfinished_limit, MIN_INTERVAL),
+        ("proof_age", &mut settings.proof_age, MIN_INTERVAL),
+    ] {
         *value = reader.duration(&fields.get(key), min).unwrap_or(*value);
-    };
-    time("heartbeat_interval", &mut settings.heartbeat_interval, MIN_INTERVAL);
-    time("detection_time", &mut settings.detection_time, MIN_INTERVAL);
-    time("fresh_time", &mut settings.fresh_time, MIN_INTERVAL);
-    time("agent_grace", &mut settings.agent_grace, Duration::ZERO);
-    time("fence_monitor_interval", &mut settings.fence_monitor_interval, Duration::ZERO);
-    time("monitor_interval", &mut settings.monitor_interval, MIN_INTERVAL);
-    time("shutdown_wait", &mut settings.shutdown_wait, Duration::ZERO);
-    time("failback_after", &mut settings.failback_after, Duration::ZERO);
-    time("leave_after", &mut settings.leave_after, MIN_INTERVAL);
-    time("unfinished_limit", &mut settings.unfinished_limit, MIN_INTERVAL);
-    time("proof_age", &mut settings.proof_age, MIN_INTERVAL);
+    }
 
     settings.fence_attempts =
         fence_attempts(reader, fields.get("fence_attempts")).unwrap_or(settings.fence_attempts);
@@ -45,17 +51,20 @@ pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
     }
     let radius = reader.value(&fields.get("blast_radius"), "a percentage from 1 to 100", percent);
     settings.blast_radius_percent = radius.unwrap_or(settings.blast_radius_percent);
+
     let web = fields.get("web");
-    match reader.text(&web).map(str::parse) {
+    match reader.text(&web).map(str::parse::<Permission>) {
         Some(Ok(ceiling)) => settings.web = ceiling,
-        Some(Err(message)) => reader.error(&web.at, message),
+        Some(Err(error)) => reader.error(&web.at, error.to_string()),
         None => {}
     }
     let barred = reader.names(&fields.get("barred"));
     settings.barred = barred.into_iter().map(|(_, name)| name.to_ascii_lowercase()).collect();
+
     settings.etcd = super::etcd::read(reader, &fields);
     settings.etcd_user = super::etcd::read_user(reader, &fields);
-    contradictions(reader, &settings, &fields);
+
+    check_timing(reader, &settings, &fields);
     settings
 }
 
@@ -91,55 +100,53 @@ fn percent(node: &Node) -> Option<u8> {
     text.strip_suffix('%').unwrap_or(text).trim().parse().ok().filter(|number| (1..=100).contains(number))
 }
 
-/// Reports settings that contradict each other.
-fn contradictions(reader: &mut Reader, settings: &Settings, fields: &Field<'_>) {
-    let Settings { heartbeat_interval: heartbeat, detection_time: detection, fresh_time: fresh, .. } =
-        settings;
-    let mut report = |keys: [&str; 2], message: String, hint: &str| {
-        // Report at the first key that is in the file. The defaults are consistent, so at least one is.
-        if let Some(key) = keys.iter().find(|key| fields.has(key)) {
-            reader.error_with_hint(&fields.get(key).at, message, hint.to_owned());
-        }
-    };
-    if *heartbeat * 2 >= *detection {
+/// Reports heartbeat and proof times that contradict each other.
+fn check_timing(reader: &mut Reader, settings: &Settings, fields: &Field<'_>) {
+    let Settings { heartbeat_interval, detection_time, fresh_time, proof_age, .. } = *settings;
+    let [heartbeat, detection, fresh, proof] =
+        [heartbeat_interval, detection_time, fresh_time, proof_age].map(format_duration);
+
+    if heartbeat_interval * 2 >= detection_time {
         let message = format!(
-            "with heartbeat_interval {} and detection_time {}, a single late heartbeat would mark \
-                 a host as lost",
-            format_duration(*heartbeat),
-            format_duration(*detection)
+            "with heartbeat_interval {heartbeat} and detection_time {detection}, a single late heartbeat \
+             would mark a host as lost"
         );
-        let hint = format!("set detection_time to more than {}", format_duration(*heartbeat * 2));
-        report(["heartbeat_interval", "detection_time"], message, &hint);
+        let hint = format!("set detection_time to more than {}", format_duration(heartbeat_interval * 2));
+        report_conflict(reader, fields, ["heartbeat_interval", "detection_time"], message, &hint);
     }
-    if fresh >= detection {
+
+    if fresh_time >= detection_time {
         let message = format!(
-            "with fresh_time {} and detection_time {}, an agent would accept a start when its host \
-                 already counts as lost",
-            format_duration(*fresh),
-            format_duration(*detection)
+            "with fresh_time {fresh} and detection_time {detection}, an agent would accept a start when its \
+             host already counts as lost"
         );
-        report(["fresh_time", "detection_time"], message, "fresh_time must be less than detection_time");
+        let hint = "fresh_time must be less than detection_time";
+        report_conflict(reader, fields, ["fresh_time", "detection_time"], message, hint);
     }
-    if fresh <= heartbeat {
+
+    if fresh_time <= heartbeat_interval {
         let message = format!(
-            "with heartbeat_interval {} and fresh_time {}, agents would reject many starts because \
-                 the last heartbeat is too old",
-            format_duration(*heartbeat),
-            format_duration(*fresh)
+            "with heartbeat_interval {heartbeat} and fresh_time {fresh}, agents would reject many starts \
+             because the last heartbeat is too old"
         );
-        report(
-            ["fresh_time", "heartbeat_interval"],
-            message,
-            "fresh_time must be more than heartbeat_interval",
-        );
+        let hint = "fresh_time must be more than heartbeat_interval";
+        report_conflict(reader, fields, ["fresh_time", "heartbeat_interval"], message, hint);
     }
-    if settings.proof_age > *detection {
+
+    if proof_age > detection_time {
         let message = format!(
-            "with proof_age {} and detection_time {}, a proof would stay valid longer than it \
-                 takes to detect a lost host",
-            format_duration(settings.proof_age),
-            format_duration(*detection)
+            "with proof_age {proof} and detection_time {detection}, a proof would stay valid longer than it \
+             takes to detect a lost host"
         );
-        report(["proof_age", "detection_time"], message, "proof_age must not be more than detection_time");
+        let hint = "proof_age must not be more than detection_time";
+        report_conflict(reader, fields, ["proof_age", "detection_time"], message, hint);
+    }
+}
+
+/// Reports an error at the first of two keys that is in the file. The defaults are consistent, so at least
+/// one is.
+fn report_conflict(reader: &mut Reader, fields: &Field<'_>, keys: [&str; 2], message: String, hint: &str) {
+    if let Some(key) = keys.iter().find(|key| fields.has(key)) {
+        reader.error_with_hint(&fields.get(key).at, message, hint.to_owned());
     }
 }

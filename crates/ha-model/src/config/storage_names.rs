@@ -42,34 +42,43 @@ impl StorageName {
         if Resource::is_instance(spec) || storage::is_remote(spec) || storage::is_used_jointly(&spec.kind) {
             return None;
         }
-        let value = |name: &str| {
-            let value = spec.parameters.get(name)?.trim().trim_end_matches('/');
-            (!value.is_empty()).then_some(value)
-        };
-        let device = |device: &str| Self::of_device(device).to_string();
-        let pool = |pool: &str| format!("pool {pool}");
-        let plain_word = || {
-            let word = value("target").or_else(|| value("device"))?;
-            let selectors = SELECTORS.iter().filter_map(|name| Some(format!(" {name}={}", value(name)?)));
-            Some(device(word) + &selectors.collect::<String>())
-        };
+
         // Equal identities must give equal names, so these kinds use the parameters of `Resource::identity_of`.
-        let name = match spec.kind.as_str() {
-            "lustre/Lustre" => value("target").map(device),
-            "heartbeat/Filesystem" => value("device").map(device),
-            "heartbeat/Raid1" => value("raiddev").map(device),
-            "heartbeat/ZFS" => value("pool").map(pool),
-            "heartbeat/LVM-activate" => value("vgname").map(|group| match value("lvname") {
-                Some(volume) => format!("logical volume {group}/{volume}"),
-                None => format!("volume group {group}"),
-            }),
+        match spec.kind.as_str() {
+            "lustre/Lustre" => parameter(spec, "target").map(Self::of_device),
+            "heartbeat/Filesystem" => parameter(spec, "device").map(Self::of_device),
+            "heartbeat/Raid1" => parameter(spec, "raiddev").map(Self::of_device),
+            "heartbeat/ZFS" => parameter(spec, "pool").map(Self::of_pool),
+            "heartbeat/LVM-activate" => Self::of_lvm(spec),
             "heartbeat/IPaddr2" => None,
             _ => storage::device(spec)
-                .map(device)
-                .or_else(|| storage::pool(spec).map(pool))
-                .or_else(plain_word),
-        };
-        name.map(Self::from)
+                .map(Self::of_device)
+                .or_else(|| storage::pool(spec).map(Self::of_pool))
+                .or_else(|| Self::of_plain_word(spec)),
+        }
+    }
+
+    fn of_pool(pool: &str) -> Self {
+        format!("pool {pool}").into()
+    }
+
+    fn of_lvm(spec: &ResourceSpec) -> Option<Self> {
+        let group = parameter(spec, "vgname")?;
+        Some(match parameter(spec, "lvname") {
+            Some(volume) => format!("logical volume {group}/{volume}").into(),
+            None => format!("volume group {group}").into(),
+        })
+    }
+
+    /// Names a `target` or `device` that is neither a path nor a dataset, together with its [`SELECTORS`].
+    fn of_plain_word(spec: &ResourceSpec) -> Option<Self> {
+        let mut device = parameter(spec, "target").or_else(|| parameter(spec, "device"))?.to_owned();
+        for selector in SELECTORS {
+            if let Some(value) = parameter(spec, selector) {
+                device += &format!(" {selector}={value}");
+            }
+        }
+        Some(Self::of_device(&device))
     }
 
     /// Returns the storage name of a block device or dataset.
@@ -90,6 +99,12 @@ impl StorageName {
         !GLOBAL_PREFIXES.iter().any(|prefix| device.starts_with(prefix))
             && !device.strip_prefix("/dev/mapper/").is_some_and(is_wwid)
     }
+}
+
+/// Returns a parameter without surrounding spaces and trailing slashes, unless nothing remains.
+fn parameter<'a>(spec: &'a ResourceSpec, name: &str) -> Option<&'a str> {
+    let value = spec.parameters.get(name)?.trim().trim_end_matches('/');
+    if value.is_empty() { None } else { Some(value) }
 }
 
 impl Resource {

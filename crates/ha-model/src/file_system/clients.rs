@@ -5,17 +5,24 @@
 /// The output lists the UUIDs of each NID's connections, one per line. UUIDs of other targets end in `_UUID`.
 /// A client that has unmounted stays listed without a UUID.
 pub fn nids(printed: &str) -> Vec<&str> {
-    let mut found = Vec::new();
-    let mut present = None;
+    let mut clients = Vec::new();
+    // The NID to which the current line belongs, until it has been added.
+    let mut current_nid = None;
     for line in printed.lines() {
-        let named = line.split_once(".exports.").and_then(|(_, rest)| rest.split_once(".uuid="));
-        present = named.map(|(nid, _)| nid).or(present);
-        let uuid = named.map_or(line, |(_, uuid)| uuid).trim();
+        let mut uuid = line;
+        if let Some((_, rest)) = line.split_once(".exports.")
+            && let Some((nid, first_uuid)) = rest.split_once(".uuid=")
+        {
+            current_nid = Some(nid);
+            uuid = first_uuid;
+        }
+
+        let uuid = uuid.trim();
         if !uuid.is_empty() && !uuid.ends_with("_UUID") {
-            found.extend(present.take());
+            clients.extend(current_nid.take());
         }
     }
-    found
+    clients
 }
 
 #[cfg(test)]

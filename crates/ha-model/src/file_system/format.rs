@@ -35,9 +35,13 @@ pub struct Format {
 impl Format {
     /// Returns the specification of a target, or `None` unless it has `format: true`.
     pub fn of(system: &FileSystem, target: &Target) -> Option<Self> {
-        let own = target.format.as_ref()?;
+        let configured_options = target.format.as_ref()?;
         let device = target.device_name()?;
-        let mut arguments: Vec<String> = target.is_mgs.then(|| "--mgs".to_owned()).into_iter().collect();
+
+        let mut arguments = Vec::new();
+        if target.is_mgs {
+            arguments.push("--mgs".to_owned());
+        }
         if target.role != Role::Mgt {
             let role = if target.role == Role::Mdt { "--mdt" } else { "--ost" };
             arguments.extend([role.to_owned(), format!("--fsname={}", system.name)]);
@@ -47,7 +51,8 @@ impl Format {
         if device.is_dataset() {
             arguments.push(dataset::BACKEND_ARGUMENT.to_owned());
         }
-        arguments.extend(own.iter().cloned());
+        arguments.extend(configured_options.iter().cloned());
+
         Some(Self {
             device,
             label: label(target).to_owned(),
@@ -128,6 +133,7 @@ impl FormatIntent {
         let was_tried =
             before.is_some_and(|one| one.stage == Stage::MountFailed && one.format.label == wanted.label);
         let stage = if was_tried { Stage::MountFailed } else { Stage::Formatting };
+
         // Store no arguments yet. If `mkfs.lustre` fails before it writes, an earlier complete format must
         // not be mistaken for this one.
         let arguments = if content.has_mountdata { Vec::new() } else { wanted.arguments.clone() };
@@ -188,48 +194,72 @@ pub enum Condition {
 /// Determines a target's condition from its device's content and the intent stored for the device's serial.
 pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>) -> Condition {
     let path = &wanted.device.path;
-    let in_use = |how| Condition::Refused(format!("{path} is in use: {how}"));
-    let Some(signature) = &content.signature else {
-        // This may be a target that has lost its first superblock, which `e2fsck` can restore.
-        if content.has_unknown_data && intent.is_some_and(|intent| intent.stage >= Stage::Mounting) {
-            return Condition::Refused(format!(
-                "{path} was a target and may now be a damaged one; to format it again, overwrite \
-                     its first MiB with zeros"
-            ));
-        }
-        let was_tried = intent.is_some_and(|intent| intent.stage == Stage::MountFailed);
-        return content
-            .in_use
-            .as_ref()
-            .map_or(if was_tried { Condition::Unused } else { Condition::Blank }, in_use);
-    };
-    let foreign =
-        || Condition::Refused(format!("{path} contains {signature}, which was not created for this target"));
-    let Some(FormatIntent { format: made, stage }) = intent else { return foreign() };
+    let Some(signature) = &content.signature else { return examine_without_signature(path, content, intent) };
+
+    // An agent stores its intent before it writes. A signature without an intent, or with another label than
+    // the intent has, is therefore the data of someone else.
+    let Some(FormatIntent { format: made, stage }) = intent else { return foreign(path, signature) };
     let is_fresh = signature.label == with_sign(&made.label, ':');
     if !is_fresh && signature.label != made.label && signature.label != with_sign(&made.label, '=') {
-        return foreign();
+        return foreign(path, signature);
     }
+
     if made.label == wanted.label && *stage == Stage::Mounted {
         return Condition::Registered;
     }
+
+    // An interrupted first mount may have left the target mounted. Any other use of the device is not ours.
     let was_mounted = *stage >= Stage::Mounting;
     let is_as_wanted = made.label == wanted.label && made.arguments == wanted.arguments;
     if is_as_wanted && was_mounted && content.is_mounted {
         return Condition::Formatted { tried: true };
     }
     if let Some(how) = &content.in_use {
-        return in_use(how);
+        return in_use(path, how);
     }
-    // The label of a fully formatted MGT does not show whether it has been mounted outside this agent.
+
+    // `mkfs.lustre` writes the mount data after the label, so only the mount data shows that it has finished.
+    if is_as_wanted && content.has_mountdata {
+        return Condition::Formatted { tried: *stage != Stage::Formatting || !is_fresh };
+    }
+
+    // The format is incomplete or has other arguments. Repeating it is safe only if the target was never
+    // mounted. The label of a fully formatted MGT does not show whether it was mounted outside this agent.
     let is_unused = is_fresh && !was_mounted && !(made.label == MGS && content.has_mountdata);
-    match (is_as_wanted && content.has_mountdata, is_unused) {
-        (true, _) => Condition::Formatted { tried: *stage != Stage::Formatting || !is_fresh },
-        (false, true) => Condition::Unused,
-        (false, false) => Condition::Refused(format!(
-            "refusing to reformat {path}: it contains {signature}, which may have been mounted"
-        )),
+    if is_unused {
+        return Condition::Unused;
     }
+    Condition::Refused(format!(
+        "refusing to reformat {path}: it contains {signature}, which may have been mounted"
+    ))
+}
+
+/// Determines the condition of a device on which `blkid` finds nothing.
+fn examine_without_signature(path: &str, content: &Content, intent: Option<&FormatIntent>) -> Condition {
+    // This may be a target that has lost its first superblock, which `e2fsck` can restore.
+    if content.has_unknown_data && intent.is_some_and(|intent| intent.stage >= Stage::Mounting) {
+        return Condition::Refused(format!(
+            "{path} was a target and may now be a damaged one; to format it again, overwrite its first MiB \
+             with zeros"
+        ));
+    }
+
+    if let Some(usage) = &content.in_use {
+        return in_use(path, usage);
+    }
+
+    // After a failed mount, the MGS may have the index registered. If the device counted as blank, the
+    // manager would take that registration for a conflict with another target.
+    let was_tried = intent.is_some_and(|intent| intent.stage == Stage::MountFailed);
+    if was_tried { Condition::Unused } else { Condition::Blank }
+}
+
+fn foreign(path: &str, signature: &Signature) -> Condition {
+    Condition::Refused(format!("{path} contains {signature}, which was not created for this target"))
+}
+
+fn in_use(path: &str, how: &str) -> Condition {
+    Condition::Refused(format!("{path} is in use: {how}"))
 }
 
 #[cfg(test)]

@@ -75,21 +75,28 @@ impl<'a> Record<'a> {
 
     fn assignment(&self) -> Option<Assignment<'a>> {
         // `security` records also have a parameter, but it is a rule and not a setting.
-        let is_setting =
-            |event| matches!(event, "set_param" | "conf_param" | "set_timeout" | "set_ldlm_timeout");
-        let text = self.parameter.filter(|_| self.field("event").is_some_and(is_setting))?;
+        if !matches!(self.field("event")?, "set_param" | "conf_param" | "set_timeout" | "set_ldlm_timeout") {
+            return None;
+        }
+        let text = self.parameter?;
         let index = self.field("index")?.parse().ok()?;
         let device = self.field("device").unwrap_or_default();
+
         // Detect the method from the format and not the event name: Lustre 2.10 labels `conf_param` records
         // as `set_param`.
-        if let Some((name, value)) = text.split_once(", value: ").filter(|(name, _)| !name.contains('=')) {
+        if let Some((name, value)) = text.split_once(", value: ")
+            && !name.contains('=')
+        {
             return Some(Assignment { index, method: Method::SetParam, device, name, value });
         }
-        let (name, value) = text.split_once('=')?;
+
         // The record of `sys.jobid_var` contains its value twice (`mgs_write_log_sys` in
         // `lustre/mgs/mgs_llog.c`).
-        let once = value.split_once(", value: ").filter(|(first, second)| first == second);
-        let value = once.map_or(value, |(first, _)| first);
+        let (name, value) = text.split_once('=')?;
+        let value = match value.split_once(", value: ") {
+            Some((first, second)) if first == second => first,
+            _ => value,
+        };
         Some(Assignment { index, method: Method::ConfParam, device, name, value })
     }
 }
@@ -129,9 +136,12 @@ pub fn assignments(text: &str) -> impl Iterator<Item = Assignment<'_>> {
 /// Returns the MDTs and OSTs in a client log by name, such as `testfs0-OST0005`. Each has its NIDs in the
 /// order in which clients try them.
 pub fn targets(text: &str) -> BTreeMap<String, Vec<String>> {
-    let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    let mut devices: BTreeMap<&str, &str> = BTreeMap::new();
-    let mut targets: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut nids_by_node: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut target_by_device: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut nids_by_target: BTreeMap<String, Vec<String>> = BTreeMap::new();
+
+    // `add_uuid` gives a node a NID. `setup` creates the client's device for a target and connects it to a
+    // first node, and `add_conn` connects that device to a further node.
     for record in text.lines().filter_map(Record::read) {
         let Some(node) = record.field("node") else { continue };
         let target = match (record.field("event"), record.field("device")) {
@@ -139,26 +149,30 @@ pub fn targets(text: &str) -> BTreeMap<String, Vec<String>> {
                 // A small (4-byte address) NID is followed by its numeric form:
                 // `10.0.0.1@tcp(0x200000a000001)`.
                 let nid = record.field("nid").and_then(|nid| nid.split('(').next());
-                nodes.entry(node).or_default().extend(nid);
+                nids_by_node.entry(node).or_default().extend(nid);
                 continue;
             }
             (Some("setup"), Some(device)) => {
-                let target = record.field("UUID").and_then(|uuid| uuid.strip_suffix("_UUID"));
-                devices.extend(target.map(|target| (device, target)));
+                let uuid = record.field("UUID");
+                let Some(target) = uuid.and_then(|uuid| uuid.strip_suffix("_UUID")) else { continue };
+                target_by_device.insert(device, target);
                 target
             }
-            (Some("add_conn"), Some(device)) => devices.get(device).copied(),
-            _ => None,
+            (Some("add_conn"), Some(device)) => {
+                let Some(target) = target_by_device.get(device) else { continue };
+                target
+            }
+            _ => continue,
         };
-        let Some(target) = target else { continue };
-        let known = targets.entry(target.to_owned()).or_default();
-        for nid in nodes.get(node).into_iter().flatten() {
-            if !known.iter().any(|other| other == nid) {
-                known.push((*nid).to_owned());
+
+        let target_nids = nids_by_target.entry(target.to_owned()).or_default();
+        for nid in nids_by_node.get(node).into_iter().flatten() {
+            if !target_nids.iter().any(|known| known == nid) {
+                target_nids.push((*nid).to_owned());
             }
         }
     }
-    targets
+    nids_by_target
 }
 
 #[cfg(test)]

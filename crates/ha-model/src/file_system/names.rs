@@ -15,11 +15,11 @@ pub const MAX_INDEX: u16 = 0xffdf;
 /// # Errors
 /// Returns the naming rule.
 pub fn check_fsname(name: &str) -> Result<(), &'static str> {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-    let is_name = (1..=8).contains(&name.len()) && name.bytes().all(fits) && !name.starts_with('-');
-    is_name
-        .then_some(())
-        .ok_or("a file system name must have 1 to 8 letters, digits, _ or -, and must not start with -")
+    let has_valid_bytes = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    if !(1..=8).contains(&name.len()) || !has_valid_bytes || name.starts_with('-') {
+        return Err("a file system name must have 1 to 8 letters, digits, _ or -, and must not start with -");
+    }
+    Ok(())
 }
 
 /// Returns a target's name without the file system: `MGT`, `MDT0000`, `OST001f`.

@@ -155,8 +155,9 @@ impl<'a> Site<'a> {
     pub fn complete(self, known: Vec<FileSystemStatus>) -> Vec<FileSystemStatus> {
         let mut all: BTreeMap<_, _> = known.into_iter().map(|system| (system.name.clone(), system)).collect();
         for name in self.mounts().filter_map(|mount| mount.system) {
-            all.entry(name.to_owned()).or_insert_with(|| self.found(name));
+            all.entry(name.to_owned()).or_insert_with(|| self.unconfigured_system(name));
         }
+
         for system in all.values_mut() {
             for mount in self.targets(&system.name) {
                 let name = mount.name(&system.name);
@@ -174,7 +175,7 @@ impl<'a> Site<'a> {
         all.into_values().collect()
     }
 
-    fn found(self, name: &str) -> FileSystemStatus {
+    fn unconfigured_system(self, name: &str) -> FileSystemStatus {
         let mgs = self.mgs(name);
         let own = self
             .mounts()

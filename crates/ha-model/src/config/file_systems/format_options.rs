@@ -35,11 +35,33 @@ const RESERVED_OPTIONS: [&str; 11] = [
     "--ost",
     "--servicenode",
 ];
-const RESERVED_ERROR: &str = "is not allowed: this setting is derived from `name`, `mgs`, `hosts` and `nids`";
 
 /// Options that have no effect on a dataset. `--device-size` would also replace all `--mkfsoptions` (`zfs_mkfs_opts`
 /// in `lustre/utils/libmount_utils_zfs.c`).
 const LDISKFS_OPTIONS: [&str; 4] = ["--backfs-mount-opts", "--device-size", SKIP_MMP, "--stripe-count-hint"];
+
+/// The reason why an option is rejected. The text follows the option in a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum InvalidOption {
+    #[error("contains a control character")]
+    ControlCharacter,
+    #[error("is not allowed: only blank devices are formatted, as new targets")]
+    Overwrites,
+    #[error("is not allowed: this setting is derived from `name`, `mgs`, `hosts` and `nids`")]
+    Reserved,
+    #[error("is not a supported option; use {}=VALUE, {}", WITH_VALUE.join("=VALUE, "), FLAGS.join(", "))]
+    Unsupported,
+    #[error("needs a value in the same argument, after =")]
+    MissingValue,
+    #[error("contains shell metacharacters")]
+    ShellCharacter,
+    #[error("does not match `device`: a path is formatted with ldiskfs, and a dataset with ZFS")]
+    WrongBackend,
+    #[error("is not supported on ZFS")]
+    OnlyForLdiskfs,
+    #[error("is longer than {MAX_MKFS_OPTIONS} bytes")]
+    TooLong,
+}
 
 /// Returns the valid options for a block device or a dataset, and reports the others.
 pub(super) fn read(reader: &mut Reader, field: &Field<'_>, is_dataset: bool) -> Vec<String> {
@@ -61,43 +83,43 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>, is_dataset: bool) -> 
     options
 }
 
-fn check(option: &str) -> Result<(), String> {
+fn check(option: &str) -> Result<(), InvalidOption> {
+    if option.contains(char::is_control) {
+        return Err(InvalidOption::ControlCharacter);
+    }
+    if FLAGS.contains(&option) || option == SKIP_MMP {
+        return Ok(());
+    }
+
     let (name, value) = option.split_once('=').unwrap_or((option, ""));
-    let why = match name {
-        _ if option.contains(char::is_control) => "contains a control character",
-        "--reformat" | "--replace" => "is not allowed: only blank devices are formatted, as new targets",
-        _ if RESERVED_OPTIONS.contains(&name) => RESERVED_ERROR,
-        _ if FLAGS.contains(&option) || option == SKIP_MMP => return Ok(()),
-        _ if !WITH_VALUE.contains(&name) => {
-            return Err(format!(
-                "is not a supported option; use {}=VALUE, {}",
-                WITH_VALUE.join("=VALUE, "),
-                FLAGS.join(", ")
-            ));
+    match name {
+        "--reformat" | "--replace" => Err(InvalidOption::Overwrites),
+        _ if RESERVED_OPTIONS.contains(&name) => Err(InvalidOption::Reserved),
+        _ if !WITH_VALUE.contains(&name) => Err(InvalidOption::Unsupported),
+        _ if value.is_empty() => Err(InvalidOption::MissingValue),
+        "--param" if value.contains("mgsnode=") || value.contains("failover.node=") => {
+            Err(InvalidOption::Reserved)
         }
-        _ if value.is_empty() => "needs a value in the same argument, after =",
-        "--param" if value.contains("mgsnode=") || value.contains("failover.node=") => RESERVED_ERROR,
-        "--mkfsoptions" if value.split(' ').any(|word| word.starts_with("-L")) => RESERVED_ERROR,
+        // `-L` sets the label, which identifies the target.
+        "--mkfsoptions" if value.split(' ').any(|word| word.starts_with("-L")) => {
+            Err(InvalidOption::Reserved)
+        }
         // `run_command` in `lustre/utils/mount_utils.c` passes this value to a shell.
-        "--mkfsoptions" if value.contains(|c| ";&|<>()$`#\\".contains(c)) => "contains shell metacharacters",
-        _ => return Ok(()),
-    };
-    Err(why.to_owned())
+        "--mkfsoptions" if value.contains(|c| ";&|<>()$`#\\".contains(c)) => {
+            Err(InvalidOption::ShellCharacter)
+        }
+        _ => Ok(()),
+    }
 }
 
-fn check_backend(option: &str, is_dataset: bool) -> Result<(), String> {
+fn check_backend(option: &str, is_dataset: bool) -> Result<(), InvalidOption> {
     let (name, value) = option.split_once('=').unwrap_or((option, ""));
     let backend = if is_dataset { "zfs" } else { "ldiskfs" };
     match name {
-        "--backfstype" if value != backend => {
-            Err("does not match `device`: a path is formatted with ldiskfs, and a dataset with ZFS"
-                .to_owned())
-        }
+        "--backfstype" if value != backend => Err(InvalidOption::WrongBackend),
         _ if !is_dataset => Ok(()),
-        _ if LDISKFS_OPTIONS.contains(&name) => Err("is not supported on ZFS".to_owned()),
-        "--mkfsoptions" if value.len() > MAX_MKFS_OPTIONS => {
-            Err(format!("is longer than {MAX_MKFS_OPTIONS} bytes"))
-        }
+        _ if LDISKFS_OPTIONS.contains(&name) => Err(InvalidOption::OnlyForLdiskfs),
+        "--mkfsoptions" if value.len() > MAX_MKFS_OPTIONS => Err(InvalidOption::TooLong),
         _ => Ok(()),
     }
 }
@@ -111,21 +133,21 @@ mod tests {
         for option in ["--mkfsoptions=-O ^quota -i 4096", "--param=mdt.identity_upcall=NONE", "--quiet"] {
             assert_eq!(check(option), Ok(()), "{option}");
         }
-        for (option, expected_text) in [
-            ("--reformat", "only blank devices"),
-            ("--replace", "only blank devices"),
-            ("--ref", "not a supported option"),
-            ("-vr", "not a supported option"),
-            ("/dev/sda", "not a supported option"),
-            ("--quiet=1", "not a supported option"),
-            ("--index=3", "derived from"),
-            ("--param=failover.node=1.1.1.1@tcp", "derived from"),
-            ("--mkfsoptions=-i 4096 -Ldata", "derived from"),
-            ("--mkfsoptions=-i $SIZE", "shell"),
-            ("--comment", "after ="),
-            ("--comment=a\nb", "control"),
+        for (option, expected) in [
+            ("--reformat", InvalidOption::Overwrites),
+            ("--replace", InvalidOption::Overwrites),
+            ("--ref", InvalidOption::Unsupported),
+            ("-vr", InvalidOption::Unsupported),
+            ("/dev/sda", InvalidOption::Unsupported),
+            ("--quiet=1", InvalidOption::Unsupported),
+            ("--index=3", InvalidOption::Reserved),
+            ("--param=failover.node=1.1.1.1@tcp", InvalidOption::Reserved),
+            ("--mkfsoptions=-i 4096 -Ldata", InvalidOption::Reserved),
+            ("--mkfsoptions=-i $SIZE", InvalidOption::ShellCharacter),
+            ("--comment", InvalidOption::MissingValue),
+            ("--comment=a\nb", InvalidOption::ControlCharacter),
         ] {
-            assert!(check(option).is_err_and(|why| why.contains(expected_text)), "{option}");
+            assert_eq!(check(option), Err(expected), "{option}");
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 
+use crate::config::host::is_plain_host_name;
 use crate::config::read::{Field, Reader};
 use crate::hsm::{Hsm, HsmAddress};
 
@@ -13,30 +14,36 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 const MIN_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn read(reader: &mut Reader, system: &Field<'_>, name: &str) -> Option<Hsm> {
-    let field = system.get("hsm");
+    let hsm = system.get("hsm");
     let wait = system.get("hsm_wait");
-    if field.node.is_none() {
+    if hsm.node.is_none() {
         if wait.node.is_some() {
             reader.error(&wait.at, "`hsm_wait` requires `hsm`");
         }
         return None;
     }
-    let written = reader.one_or_more(&field);
-    if written.is_empty() {
+
+    let daemons = daemons(reader, &hsm, name);
+    Some(Hsm { daemons, wait: reader.duration(&wait, MIN_WAIT).unwrap_or(DEFAULT_WAIT) })
+}
+
+fn daemons(reader: &mut Reader, field: &Field<'_>, file_system: &str) -> Vec<HsmAddress> {
+    let texts = reader.one_or_more(field);
+    if texts.is_empty() {
         reader.error(&field.at, "at least one HSM daemon is required");
     }
+
     let mut daemons = Vec::new();
-    for (at, text) in written {
-        match address(&text, name) {
+    for (at, text) in texts {
+        match address(&text, file_system) {
             Some(address) => daemons.push(address),
-            None => reader.error_with_hint(
-                &at,
-                format!("{text:?} is not the address of an HSM daemon"),
-                "use `local`, HOST, HOST:PORT or the absolute path of a socket".to_owned(),
-            ),
+            None => {
+                let hint = "use `local`, HOST, HOST:PORT or the absolute path of a socket".to_owned();
+                reader.error_with_hint(&at, format!("{text:?} is not the address of an HSM daemon"), hint);
+            }
         }
     }
-    Some(Hsm { daemons, wait: reader.duration(&wait, MIN_WAIT).unwrap_or(DEFAULT_WAIT) })
+    daemons
 }
 
 fn address(text: &str, file_system: &str) -> Option<HsmAddress> {
@@ -44,19 +51,28 @@ fn address(text: &str, file_system: &str) -> Option<HsmAddress> {
         return Some(HsmAddress::Socket(format!("{DIRECTORY}/{HSM_PREFIX}{file_system}.sock")));
     }
     if text.starts_with('/') {
-        return (!text.contains(char::is_control)).then(|| HsmAddress::Socket(text.to_owned()));
+        return if text.contains(char::is_control) {
+            None
+        } else {
+            Some(HsmAddress::Socket(text.to_owned()))
+        };
     }
-    let ipv6 = |host: &str| host.trim_matches(['[', ']']).parse::<Ipv6Addr>().ok().map(|ip| ip.to_string());
-    if let Some(host) = ipv6(text) {
+
+    // Try an IPv6 address first, because its last colon does not start a port.
+    if let Some(host) = ipv6_address(text) {
         return Some(HsmAddress::Host(host, DEFAULT_PORT));
     }
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)?),
         None => (text, DEFAULT_PORT),
     };
-    let is_name =
-        !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    Some(HsmAddress::Host(if is_name { host.to_owned() } else { ipv6(host)? }, port))
+    let host = if is_plain_host_name(host) { host.to_owned() } else { ipv6_address(host)? };
+    Some(HsmAddress::Host(host, port))
+}
+
+/// Normalizes an IPv6 address, which may be in brackets.
+fn ipv6_address(text: &str) -> Option<String> {
+    text.trim_matches(['[', ']']).parse::<Ipv6Addr>().ok().map(|address| address.to_string())
 }
 
 #[cfg(test)]

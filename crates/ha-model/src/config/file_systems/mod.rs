@@ -33,7 +33,7 @@ use crate::storage;
 struct RawSystem {
     at: Location,
     /// The other file system whose MGS this one uses.
-    shared: Option<(Location, String)>,
+    shared_mgs: Option<(Location, String)>,
     nids: BTreeMap<HostId, Vec<String>>,
     hsm: Option<Hsm>,
     pools: Vec<RawPool>,
@@ -50,48 +50,50 @@ impl Systems {
     /// Parses and adds one file system. `stem` is the `NAME` of its file `NAME.yaml`.
     pub fn read(&mut self, reader: &mut Reader, item: Field<'_>, stem: Option<&str>, hosts: &Hosts) {
         let Some(fields) = reader.fields(item, &keys::FILE_SYSTEM) else { return };
-        let field = fields.get("name");
-        let Some(name) = reader.name(&field) else { return };
-        if let Err(rule) = check_fsname(name) {
-            return reader.error(&field.at, format!("invalid name {name:?}: {rule}"));
-        }
-        if let Some(first) = self.0.get(name) {
-            let line = reader.line(&first.at, &field.at);
-            return reader.error(&field.at, format!("file system {name} is already defined in {line}"));
-        }
-        if stem.is_some_and(|stem| stem != name) {
-            reader.error(&field.at, format!("the file for file system {name} must be named {name}.yaml"));
-        }
+        let Some(name) = self.read_name(reader, &fields.get("name"), stem) else { return };
+
         if !fields.has("targets") {
             reader.error(&fields.at.key("targets"), "this required key is missing");
         }
         let items = reader.list(&fields.get("targets"));
-        let written = items.as_ref().map(Vec::len);
-        let mut targets: Vec<RawTarget> = Vec::new();
-        let mut places: BTreeMap<String, Location> = BTreeMap::new();
-        for item in items.unwrap_or_default() {
-            let Some(raw) = target::read(reader, item, name, hosts) else { continue };
-            if let Some(line) = earlier_line(reader, &mut places, raw.target.name.clone(), &raw.at) {
-                reader
-                    .error(&raw.at.key("name"), format!("{} is already defined in {line}", raw.target.name));
-            } else {
-                targets.push(raw);
-            }
-        }
+        let item_count = items.as_ref().map(Vec::len);
+        let targets = read_targets(reader, items.unwrap_or_default(), name, hosts);
+
         let pools = reader.list(&fields.get("zpools")).unwrap_or_default();
         let pools = pools.into_iter().filter_map(|item| zpool::read(reader, item, hosts)).collect();
 
-        let shared = fields.get("mgs");
+        let mgs = fields.get("mgs");
         let system = RawSystem {
-            shared: reader.optional_name(&shared).map(|name| (shared.at.clone(), name.to_owned())),
+            shared_mgs: reader.optional_name(&mgs).map(|name| (mgs.at.clone(), name.to_owned())),
             nids: nids(reader, &fields.get("nids"), hosts),
             hsm: hsm::read(reader, &fields, name),
-            is_complete: written == Some(targets.len()),
+            is_complete: item_count == Some(targets.len()),
             pools,
             targets,
             at: fields.at,
         };
         self.0.insert(name.to_owned(), system);
+    }
+
+    /// Reads the name of a file system. Returns `None` if it is invalid or already taken.
+    fn read_name<'a>(&self, reader: &mut Reader, field: &Field<'a>, stem: Option<&str>) -> Option<&'a str> {
+        let name = reader.name(field)?;
+        if let Err(rule) = check_fsname(name) {
+            return reader.refuse(&field.at, format!("invalid name {name:?}: {rule}"), None);
+        }
+        if let Some(first) = self.0.get(name) {
+            let line = reader.line(&first.at, &field.at);
+            return reader.refuse(
+                &field.at,
+                format!("file system {name} is already defined in {line}"),
+                None,
+            );
+        }
+
+        if stem.is_some_and(|stem| stem != name) {
+            reader.error(&field.at, format!("the file for file system {name} must be named {name}.yaml"));
+        }
+        Some(name)
     }
 
     /// Adds the resources generated from pools and targets, records each target's role in its resource, and returns the
@@ -134,8 +136,9 @@ impl Systems {
             resources.push(resource);
         }
 
+        // The roles determine the start order.
         for (name, system) in &self.0 {
-            let shared = system.shared.as_ref().and_then(|(_, other)| self.0.get(other)?.own_mgs());
+            let shared = system.shared_mgs.as_ref().and_then(|(_, other)| self.0.get(other)?.own_mgs());
             let mgs = shared.and_then(|mgs| index.get(&mgs.resource).copied());
             for RawTarget { target, .. } in &system.targets {
                 if let Some(at) = index.get(&target.resource) {
@@ -174,7 +177,8 @@ impl Systems {
 
     /// Checks that each pool has a target, and that its disks belong to nothing else. `serials` has the locations of
     /// the targets' serials.
-    fn check_pools(&self, reader: &mut Reader, config: &Config, mut serials: BTreeMap<String, Location>) {
+    fn check_pools(&self, reader: &mut Reader, config: &Config, mut serials: Definitions) {
+        // After an error, a pool may seem unused only because its target was invalid.
         let is_complete = reader.errors.is_empty();
         let targets = self.0.values().flat_map(|system| &system.targets);
         let used: BTreeSet<String> =
@@ -193,7 +197,7 @@ impl Systems {
             }
 
             for (at, DeviceName { serial, path }) in disks {
-                if let Some(line) = earlier_line(reader, &mut serials, serial.clone(), at) {
+                if let Some(line) = serials.add(reader, serial, at) {
                     reader.error(&at.key("serial"), format!("serial {serial} is already used in {line}"));
                 }
 
@@ -208,29 +212,37 @@ impl Systems {
 
     /// Validates the file systems, individually and against each other, and returns them by name.
     pub fn resolve(mut self, reader: &mut Reader, config: &Config) -> BTreeMap<String, Arc<FileSystem>> {
-        let mut serials = BTreeMap::new();
-        let mut resources = BTreeMap::new();
+        // A device or a resource can belong to only one target of all file systems.
+        let mut serials = Definitions::default();
+        let mut resources = Definitions::default();
         for raw in self.0.values_mut().flat_map(|system| &mut system.targets) {
             raw.complete(reader, config);
             let Target { serial, resource, .. } = &raw.target;
+
             if let Some(serial) = serial
-                && let Some(line) = earlier_line(reader, &mut serials, serial.clone(), &raw.serial_at)
+                && let Some(line) = serials.add(reader, serial, &raw.serial_at)
             {
                 reader.error(
                     &raw.serial_at,
                     format!("serial {serial} is already used by the target in {line}"),
                 );
             }
+
             let at = raw.resource_at.as_ref().unwrap_or(&raw.at);
-            if let Some(line) = earlier_line(reader, &mut resources, resource.to_string(), at) {
+            if let Some(line) = resources.add(reader, resource.as_str(), at) {
                 reader.error(at, format!("resource {resource} already mounts the target in {line}"));
             }
         }
         self.check_pools(reader, config, serials);
         self.check_one_mgs_per_host(reader);
-        let build =
-            |(name, system): (&String, _)| Some((name.clone(), self.build(reader, name, system)?.into()));
-        self.0.iter().filter_map(build).collect()
+
+        let mut systems = BTreeMap::new();
+        for (name, raw) in &self.0 {
+            if let Some(system) = self.build(reader, name, raw) {
+                systems.insert(name.clone(), Arc::new(system));
+            }
+        }
+        systems
     }
 
     /// Reports two MGSs that can run on the same host. This is an error only if they can never run at the
@@ -265,11 +277,15 @@ impl Systems {
         if raw.is_complete && !targets.iter().any(|target| (target.role, target.index) == (Role::Mdt, 0)) {
             reader.error(&raw.at.key("targets"), format!("{name} has no MDT0000"));
         }
+
+        // The NIDs of a shared MGS may be written in the file of the file system that owns it.
         let owner = self.owner_of_mgs(reader, name, raw)?;
         let mgs = owner.own_mgs()?.clone();
         let mut nids = owner.nids.clone();
         nids.retain(|host, _| mgs.hosts.contains(host));
         nids.extend(raw.nids.clone());
+
+        // `mkfs.lustre` writes the NIDs of the target's hosts and of the MGS's hosts to the device.
         let mut reported = BTreeSet::new();
         for RawTarget { at, target, .. } in raw.targets.iter().filter(|raw| raw.target.format.is_some()) {
             for host in target.hosts.iter().chain(&mgs.hosts) {
@@ -290,27 +306,34 @@ impl Systems {
         name: &str,
         raw: &'a RawSystem,
     ) -> Option<&'a RawSystem> {
-        let mut own = raw.targets.iter().filter(|raw| raw.target.is_mgs);
-        match (own.next(), own.next(), &raw.shared) {
-            (Some(_), None, None) => Some(raw),
-            (Some(first), Some(RawTarget { at, .. }), _) | (Some(first), _, Some((at, _))) => {
-                reader.refuse(at, format!("{name} already has an MGS: {}", first.target.name), None)
+        let mut mgs_targets = raw.targets.iter().filter(|raw| raw.target.is_mgs);
+        if let Some(first) = mgs_targets.next() {
+            let second_at = mgs_targets.next().map(|second| &second.at);
+            let shared_at = raw.shared_mgs.as_ref().map(|(at, _)| at);
+            if let Some(at) = second_at.or(shared_at) {
+                return reader.refuse(at, format!("{name} already has an MGS: {}", first.target.name), None);
             }
-            (None, _, None) if raw.is_complete => {
+            return Some(raw);
+        }
+
+        let Some((at, other)) = &raw.shared_mgs else {
+            // If a target is invalid, it may be the MGS, and its error has been reported.
+            if raw.is_complete {
                 let hint = "add an MGT, set `mgs: true` on MDT0000, or use another file system's MGS with \
-                         `mgs: NAME`";
-                reader.refuse(&raw.at.key("targets"), format!("{name} has no MGS"), Some(hint))
+                            `mgs: NAME`";
+                reader.error_with_hint(&raw.at.key("targets"), format!("{name} has no MGS"), hint.to_owned());
             }
-            (None, _, None) => None,
-            (None, _, Some((at, other))) => match self.0.get(other) {
-                Some(owner) if owner.shared.is_none() => Some(owner),
-                Some(_) => reader.refuse(at, format!("{other} has no MGS of its own"), None),
-                None => {
-                    let known = self.0.keys().map(String::as_str);
-                    reader.unknown(at, format!("there is no file system {other:?}"), other, known);
-                    None
-                }
-            },
+            return None;
+        };
+
+        match self.0.get(other) {
+            Some(owner) if owner.shared_mgs.is_none() => Some(owner),
+            Some(_) => reader.refuse(at, format!("{other} has no MGS of its own"), None),
+            None => {
+                let known = self.0.keys().map(String::as_str);
+                reader.unknown(at, format!("there is no file system {other:?}"), other, known);
+                None
+            }
         }
     }
 }
@@ -319,6 +342,21 @@ impl RawSystem {
     fn own_mgs(&self) -> Option<&Target> {
         self.targets.iter().map(|raw| &raw.target).find(|target| target.is_mgs)
     }
+}
+
+/// Parses the targets of a file system, without the invalid and repeated ones.
+fn read_targets(reader: &mut Reader, items: Vec<Field<'_>>, system: &str, hosts: &Hosts) -> Vec<RawTarget> {
+    let mut targets = Vec::new();
+    let mut names = Definitions::default();
+    for item in items {
+        let Some(raw) = target::read(reader, item, system, hosts) else { continue };
+        let name = &raw.target.name;
+        match names.add(reader, name, &raw.at) {
+            Some(line) => reader.error(&raw.at.key("name"), format!("{name} is already defined in {line}")),
+            None => targets.push(raw),
+        }
+    }
+    targets
 }
 
 /// Returns the index of the one resource that imports a pool. `importers` has these indexes by pool.
@@ -339,41 +377,46 @@ fn only_importer(
     }
 }
 
-/// Records where `key` is defined. If it was already defined, returns that earlier line.
-fn earlier_line(
-    reader: &Reader,
-    places: &mut BTreeMap<String, Location>,
-    key: String,
-    at: &Location,
-) -> Option<String> {
-    let first = places.get(&key).map(|first| reader.line(first, at));
-    places.entry(key).or_insert_with(|| at.clone());
-    first
+/// The first location of each value that must be unique.
+#[derive(Default)]
+struct Definitions(BTreeMap<String, Location>);
+
+impl Definitions {
+    /// Records where `value` is defined. If it was already defined, returns that earlier line for a message.
+    fn add(&mut self, reader: &Reader, value: &str, at: &Location) -> Option<String> {
+        if let Some(first) = self.0.get(value) {
+            return Some(reader.line(first, at));
+        }
+        self.0.insert(value.to_owned(), at.clone());
+        None
+    }
 }
 
+/// Parses `nids`: a mapping from hosts to their NIDs.
 fn nids(reader: &mut Reader, field: &Field<'_>, hosts: &Hosts) -> BTreeMap<HostId, Vec<String>> {
-    let mut all = BTreeMap::new();
-    let mut places = BTreeMap::new();
+    let mut nids_by_host = BTreeMap::new();
+    let mut listed = Definitions::default();
     for (key, node) in reader.value(field, "a mapping", Node::entries).unwrap_or_default() {
         let field = Field::new(node, field.at.key(&sanitized(&key.text)).path);
-        let written = if node.is_null() { Vec::new() } else { reader.one_or_more(&field) };
-        for (at, nid) in &written {
+        let nids = if node.is_null() { Vec::new() } else { reader.one_or_more(&field) };
+        for (at, nid) in &nids {
             if !is_nid(nid) {
-                let hint =
-                    "use the format of `lctl list_nids`, such as [10.0.0.1@tcp, 10.1.0.1@o2ib]".to_owned();
-                reader.error_with_hint(at, format!("\"{}\" is not a NID", sanitized(nid)), hint);
-            } else if let Some(line) = earlier_line(reader, &mut places, canonical_nid(nid), at) {
+                let hint = "use the format of `lctl list_nids`, such as [10.0.0.1@tcp, 10.1.0.1@o2ib]";
+                reader.error_with_hint(at, format!("\"{}\" is not a NID", sanitized(nid)), hint.to_owned());
+            } else if let Some(line) = listed.add(reader, &canonical_nid(nid), at) {
                 reader.warn(at, format!("{nid} is already listed in {line}"), None);
             }
         }
+
+        // Two keys can name the same host, with and without its port.
         let at = field.at.reported_at(key.place);
-        if let Some(host) = hosts.resolve(reader, &at, &key.text).filter(|_| !written.is_empty())
-            && all.insert(host.clone(), written.into_iter().map(|(_, nid)| nid).collect()).is_some()
-        {
+        let Some(host) = hosts.resolve(reader, &at, &key.text) else { continue };
+        let nids: Vec<String> = nids.into_iter().map(|(_, nid)| nid).collect();
+        if !nids.is_empty() && nids_by_host.insert(host.clone(), nids).is_some() {
             reader.error(&at, format!("the NIDs of {host} are already listed"));
         }
     }
-    all
+    nids_by_host
 }
 
 #[cfg(test)]

@@ -22,15 +22,26 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
     options
 }
 
-fn check(option: &str) -> Result<(), &'static str> {
+/// The reason why a mount option is rejected. The text follows the option in a message.
+#[derive(Debug, thiserror::Error)]
+enum InvalidOption {
+    #[error("must begin with a letter; leave out the -o")]
+    NoName,
+    /// `lustre/conf/resource/Lustre` passes the options to the shell without quotes.
+    #[error("must not contain spaces or wildcards")]
+    ShellCharacter,
+    #[error("is for a single manual mount and must not be used at every start")]
+    OneTime,
+}
+
+fn check(option: &str) -> Result<(), InvalidOption> {
     let name = option.split_once('=').map_or(option, |(name, _)| name);
     if !name.starts_with(|first: char| first.is_ascii_alphabetic()) {
-        Err("must begin with a letter; leave out the -o")
+        Err(InvalidOption::NoName)
     } else if option.contains(|c: char| c.is_whitespace() || c.is_control() || "*?[".contains(c)) {
-        // `lustre/conf/resource/Lustre` passes the options to the shell without quotes.
-        Err("must not contain spaces or wildcards")
+        Err(InvalidOption::ShellCharacter)
     } else if ONE_TIME_OPTIONS.contains(&name) {
-        Err("is for a single manual mount and must not be used at every start")
+        Err(InvalidOption::OneTime)
     } else {
         Ok(())
     }

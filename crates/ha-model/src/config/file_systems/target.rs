@@ -48,28 +48,28 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &H
     let fields = reader.fields(item, &keys::TARGET)?;
     let (role, index) = role(reader, &fields.get("name"), system)?;
     let name = format!("{system}-{}", short_name(role, index));
-    let is_mgs = reader.boolean(&fields.get("mgs"));
-    if role != Role::Mdt && is_mgs == Some(role == Role::Ost) {
-        reader.error(
-            &fields.get("mgs").at,
-            "`mgs` can be chosen only for an MDT: an MGT is always an MGS, and an OST never is",
-        );
-    }
-    let resource = fields.get("resource");
+    let is_mgs = read_is_mgs(reader, &fields.get("mgs"), role);
     let mount_options = mount_options::read(reader, &fields.get("mount_options"));
-    let derived = resource.node.is_none().then(|| derive(reader, &fields, &name, &mount_options, hosts));
-    for key in GENERATED_RESOURCE_KEYS.into_iter().filter(|key| derived.is_none() && fields.has(key)) {
-        reader.error(
-            &fields.get(key).at,
-            "this key cannot be used with `resource`; configure the resource or its group instead",
-        );
+
+    // A target either names an existing resource, or has the keys from which one is generated.
+    let resource = fields.get("resource");
+    let mut derived = None;
+    if resource.node.is_none() {
+        derived = Some(derive(reader, &fields, &name, &mount_options, hosts));
+    } else {
+        for key in GENERATED_RESOURCE_KEYS.into_iter().filter(|key| fields.has(key)) {
+            let message =
+                "this key cannot be used with `resource`; configure the resource or its group instead";
+            reader.error(&fields.get(key).at, message);
+        }
     }
+
     let target = Target {
         resource: reader.optional_name(&resource).unwrap_or(&name).into(),
         name,
         role,
         index,
-        is_mgs: role == Role::Mgt || (role == Role::Mdt && is_mgs == Some(true)),
+        is_mgs,
         hosts: Vec::new(),
         device: String::new(),
         mountpoint: String::new(),
@@ -78,8 +78,22 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &H
         format: format(reader, &fields),
     };
     let serial_at = fields.get("serial").at;
-    let resource_at = resource.node.map(|_| resource.at);
+    let resource_at = if resource.node.is_some() { Some(resource.at) } else { None };
     Some(RawTarget { at: fields.at, serial_at, resource_at, target, derived })
+}
+
+fn read_is_mgs(reader: &mut Reader, field: &Field<'_>, role: Role) -> bool {
+    let configured = reader.boolean(field);
+    let is_mgs = match role {
+        Role::Mdt => return configured.unwrap_or(false),
+        Role::Mgt => true,
+        Role::Ost => false,
+    };
+    if configured.is_some_and(|configured| configured != is_mgs) {
+        let message = "`mgs` can be chosen only for an MDT: an MGT is always an MGS, and an OST never is";
+        reader.error(&field.at, message);
+    }
+    is_mgs
 }
 
 fn role(reader: &mut Reader, field: &Field<'_>, system: &str) -> Option<(Role, u16)> {
@@ -104,6 +118,7 @@ fn format(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
     if !reader.boolean(&field)? {
         return None;
     }
+
     if fields.has("resource") {
         let hint = "set `hosts` and `device` on the target, and remove its resource and group";
         reader.refuse(&field.at, "cannot format a target that has `resource`", Some(hint))
@@ -236,30 +251,40 @@ impl RawTarget {
     /// Fills in the hosts, device and mount point from the target's resource and group.
     pub fn complete(&mut self, reader: &mut Reader, config: &Config) {
         let id = &self.target.resource;
-        let resource = config.resources.get(id);
-        let found = resource.and_then(|resource| {
-            let spec = &resource.spec;
-            let device = storage::device(spec).or(spec.parameters.get("target").map(String::as_str))?;
-            let mountpoint = storage::mountpoint(spec).filter(|_| storage::is_target(spec))?;
-            Some((device.to_owned(), mountpoint.to_owned()))
-        });
-        if let Some(group) = resource.and_then(|resource| config.groups.get(&resource.group)) {
+        let Some(resource) = config.resources.get(id) else {
+            return self.report_missing_resource(reader, config);
+        };
+
+        if let Some(group) = config.groups.get(&resource.group) {
             self.target.hosts = group.hosts().cloned().collect();
         }
-        match (found, &self.resource_at) {
-            (Some(found), _) => (self.target.device, self.target.mountpoint) = found,
-            (None, Some(at)) if resource.is_some() => {
-                reader.error(at, format!("resource {id} does not mount a Lustre target"));
-            }
-            (None, Some(at)) => {
-                let known = config.resources.keys().map(|id| id.as_str());
-                reader.unknown(at, format!("there is no resource {id} in any group"), id.as_str(), known);
-            }
-            (None, None) if resource.is_none() && reader.errors.is_empty() => {
-                let message = format!("the resource that imports the pool of {id} is not in any group");
-                reader.error(&self.at.key("device"), message);
-            }
-            (None, None) => {}
+
+        if let Some((device, mountpoint)) = mounted_target(&resource.spec) {
+            self.target.device = device.to_owned();
+            self.target.mountpoint = mountpoint.to_owned();
+        } else if let Some(at) = &self.resource_at {
+            reader.error(at, format!("resource {id} does not mount a Lustre target"));
         }
     }
+
+    fn report_missing_resource(&self, reader: &mut Reader, config: &Config) {
+        let id = &self.target.resource;
+        if let Some(at) = &self.resource_at {
+            let known = config.resources.keys().map(|id| id.as_str());
+            reader.unknown(at, format!("there is no resource {id} in any group"), id.as_str(), known);
+        } else if reader.errors.is_empty() {
+            // Without another error, a generated resource can be missing only because its pool is in no group.
+            let message = format!("the resource that imports the pool of {id} is not in any group");
+            reader.error(&self.at.key("device"), message);
+        }
+    }
+}
+
+/// Returns the device and the mount point of a resource that mounts a Lustre target.
+fn mounted_target(spec: &ResourceSpec) -> Option<(&str, &str)> {
+    if !storage::is_target(spec) {
+        return None;
+    }
+    let device = storage::device(spec).or(spec.parameters.get("target").map(String::as_str))?;
+    Some((device, storage::mountpoint(spec)?))
 }

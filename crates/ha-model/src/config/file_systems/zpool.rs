@@ -67,9 +67,12 @@ fn vdev(reader: &mut Reader, item: Field<'_>, all_disks: &mut Vec<(Location, Dev
     let field = fields.get("type");
     let is_single = matches!(class, VdevClass::Cache | VdevClass::Spare);
     let text = if is_single && field.node.is_none() { "stripe" } else { reader.name(&field)? };
-    let redundancy = match text.parse() {
+    let redundancy = match text.parse::<Redundancy>() {
         Ok(redundancy) => redundancy,
-        Err(hint) => return reader.refuse(&field.at, format!("{text:?} is not a vdev type"), Some(hint)),
+        Err(error) => {
+            let hint = error.to_string();
+            return reader.refuse(&field.at, format!("{text:?} is not a vdev type"), Some(&hint));
+        }
     };
     let is_allowed = match redundancy {
         Redundancy::Stripe => true,

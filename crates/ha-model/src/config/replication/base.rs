@@ -113,6 +113,20 @@ impl Base {
         Self { version: VersionNumber::default(), files }
     }
 
+    /// Records the content that a file is based on, or with `None` that the file does not exist.
+    pub(super) fn set(
+        &mut self,
+        id: &FileId,
+        content: Option<&Document>,
+        stamp: Option<Stamp>,
+        rewritten: Option<Rewritten>,
+    ) {
+        match content.cloned() {
+            Some(content) => self.files.insert(id.clone(), BaseFile { content, stamp, rewritten }),
+            None => self.files.remove(id),
+        };
+    }
+
     /// Returns the configuration from which an administrator has derived `files`.
     pub fn origin_of(&self, files: &BTreeMap<FileId, LocalFile>) -> Document {
         Document::join(self.files.iter().map(|(id, base)| match (&base.rewritten, files.get(id)) {

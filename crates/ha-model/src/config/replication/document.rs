@@ -41,10 +41,11 @@ pub enum DocumentError {
 impl Document {
     /// Parses a main configuration file, or [`crate::config::Config::source`].
     pub fn parse(text: &str) -> Result<Self, DocumentError> {
-        let root = halo_pairs::current(&mut Reader::new(vec![String::new()]), parse(text)?);
+        let root = halo_pairs::to_current_format(&mut Reader::new(vec![String::new()]), parse(text)?);
         let Value::Map(entries) = without_extensions(&root).value else {
             return Err(DocumentError::NotAMapping);
         };
+
         let mut document = Self::default();
         for (key, node) in entries {
             match (key.text.as_str(), node.entries()) {

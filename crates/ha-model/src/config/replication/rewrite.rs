@@ -12,15 +12,21 @@ use crate::config::yaml::{Node, Value};
 /// The edit works on lines, which fails for some layouts, such as JSON or a changed anchor. The result is
 /// therefore parsed and compared, and the whole file is formatted again if it is wrong.
 pub(super) fn rewrite(text: &str, wanted: &Node) -> String {
-    let content = |text: &str| parse(text).ok().as_ref().map(without_extensions);
-    let edit = || {
-        let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        let written = parse(text).ok()?;
-        let edited = block(&lines, 0..lines.len(), &written, &without_extensions(&written), wanted)?;
-        let edited = edited.join("\n") + "\n";
-        tree::same(&content(&edited)?, wanted).then_some(edited)
-    };
-    edit().unwrap_or_else(|| render::file(wanted))
+    match edit_lines(text, wanted) {
+        Some(edited) if has_content(&edited, wanted) => edited,
+        _ => render::file(wanted),
+    }
+}
+
+fn edit_lines(text: &str, wanted: &Node) -> Option<String> {
+    let lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    let written = parse(text).ok()?;
+    let edited = block(&lines, 0..lines.len(), &written, &without_extensions(&written), wanted)?;
+    Some(edited.join("\n") + "\n")
+}
+
+fn has_content(text: &str, wanted: &Node) -> bool {
+    parse(text).is_ok_and(|root| tree::same(&without_extensions(&root), wanted))
 }
 
 /// An entry of a mapping or an item of a list, as it is written in the file.
@@ -45,6 +51,8 @@ fn block(
     let old: BTreeMap<String, &Node> = children(old, is_list)?.into_iter().collect();
     let new = children(new, is_list).filter(|new| !new.is_empty())?;
     let wanted: BTreeMap<&str, &Node> = new.iter().map(|(label, node)| (label.as_str(), *node)).collect();
+
+    // Whole lines can be replaced only if each part starts a line of its own, at the same indentation.
     let first = parts.first()?.line;
     let indent = indentation(lines.get(first)?);
     let starts_line = |part: &Part<'_>| {
@@ -57,10 +65,12 @@ fn block(
 
     // The comments above the first part describe the whole block. Other comments belong to the next part.
     let mut edited: Vec<(&str, Vec<String>)> = Vec::new();
-    let mut done = first;
+    let mut consumed = first;
     for (index, part) in parts.iter().enumerate() {
         let next = parts.get(index + 1).map_or(range.end, |next| next.line);
         let end = (part.line..next).rfind(|line| !is_comment(&lines[*line]))? + 1;
+
+        // A part that is missing from `old` is an `x-` key, and is kept.
         let body = match (old.get(&part.label), wanted.get(part.label.as_str())) {
             (Some(_), None) => None,
             (Some(old), Some(new)) if !tree::same(old, new) && is_list => {
@@ -71,9 +81,11 @@ fn block(
             }
             _ => Some(lines[part.line..end].to_vec()),
         };
-        edited.extend(body.map(|body| (part.label.as_str(), [&lines[done..part.line], &body].concat())));
-        done = end;
+        edited.extend(body.map(|body| (part.label.as_str(), [&lines[consumed..part.line], &body].concat())));
+        consumed = end;
     }
+
+    // New parts go to the end. Only in a list does the order matter.
     for (label, node) in new.iter().filter(|(label, _)| !old.contains_key(label)) {
         let added = if is_list { render::item(node, indent) } else { render::entry(label, node, indent) };
         edited.push((label, added));
@@ -82,8 +94,9 @@ fn block(
         let order: BTreeMap<&str, usize> = new.iter().map(|(label, _)| label.as_str()).zip(0..).collect();
         edited.sort_by_key(|(label, _)| order.get(label).copied());
     }
+
     let middle: Vec<String> = edited.into_iter().flat_map(|(_, lines)| lines).collect();
-    Some([&lines[range.start..first], &middle, &lines[done..range.end]].concat())
+    Some([&lines[range.start..first], &middle, &lines[consumed..range.end]].concat())
 }
 
 fn changed_entry(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new: &Node) -> Vec<String> {
@@ -99,23 +112,26 @@ fn changed_entry(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new:
 }
 
 fn changed_item(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new: &Node) -> Vec<String> {
-    let indent = indentation(&lines[part.line]);
-    if end == part.line + 1
-        && !lines[part.line].trim_start_matches([' ', '-']).starts_with(char::is_alphabetic)
-    {
+    let first_line = &lines[part.line];
+    let indent = indentation(first_line);
+    let starts_with_key = first_line.trim_start_matches([' ', '-']).starts_with(char::is_alphabetic);
+    if end == part.line + 1 && !starts_with_key {
         return vec![render::inline_item(new, indent)];
     }
+
     // Without its dash, the item is an ordinary mapping. The lines before it only keep the indexes valid.
     let mut without_dash = vec![String::new(); part.line];
     without_dash.extend_from_slice(&lines[part.line..end]);
     without_dash[part.line].replace_range(indent..=indent, " ");
-    let edit = || {
-        let mut edited = block(&without_dash, part.line..end, part.written, old, new)?;
-        let first = edited.iter_mut().find(|line| !is_comment(line))?;
-        (indentation(first) > indent).then(|| first.replace_range(indent..=indent, "-"))?;
-        Some(edited)
-    };
-    edit().unwrap_or_else(|| render::item(new, indent))
+
+    if let Some(mut edited) = block(&without_dash, part.line..end, part.written, old, new)
+        && let Some(first) = edited.iter_mut().find(|line| !is_comment(line))
+        && indentation(first) > indent
+    {
+        first.replace_range(indent..=indent, "-");
+        return edited;
+    }
+    render::item(new, indent)
 }
 
 fn parts(written: &Node) -> Option<Vec<Part<'_>>> {

@@ -33,56 +33,71 @@ pub fn plan_update(
     (version, in_force): (VersionNumber, &Document),
     mode: UpdateMode,
 ) -> Result<Update, DocumentError> {
-    let shares = shares(files, in_force);
+    let wanted_by_file = split_by_file(files, in_force);
+    let ids: BTreeSet<&FileId> = files.keys().chain(base.files.keys()).chain(wanted_by_file.keys()).collect();
+
     let mut update = Update { base: Base { version, ..base.clone() }, ..Update::default() };
-    let ids: BTreeSet<&FileId> = files.keys().chain(base.files.keys()).chain(shares.keys()).collect();
     for id in ids {
+        // Each of the three is `None` if the file does not, did not or should not exist.
         let file = files.get(id);
-        let known = base.files.get(id);
-        let wanted = shares.get(id);
-        let content = file.map(|file| &file.content);
-        let known_content = known.map(|known| &known.content);
-        let rewritten = known.zip(file).and_then(|(known, file)| known.rewritten_in(file));
-        let is_untouched =
-            content == known_content && file.map(|file| file.stamp) == known.and_then(|known| known.stamp);
-        // After etcd has lost data, the files may be the only copy of a newer version.
+        let base_file = base.files.get(id);
+        let wanted = wanted_by_file.get(id);
+        let base_content = base_file.map(|base_file| &base_file.content);
+        let rewritten = base_file.zip(file).and_then(|(base_file, file)| base_file.rewritten_in(file));
+
+        if file.map(|file| &file.content) == wanted {
+            update.base.set(id, wanted, file.map(|file| file.stamp), rewritten.cloned());
+            continue;
+        }
+
         let may_write = match mode {
-            UpdateMode::Automatic => is_untouched && version >= base.version,
-            UpdateMode::DiscardEdits => wanted.is_some() || known.is_some(),
+            // After etcd has lost data, the files may be the only copy of a newer version.
+            UpdateMode::Automatic => is_untouched(file, base_file) && version >= base.version,
+            // A file that is neither in force nor in the base is a draft.
+            UpdateMode::DiscardEdits => wanted.is_some() || base_file.is_some(),
         };
-        let (stamp, rewritten) = if content == wanted {
-            (file.map(|file| file.stamp), rewritten.cloned())
-        } else if may_write {
+        if may_write {
             let text = wanted.map(|wanted| new_text(id, file, wanted, version)).transpose()?;
             update.writes.insert(id.clone(), text);
-            let before = rewritten.map(|earlier| &earlier.before).or(known_content);
-            (None, before.map(|before| Rewritten { version, before: before.clone() }))
-        } else {
-            if wanted != known_content {
-                update.outdated.push(id.clone());
-                update.base.version = update.base.version.max(base.version);
-            }
-            continue;
-        };
-        match wanted.cloned() {
-            Some(content) => update.base.files.insert(id.clone(), BaseFile { content, stamp, rewritten }),
-            None => update.base.files.remove(id),
-        };
+
+            let before = rewritten.map(|earlier| &earlier.before).or(base_content);
+            update.base.set(
+                id,
+                wanted,
+                None,
+                before.map(|before| Rewritten { version, before: before.clone() }),
+            );
+        } else if wanted != base_content {
+            update.outdated.push(id.clone());
+            update.base.version = update.base.version.max(base.version);
+        }
     }
     Ok(update)
 }
 
+/// Returns whether a file has the same content and modification time as when it last matched the
+/// configuration in force.
+fn is_untouched(file: Option<&LocalFile>, base_file: Option<&BaseFile>) -> bool {
+    match (file, base_file) {
+        (Some(file), Some(base_file)) => {
+            file.content == base_file.content && Some(file.stamp) == base_file.stamp
+        }
+        (None, None) => true,
+        _ => false,
+    }
+}
+
 /// Divides the configuration among the files. A file system belongs in `ha.d`, unless this manager's main
 /// file defines it.
-fn shares(files: &BTreeMap<FileId, LocalFile>, in_force: &Document) -> BTreeMap<FileId, Document> {
-    let mut shares =
+fn split_by_file(files: &BTreeMap<FileId, LocalFile>, in_force: &Document) -> BTreeMap<FileId, Document> {
+    let mut by_file =
         BTreeMap::from([(FileId::Main, Document { main: in_force.main.clone(), ..Document::default() })]);
     for (name, system) in &in_force.systems {
         let is_in_main = files.get(&FileId::Main).is_some_and(|main| main.content.systems.contains_key(name));
         let id = if is_in_main { FileId::Main } else { FileId::FileSystem(name.clone()) };
-        shares.entry(id).or_default().systems.insert(name.clone(), system.clone());
+        by_file.entry(id).or_default().systems.insert(name.clone(), system.clone());
     }
-    shares
+    by_file
 }
 
 fn new_text(

@@ -2,35 +2,49 @@
 
 use std::ops::Range;
 
-/// Returns `file` with the NIDs, pools and targets of a draft that [extends](super::Draft::extends) it. The caller
-/// must validate the result by loading it before writing it.
+/// A file writes `nids`, `zpools` or `targets` in flow style, with brackets or braces.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{key}` is not on a line of its own, so entries cannot be appended to it")]
+pub struct FlowStyleError {
+    key: &'static str,
+}
+
+/// Returns `file` with the NIDs, pools and targets of a draft that [extends](super::Draft::extends) it. The
+/// caller must validate the result by loading it before writing it.
 ///
 /// # Errors
-/// Fails if the file writes `nids`, `zpools` or `targets` in flow style, with brackets or braces.
-pub fn append(file: &str, draft: &str) -> Result<String, String> {
-    let end = if file.contains("\r\n") { "\r\n" } else { "\n" };
+/// Fails if the draft has entries for a key that the file writes in flow style.
+pub fn append(file: &str, draft: &str) -> Result<String, FlowStyleError> {
+    let line_end = if file.contains("\r\n") { "\r\n" } else { "\n" };
     let mut lines: Vec<String> = file.split_inclusive('\n').map(str::to_owned).collect();
-    lines.last_mut().filter(|last| !last.ends_with('\n')).into_iter().for_each(|last| last.push_str(end));
+    if let Some(last) = lines.last_mut()
+        && !last.ends_with('\n')
+    {
+        last.push_str(line_end);
+    }
+
     let draft: Vec<&str> = draft.lines().collect();
     for key in ["nids:", "zpools:", "targets:"] {
-        let Some(added) = block(&draft, key) else { continue };
-        if !lines
-            .iter()
-            .any(|line| line.trim_start_matches(['\u{feff}', ' ', '{']).replace('"', "").starts_with(key))
-        {
-            lines.push(format!("{key}{end}"));
+        let Some(in_draft) = block(&draft, key) else { continue };
+        if !lines.iter().any(|line| starts_with_key(line, key)) {
+            lines.push(format!("{key}{line_end}"));
         }
-        let own = block(&lines, key).ok_or_else(|| {
-            format!("`{key}` is not on a line of its own, so entries cannot be appended to it")
-        })?;
-        let usual = indent(&draft[added.clone()]).unwrap_or(0);
-        let theirs = indent(&lines[own.clone()]);
-        let line = |line: &&str| {
-            format!("{}{}{end}", " ".repeat(theirs.unwrap_or(usual)), line.get(usual..).unwrap_or(line))
-        };
-        lines.splice(own.end..own.end, draft[added].iter().map(line));
+        let in_file = block(&lines, key).ok_or(FlowStyleError { key })?;
+
+        // YAML requires the same indentation for all entries of a block.
+        let draft_indent = indent(&draft[in_draft.clone()]).unwrap_or(0);
+        let padding = " ".repeat(indent(&lines[in_file.clone()]).unwrap_or(draft_indent));
+        let added = draft[in_draft]
+            .iter()
+            .map(|line| format!("{padding}{}{line_end}", line.get(draft_indent..).unwrap_or(line)));
+        lines.splice(in_file.end..in_file.end, added);
     }
     Ok(lines.concat())
+}
+
+/// Returns whether a line starts with `key` in any style, including JSON.
+fn starts_with_key(line: &str, key: &str) -> bool {
+    line.trim_start_matches(['\u{feff}', ' ', '{']).replace('"', "").starts_with(key)
 }
 
 fn is_content(line: &str) -> bool {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::config::Config;
 use crate::file_system::device::{Device, Signature};
 use crate::file_system::site::Site;
 use crate::ids::HostId;
@@ -27,84 +28,123 @@ pub(super) struct Free<'a> {
 /// Returns the free devices that the `wanted` hosts see, and a line that explains each skipped device. A
 /// device is not free if any host, wanted or not, reports a use of it.
 pub(super) fn find<'a>(site: Site<'a>, wanted: impl Fn(&HostId) -> bool) -> (Vec<Free<'a>>, Vec<String>) {
-    let mut all: BTreeMap<&str, DeviceViews<'a>> = BTreeMap::new();
-    let mut skipped: BTreeMap<(&str, String), BTreeSet<&str>> = BTreeMap::new();
-    let mut record_skipped = |views: &[(&'a HostId, &'a Device)], why: String| {
-        for (host, device) in views.iter().filter(|(host, _)| wanted(host)) {
-            skipped.entry((&device.path, why.clone())).or_default().insert(host.as_str());
-        }
-    };
-    for (host, device) in
-        site.answers().flat_map(|(host, survey)| survey.devices.iter().map(move |device| (host, device)))
-    {
-        match &device.serial {
-            Some(serial) => all.entry(serial).or_default().push((host, device)),
-            None => record_skipped(&[(host, device)], "it has no serial".to_owned()),
+    let mut skipped = Skipped::default();
+
+    // Only the serial shows that several hosts see the same device.
+    let mut views_by_serial: BTreeMap<&str, DeviceViews<'a>> = BTreeMap::new();
+    for (host, survey) in site.answers() {
+        for device in &survey.devices {
+            match &device.serial {
+                Some(serial) => views_by_serial.entry(serial).or_default().push((host, device)),
+                None if wanted(host) => skipped.add(&[(host, device)], "it has no serial"),
+                None => {}
+            }
         }
     }
-    let pools: Vec<_> = site.config.zpools().collect();
-    let targets = site.config.file_systems.values().flat_map(|system| &system.targets);
-    let mut serials: BTreeMap<&str, String> = targets
-        .filter_map(|target| Some((target.serial.as_deref()?, format!("target {}", target.name))))
-        .collect();
-    for pool in &pools {
-        let disks = pool.vdevs.iter().flat_map(|vdev| &vdev.disks);
-        serials.extend(disks.map(|disk| (disk.serial.as_str(), format!("pool {}", pool.name))));
-    }
-    // A device path identifies one resource, regardless of the host.
-    let resources = site.config.resources.values();
-    let mut paths: BTreeMap<&str, String> = resources
-        .filter_map(|resource| Some((storage::device(&resource.spec)?, resource.spec.id.to_string())))
-        .collect();
+
+    let serial_owners = serial_owners(site.config);
+    let mut path_owners = path_owners(site.config);
     let mut free = Vec::new();
-    for (serial, views) in all {
-        let of_target = serials.get(serial).map(|owner| format!("it belongs to the {owner}"));
-        let of_path = || views.iter().find_map(|(_, device)| paths.get(&*device.path));
-        let why = of_target
-            .or_else(|| why_not(&views))
-            .or_else(|| Some(format!("its path is taken by {}", of_path()?)));
-        if let Some(why) = why {
-            record_skipped(&views, why);
-        } else if let Some(found) =
-            choose(serial, views.into_iter().filter(|(host, _)| wanted(host)).collect())
-        {
-            paths.insert(&found.device.path, format!("the device {serial}"));
+    for (serial, mut views) in views_by_serial {
+        let obstacle = if let Some(owner) = serial_owners.get(serial) {
+            Some(format!("it belongs to the {owner}"))
+        } else if let Some(reason) = why_not(&views) {
+            Some(reason)
+        } else {
+            let owner = views.iter().find_map(|(_, device)| path_owners.get(device.path.as_str()));
+            owner.map(|owner| format!("its path is taken by {owner}"))
+        };
+
+        // The other hosts are dropped only now, because they may be using the device.
+        views.retain(|(host, _)| wanted(host));
+        if let Some(reason) = obstacle {
+            skipped.add(&views, &reason);
+        } else if let Some(found) = choose_path(serial, views) {
+            path_owners.insert(&found.device.path, format!("the device {serial}"));
             free.push(found);
         }
     }
-    let line = |((path, why), hosts): (_, BTreeSet<&str>)| {
-        format!("{path} on {}: {why}", Vec::from_iter(hosts).join(", "))
-    };
-    (free, skipped.into_iter().map(line).collect())
+    (free, skipped.into_lines())
+}
+
+/// The hosts on which a device was skipped, by the device's path and the reason.
+#[derive(Default)]
+struct Skipped<'a>(BTreeMap<(&'a str, String), BTreeSet<&'a str>>);
+
+impl<'a> Skipped<'a> {
+    fn add(&mut self, views: &[(&'a HostId, &'a Device)], reason: &str) {
+        for (host, device) in views {
+            self.0.entry((&device.path, reason.to_owned())).or_default().insert(host.as_str());
+        }
+    }
+
+    fn into_lines(self) -> Vec<String> {
+        self.0
+            .into_iter()
+            .map(|((path, reason), hosts)| {
+                format!("{path} on {}: {reason}", Vec::from_iter(hosts).join(", "))
+            })
+            .collect()
+    }
+}
+
+/// Returns the target or pool that each serial in the configuration belongs to.
+fn serial_owners(config: &Config) -> BTreeMap<String, String> {
+    let mut owners = BTreeMap::new();
+    for target in config.file_systems.values().flat_map(|system| &system.targets) {
+        if let Some(serial) = &target.serial {
+            owners.insert(serial.clone(), format!("target {}", target.name));
+        }
+    }
+    for pool in config.zpools() {
+        for disk in pool.vdevs.iter().flat_map(|vdev| &vdev.disks) {
+            owners.insert(disk.serial.clone(), format!("pool {}", pool.name));
+        }
+    }
+    owners
+}
+
+/// Returns the resource that each device path in the configuration belongs to. A path identifies one
+/// resource, regardless of the host.
+fn path_owners(config: &Config) -> BTreeMap<&str, String> {
+    let specs = config.resources.values().map(|resource| &resource.spec);
+    specs.filter_map(|spec| Some((storage::device(spec)?, spec.id.to_string()))).collect()
 }
 
 /// Returns the reason why a device cannot be formatted, based on the reports of all hosts that see it.
 pub fn why_not(views: &[(&HostId, &Device)]) -> Option<String> {
+    for (host, device) in views {
+        if let Some(usage) = &device.in_use {
+            return Some(format!("in use on {host} ({usage})"));
+        }
+    }
+
+    if let Some(signature) = views.iter().find_map(|(_, device)| device.signature.as_ref()) {
+        let is_unknown = signature.kind == Signature::UNKNOWN;
+        let hint = if is_unknown { " (to use it, overwrite its first MiB with zeros)" } else { "" };
+        return Some(format!("it contains {signature}{hint}"));
+    }
+
     let size = views.first()?.1.size;
-    let used = views
-        .iter()
-        .find_map(|(host, device)| Some(format!("in use on {host} ({})", device.in_use.as_ref()?)));
-    let written = || {
-        let found = views.iter().find_map(|(_, device)| device.signature.as_ref())?;
-        let hint = " (to use it, overwrite its first MiB with zeros)";
-        Some(format!("it contains {found}{}", if found.kind == Signature::UNKNOWN { hint } else { "" }))
-    };
-    let differs = views.iter().any(|(_, device)| device.size != size);
-    used.or_else(written)
-        .or_else(|| differs.then(|| "devices of different sizes have the same serial".to_owned()))
-        .or_else(|| (size < MIN_DEVICE_BYTES).then(|| "it is too small".to_owned()))
+    if views.iter().any(|(_, device)| device.size != size) {
+        return Some("devices of different sizes have the same serial".to_owned());
+    }
+    if size < MIN_DEVICE_BYTES {
+        return Some("it is too small".to_owned());
+    }
+    None
 }
 
 /// Chooses the single path for a target: the one that most hosts have, preferring a stable link to a kernel
 /// name.
-fn choose<'a>(serial: &'a str, views: DeviceViews<'a>) -> Option<Free<'a>> {
-    let merit = |device: &&Device| {
-        (
-            views.iter().filter(|(_, other)| other.path == device.path).count(),
-            device.path.matches('/').count() > 2,
-        )
-    };
-    let device = views.iter().rev().map(|(_, device)| *device).max_by_key(merit)?;
+fn choose_path<'a>(serial: &'a str, views: DeviceViews<'a>) -> Option<Free<'a>> {
+    // `max_by_key` returns the last of equal elements, so the reversal makes the first host win a tie.
+    let device = views.iter().rev().map(|(_, device)| *device).max_by_key(|device| {
+        let host_count = views.iter().filter(|(_, other)| other.path == device.path).count();
+        let is_link = device.path.matches('/').count() > 2;
+        (host_count, is_link)
+    })?;
+
     let hosts: Vec<_> =
         views.iter().filter(|(_, other)| other.path == device.path).map(|(host, _)| *host).collect();
     let elsewhere = views.iter().filter(|(host, _)| !hosts.contains(host)).copied().collect();

@@ -47,91 +47,115 @@ fn draft(
     registered: &Registered,
     layout: Option<&PoolLayout>,
 ) -> Result<Draft, Vec<String>> {
-    let old = site.config.file_systems.get(name).map(|system| &**system);
-    if old.is_none() && site.mounts().any(|mount| mount.system == Some(name)) {
+    let existing = site.config.file_systems.get(name).map(|system| &**system);
+    let is_new = existing.is_none();
+    if is_new && site.mounts().any(|mount| mount.system == Some(name)) {
         return Err(vec![format!("{name} is already mounted; run `ctool fs import {name}` first")]);
     }
+
     let mut warnings = site.silences();
     let (mut free, mut skipped) = free::find(site, |host| wanted.is_empty() || wanted.contains(host));
     if free.is_empty() {
         return Err([vec!["no device is free".to_owned()], warnings, skipped].concat());
     }
     free.sort_by_key(|one| (one.hosts.clone(), one.device.path.len(), &one.device.path));
-    if old.is_none() {
-        // Prefer a shared disk for the MDT: on a local disk, one server's failure would stop the whole file
-        // system.
-        let smallest = (0..free.len()).min_by_key(|at| {
-            let Free { hosts, device, .. } = &free[*at];
-            let is_too_small = layout.is_some() && device.size < pools::MIN_DISK_BYTES;
-            (is_too_small, hosts.len() == 1, device.size)
-        });
-        free[..=smallest.unwrap_or(0)].rotate_right(1);
+    if is_new {
+        move_mdt_device_to_front(&mut free, layout);
     }
 
     // From here on, the first disk of a pool stands for its target.
     let mut pools = Vec::new();
     if let Some(layout) = layout {
-        pools = match pools::arrange(free, layout, old.is_none(), &mut skipped) {
+        pools = match pools::arrange(free, layout, is_new, &mut skipped) {
             Ok(pools) => pools,
-            Err(why) => return Err([vec![why], warnings, skipped].concat()),
+            Err(error) => return Err([vec![error.to_string()], warnings, skipped].concat()),
         };
         free = pools.iter().map(|pool| pool.disks[0].clone()).collect();
-    } else if old.is_some_and(|old| old.targets.iter().any(|target| target.zpool().is_some())) {
+    } else if existing.is_some_and(|system| system.targets.iter().any(|target| target.zpool().is_some())) {
         warnings
             .push(format!("{name} has targets on ZFS, but these are ldiskfs; for ZFS, pass --zfs LAYOUT"));
     }
 
-    let mut names = Vec::new();
-    let mut shared = None;
-    if old.is_none() {
-        names.push(short_name(Role::Mdt, 0));
-        shared = shared_mgs(site, &free[0].hosts, &mut warnings);
+    // A new file system starts with MDT0000. All other devices become OSTs.
+    let mut target_names = Vec::new();
+    let mut mgs_owner = existing;
+    if is_new {
+        target_names.push(short_name(Role::Mdt, 0));
+        mgs_owner = shared_mgs(site, &free[0].hosts, &mut warnings);
         if free.len() == 1 {
             let why = if layout.is_some() { "too few devices are free" } else { "only one device is free" };
             warnings.push(format!("{name} has no OST: {why}"));
         }
     }
-    let first = old.map_or(0, |old| next_index(site, old, registered));
-    names.extend((first..=MAX_INDEX).map(|index| short_name(Role::Ost, index)).take(free.len()));
-    if names.len() < free.len() {
+    let first_index = existing.map_or(0, |system| next_index(site, system, registered));
+    target_names.extend((first_index..=MAX_INDEX).map(|index| short_name(Role::Ost, index)).take(free.len()));
+    if target_names.len() < free.len() {
         return Err(vec![format!("{name} has too few OST indexes left above its highest index")]);
     }
-    let mgs_hosts = old.or(shared).into_iter().flat_map(|system| &system.mgs.hosts);
-    let hosts = free.iter().flat_map(|one| one.hosts.iter().copied()).chain(mgs_hosts);
-    let nids =
-        nids(site, hosts.filter(|host| old.is_none_or(|old| !old.nids.contains_key(*host))).collect())?;
-    warnings.extend(free.iter().zip(&names).flat_map(|(one, name)| failover_warnings(one, name)));
+
+    // Formatting a target requires the NIDs of its hosts and of the MGS's hosts.
+    let mut hosts_without_nids: BTreeSet<&HostId> = free.iter().flat_map(|one| one.hosts.clone()).collect();
+    hosts_without_nids.extend(mgs_owner.into_iter().flat_map(|system| &system.mgs.hosts));
+    if let Some(system) = existing {
+        hosts_without_nids.retain(|host| !system.nids.contains_key(*host));
+    }
+    let nids = nids(site, hosts_without_nids)?;
+    warnings.extend(free.iter().zip(&target_names).flat_map(|(one, name)| failover_warnings(one, name)));
 
     let mut text = Text::default();
-    text.comments([match old {
-        Some(_) => format!(
-            "Add this to the configuration file of {name}. `ctool fs extend {name}` then FORMATS these \
-             devices."
-        ),
-        None => format!(
-            "Review this file and remove the devices that {name} should not use: `ctool fs create \
-                 {name}` FORMATS all of them."
-        ),
-    }]);
-    text.comments(&warnings);
-    if old.is_none() {
-        text.top("name", name);
-        shared.iter().for_each(|owner| text.top("mgs", &owner.name));
+    if is_new {
+        write_heading_of_new(&mut text, name, mgs_owner, &warnings);
+    } else {
+        write_heading_of_extension(&mut text, name, &warnings);
     }
     text.nids(&nids);
+
     let hosts = balanced_hosts(site, &free);
-    let with_mgs = old.or(shared).is_none();
+    let with_mgs = mgs_owner.is_none();
     if layout.is_some() {
-        pools::write(&mut text, name, &names, &pools, &hosts, with_mgs);
+        pools::write(&mut text, name, &target_names, &pools, &hosts, with_mgs);
     } else {
-        targets(&mut text, &names, &free, &hosts, with_mgs);
+        write_targets(&mut text, &target_names, &free, &hosts, with_mgs);
     }
+
     if !skipped.is_empty() {
-        text.comments(
-            ["Skipped devices:".to_owned()].into_iter().chain(skipped.iter().map(|line| format!("  {line}"))),
-        );
+        text.comments(["Skipped devices:"]);
+        text.comments(skipped.iter().map(|line| format!("  {line}")));
     }
-    Ok(Draft { text: text.0, warnings, extends: old.is_some() })
+    Ok(Draft { text: text.0, warnings, extends: !is_new })
+}
+
+/// Chooses the smallest usable device for the MDT. A shared disk is preferred: on a local disk, one server's
+/// failure would stop the whole file system.
+fn move_mdt_device_to_front(free: &mut [Free<'_>], layout: Option<&PoolLayout>) {
+    let best = (0..free.len()).min_by_key(|index| {
+        let Free { hosts, device, .. } = &free[*index];
+        let is_too_small = layout.is_some() && device.size < pools::MIN_DISK_BYTES;
+        (is_too_small, hosts.len() == 1, device.size)
+    });
+    if let Some(best) = best {
+        free[..=best].rotate_right(1);
+    }
+}
+
+fn write_heading_of_new(text: &mut Text, name: &str, mgs_owner: Option<&FileSystem>, warnings: &[String]) {
+    text.comments([format!(
+        "Review this file and remove the devices that {name} should not use: `ctool fs create {name}` \
+         FORMATS all of them."
+    )]);
+    text.comments(warnings);
+
+    text.top("name", name);
+    if let Some(owner) = mgs_owner {
+        text.top("mgs", &owner.name);
+    }
+}
+
+fn write_heading_of_extension(text: &mut Text, name: &str, warnings: &[String]) {
+    text.comments([format!(
+        "Add this to the configuration file of {name}. `ctool fs extend {name}` then FORMATS these devices."
+    )]);
+    text.comments(warnings);
 }
 
 /// Returns the hosts of each new target. Its home is the candidate host that has the fewest targets so far.
@@ -149,7 +173,13 @@ fn balanced_hosts(site: Site<'_>, free: &[Free<'_>]) -> Vec<Vec<HostId>> {
     all
 }
 
-fn targets(text: &mut Text, names: &[String], free: &[Free<'_>], hosts: &[Vec<HostId>], with_mgs: bool) {
+fn write_targets(
+    text: &mut Text,
+    names: &[String],
+    free: &[Free<'_>],
+    hosts: &[Vec<HostId>],
+    with_mgs: bool,
+) {
     text.line("targets:");
     for (number, ((name, Free { serial, device, .. }), hosts)) in
         names.iter().zip(free).zip(hosts).enumerate()
@@ -164,28 +194,32 @@ fn targets(text: &mut Text, names: &[String], free: &[Free<'_>], hosts: &[Vec<Ho
 
 /// Describes a device for a comment.
 pub(super) fn describe(device: &Device, hosts: &[HostId]) -> String {
-    let size = format!("{:.1} GiB", device.size as f64 / f64::from(1 << 30));
-    let alone = (hosts.len() == 1).then(|| "no failover".to_owned());
-    let about: Vec<_> = [Some(size), device.model.clone(), alone].into_iter().flatten().collect();
-    about.join(", ")
+    let mut parts = vec![format!("{:.1} GiB", device.size as f64 / f64::from(1 << 30))];
+    parts.extend(device.model.clone());
+    if hosts.len() == 1 {
+        parts.push("no failover".to_owned());
+    }
+    parts.join(", ")
 }
 
 /// Returns a file system whose MGS may run on `hosts`, so that the new file system can share it. A server can
 /// run only one MGS (`server_start_mgs` in `lustre/target/tgt_mount.c`).
 fn shared_mgs<'a>(site: Site<'a>, hosts: &[&HostId], warnings: &mut Vec<String>) -> Option<&'a FileSystem> {
     let mut owners = site.config.file_systems.values().filter(|system| system.targets.contains(&system.mgs));
-    let owner = owners.find(|system| system.mgs.hosts.iter().any(|host| hosts.contains(&host)));
-    let mut running = site
-        .mounts()
-        .filter(|mount| mount.is_mgs() && site.hosts(mount).iter().any(|host| hosts.contains(&host)));
-    warnings.extend(running.next().filter(|_| owner.is_none()).map(|mgs| {
-        format!(
+    if let Some(owner) = owners.find(|system| system.mgs.hosts.iter().any(|host| hosts.contains(&host))) {
+        return Some(owner);
+    }
+
+    // An MGS that is not in the configuration cannot be shared, but is in the way too.
+    let mut mounted = site.mounts().filter(|mount| mount.is_mgs());
+    if let Some(mgs) = mounted.find(|mgs| site.hosts(mgs).iter().any(|host| hosts.contains(&host))) {
+        warnings.push(format!(
             "{} already runs an MGS, and a server can run only one; import that file system with \
-                 `ctool fs import`, and share its MGS with `mgs: NAME`",
+             `ctool fs import`, and share its MGS with `mgs: NAME`",
             mgs.host
-        )
-    }));
-    owner.map(|owner| &**owner)
+        ));
+    }
+    None
 }
 
 /// Returns the OST index above all indexes in the configuration, on the MGS and in device labels. Gaps are
@@ -195,6 +229,7 @@ fn next_index(site: Site<'_>, system: &FileSystem, registered: &Registered) -> u
     let labels = devices.filter_map(|device| Some(&device.signature.as_ref()?.label));
     let labels = labels.chain(site.mounts().map(|mount| &mount.target.label));
     let names = system.targets.iter().map(|target| &target.name).chain(registered.keys()).chain(labels);
+
     // Before the first mount and after a writeconf, a label has another character in place of `-`. The MGS
     // does not list such a target.
     let names: Vec<String> = names.map(|name| name.replace([':', '=', '+'], "-")).collect();
@@ -211,30 +246,33 @@ fn nids<'a>(
     site: Site<'a>,
     hosts: BTreeSet<&'a HostId>,
 ) -> Result<Vec<(&'a HostId, &'a [String])>, Vec<String>> {
-    let written = |host| site.config.file_systems.values().find_map(|system| system.nids.get(host));
-    let all: Vec<_> =
-        hosts.into_iter().map(|host| (host, written(host).map_or(site.nids(host), Vec::as_slice))).collect();
-    let missing = all.iter().filter(|(_, nids)| nids.is_empty());
-    let missing: Vec<_> = missing
-        .map(|(host, _)| {
-            format!("{host} reports no NIDs; start LNet on it (`modprobe lnet; lctl network up`)")
-        })
-        .collect();
-    if missing.is_empty() { Ok(all) } else { Err(missing) }
+    let mut all = Vec::new();
+    let mut errors = Vec::new();
+    for host in hosts {
+        let configured = site.config.file_systems.values().find_map(|system| system.nids.get(host));
+        let nids = configured.map_or(site.nids(host), Vec::as_slice);
+        if nids.is_empty() {
+            errors
+                .push(format!("{host} reports no NIDs; start LNet on it (`modprobe lnet; lctl network up`)"));
+        }
+        all.push((host, nids));
+    }
+    if errors.is_empty() { Ok(all) } else { Err(errors) }
 }
 
 fn failover_warnings(free: &Free<'_>, name: &str) -> Vec<String> {
-    let other = free.elsewhere.iter().map(|(host, device)| {
-        format!(
-            "{name} cannot fail over to {host}, where its device is named {}; give the device the \
-                 same name on all hosts",
+    let mut warnings = Vec::new();
+    for (host, device) in &free.elsewhere {
+        warnings.push(format!(
+            "{name} cannot fail over to {host}, where its device is named {}; give the device the same \
+             name on all hosts",
             device.path
-        )
-    });
-    let file = free.serial.strip_prefix("loop:").filter(|_| free.hosts.len() > 1);
-    other
-        .chain(
-            file.map(|file| format!("{name} can fail over only if {file} is the same file on all its hosts")),
-        )
-        .collect()
+        ));
+    }
+    if let Some(file) = free.serial.strip_prefix("loop:")
+        && free.hosts.len() > 1
+    {
+        warnings.push(format!("{name} can fail over only if {file} is the same file on all its hosts"));
+    }
+    warnings
 }

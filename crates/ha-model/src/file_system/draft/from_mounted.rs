@@ -23,51 +23,51 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
     if site.config.file_systems.contains_key(name) {
         return Err(vec![format!("{name} is already in the configuration")]);
     }
+
     let mut warnings = site.silences();
     let mut mounts = site.targets(name);
     let obstacles = obstacles(site, name, &mounts);
     if !obstacles.is_empty() {
         return Err([obstacles, warnings].concat());
     }
-    mounts.dedup_by(|second, first| {
-        let is_same = first.target.label == second.target.label;
-        warnings.extend(is_same.then(|| {
-            format!(
-                "double mount: {} is mounted on both {} and {}",
-                first.name(name),
-                first.host,
-                second.host
-            )
-        }));
-        is_same
-    });
-    let missing = registered.keys().filter(|known| mounts.iter().all(|mount| mount.target.label != **known));
-    warnings.extend(missing.map(|target| {
-        format!("{target} is registered with the MGS but not mounted; add it to the configuration manually")
-    }));
+
+    remove_double_mounts(&mut mounts, name, &mut warnings);
+    for target in registered.keys() {
+        if mounts.iter().all(|mount| mount.target.label != *target) {
+            warnings.push(format!(
+                "{target} is registered with the MGS but not mounted; add it to the configuration manually"
+            ));
+        }
+    }
+
     let nodes = service_nodes(site, name, &mounts, registered);
-    warnings
-        .extend(mounts.iter().flat_map(|mount| failover_warnings(site, mount, &mount.name(name), &nodes)));
+    for mount in &mounts {
+        warnings.extend(failover_warnings(site, mount, &mount.name(name), &nodes));
+    }
     let pools = undefined_pools(site, name, &mounts, &nodes);
     warnings.extend(pools.iter().map(|(pool, hosts)| pool_warning(pool, hosts)));
 
     let mut text = Text::default();
     text.comments([
-        format!("Generated from the mounted targets of {name}. Each target's first host is its home host."),
-        "Only the HA manager may mount these targets. Run `ctool ha validate --host-checks` on \
-             each server to verify that."
-            .to_owned(),
+        &format!("Generated from the mounted targets of {name}. Each target's first host is its home host."),
+        "Only the HA manager may mount these targets. Run `ctool ha validate --host-checks` on each server \
+         to verify that.",
     ]);
     text.comments(&warnings);
     text.top("name", name);
     let mgs = site.mgs(name);
-    mgs.and_then(|mgs| site.owner(&mgs)).iter().for_each(|owner| text.top("mgs", owner));
+    if let Some(owner) = mgs.and_then(|mgs| site.owner(&mgs)) {
+        text.top("mgs", owner);
+    }
+
+    // List the NIDs of every host that may run a target, a pool or the MGS.
     let mut hosts: BTreeSet<HostId> = mounts.iter().chain(&mgs).flat_map(|mount| site.hosts(mount)).collect();
     hosts.extend(pools.values().flatten().cloned());
     let importers = mounts.iter().filter_map(|mount| importer(site, mount));
     hosts.extend(importers.flat_map(|importer| site.config.hosts_of(importer)).cloned());
     let nids = hosts.iter().map(|host| (host, site.nids(host)));
     text.nids(&nids.filter(|(_, nids)| !nids.is_empty()).collect::<Vec<_>>());
+
     if !pools.is_empty() {
         text.line("zpools:");
     }
@@ -77,22 +77,43 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
 
     text.line("targets:");
     for mount in &mounts {
-        text.target(&short_name(mount.role, mount.index), None, mount.is_mgs() && mount.role == Role::Mdt);
-        if let Some(resource) = site.resource(mount) {
-            text.key("resource", resource.spec.id.as_str());
-        } else if pool_of(&mount.target.device).is_some() {
-            text.key("device", &mount.target.device);
-            text.key("mountpoint", &mount.target.mountpoint);
-        } else {
-            let mut hosts = site.hosts(mount);
-            hosts.retain(|host| !is_left_out(site, mount, &mount.name(name), host, &nodes));
-            text.hosts(&hosts);
-            text.key("device", &mount.target.device);
-            text.key("mountpoint", &mount.target.mountpoint);
-        }
-        mount.target.serial.iter().for_each(|serial| text.key("serial", serial));
+        write_target(&mut text, site, name, mount, &nodes);
     }
     Ok(Draft { text: text.0, warnings, extends: false })
+}
+
+/// Keeps only the first mount of each target, and warns about the others. The mounts must be sorted by target.
+fn remove_double_mounts(mounts: &mut Vec<Mount<'_>>, system: &str, warnings: &mut Vec<String>) {
+    mounts.dedup_by(|second, first| {
+        if first.target.label != second.target.label {
+            return false;
+        }
+        let target = first.name(system);
+        warnings
+            .push(format!("double mount: {target} is mounted on both {} and {}", first.host, second.host));
+        true
+    });
+}
+
+fn write_target(text: &mut Text, site: Site<'_>, system: &str, mount: &Mount<'_>, nodes: &ServiceNodes) {
+    text.target(&short_name(mount.role, mount.index), None, mount.is_mgs() && mount.role == Role::Mdt);
+
+    if let Some(resource) = site.resource(mount) {
+        text.key("resource", resource.spec.id.as_str());
+    } else {
+        // A dataset has the hosts of its pool.
+        if pool_of(&mount.target.device).is_none() {
+            let mut hosts = site.hosts(mount);
+            hosts.retain(|host| !is_left_out(site, mount, &mount.name(system), host, nodes));
+            text.hosts(&hosts);
+        }
+        text.key("device", &mount.target.device);
+        text.key("mountpoint", &mount.target.mountpoint);
+    }
+
+    if let Some(serial) = &mount.target.serial {
+        text.key("serial", serial);
+    }
 }
 
 fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
@@ -229,36 +250,45 @@ fn is_left_out(site: Site<'_>, mount: &Mount<'_>, name: &str, host: &HostId, nod
 /// Returns warnings about conditions that may prevent a target from failing over.
 fn failover_warnings(site: Site<'_>, mount: &Mount<'_>, name: &str, nodes: &ServiceNodes) -> Vec<String> {
     let hosts = site.hosts(mount);
-    let mut all = Vec::new();
+    let mut warnings = Vec::new();
+
+    // Only a block device without a resource gets its hosts from the surveys.
     if site.resource(mount).is_none() && pool_of(&mount.target.device).is_none() {
-        let serial = mount.target.serial.as_deref();
-        all.extend(
-            serial
-                .is_none()
-                .then(|| format!("{name} has no serial, so its failover hosts cannot be determined")),
-        );
-        let file = serial.and_then(|serial| serial.strip_prefix("loop:")).filter(|_| hosts.len() > 1);
-        all.extend(
-            file.map(|file| format!("{name} can fail over only if {file} is the same file on all its hosts")),
-        );
-        for (host, paths) in site.others(mount).into_iter().filter(|(host, _)| !hosts.contains(host)) {
-            let paths = paths.join(", ");
-            all.push(format!(
-                "{name} cannot fail over to {host}, where its device is named {paths}; give the device \
-                 the same name on all hosts"
-            ));
-        }
+        warnings = device_warnings(site, mount, name, &hosts);
     }
+
     for host in hosts.iter().filter(|host| nodes.is_unreachable(name, host, &BTreeMap::new())) {
         let advice = if is_left_out(site, mount, name, host, nodes) {
-            ", so that host is omitted from `hosts`; to fail over to it, add it and run `ctool fs \
-                 nids`"
+            ", so that host is omitted from `hosts`; to fail over to it, add it and run `ctool fs nids`"
         } else {
             "; run `ctool fs nids` to register that host's NIDs"
         };
-        all.push(format!(
+        warnings.push(format!(
             "clients cannot reach {name} on {host}, which is not one of its service nodes{advice}"
         ));
     }
-    all
+    warnings
+}
+
+/// Returns warnings if `hosts` may differ from the hosts that can access a target's block device.
+fn device_warnings(site: Site<'_>, mount: &Mount<'_>, name: &str, hosts: &[HostId]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let serial = mount.target.serial.as_deref();
+    if serial.is_none() {
+        warnings.push(format!("{name} has no serial, so its failover hosts cannot be determined"));
+    }
+    if let Some(file) = serial.and_then(|serial| serial.strip_prefix("loop:"))
+        && hosts.len() > 1
+    {
+        warnings.push(format!("{name} can fail over only if {file} is the same file on all its hosts"));
+    }
+
+    for (host, paths) in site.others(mount).into_iter().filter(|(host, _)| !hosts.contains(host)) {
+        let paths = paths.join(", ");
+        warnings.push(format!(
+            "{name} cannot fail over to {host}, where its device is named {paths}; give the device the \
+             same name on all hosts"
+        ));
+    }
+    warnings
 }

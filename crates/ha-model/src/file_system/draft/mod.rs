@@ -11,11 +11,11 @@ mod text;
 
 use std::collections::BTreeMap;
 
-pub use append::append;
+pub use append::{FlowStyleError, append};
 pub use free::why_not;
 pub use from_devices::{from_devices, from_devices_on_zfs};
 pub use from_mounted::from_mounted;
-pub use pools::PoolLayout;
+pub use pools::{InvalidLayout, PoolLayout};
 use serde::{Deserialize, Serialize};
 pub use text::scalar;
 

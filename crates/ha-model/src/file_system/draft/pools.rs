@@ -6,7 +6,7 @@ use std::str::FromStr;
 use super::free::Free;
 use super::from_devices::describe;
 use super::text::{Text, scalar};
-use crate::file_system::zfs::pool::{Redundancy, check_name};
+use crate::file_system::zfs::pool::{InvalidVdevType, Redundancy, check_name};
 use crate::ids::HostId;
 
 /// `SPA_MINDEVSIZE` in OpenZFS's `include/sys/fs/zfs.h`, plus the room for the partitions of a whole disk.
@@ -21,18 +21,36 @@ pub struct PoolLayout {
     disks: usize,
 }
 
-impl FromStr for PoolLayout {
-    type Err = String;
+/// The reason why a text is not a [`PoolLayout`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidLayout {
+    #[error("expected a vdev type and a number of disks, such as raidz2:10")]
+    Malformed,
+    #[error(transparent)]
+    VdevType(#[from] InvalidVdevType),
+    #[error("a {0} vdev has {min} to {MAX_DISKS} disks", min = .0.min_disks())]
+    DiskCount(Redundancy),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let malformed = || "expected a vdev type and a number of disks, such as raidz2:10".to_owned();
-        let (redundancy, disks) = text.rsplit_once(':').ok_or_else(malformed)?;
-        let disks: usize = disks.parse().map_err(|_| malformed())?;
+/// The free devices do not fill the pools that a draft needs.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TooFewDevices {
+    #[error("MDT0000 needs a mirror, but the smallest free device has no twin of the same size and hosts")]
+    ForMdt,
+    #[error("too few devices of the same size and hosts are free for {0}")]
+    ForOst(PoolLayout),
+}
+
+impl FromStr for PoolLayout {
+    type Err = InvalidLayout;
+
+    fn from_str(text: &str) -> Result<Self, InvalidLayout> {
+        let (redundancy, disks) = text.rsplit_once(':').ok_or(InvalidLayout::Malformed)?;
+        let disks: usize = disks.parse().map_err(|_| InvalidLayout::Malformed)?;
         let redundancy: Redundancy = redundancy.parse()?;
 
-        let min = redundancy.min_disks();
-        if !(min..=MAX_DISKS).contains(&disks) {
-            return Err(format!("a {redundancy} vdev has {min} to {MAX_DISKS} disks"));
+        if !(redundancy.min_disks()..=MAX_DISKS).contains(&disks) {
+            return Err(InvalidLayout::DiskCount(redundancy));
         }
         Ok(Self { redundancy, disks })
     }
@@ -58,7 +76,7 @@ pub(super) fn arrange<'a>(
     layout: &PoolLayout,
     has_mdt: bool,
     skipped: &mut Vec<String>,
-) -> Result<Vec<DraftedPool<'a>>, String> {
+) -> Result<Vec<DraftedPool<'a>>, TooFewDevices> {
     let small = free.extract_if(.., |one| one.device.size < MIN_DISK_BYTES);
     skipped.extend(small.map(|one| skipped_line(&one, "it is too small for ZFS")));
 
@@ -69,9 +87,7 @@ pub(super) fn arrange<'a>(
             Redundancy::Stripe => PoolLayout { redundancy: Redundancy::Stripe, disks: 1 },
             _ => PoolLayout { redundancy: Redundancy::Mirror, disks: 2 },
         };
-        let why =
-            "MDT0000 needs a mirror, but the smallest free device has no twin of the same size and hosts";
-        pools.push(take_pool(&mut free, &mdt_layout).ok_or(why)?);
+        pools.push(take_pool(&mut free, &mdt_layout).ok_or(TooFewDevices::ForMdt)?);
     }
 
     while !free.is_empty() {
@@ -83,7 +99,7 @@ pub(super) fn arrange<'a>(
         }
     }
     if pools.is_empty() {
-        return Err(format!("too few devices of the same size and hosts are free for {layout}"));
+        return Err(TooFewDevices::ForOst(layout.clone()));
     }
     Ok(pools)
 }

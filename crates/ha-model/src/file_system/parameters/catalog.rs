@@ -157,14 +157,14 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
-    use super::super::name::{check_length, resolve};
+    use super::super::name::{MAX_NAME_BYTES, resolve};
     use super::*;
 
     #[test]
     fn each_entry_is_found_by_its_name_and_takes_its_default() {
         for entry in CATALOG {
             let name = resolve(entry.name, "longname").unwrap();
-            check_length(&name).unwrap();
+            assert!(name.len() <= MAX_NAME_BYTES, "{name}");
             assert_eq!(find(&name, "longname").map(|found| found.name), Some(entry.name));
             assert!(entry.default().is_none_or(|value| entry.kind.normalize(value).is_some()), "{name}");
         }

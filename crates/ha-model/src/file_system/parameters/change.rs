@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use super::catalog::Entry;
 use super::logs::{Logged, Logs};
+use super::name::MAX_NAME_BYTES;
 use super::status::{LiveValue, Method, Permanent, Side};
-use super::value::{self, Kind};
+use super::value::{self, InvalidValue, Kind};
 use super::{Parameters, catalog, conf_param, effective_setting};
 use crate::command::{Denied, DeniedKind};
 use crate::file_system::llog;
@@ -19,6 +21,30 @@ pub struct Plan {
     pub order: ParameterOrder,
     /// Notes and warnings for the operator.
     pub notes: Vec<String>,
+}
+
+/// The reason why a parameter cannot be set to a value.
+#[derive(Debug, thiserror::Error)]
+enum InvalidSetting {
+    #[error("`{0}` is longer than the {MAX_NAME_BYTES} bytes that an MGS accepts")]
+    NameTooLong(String),
+    #[error(transparent)]
+    Value(#[from] InvalidValue),
+    /// The `warnings` list the servers that could not be queried, and may have the parameter.
+    #[error("{}{} (use --force to set it anyway)", name::unknown(.parameter), continued(.warnings))]
+    UnknownName { parameter: String, warnings: Vec<String> },
+    #[error("{} accepts {}, not `{value}` (use --force to set it anyway)", .entry.name, valid_values(.entry))]
+    OutOfRange { entry: &'static Entry, value: String },
+}
+
+/// Formats clauses that follow the first one of a message.
+fn continued(clauses: &[String]) -> String {
+    clauses.iter().map(|clause| format!("; {clause}")).collect()
+}
+
+fn valid_values(entry: &Entry) -> String {
+    let range = entry.kind.range();
+    if entry.unit.is_empty() { range } else { format!("{range} ({})", entry.unit) }
 }
 
 /// Returns whether a call of a [`Plan`] failed only because the setting was already removed. The MGS returns
@@ -39,31 +65,14 @@ impl Parameters {
     /// not be read.
     pub fn set(&self, name: &str, typed: &str, force: bool, neighbours: &[String]) -> Result<Plan, Denied> {
         let value = self
-            .checked(name, typed, force)
-            .map_err(|message| Denied { kind: DeniedKind::Invalid, message })?;
+            .value_to_write(name, typed, force)
+            .map_err(|error| Denied { kind: DeniedKind::Invalid, message: error.to_string() })?;
         let logs = self.logs_for_change()?;
-        let (replaced, kept): (Vec<_>, Vec<_>) =
-            logs.settings.iter().partition(|old| old.setting.belongs_to(name));
-        let mut on_mgs = Vec::new();
-        if logs.method() == Method::SetParam {
-            on_mgs.push(call(["set_param", "-P", &format!("{name}={value}")]));
-            // Remove the replaced settings, so that the result does not depend on which log a node reads
-            // last.
-            for old in
-                replaced.iter().filter(|old| old.setting.conf_param.is_some() || old.setting.name != name)
-            {
-                on_mgs.extend(removal(old)?);
-            }
-        } else {
-            let names = conf_param::names(name, &self.system, &logs.targets);
-            if names.is_empty() {
-                return Err(conflict(format!(
-                    "the MGS is older than Lustre 2.12 and needs `conf_param`, which cannot set \
-                         {name}"
-                )));
-            }
-            on_mgs.extend(names.iter().map(|own| call(["conf_param", &format!("{own}={value}")])));
-        }
+        let on_mgs = match logs.method() {
+            Method::SetParam => set_param_calls(logs, name, &value)?,
+            Method::ConfParam => conf_param_calls(logs, &self.system, name, &value)?,
+        };
+
         // If the MGS already has this value, it keeps the old record in place, so later overlapping records
         // still override it.
         let new = Permanent { name: name.to_owned(), value: value.clone(), conf_param: None };
@@ -77,30 +86,27 @@ impl Parameters {
             Some(effective_setting(later.iter().copied(), live).map_or(&*value, |other| &other.value))
         });
 
-        let mut notes: Vec<String> = later
-            .iter()
-            .map(|other| format!("{}={} was set later and still takes precedence", other.name, other.value))
-            .collect();
-        let overridden = kept
-            .iter()
-            .map(|old| &old.setting)
-            .filter(|old| name::overlap(name, &old.name) && !later.contains(old));
-        notes.extend(overridden.map(|old| {
-            format!(
-                "{}={} stays in the MGS logs, but the new setting overrides it where both apply",
-                old.name, old.value
-            )
-        }));
-        if logs.method() == Method::SetParam {
-            notes.extend(also_for(name, neighbours));
-            if name::is_squash_of_mdts(name) {
-                notes.push(
-                    "clients older than Lustre 2.15.2 ignore this name; use the short name to \
-                         reach them too"
-                        .to_owned(),
-                );
+        let mut notes = Vec::new();
+        for other in &later {
+            notes.push(format!("{}={} was set later and still takes precedence", other.name, other.value));
+        }
+        for old in self.settings() {
+            if !old.belongs_to(name) && name::overlap(name, &old.name) && !later.contains(&old) {
+                notes.push(format!(
+                    "{}={} stays in the MGS logs, but the new setting overrides it where both apply",
+                    old.name, old.value
+                ));
             }
         }
+        if logs.method() == Method::SetParam {
+            notes.extend(note_about_neighbours(name, neighbours));
+            if name::is_squash_of_mdts(name) {
+                let note = "clients older than Lustre 2.15.2 ignore this name; use the short name to reach \
+                            them too";
+                notes.push(note.to_owned());
+            }
+        }
+
         let setting = Setting { name: name.to_owned(), value: Some(value), before: self.before(name) };
         Ok(self.plan(setting, on_mgs, on_servers, notes))
     }
@@ -115,12 +121,14 @@ impl Parameters {
         let (removed, kept): (Vec<_>, Vec<_>) = concerned.partition(|old| old.setting.belongs_to(name));
         let kept: Vec<&Permanent> = kept.into_iter().map(|old| &old.setting).collect();
         let mut on_mgs = removed.iter().map(|old| removal(old)).collect::<Result<Vec<_>, _>>()?.concat();
+
+        // The MGS does not notify the servers of a removal, so they get the earlier value directly.
         let entry = catalog::find(name, &self.system);
         let recorded = self.recorded(name);
         let before = recorded.and_then(|setting| setting.before.clone());
-        let back = before.as_deref().or_else(|| entry?.default());
+        let restored = before.as_deref().or_else(|| entry?.default());
         let on_servers = self.corrections(name, |live| {
-            effective_setting(kept.iter().copied(), live).map(|other| &*other.value).or(back)
+            effective_setting(kept.iter().copied(), live).map(|other| &*other.value).or(restored)
         });
 
         let mut notes: Vec<String> = kept
@@ -133,12 +141,14 @@ impl Parameters {
             self.knows(name).map_err(|why| Denied { kind: DeniedKind::NotFound, message: why.join("; ") })?;
             return Err(conflict([vec![format!("{name} is not set")], notes].concat().join("; ")));
         }
+
         if on_mgs.is_empty() && on_servers.is_empty() {
             // Only the manager's history must change. That needs a job, so add a read-only one.
             on_mgs.push(llog::list());
         }
+
         let until = if name.contains('.') { "remount" } else { "reload the Lustre modules" };
-        if back.is_none()
+        if restored.is_none()
             && self.values_of(name).any(|live| effective_setting(kept.iter().copied(), live).is_none())
         {
             notes.push(format!(
@@ -149,33 +159,36 @@ impl Parameters {
             notes.push(format!("clients keep the current value until they {until}"));
         }
         if removed.iter().any(|old| old.setting.conf_param.is_none()) {
-            notes.extend(also_for(name, neighbours));
+            notes.extend(note_about_neighbours(name, neighbours));
         }
         Ok(self.plan(Setting { name: name.to_owned(), value: None, before }, on_mgs, on_servers, notes))
     }
 
     /// Validates a name and value, and returns the value in the form to write.
-    fn checked(&self, name: &str, typed: &str, force: bool) -> Result<String, String> {
-        name::check_length(name)?;
+    fn value_to_write(&self, name: &str, typed: &str, force: bool) -> Result<String, InvalidSetting> {
+        if name.len() > MAX_NAME_BYTES {
+            return Err(InvalidSetting::NameTooLong(name.to_owned()));
+        }
         value::check(typed)?;
-        let typed = typed.trim();
-        let forced = |why: String| {
-            if force { Ok(typed.to_owned()) } else { Err(format!("{why} (use --force to set it anyway)")) }
-        };
+        let typed = typed.trim().to_owned();
+
+        // A parameter outside the catalog has no known range. It exists if a server reports a value for it.
         let Some(entry) = catalog::find(name, &self.system) else {
-            if self.values_of(name).next().is_some() {
-                return Ok(typed.to_owned());
+            if force || self.values_of(name).next().is_some() {
+                return Ok(typed);
             }
-            return forced([vec![name::unknown(name)], self.warnings.clone()].concat().join("; "));
+            return Err(InvalidSetting::UnknownName {
+                parameter: name.to_owned(),
+                warnings: self.warnings.clone(),
+            });
         };
-        match entry.kind.normalize(typed) {
+
+        match entry.kind.normalize(&typed) {
             // Keep the value as entered: a size in bytes is correct for clients with any page size.
-            Some(_) if entry.kind == Kind::Pages => Ok(typed.to_owned()),
-            Some(normal) => Ok(normal),
-            None => {
-                let unit = if entry.unit.is_empty() { String::new() } else { format!(" ({})", entry.unit) };
-                forced(format!("{} accepts {}{unit}, not `{typed}`", entry.name, entry.kind.range()))
-            }
+            Some(_) if entry.kind == Kind::Pages => Ok(typed),
+            Some(normalized) => Ok(normalized),
+            None if force => Ok(typed),
+            None => Err(InvalidSetting::OutOfRange { entry, value: typed }),
         }
     }
 
@@ -197,13 +210,18 @@ impl Parameters {
         if let Some(recorded) = self.recorded(name) {
             return recorded.before.clone();
         }
-        let active = || self.values_of(name).filter(|live| !self.standbys.contains(&live.host));
-        let first = &active().next()?.value;
-        let is_common =
-            active().all(|live| live.value == *first && effective_setting(self.settings(), live).is_none());
+
+        let values: Vec<&LiveValue> =
+            self.values_of(name).filter(|live| !self.standbys.contains(&live.host)).collect();
+        let first = &values.first()?.value;
+        let is_common = values
+            .iter()
+            .all(|live| live.value == *first && effective_setting(self.settings(), live).is_none());
+
         // A multiple-choice parameter reads back as `crc32 adler [crc32c]`, which is not a valid value to
         // write.
-        (is_common && !first.contains(" [") && !first.contains("] ")).then(|| first.clone())
+        let is_choice = first.contains(" [") || first.contains("] ");
+        if is_common && !is_choice { Some(first.clone()) } else { None }
     }
 
     /// Returns one `lctl set_param` call per server whose values differ from `wanted`. Servers apply a new
@@ -241,6 +259,31 @@ impl Parameters {
     }
 }
 
+/// Returns the `lctl` calls that store a value on an MGS that has `set_param -P`.
+fn set_param_calls(logs: &Logs, name: &str, value: &str) -> Result<Vec<Vec<String>>, Denied> {
+    let mut calls = vec![call(["set_param", "-P", &format!("{name}={value}")])];
+
+    // Remove the replaced settings, so that the result does not depend on which log a node reads last.
+    for old in &logs.settings {
+        let is_overwritten = old.setting.conf_param.is_none() && old.setting.name == name;
+        if old.setting.belongs_to(name) && !is_overwritten {
+            calls.extend(removal(old)?);
+        }
+    }
+    Ok(calls)
+}
+
+/// Returns the `lctl` calls that store a value on an MGS that has only `conf_param`.
+fn conf_param_calls(logs: &Logs, system: &str, name: &str, value: &str) -> Result<Vec<Vec<String>>, Denied> {
+    let names = conf_param::names(name, system, &logs.targets);
+    if names.is_empty() {
+        return Err(conflict(format!(
+            "the MGS is older than Lustre 2.12 and needs `conf_param`, which cannot set {name}"
+        )));
+    }
+    Ok(names.iter().map(|name| call(["conf_param", &format!("{name}={value}")])).collect())
+}
+
 /// Returns the `lctl` calls that remove a setting from the logs.
 fn removal(Logged { setting, records }: &Logged) -> Result<Vec<Vec<String>>, Denied> {
     Ok(match &setting.conf_param {
@@ -262,7 +305,7 @@ fn removal(Logged { setting, records }: &Logged) -> Result<Vec<Vec<String>>, Den
     })
 }
 
-fn also_for(name: &str, neighbours: &[String]) -> Option<String> {
+fn note_about_neighbours(name: &str, neighbours: &[String]) -> Option<String> {
     let others: Vec<&str> =
         neighbours.iter().map(String::as_str).filter(|other| name::concerns(name, other)).collect();
     (!others.is_empty()).then(|| format!("this change also applies to {} on the same MGS", others.join(", ")))

@@ -55,33 +55,35 @@ impl Parameters {
 
     fn differences(&self, status: &ParameterStatus, entry: Option<&Entry>) -> Vec<Difference> {
         let ParameterStatus { settings, values, changes, .. } = status;
-        let mut found: Vec<_> = settings.iter().filter_map(|setting| self.set_by_hand(setting)).collect();
-        found.extend(
-            changes
-                .iter()
-                .enumerate()
-                .filter_map(|(place, change)| removed_by_hand(change, &changes[place + 1..], settings)),
-        );
-        let mut unset = Vec::new();
+        let mut differences = Vec::new();
+
+        // Compare the MGS logs with the manager's history, in both directions.
+        differences.extend(settings.iter().filter_map(|setting| self.check_set_manually(setting)));
+        for (index, change) in changes.iter().enumerate() {
+            differences.extend(check_removed_manually(change, &changes[index + 1..], settings));
+        }
+
+        // Compare the servers with the MGS logs. A standby reads the logs only at its next mount.
+        let mut values_without_setting = Vec::new();
         for live in values {
-            match effective_setting(settings.iter(), live) {
-                None => unset.push(live),
-                Some(_) if self.standbys.contains(&live.host) => {}
-                Some(setting) if self.same(&live.name, &setting.value, &live.value) == Some(false) => {
-                    found.push(on_server(
-                        DifferenceKind::NotAsLogged,
-                        live,
-                        &format!("the MGS has {}", setting.value),
-                    ));
-                }
-                Some(_) => {}
+            let Some(setting) = effective_setting(settings.iter(), live) else {
+                values_without_setting.push(live);
+                continue;
+            };
+            let is_standby = self.standbys.contains(&live.host);
+            if !is_standby && self.same(&live.name, &setting.value, &live.value) == Some(false) {
+                let expected = format!("the MGS has {}", setting.value);
+                differences.push(on_server(DifferenceKind::NotAsLogged, live, &expected));
             }
         }
-        found.extend(entry.into_iter().flat_map(|entry| changed_by_hand(entry, &unset)));
-        found
+
+        if let Some(entry) = entry {
+            differences.extend(check_changed_manually(entry, &values_without_setting));
+        }
+        differences
     }
 
-    fn set_by_hand(&self, setting: &Permanent) -> Option<Difference> {
+    fn check_set_manually(&self, setting: &Permanent) -> Option<Difference> {
         let Permanent { name, value, conf_param } = setting;
         let recorded = match self.last_change(setting).map(|change| (&change.setting.value, &change.by)) {
             Some((Some(ours), _)) if ours == value || self.same(name, ours, value) == Some(true) => {
@@ -97,7 +99,7 @@ impl Parameters {
     }
 }
 
-fn removed_by_hand(
+fn check_removed_manually(
     change: &ParameterChange,
     later: &[ParameterChange],
     settings: &[Permanent],
@@ -105,7 +107,11 @@ fn removed_by_hand(
     let name = &change.setting.name;
     let value = change.setting.value.as_ref()?;
     let is_replaced = later.iter().any(|later| name::covers(&later.setting.name, name));
-    (!is_replaced && !settings.iter().any(|setting| setting.belongs_to(name))).then(|| Difference {
+    if is_replaced || settings.iter().any(|setting| setting.belongs_to(name)) {
+        return None;
+    }
+
+    Some(Difference {
         kind: DifferenceKind::RemovedByHand,
         host: None,
         message: format!("{name} was removed from the MGS manually; {} had set {value}", change.by),
@@ -113,32 +119,38 @@ fn removed_by_hand(
 }
 
 /// Finds unexpected values among live `values` to which no setting applies.
-fn changed_by_hand(entry: &Entry, values: &[&LiveValue]) -> Vec<Difference> {
+fn check_changed_manually(entry: &Entry, values: &[&LiveValue]) -> Vec<Difference> {
+    let mut differences = Vec::new();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for live in values {
         *counts.entry(&live.value).or_default() += 1;
     }
-    let differs = |live: &&LiveValue| {
-        let instead = match entry.unset {
-            Unset::Varies => return None,
-            Unset::Fixed(default) if entry.kind.normalize(default) == entry.kind.normalize(&live.value) => {
-                return None;
+
+    for live in values {
+        let expected = match entry.unset {
+            Unset::Varies => continue,
+            Unset::Fixed(default) => {
+                if entry.kind.normalize(default) == entry.kind.normalize(&live.value) {
+                    continue;
+                }
+                format!("it is not set on the MGS, and its default is {default}")
             }
-            Unset::Fixed(default) => format!("it is not set on the MGS, and its default is {default}"),
-            // If no single value is the most common, the changed one cannot be identified, so all are
-            // reported.
             Unset::Uniform => {
-                let own = counts.get(live.value.as_str())?;
-                let others = counts.iter().filter(|(value, count)| **value != live.value && *count >= own);
-                format!(
-                    "it is not set on the MGS, and the value elsewhere is {}",
-                    others.max_by_key(|(_, count)| **count)?.0
-                )
+                let Some(usual) = more_usual_value(&counts, &live.value) else { continue };
+                format!("it is not set on the MGS, and the value elsewhere is {usual}")
             }
         };
-        Some(on_server(DifferenceKind::ChangedByHand, live, &instead))
-    };
-    values.iter().filter_map(differs).collect()
+        differences.push(on_server(DifferenceKind::ChangedByHand, live, &expected));
+    }
+    differences
+}
+
+/// Returns the most common other value, if it is at least as common as `value`. In a tie the changed value
+/// cannot be identified, so each is reported.
+fn more_usual_value<'a>(counts: &BTreeMap<&'a str, usize>, value: &str) -> Option<&'a str> {
+    let own_count = counts.get(value)?;
+    let others = counts.iter().filter(|(other, count)| **other != value && *count >= own_count);
+    others.max_by_key(|(_, count)| **count).map(|(other, _)| *other)
 }
 
 fn on_server(kind: DifferenceKind, live: &LiveValue, instead: &str) -> Difference {

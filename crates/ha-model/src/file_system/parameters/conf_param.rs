@@ -57,35 +57,46 @@ pub(super) fn translate(name: &str, system: &str) -> Option<String> {
 /// Returns the `conf_param` names that set a parameter on these targets. The list is empty if `conf_param`
 /// cannot set it.
 pub(super) fn names(name: &str, system: &str, targets: &[String]) -> Vec<String> {
-    let whole = |short: &str| covers(name, &with_devices(short, system)).then(|| format!("{system}.{short}"));
-    let is_name_of = |short: &&str| {
-        let full = with_devices(short, system);
-        full == name || partial_name(&full).is_some_and(|partial| partial == name)
-    };
-    if let Some(quota) = ["quota.mdt", "quota.ost"].into_iter().find(is_name_of) {
-        return vec![format!("{system}.{quota}")];
+    for quota in ["quota.mdt", "quota.ost"] {
+        let full_name = with_devices(quota, system);
+        if full_name == name || partial_name(&full_name).is_some_and(|partial| partial == name) {
+            return vec![format!("{system}.{quota}")];
+        }
     }
+
+    // `conf_param` sets the first three kinds for the whole file system, so the name must cover all devices.
     match name.splitn(3, '.').collect::<Vec<_>>()[..] {
         [leaf] if leaf == "jobid_var" || SYS_NUMBERS.contains(&leaf) => vec![format!("{system}.sys.{leaf}")],
-        ["llite", _, leaf] => whole(&format!("llite.{leaf}")).into_iter().collect(),
+        ["llite", _, leaf] => {
+            let is_for_all = covers(name, &with_devices(&format!("llite.{leaf}"), system));
+            if is_for_all { vec![format!("{system}.llite.{leaf}")] } else { Vec::new() }
+        }
         ["mdt" | "*", _, leaf] if SQUASH_PARAMETERS.contains(&leaf) => {
             let is_for_all = covers(name, &format!("mdt.{system}-*.{leaf}"));
-            is_for_all.then(|| format!("{system}.mdt.{leaf}")).into_iter().collect()
+            if is_for_all { vec![format!("{system}.mdt.{leaf}")] } else { Vec::new() }
         }
-        [subsystem, device, leaf] => {
-            let Some((own, _, kind, ending)) =
-                BY_TARGET.iter().find(|(_, other, ..)| covers(other, subsystem))
-            else {
-                return Vec::new();
-            };
-            let is_meant = |target: &&String| {
-                target.strip_prefix(system).is_some_and(|rest| rest.starts_with(kind))
-                    && overlap(device, &format!("{target}{ending}"))
-            };
-            targets.iter().filter(is_meant).map(|target| format!("{target}.{own}.{leaf}")).collect()
-        }
+        [subsystem, devices, leaf] => names_by_target(subsystem, devices, leaf, system, targets),
         _ => Vec::new(),
     }
+}
+
+/// Returns one `conf_param` name for each target that has a device which matches the pattern `devices`.
+fn names_by_target(
+    subsystem: &str,
+    devices: &str,
+    leaf: &str,
+    system: &str,
+    targets: &[String],
+) -> Vec<String> {
+    let row = BY_TARGET.iter().find(|(_, get_param_name, ..)| covers(get_param_name, subsystem));
+    let Some((conf_param_name, _, target_type, suffix)) = row else { return Vec::new() };
+
+    targets
+        .iter()
+        .filter(|target| target.strip_prefix(system).is_some_and(|rest| rest.starts_with(target_type)))
+        .filter(|target| overlap(devices, &format!("{target}{suffix}")))
+        .map(|target| format!("{target}.{conf_param_name}.{leaf}"))
+        .collect()
 }
 
 /// Returns whether `conf_param -d` fails with `EINVAL` for this name. It sends an empty value, which

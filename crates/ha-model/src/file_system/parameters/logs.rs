@@ -28,7 +28,9 @@ pub fn wanted(system: &str, version: Version, listed: &str) -> Vec<String> {
     };
     let mut logs: Vec<String> = llog::names(listed).filter(is_own).map(str::to_owned).collect();
     logs.sort();
-    logs.extend((version >= SHOWS_SET_PARAM).then(|| llog::PARAMS.to_owned()));
+    if version >= SHOWS_SET_PARAM {
+        logs.push(llog::PARAMS.to_owned());
+    }
     logs
 }
 
@@ -56,18 +58,21 @@ impl Logs {
         for (log, text) in logs {
             for record in llog::assignments(text) {
                 let Some(setting) = setting(&record, system) else { continue };
-                let is_same = |old: &Logged| {
-                    (&old.setting.name, &old.setting.conf_param) == (&setting.name, &setting.conf_param)
+
+                // A repeated setting moves to the end, because the last one takes precedence. It keeps the
+                // earlier records, so that a removal can cancel all of them.
+                let earlier = settings.iter().position(|old| {
+                    old.setting.name == setting.name && old.setting.conf_param == setting.conf_param
+                });
+                let mut records = match earlier {
+                    Some(position) => settings.remove(position).records,
+                    None => Vec::new(),
                 };
-                let mut records = settings
-                    .iter()
-                    .position(is_same)
-                    .map(|old| settings.remove(old).records)
-                    .unwrap_or_default();
                 records.push((log.clone(), record.index));
                 settings.push(Logged { setting, records });
             }
         }
+
         let targets =
             logs.iter().filter_map(|(log, _)| conf_param::target(log, system)).map(str::to_owned).collect();
         Self { version, targets, settings }

@@ -52,6 +52,8 @@ impl Parameters {
             standbys: BTreeSet::new(),
             warnings: Vec::new(),
         };
+
+        // An old MGS still lists removed settings. The history identifies those that the manager removed.
         if let Some(mut logs) = known.logs.take_if(|logs| logs.shows_removed()) {
             logs.settings.retain(|logged| {
                 known.last_change(&logged.setting).is_none_or(|last| last.setting.value.is_some())
@@ -102,28 +104,29 @@ impl Parameters {
     /// Adds a server's output of that query. Only single-line values are kept; old Lustre versions print a
     /// long value on the line after its name.
     pub fn answered(&mut self, host: &HostId, names: &[String], printed: &str) {
-        let is_asked = |found: &str| names.iter().any(|name| name::covers(name, found));
-        let mut found: Vec<(&str, Vec<&str>)> = Vec::new();
+        // A line that does not start with a requested name continues the previous value.
+        let mut parameters: Vec<(&str, Vec<&str>)> = Vec::new();
         for line in printed.lines() {
-            match (line.split_once('=').filter(|(name, _)| is_asked(name)), found.last_mut()) {
-                (Some((name, value)), _) => found.push((name, vec![value])),
-                (None, Some((_, lines))) => lines.push(line),
-                (None, None) => {}
+            if let Some((name, value)) = line.split_once('=')
+                && names.iter().any(|requested| name::covers(requested, name))
+            {
+                parameters.push((name, vec![value]));
+            } else if let Some((_, lines)) = parameters.last_mut() {
+                lines.push(line);
             }
         }
+
         // Two patterns may match the same parameter file.
-        found.sort();
-        found.dedup();
-        for (name, mut lines) in found {
+        parameters.sort();
+        parameters.dedup();
+
+        for (name, mut lines) in parameters {
             lines.retain(|line| !line.trim().is_empty());
             if let [value] = lines[..]
                 && value.len() <= value::MAX_VALUE_BYTES
             {
-                self.values.push(LiveValue {
-                    host: host.clone(),
-                    name: name.to_owned(),
-                    value: value.trim().to_owned(),
-                });
+                let value = value.trim().to_owned();
+                self.values.push(LiveValue { host: host.clone(), name: name.to_owned(), value });
             }
         }
     }

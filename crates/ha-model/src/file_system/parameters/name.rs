@@ -9,7 +9,7 @@ use super::catalog::CATALOG;
 use super::conf_param::{self, SQUASH_PARAMETERS};
 
 /// The MGS identifies a setting by a marker of at most this length (`cm_comment` in `struct cfg_marker`).
-const MAX_NAME_BYTES: usize = 63;
+pub(super) const MAX_NAME_BYTES: usize = 63;
 
 /// Subsystems with one directory per target or mount, whose name starts with the file system's name.
 const WITH_DEVICES: [&str; 11] =
@@ -41,40 +41,32 @@ const DUMP_NAME_PARTS: [&str; 15] = [
 /// # Errors
 /// Fails if the name is malformed or ambiguous, or belongs to another file system.
 pub fn resolve(typed: &str, system: &str) -> Result<String, String> {
-    let is_part = |part: &str| {
-        part.starts_with(|first| first != '-')
-            && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-*?[]".contains(c))
-            && Pattern::new(part).is_ok()
-    };
-    if typed.len() > 2 * MAX_NAME_BYTES || !typed.split('.').all(is_part) {
+    if typed.len() > 2 * MAX_NAME_BYTES || !typed.split('.').all(is_valid_part) {
         let shown: String = typed.chars().take(MAX_NAME_BYTES).collect();
         return Err(format!(
-            "{shown:?} is not a valid parameter name; use dot-separated parts of letters, digits, \
-                 `_`, `-` and wildcards"
+            "{shown:?} is not a valid parameter name; use dot-separated parts of letters, digits, `_`, `-` \
+             and wildcards"
         ));
     }
-    let shorts = || CATALOG.iter().map(|entry| entry.name);
-    let ending = format!(".{typed}");
-    let candidates: Vec<&str> = shorts().filter(|short| short.ends_with(&ending)).collect();
+
+    // A name of the catalog may be abbreviated to its last parts.
+    let suffix = format!(".{typed}");
+    let candidates: Vec<&str> =
+        CATALOG.iter().map(|entry| entry.name).filter(|short| short.ends_with(&suffix)).collect();
     let name = match candidates[..] {
-        _ if shorts().any(|short| short == typed) => with_devices(typed, system),
+        _ if CATALOG.iter().any(|entry| entry.name == typed) => with_devices(typed, system),
         [] => conf_param::translate(typed, system).unwrap_or_else(|| with_devices(typed, system)),
         [short] => with_devices(short, system),
         _ => return Err(format!("`{typed}` is ambiguous; use `{}`", candidates.join("` or `"))),
     };
+
     if concerns(&name, system) { Ok(name) } else { Err(format!("`{name}` is not a parameter of {system}")) }
 }
 
-/// Checks that the MGS can store a setting with this name.
-///
-/// # Errors
-/// Fails if the name is too long.
-pub(super) fn check_length(name: &str) -> Result<(), String> {
-    if name.len() > MAX_NAME_BYTES {
-        Err(format!("`{name}` is longer than the {MAX_NAME_BYTES} bytes that an MGS accepts"))
-    } else {
-        Ok(())
-    }
+fn is_valid_part(part: &str) -> bool {
+    part.starts_with(|first| first != '-')
+        && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-*?[]".contains(c))
+        && Pattern::new(part).is_ok()
 }
 
 /// Returns the error message for an unknown parameter, with a suggestion.

@@ -62,51 +62,77 @@ impl Kind {
     /// Converts an entered or read-back value to a canonical form that Lustre accepts. Returns `None` for an
     /// invalid value.
     pub(super) fn normalize(self, text: &str) -> Option<String> {
-        let within = |min, max, number: i64| (min..=max).contains(&number).then(|| number.to_string());
         match self {
             Self::ZeroOr(..) if text == "0" => Some(text.to_owned()),
-            Self::Number(min, max) | Self::ZeroOr(min, max) => within(min, max, number(text)?),
-            Self::Even => within(0, i32::MAX.into(), number(text)? & !1),
-            // These are the spellings that the kernel's `kstrtobool` accepts.
-            Self::Switch => match text.to_lowercase().as_str() {
-                "1" | "on" | "y" | "yes" | "true" => Some("1".to_owned()),
-                "0" | "off" | "n" | "no" | "false" => Some("0".to_owned()),
-                _ => None,
-            },
-            Self::Mebibytes(min, max) => {
-                within(min, max, size(text, MIB).filter(|bytes| bytes % MIB == 0)? / MIB)
-            }
-            // The default is `u64::MAX`, which does not fit the `i64` of `size` but must be accepted.
-            Self::Bytes => size(text, 1)
-                .and_then(|bytes| u64::try_from(bytes).ok())
-                .or_else(|| text.parse().ok())
-                .map(|bytes| bytes.to_string()),
-            // A small number means pages, and a large one means bytes (`max_rpc_store` in
-            // `lustre/obdclass/lprocfs_status.c`).
-            Self::Pages => within(
-                16,
-                MAX_RPC_PAGES,
-                number(text)
-                    .filter(|pages| *pages <= MAX_RPC_PAGES)
-                    .or_else(|| Some(size(text, 1)? / PAGE_BYTES))?,
-            ),
-            Self::Percent => within(0, 100, number(text.strip_suffix('%').unwrap_or(text))?),
-            Self::HsmControl => match text {
-                "enabled" | "disabled" => Some(text.to_owned()),
-                "shutdown" | "stopped" => Some("shutdown".to_owned()),
-                _ => None,
-            },
-            Self::Quota if text == "none" => Some(text.to_owned()),
-            Self::Quota => {
-                let letters: String = "ugp".chars().filter(|letter| text.contains(*letter)).collect();
-                (!text.is_empty() && letters.len() == text.len()).then_some(letters)
-            }
-            Self::Ids => {
-                let id = |text| within(0, u32::MAX.into(), number(text)?);
-                text.split_once(':').and_then(|(user, group)| Some(format!("{}:{}", id(user)?, id(group)?)))
-            }
-            Self::Text(max) => (text.len() <= max).then(|| text.to_owned()),
+            Self::Number(min, max) | Self::ZeroOr(min, max) => in_range(number(text)?, min, max),
+            Self::Even => in_range(number(text)? & !1, 0, i32::MAX.into()),
+            Self::Switch => normalize_switch(text),
+            Self::Mebibytes(min, max) => in_range(whole_mebibytes(text)?, min, max),
+            Self::Bytes => byte_count(text).map(|bytes| bytes.to_string()),
+            Self::Pages => in_range(page_count(text)?, 16, MAX_RPC_PAGES),
+            Self::Percent => in_range(number(text.strip_suffix('%').unwrap_or(text))?, 0, 100),
+            Self::HsmControl => normalize_hsm_control(text),
+            Self::Quota => normalize_quota(text),
+            Self::Ids => normalize_ids(text),
+            Self::Text(max) if text.len() <= max => Some(text.to_owned()),
+            Self::Text(_) => None,
         }
+    }
+}
+
+/// Formats a number if it is in the inclusive range.
+fn in_range(number: i64, min: i64, max: i64) -> Option<String> {
+    if (min..=max).contains(&number) { Some(number.to_string()) } else { None }
+}
+
+/// Accepts the spellings of the kernel's `kstrtobool`.
+fn normalize_switch(text: &str) -> Option<String> {
+    match text.to_lowercase().as_str() {
+        "1" | "on" | "y" | "yes" | "true" => Some("1".to_owned()),
+        "0" | "off" | "n" | "no" | "false" => Some("0".to_owned()),
+        _ => None,
+    }
+}
+
+fn normalize_hsm_control(text: &str) -> Option<String> {
+    match text {
+        "enabled" | "disabled" => Some(text.to_owned()),
+        "shutdown" | "stopped" => Some("shutdown".to_owned()),
+        _ => None,
+    }
+}
+
+fn normalize_quota(text: &str) -> Option<String> {
+    if text == "none" {
+        return Some(text.to_owned());
+    }
+    let letters: String = "ugp".chars().filter(|letter| text.contains(*letter)).collect();
+    if !text.is_empty() && letters.len() == text.len() { Some(letters) } else { None }
+}
+
+fn normalize_ids(text: &str) -> Option<String> {
+    let (user, group) = text.split_once(':')?;
+    let user = in_range(number(user)?, 0, u32::MAX.into())?;
+    let group = in_range(number(group)?, 0, u32::MAX.into())?;
+    Some(format!("{user}:{group}"))
+}
+
+fn whole_mebibytes(text: &str) -> Option<i64> {
+    let bytes = size(text, MIB)?;
+    if bytes % MIB == 0 { Some(bytes / MIB) } else { None }
+}
+
+fn byte_count(text: &str) -> Option<u64> {
+    // The default is `u64::MAX`, which does not fit the `i64` of `size` but must be accepted.
+    size(text, 1).and_then(|bytes| u64::try_from(bytes).ok()).or_else(|| text.parse().ok())
+}
+
+/// A small number means pages, and a large one means bytes (`max_rpc_store` in
+/// `lustre/obdclass/lprocfs_status.c`).
+fn page_count(text: &str) -> Option<i64> {
+    match number(text) {
+        Some(pages) if pages <= MAX_RPC_PAGES => Some(pages),
+        _ => Some(size(text, 1)? / PAGE_BYTES),
     }
 }
 
@@ -135,27 +161,44 @@ fn size(text: &str, unit: i64) -> Option<i64> {
 /// not in the catalog, only two numbers or two words are compared, because values like `4M`, `on` or `+NRA`
 /// can read back in another form.
 pub(super) fn same(kind: Option<Kind>, one: &str, other: &str) -> Option<bool> {
-    let is_word = |text: &str| text.chars().all(|c| c.is_ascii_lowercase() || "_/".contains(c));
-    match kind.map(|kind| (kind.normalize(one), kind.normalize(other))) {
-        _ if one == other => Some(true),
-        Some((Some(one), Some(other))) => Some(one == other),
-        _ => (number(one).and(number(other)).is_some() || (is_word(one) && is_word(other))).then_some(false),
+    if one == other {
+        return Some(true);
     }
+    if let Some(kind) = kind
+        && let (Some(one), Some(other)) = (kind.normalize(one), kind.normalize(other))
+    {
+        return Some(one == other);
+    }
+
+    let are_numbers = number(one).is_some() && number(other).is_some();
+    if are_numbers || (is_word(one) && is_word(other)) { Some(false) } else { None }
+}
+
+fn is_word(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_lowercase() || "_/".contains(c))
+}
+
+/// The reason why no parameter can have a value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidValue {
+    /// The MGS treats an empty value as a deletion (`mgs_set_param` in `lustre/mgs/mgs_llog.c`).
+    #[error("the value is empty; to remove a setting, use `ctool fs param unset`")]
+    Empty,
+    #[error("the value is longer than {MAX_VALUE_BYTES} bytes")]
+    TooLong,
+    /// Each node passes the value to `lctl` in single quotes (`lustre/conf/99-lustre.rules`).
+    #[error("a value cannot contain single quotes or control characters")]
+    UnsafeCharacter,
 }
 
 /// Applies the checks that hold for the values of all parameters.
-///
-/// # Errors
-/// Fails if the value is empty, is too long, or contains a single quote or control character.
-pub(super) fn check(value: &str) -> Result<(), String> {
+pub(super) fn check(value: &str) -> Result<(), InvalidValue> {
     if value.trim().is_empty() {
-        // The MGS treats an empty value as a deletion (`mgs_set_param` in `lustre/mgs/mgs_llog.c`).
-        Err("the value is empty; to remove a setting, use `ctool fs param unset`".to_owned())
+        Err(InvalidValue::Empty)
     } else if value.len() > MAX_VALUE_BYTES {
-        Err(format!("the value is longer than {MAX_VALUE_BYTES} bytes"))
+        Err(InvalidValue::TooLong)
     } else if value.contains(|c: char| c.is_control() || c == '\'') {
-        // Each node passes the value to `lctl` in single quotes (`lustre/conf/99-lustre.rules`).
-        Err("a value cannot contain single quotes or control characters".to_owned())
+        Err(InvalidValue::UnsafeCharacter)
     } else {
         Ok(())
     }

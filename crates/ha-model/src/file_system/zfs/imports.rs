@@ -64,27 +64,51 @@ pub fn parse_disks<'a>(output: &'a str, pools: &[String]) -> Vec<(&'a str, &'a s
     disks
 }
 
+/// The reason why a pool could be imported on two hosts at the same time.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProtectionError {
+    #[error("ZFS is not loaded on {0}; run `modprobe zfs` there")]
+    ZfsNotLoaded(HostId),
+    #[error("{0} has no hostid; run `zgenhostid` there")]
+    NoHostid(HostId),
+    #[error(
+        "{first} and {second} have the same hostid {hostid:08x}; run `zgenhostid -f` on one of them while it \
+         has no pool imported"
+    )]
+    SameHostid { first: HostId, second: HostId, hostid: u32 },
+    #[error(
+        "pool {pool} is not protected against a double import; run `zpool set multihost=on {pool}` on {host}"
+    )]
+    MultihostOff { pool: String, host: HostId },
+    #[error("{host} would import pool {pool} when it boots; run `zpool set cachefile=none {pool}` there")]
+    ImportedAtBoot { pool: String, host: HostId },
+}
+
 /// Checks that each host has a hostid of its own. Otherwise `multihost` cannot tell the hosts apart, and
 /// `mkfs.lustre` refuses to run (`zfs_check_hostid` in `lustre/utils/libmount_utils_zfs.c`).
 ///
 /// # Errors
-/// Returns the problem and its fix.
-pub fn check_hostids<'a>(hosts: impl IntoIterator<Item = (&'a HostId, &'a Imports)>) -> Result<(), String> {
+/// Returns the problem of the first host that has one.
+pub fn check_unique_hostids<'a>(
+    hosts: impl IntoIterator<Item = (&'a HostId, &'a Imports)>,
+) -> Result<(), ProtectionError> {
     let mut owners = BTreeMap::new();
     for (host, imports) in hosts {
         let hostid = match imports.hostid {
-            None => return Err(format!("ZFS is not loaded on {host}; run `modprobe zfs` there")),
-            Some(0) => return Err(format!("{host} has no hostid; run `zgenhostid` there")),
+            None => return Err(ProtectionError::ZfsNotLoaded(host.clone())),
+            Some(0) => return Err(ProtectionError::NoHostid(host.clone())),
             Some(hostid) => hostid,
         };
-        if let Some(other) = owners.insert(hostid, host) {
-            return Err(format!(
-                "{other} and {host} have the same hostid {hostid:08x}; run `zgenhostid -f` on one of them while \
-                 it has no pool imported"
-            ));
+        if let Some(first) = owners.insert(hostid, host) {
+            return Err(ProtectionError::SameHostid { first: first.clone(), second: host.clone(), hostid });
         }
     }
     Ok(())
+}
+
+/// [`check_unique_hostids`] with the error as text.
+pub fn check_hostids<'a>(hosts: impl IntoIterator<Item = (&'a HostId, &'a Imports)>) -> Result<(), String> {
+    check_unique_hostids(hosts).map_err(|error| error.to_string())
 }
 
 impl ImportedPool {
@@ -92,19 +116,19 @@ impl ImportedPool {
     ///
     /// # Errors
     /// Returns the problem and its fix.
-    pub fn check_is_protected(&self, name: &str, host: &HostId) -> Result<(), String> {
+    pub fn check_protection(&self, name: &str, host: &HostId) -> Result<(), ProtectionError> {
         if !self.has_multihost {
-            return Err(format!(
-                "pool {name} is not protected against a double import; run `zpool set multihost=on {name}` on \
-                 {host}"
-            ));
+            return Err(ProtectionError::MultihostOff { pool: name.to_owned(), host: host.clone() });
         }
         if self.is_cached {
-            return Err(format!(
-                "{host} would import pool {name} when it boots; run `zpool set cachefile=none {name}` there"
-            ));
+            return Err(ProtectionError::ImportedAtBoot { pool: name.to_owned(), host: host.clone() });
         }
         Ok(())
+    }
+
+    /// [`Self::check_protection`] with the error as text.
+    pub fn check_is_protected(&self, name: &str, host: &HostId) -> Result<(), String> {
+        self.check_protection(name, host).map_err(|error| error.to_string())
     }
 }
 
@@ -140,11 +164,10 @@ other\t960M
     #[test]
     fn only_known_values_count_as_protection() {
         let pools = parse_pools("a\ton\tnone\t-\nb\ton\t-\tmy\tpool\nc\t-\tnone\t-\n").unwrap();
-        let problem =
-            |name: &str| pools[name].check_is_protected(name, &"h0".into()).err().unwrap_or_default();
-        assert_eq!(problem("a"), "");
-        assert!(problem("b").contains("cachefile=none"));
-        assert!(problem("c").contains("multihost=on"));
+        let check = |name: &str| pools[name].check_protection(name, &"h0".into());
+        assert_eq!(check("a"), Ok(()));
+        assert!(matches!(check("b"), Err(ProtectionError::ImportedAtBoot { .. })));
+        assert!(matches!(check("c"), Err(ProtectionError::MultihostOff { .. })));
         assert_eq!(parse_pools("no pools available\n"), None);
     }
 }

@@ -81,12 +81,15 @@ impl Redundancy {
     }
 }
 
+/// A text is not a [`Redundancy`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("use stripe, mirror, raidz1 to raidz3, or a dRAID type such as draid2:8d:1s")]
+pub struct InvalidVdevType;
+
 impl FromStr for Redundancy {
-    type Err = &'static str;
+    type Err = InvalidVdevType;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "use stripe, mirror, raidz1 to raidz3, or a dRAID type such as draid2:8d:1s";
-
         let mut parts = text.split(':');
         let kind = parts.next().unwrap_or_default();
         let parity = match kind {
@@ -95,14 +98,14 @@ impl FromStr for Redundancy {
             "raidz" | "raidz1" | "draid" | "draid1" => 1,
             "raidz2" | "draid2" => 2,
             "raidz3" | "draid3" => 3,
-            _ => return Err(EXPECTED),
+            _ => return Err(InvalidVdevType),
         };
 
         for option in parts {
-            let count = option.strip_suffix(['d', 'c', 's']).ok_or(EXPECTED)?;
+            let count = option.strip_suffix(['d', 'c', 's']).ok_or(InvalidVdevType)?;
             let is_number = !count.is_empty() && count.bytes().all(|byte| byte.is_ascii_digit());
             if !kind.starts_with("draid") || !is_number {
-                return Err(EXPECTED);
+                return Err(InvalidVdevType);
             }
         }
         Ok(Self::Parity { name: text.to_owned(), parity })
@@ -119,16 +122,25 @@ impl fmt::Display for Redundancy {
     }
 }
 
+/// The rule that the name of a pool violates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidPoolName {
+    #[error("a pool's name begins with a letter, and has only letters, digits and _-.:")]
+    Characters,
+    #[error("ZFS reserves the name log, and names that begin with mirror, raidz, draid or spare")]
+    Reserved,
+}
+
 /// Checks the name of a pool (`zpool_name_valid` in OpenZFS's `lib/libzfs/libzfs_pool.c`).
 ///
 /// # Errors
 /// Returns the rule that the name violates.
-pub fn check_name(name: &str) -> Result<(), &'static str> {
+pub fn check_name(name: &str) -> Result<(), InvalidPoolName> {
     if !name.starts_with(|first: char| first.is_ascii_alphabetic()) || !name.bytes().all(is_name_byte) {
-        return Err("a pool's name begins with a letter, and has only letters, digits and _-.:");
+        return Err(InvalidPoolName::Characters);
     }
     if name == "log" || ["mirror", "raidz", "draid", "spare"].iter().any(|word| name.starts_with(word)) {
-        return Err("ZFS reserves the name log, and names that begin with mirror, raidz, draid or spare");
+        return Err(InvalidPoolName::Reserved);
     }
     Ok(())
 }
