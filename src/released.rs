@@ -51,14 +51,23 @@ pub mod client {
     pub mod ha {
         pub use coordinatool_cli::ha_programs::{halo_main, main};
         pub use coordinatool_cli_ha::{Outcome, manager_socket};
-        pub mod act { pub use coordinatool_cli_ha::act::{End, Order, carry_out, wait, wait_for}; }
+        pub mod act {
+            pub use coordinatool_cli_ha::Completion as End;
+            pub use coordinatool_cli_ha::commands::submit::{
+                CommandRequest as Order, submit_and_wait as carry_out, wait, wait_for,
+            };
+        }
         pub use crate::client::api;
         pub use crate::client::ha::confirmation as asking;
-        pub mod ca { pub use coordinatool_cli_ha::ca::{CaCommand, Issue, RoleName, run}; }
+        pub mod ca {
+            pub use coordinatool_cli_ha::commands::cert::run;
+            pub use coordinatool_cli_ha::options::{CertCommand as CaCommand, Issue, RoleName};
+        }
         pub mod confirmation {
         }
         pub mod discover {
-            pub use coordinatool_cli_ha::discover::{DiscoverOptions, run};
+            pub use coordinatool_cli_ha::commands::discover::run;
+            pub use coordinatool_cli_ha::options::DiscoverOptions;
             pub mod layout { pub use coordinatool_cli_ha::discover::layout::{Group, Resource, groups}; }
             pub mod parse {
                 pub use coordinatool_cli_ha::discover::parse::{
@@ -72,47 +81,62 @@ pub mod client {
                 Cloned, Device, Draft, Group, Host, Process, ProcessGroup, Resource, render,
             };
         }
-        pub mod events { pub use coordinatool_cli_ha::events::{history, run}; }
+        pub mod events { pub use coordinatool_cli_ha::commands::events::{history, run}; }
         pub mod fs {
-            pub use coordinatool_cli_ha::fs::{FsCommand, run};
+            pub use coordinatool_cli_ha::commands::fs::run;
+            pub use coordinatool_cli_ha::options::FsCommand;
             pub mod drafts {
-                pub use coordinatool_cli_ha::fs::drafts::{Discover, ImportOptions};
+                pub use coordinatool_cli_ha::options::{
+                    FsDiscoverOptions as Discover, FsImportOptions as ImportOptions,
+                };
                 pub use crate::client::ha::discover;
             }
-            pub mod drain { pub use coordinatool_cli_ha::fs::drain::HsmOptions; }
+            pub mod drain { pub use coordinatool_cli_ha::options::HsmOptions; }
             pub mod orders {
-                pub use coordinatool_cli_ha::fs::commands::{FsOrder, Make, SiteOrder, Stopping, run, site};
+                pub use coordinatool_cli_ha::commands::fs::changes::{run, site};
+                pub use coordinatool_cli_ha::options::{
+                    CreateOptions as Make, FsChange as FsOrder, SiteCommand as SiteOrder,
+                    StopOptions as Stopping,
+                };
             }
         }
         pub mod halo {
-            pub use coordinatool_cli_ha::halo::main;
+            pub use coordinatool_cli_ha::commands::halo::main;
             pub mod options {
-                pub use coordinatool_cli_ha::halo::options::{
+                pub use coordinatool_cli_ha::options::halo::{
                     Command, EventsCommand, Group, Host, Options, Power,
                 };
             }
             pub mod status {
-                pub use coordinatool_cli_ha::halo::status::{Cluster, Event, Host, On, Resource, render};
+                pub use coordinatool_cli_ha::output::halo_status::{Cluster, Event, Host, On, Resource, render};
             }
         }
         pub mod import {
-            pub use coordinatool_cli_ha::import::{ImportOptions, run};
+            pub use coordinatool_cli_ha::commands::import::run;
+            pub use coordinatool_cli_ha::options::ImportOptions;
             pub mod openmosix { pub use coordinatool_cli_ha::import::openmosix::{Levels, cltab, hactl}; }
         }
-        pub mod jobs { pub use coordinatool_cli_ha::jobs::{CommandOptions, Verb, run}; }
+        pub mod jobs {
+            pub use coordinatool_cli_ha::commands::job::run;
+            pub use coordinatool_cli_ha::options::{CommandOptions, Verb};
+        }
         pub mod options {
             pub use coordinatool_cli_ha::options::{
-                Acting, Anything, Asking, COMMON, Command, EtcdCommand, EventsCommand, EventsOptions, Groups,
-                Hosts, Options, PowerAction, StatusOptions, Target, ValidateOptions,
+                COMMON, ChangeOptions as Acting, Command, ConfirmOptions as Asking, EtcdCommand,
+                EventsCommand, EventsOptions, Groups, Hosts, OptionalTarget as Anything, Options, PowerAction,
+                StatusOptions, Target, ValidateOptions,
             };
             pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
         }
-        pub mod overview { pub use coordinatool_cli_ha::overview::render; }
-        pub mod param { pub use coordinatool_cli_ha::param::{ParamOptions, run}; }
-        pub mod status { pub use coordinatool_cli_ha::status::run; }
-        pub mod storage { pub use coordinatool_cli_ha::storage::StorageOptions; }
+        pub mod overview { pub use coordinatool_cli_ha::output::status::render; }
+        pub mod param {
+            pub use coordinatool_cli_ha::commands::param::run;
+            pub use coordinatool_cli_ha::options::ParamOptions;
+        }
+        pub mod status { pub use coordinatool_cli_ha::commands::status::run; }
+        pub mod storage { pub use coordinatool_cli_ha::options::StorageOptions; }
         pub use crate::client::text;
-        pub mod validate { pub use coordinatool_cli_ha::validate::{file, run, usual}; }
+        pub mod validate { pub use coordinatool_cli_ha::commands::validate::{file, run, usual}; }
     }
     pub mod help { pub use coordinatool_cli::help::{about, text}; }
     pub mod hsm {

@@ -9,7 +9,8 @@ use serde_json::json;
 
 use crate::resource_agents::{Disk, ROOT, assert_installed, group, run, unique};
 
-/// A mock `zpool` with one pool that has `multihost=off`. It refuses the import while the file `foreign` exists.
+/// A mock `zpool` with one pool that has `multihost=off`. It refuses the import while the file `foreign`
+/// exists.
 const ZPOOL: &str = r#"#!/bin/sh
 cd DIR || exit 1
 pool=pool.$OCF_RESKEY_CRM_meta_on_node

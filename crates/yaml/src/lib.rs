@@ -209,22 +209,25 @@ fn is_after_comma_in_parentheses(text: &str, place: Place) -> bool {
 
 /// Finds a tab in the indentation of the line at `place` or of a neighboring line.
 fn tab_near(text: &str, place: Place) -> Option<Place> {
-    let lines = text.lines().enumerate().skip(place.line.saturating_sub(2)).take(3);
-    lines.into_iter().find_map(|(number, line)| {
+    for (line, number) in text.lines().zip(1..).skip(place.line.saturating_sub(2)).take(3) {
         let spaces = line.len() - line.trim_start_matches(' ').len();
-        line[spaces..].starts_with('\t').then_some(Place { line: number + 1, column: spaces + 1, ..place })
-    })
+        if line[spaces..].starts_with('\t') {
+            return Some(Place { line: number, column: spaces + 1, ..place });
+        }
+    }
+    None
 }
 
 /// Finds the first no-break space that is used as indentation or after a key, up to the line at `place`. Text
 /// copied from web pages often has them.
 fn no_break_space(text: &str, place: Place) -> Option<Place> {
-    text.lines().zip(1..=place.line).find_map(|(line, number)| {
-        let before = line.split_once('\u{a0}')?.0;
-        let is_syntax =
-            !before.contains('#') && (before.ends_with(':') || before.trim_matches([' ', '-']).is_empty());
-        is_syntax.then(|| Place { line: number, column: before.chars().count() + 1, ..place })
-    })
+    for (line, number) in text.lines().zip(1..=place.line) {
+        let Some((before, _)) = line.split_once('\u{a0}') else { continue };
+        if !before.contains('#') && (before.ends_with(':') || before.trim_matches([' ', '-']).is_empty()) {
+            return Some(Place { line: number, column: before.chars().count() + 1, ..place });
+        }
+    }
+    None
 }
 
 /// A list or mapping that is still being parsed.

@@ -1,5 +1,5 @@
-//! Tests how `ctool fs stop`, `fs start` and the manager handle HSM requests. The daemon and a mover run on an
-//! embedded Lustre with the same file system name.
+//! Tests how `ctool fs stop`, `fs start` and the manager handle HSM requests. The daemon and a mover run on
+//! an embedded Lustre with the same file system name.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

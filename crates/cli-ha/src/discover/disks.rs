@@ -35,15 +35,17 @@ impl Links {
     /// Device mapper devices keep the `/dev/mapper` name that the kernel shows for the mount, because the
     /// `lustre/Lustre` resource agent compares that name as text (`lustre_is_mounted`).
     pub fn same_everywhere(&self, device: &str) -> String {
-        let name = match device.strip_prefix("/dev/") {
+        let kernel_name = match device.strip_prefix("/dev/") {
             Some(name) if !is_stable_name(device) => name,
             _ => return device.to_owned(),
         };
-        let links = self.by_kernel_name.get(name).map(Vec::as_slice).unwrap_or_default();
+
+        let links = self.by_kernel_name.get(kernel_name).map(Vec::as_slice).unwrap_or_default();
         let mapped = links.iter().find(|link| link.starts_with("/dev/mapper/"));
-        let rank = |link: &str| PREFERRED_LINK_PREFIXES.iter().position(|kind| link.starts_with(kind));
-        let best = links.iter().filter_map(|link| Some((rank(link)?, link))).min().map(|(_, link)| link);
-        mapped.or(best).map_or_else(|| device.to_owned(), Clone::clone)
+        let preferred = PREFERRED_LINK_PREFIXES
+            .iter()
+            .find_map(|prefix| links.iter().filter(|link| link.starts_with(prefix)).min());
+        mapped.or(preferred).map_or(device, String::as_str).to_owned()
     }
 }
 
@@ -51,13 +53,15 @@ impl Links {
 /// `dm-3` and `md0` cannot, because they are reassigned at each boot.
 pub fn is_stable_name(device: &str) -> bool {
     let Some(name) = device.strip_prefix("/dev/") else { return true };
-    let has_kernel_prefix = |kinds: &[&str], next: fn(&u8) -> bool| {
-        kinds
-            .iter()
-            .any(|kind| name.strip_prefix(kind).is_some_and(|rest| rest.as_bytes().first().is_some_and(next)))
-    };
-    !(has_kernel_prefix(&["sd", "hd", "vd", "xvd"], u8::is_ascii_lowercase)
-        || has_kernel_prefix(&["nvme", "dm-", "md", "nbd", "loop"], u8::is_ascii_digit))
+    let is_lettered = ["sd", "hd", "vd", "xvd"]
+        .iter()
+        .filter_map(|driver| name.strip_prefix(driver))
+        .any(|rest| rest.starts_with(|next: char| next.is_ascii_lowercase()));
+    let is_numbered = ["nvme", "dm-", "md", "nbd", "loop"]
+        .iter()
+        .filter_map(|driver| name.strip_prefix(driver))
+        .any(|rest| rest.starts_with(|next: char| next.is_ascii_digit()));
+    !is_lettered && !is_numbered
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::disks::is_stable_name;
-use super::parse::{Found, LdevLine, Mount, is_mgs};
+use super::parse::{Disk, Found, LdevLine, Mount, is_mgs};
 pub use crate::draft::{Group, Resource};
 
 /// A Lustre target, with the data from all hosts and `ldev.conf` files combined.
@@ -19,13 +19,25 @@ struct Target {
     seen: BTreeSet<String>,
     /// The device name on each host.
     device_names: BTreeMap<String, String>,
+    /// The home host in `ldev.conf`.
     local: Option<String>,
+    /// The failover host in `ldev.conf`.
     foreign: Option<String>,
 }
 
 impl Target {
     fn pool(&self) -> Option<&str> {
-        self.zfs.then(|| self.device.split('/').next().unwrap_or(&self.device))
+        if self.zfs { self.device.split('/').next() } else { None }
+    }
+
+    fn known_hosts(&self) -> impl Iterator<Item = &String> {
+        self.seen.iter().chain(&self.local).chain(&self.foreign)
+    }
+
+    /// Records that `host` sees the target's device under this name.
+    fn add_view(&mut self, host: &str, device: &str) {
+        self.seen.insert(host.to_owned());
+        self.device_names.entry(host.to_owned()).or_insert_with(|| device.to_owned());
     }
 
     /// Returns a warning if the device name may not identify the same disk on every host.
@@ -36,14 +48,14 @@ impl Target {
         }
         if !is_stable_name(device) {
             return Some(format!(
-                "DANGER: {device} may be another disk on another host; for target {name}, use a \
-                     link in /dev/disk/by-id that exists on all hosts"
+                "DANGER: {device} may be another disk on another host; for target {name}, use a link in \
+                 /dev/disk/by-id that exists on all hosts"
             ));
         }
         let (host, other) = self.device_names.iter().find(|(_, other)| *other != device)?;
         Some(format!(
-            "the device of {name} is named {other} on {host}; give it one name on all hosts \
-                 (`alias` in multipath.conf)"
+            "the device of {name} is named {other} on {host}; give it one name on all hosts (`alias` in \
+             multipath.conf)"
         ))
     }
 }
@@ -53,22 +65,30 @@ impl Target {
 ///
 /// `mountpoints` is the parent directory for targets whose mount point is unknown.
 pub fn groups(found: &[(String, Found)], ldev: &[LdevLine], mountpoints: &str) -> (Vec<Group>, Vec<String>) {
-    let mut warnings = Vec::new();
     let targets = targets(found, ldev);
-    let names = names(&targets);
+    let names = resource_names(&targets);
+
     // Make one group for each pool and one for each target outside a pool, ordered by target label.
-    let mut roots: BTreeMap<usize, Vec<(&Target, &str)>> = BTreeMap::new();
-    let mut first: BTreeMap<(&str, usize), usize> = BTreeMap::new();
+    let mut members_by_first_index: BTreeMap<usize, Vec<(&Target, &str)>> = BTreeMap::new();
+    let mut first_index_by_pool: BTreeMap<(&str, usize), usize> = BTreeMap::new();
     for (index, (target, name)) in targets.iter().zip(&names).enumerate() {
-        let of_pool = |pool| *first.entry((pool, pool_identity(&targets, pool, target))).or_insert(index);
-        roots.entry(target.pool().map_or(index, of_pool)).or_default().push((target, name));
+        let first_index = match target.pool() {
+            Some(pool) => {
+                *first_index_by_pool.entry((pool, pool_identity(&targets, pool, target))).or_insert(index)
+            }
+            None => index,
+        };
+        members_by_first_index.entry(first_index).or_default().push((target, name));
     }
-    let mut groups: Vec<Group> = roots.values().map(|members| group(members, found, mountpoints)).collect();
+    let mut groups: Vec<Group> =
+        members_by_first_index.values().map(|members| group(members, found, mountpoints)).collect();
     rename_duplicate_roots(&mut groups);
     groups.iter_mut().for_each(Group::depend_on_root);
-    let used: BTreeSet<&str> = targets.iter().filter_map(Target::pool).collect();
+
+    let used_pools: BTreeSet<&str> = targets.iter().filter_map(Target::pool).collect();
+    let mut warnings = Vec::new();
     for (host, found) in found {
-        for pool in found.pools.iter().filter(|pool| !used.contains(pool.as_str())) {
+        for pool in found.pools.iter().filter(|pool| !used_pools.contains(pool.as_str())) {
             warnings.push(format!("pool {pool} on {host} has no Lustre target and was skipped"));
         }
         warnings.extend(found.warnings.iter().map(|warning| format!("{host}: {warning}")));
@@ -79,13 +99,12 @@ pub fn groups(found: &[(String, Found)], ldev: &[LdevLine], mountpoints: &str) -
 /// Identifies the pool of `target` by the index of the first target in that pool. Pools with the same name on
 /// unrelated hosts are different pools.
 fn pool_identity(targets: &[Target], pool: &str, target: &Target) -> usize {
-    let hosts = |target: &Target| -> BTreeSet<String> {
-        target.seen.iter().chain(&target.local).chain(&target.foreign).cloned().collect()
-    };
-    let own = hosts(target);
-    let same =
-        |other: &Target| other.pool() == Some(pool) && (own.is_empty() || !hosts(other).is_disjoint(&own));
-    targets.iter().position(same).unwrap_or(0)
+    let hosts: BTreeSet<&String> = target.known_hosts().collect();
+    let first = targets.iter().position(|other| {
+        other.pool() == Some(pool)
+            && (hosts.is_empty() || other.known_hosts().any(|host| hosts.contains(host)))
+    });
+    first.unwrap_or(0)
 }
 
 /// A target label, and a string that distinguishes targets with the same label.
@@ -96,144 +115,128 @@ type Key = (String, String);
 struct Targets(BTreeMap<Key, Target>);
 
 impl Targets {
-    /// Records a target and returns its key.
+    fn add_host(&mut self, host: &str, found: &Found) {
+        // A mount shows the device name and the mount point that are really in use.
+        for Mount { device, mountpoint, label } in &found.mounts {
+            let is_dataset = !device.starts_with('/');
+            let target = self.entry(label, device, is_dataset, mgs_uuid(found, device, label));
+            target.add_view(host, device);
+            target.device.clone_from(device);
+            target.mountpoint = Some(mountpoint.clone());
+            target.mounted.insert(host.to_owned());
+        }
+
+        for (dataset, label) in &found.datasets {
+            self.entry(label, dataset, true, "").add_view(host, dataset);
+        }
+
+        // Prefer the device path of a mount, because blkid may show only one path of a multipath device.
+        for Disk { device, label, .. } in &found.devices {
+            let mut mounts = found.mounts.iter().filter(|mount| mount.label == *label);
+            if !mounts.any(|mount| !is_mgs(label) || mount.device == *device) {
+                self.entry(label, device, false, mgs_uuid(found, device, label)).add_view(host, device);
+            }
+        }
+    }
+
+    /// Adds the home and failover host from a line of `ldev.conf`, unless an earlier line has set them.
+    fn add_ldev_line(&mut self, line: &LdevLine) {
+        let target = match self.find_mgs(line) {
+            Some(key) => self.0.entry(key).or_default(),
+            None => {
+                let discriminator = if is_mgs(&line.label) { line.device.as_str() } else { "" };
+                self.entry(&line.label, &line.device, line.zfs, discriminator)
+            }
+        };
+        target.local.get_or_insert_with(|| line.local.clone());
+        if target.foreign.is_none() {
+            target.foreign.clone_from(&line.foreign);
+        }
+    }
+
+    /// Returns a target, and adds it first if it is new.
     ///
     /// A block device may have a different name on each host, so it is identified by its label. A ZFS target
     /// is also identified by its dataset name. Several file systems may each have a target labeled `MGS`;
     /// `discriminator` distinguishes these.
-    fn record(
-        &mut self,
-        label: &str,
-        device: &str,
-        zfs: bool,
-        discriminator: &str,
-        host: Option<&str>,
-    ) -> Key {
+    fn entry(&mut self, label: &str, device: &str, zfs: bool, discriminator: &str) -> &mut Target {
         let discriminator = if zfs { device } else { discriminator };
-        let key = (label.to_owned(), discriminator.to_owned());
-        let target = self.0.entry(key.clone()).or_default();
+        let target = self.0.entry((label.to_owned(), discriminator.to_owned())).or_default();
         if target.device.is_empty() {
             target.label = label.to_owned();
             target.device = device.to_owned();
             target.zfs = zfs;
         }
-        if let Some(host) = host {
-            target.seen.insert(host.to_owned());
-            target.device_names.entry(host.to_owned()).or_insert_with(|| device.to_owned());
-        }
-        key
+        target
     }
 
     /// Finds the known MGS that a line of `ldev.conf` refers to. The file may use a different label for the
     /// MGS than the disk has.
     fn find_mgs(&self, line: &LdevLine) -> Option<Key> {
-        let mgs = || self.0.iter().filter(|(key, _)| is_mgs(&key.0) && is_mgs(&line.label));
-        let host = |host: &String| *host == line.local || Some(host) == line.foreign.as_ref();
-        let is_on_same_hosts = |target: &Target| !target.zfs && !line.zfs && target.seen.iter().any(host);
-        let same = mgs().find(|(_, target)| target.device == line.device);
-        same.or_else(|| mgs().find(|(_, target)| is_on_same_hosts(target))).map(|(key, _)| key.clone())
+        if !is_mgs(&line.label) {
+            return None;
+        }
+        let all_mgs: Vec<(&Key, &Target)> = self.0.iter().filter(|((label, _), _)| is_mgs(label)).collect();
+
+        // A block device may have another name in the file. Then look for one on the hosts of the line.
+        let with_same_device = all_mgs.iter().find(|(_, target)| target.device == line.device);
+        let on_same_hosts = all_mgs.iter().find(|(_, target)| {
+            let mut hosts = [&line.local].into_iter().chain(&line.foreign);
+            !target.zfs && !line.zfs && hosts.any(|host| target.seen.contains(host))
+        });
+        with_same_device.or(on_same_hosts).map(|(key, _)| (*key).clone())
     }
 }
 
+/// Combines what the hosts and the `ldev.conf` files report about each target.
 fn targets(found: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
     let mut targets = Targets::default();
-    let mut mounts = Vec::new();
     for (host, found) in found {
-        let uuid = |device: &str, label: &str| -> String {
-            let disk = found.devices.iter().find(|disk| disk.device == device && is_mgs(label));
-            disk.and_then(|disk| disk.uuid.clone()).unwrap_or_default()
-        };
-        for mount in &found.mounts {
-            let zfs = !mount.device.starts_with('/');
-            let discriminator = uuid(&mount.device, &mount.label);
-            let key = targets.record(&mount.label, &mount.device, zfs, &discriminator, Some(host));
-            mounts.push((key, host.clone(), mount.mountpoint.clone(), mount.device.clone()));
-        }
-        for (dataset, label) in &found.datasets {
-            targets.record(label, dataset, true, "", Some(host));
-        }
-        for disk in &found.devices {
-            // Prefer the device path of the mount, because blkid may show only one path of a multipath
-            // device.
-            let mounted = |mount: &Mount| {
-                mount.label == disk.label && (!is_mgs(&disk.label) || mount.device == disk.device)
-            };
-            if !found.mounts.iter().any(mounted) {
-                let discriminator = uuid(&disk.device, &disk.label);
-                targets.record(&disk.label, &disk.device, false, &discriminator, Some(host));
-            }
-        }
+        targets.add_host(host, found);
     }
-    for (key, host, mountpoint, device) in mounts {
-        if let Some(target) = targets.0.get_mut(&key) {
-            target.device = device;
-            target.mountpoint = Some(mountpoint);
-            target.mounted.insert(host);
-        }
-    }
+
+    // The lines come last, so that a device name that was seen on a host takes precedence.
     for line in found.iter().flat_map(|(_, found)| &found.ldev).chain(ldev) {
-        let discriminator = if is_mgs(&line.label) { line.device.as_str() } else { "" };
-        let key = targets.find_mgs(line);
-        let key =
-            key.unwrap_or_else(|| targets.record(&line.label, &line.device, line.zfs, discriminator, None));
-        if let Some(target) = targets.0.get_mut(&key) {
-            target.local.get_or_insert_with(|| line.local.clone());
-            if target.foreign.is_none() {
-                target.foreign = line.foreign.clone();
-            }
-        }
+        targets.add_ldev_line(line);
     }
     targets.0.into_values().collect()
 }
 
-/// Returns the resource name of each target: its label, plus its device if several targets have that label.
-fn names(targets: &[Target]) -> Vec<String> {
-    let count = |label: &str| targets.iter().filter(|target| target.label == label).count();
-    targets
-        .iter()
-        .map(|target| match count(&target.label) {
-            1 => target.label.clone(),
-            _ => format!("{}-{}", target.label, target.device.trim_start_matches('/').replace('/', "-")),
-        })
-        .collect()
+/// Returns the UUID that distinguishes an MGS from others with the same label, or nothing for other targets.
+fn mgs_uuid<'a>(found: &'a Found, device: &str, label: &str) -> &'a str {
+    if !is_mgs(label) {
+        return "";
+    }
+    let disk = found.devices.iter().find(|disk| disk.device == device);
+    disk.and_then(|disk| disk.uuid.as_deref()).unwrap_or_default()
 }
 
-fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &str) -> Group {
-    let pool = members.first().and_then(|(target, _)| target.pool());
-    let mut notes = Vec::new();
-    let first =
-        |hosts: &dyn Fn(&Target) -> Option<String>| members.iter().find_map(|(target, _)| hosts(target));
-    let local = first(&|target| target.local.clone());
-    let mounted = first(&|target| target.mounted.first().cloned());
-    let imported = pool.and_then(|pool| {
-        let has = |found: &Found| found.pools.iter().any(|other| other == pool);
-        found.iter().find(|(_, found)| has(found)).map(|(host, _)| host.clone())
-    });
-    let seen = first(&|target| target.seen.iter().next().cloned());
-    let home = local.clone().or(mounted).or(imported).or(seen).unwrap_or_default();
-    let mut failover: Vec<String> = Vec::new();
-    let foreign = members.iter().filter_map(|(target, _)| target.foreign.clone());
-    let seen = members.iter().filter(|(target, _)| !target.zfs).flat_map(|(target, _)| target.seen.clone());
-    for host in foreign.chain(seen) {
-        if host != home && !failover.contains(&host) {
-            failover.push(host);
+/// Returns the resource name of each target: its label, plus its device if several targets have that label.
+fn resource_names(targets: &[Target]) -> Vec<String> {
+    let mut names = Vec::new();
+    for Target { label, device, .. } in targets {
+        if targets.iter().filter(|other| other.label == *label).count() == 1 {
+            names.push(label.clone());
+        } else {
+            names.push(format!("{label}-{}", device.trim_start_matches('/').replace('/', "-")));
         }
     }
+    names
+}
+
+/// Builds the group of one pool's targets, or of one target on a block device. Each target comes with the
+/// name of its resource.
+fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &str) -> Group {
+    let targets: Vec<&Target> = members.iter().map(|(target, _)| *target).collect();
+    let pool = targets.first().and_then(|target| target.pool());
+    let home = home_host(&targets, pool, found).cloned().unwrap_or_default();
+    let failover = failover_hosts(&targets, &home);
+
+    let mut notes = Vec::new();
     for (target, name) in members {
-        let places: Vec<&str> = target.mounted.iter().map(String::as_str).collect();
-        match places.as_slice() {
-            [] if !found.is_empty() => {
-                notes.push(format!("{name} was not mounted on any of the probed hosts"))
-            }
-            [place] if *place != home => {
-                notes.push(format!("{name} is currently mounted on {place}, which is not its home host"))
-            }
-            [_, _, ..] => notes.push(format!(
-                "DANGER: {name} is mounted on several hosts at the same time: {}. Unmount it on \
-                     all but one host, then check the file system",
-                places.join(", ")
-            )),
-            _ => {}
+        // Without probed hosts, nothing is known about mounts.
+        if !found.is_empty() {
+            notes.extend(mount_note(target, name, &home));
         }
         if let Some(other) = &target.local
             && *other != home
@@ -242,20 +245,68 @@ fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &s
         }
     }
     notes.extend(members.iter().filter_map(|(target, name)| target.device_name_warning(name)));
+
+    // The first resource is the root: the pool if there is one.
     let mut resources = Vec::new();
     if let Some(pool) = pool {
         resources.push(Resource::new(pool, "heartbeat/ZFS", &[("pool", pool)]));
     }
     for (target, name) in members {
-        let mountpoint = target.mountpoint.clone().unwrap_or_else(|| {
-            notes.push(format!("the mount point of {name} is unknown; assuming {mountpoints}/{name}"));
-            format!("{mountpoints}/{name}")
-        });
+        let mountpoint = target.mountpoint.clone().unwrap_or_else(|| format!("{mountpoints}/{name}"));
+        if target.mountpoint.is_none() {
+            notes.push(format!("the mount point of {name} is unknown; assuming {mountpoint}"));
+        }
         let parameters = [("target", target.device.as_str()), ("mountpoint", mountpoint.as_str())];
         resources.push(Resource::new(name, "lustre/Lustre", &parameters));
     }
+
     let root = resources.first().map(|root| root.name.clone()).unwrap_or_default();
     Group { root, home, failover, resources, notes, ..Group::default() }
+}
+
+/// Chooses the home host of a group: the one in `ldev.conf`, else one that has mounted a target, else one
+/// that has imported the pool, else one that sees a device.
+fn home_host<'a>(
+    targets: &[&'a Target],
+    pool: Option<&str>,
+    found: &'a [(String, Found)],
+) -> Option<&'a String> {
+    let in_ldev_conf = targets.iter().find_map(|target| target.local.as_ref());
+    let with_mount = targets.iter().find_map(|target| target.mounted.first());
+    let with_pool =
+        found.iter().find(|(_, found)| found.pools.iter().any(|other| Some(other.as_str()) == pool));
+    let with_device = targets.iter().find_map(|target| target.seen.first());
+    in_ldev_conf.or(with_mount).or(with_pool.map(|(host, _)| host)).or(with_device)
+}
+
+/// Returns the failover hosts in `ldev.conf`, and the other hosts that see a block device. A dataset is
+/// visible only where its pool is imported.
+fn failover_hosts(targets: &[&Target], home: &str) -> Vec<String> {
+    let in_ldev_conf = targets.iter().filter_map(|target| target.foreign.as_ref());
+    let with_device = targets.iter().filter(|target| !target.zfs).flat_map(|target| &target.seen);
+
+    let mut hosts = Vec::new();
+    for host in in_ldev_conf.chain(with_device) {
+        if host != home && !hosts.contains(host) {
+            hosts.push(host.clone());
+        }
+    }
+    hosts
+}
+
+/// Returns a note unless the target is mounted on its home host and nowhere else.
+fn mount_note(target: &Target, name: &str, home: &str) -> Option<String> {
+    let hosts: Vec<&str> = target.mounted.iter().map(String::as_str).collect();
+    match hosts[..] {
+        [] => Some(format!("{name} was not mounted on any of the probed hosts")),
+        [host] if host == home => None,
+        [host] => Some(format!("{name} is currently mounted on {host}, which is not its home host")),
+        _ => Some(format!(
+            "DANGER: {name} is mounted on several hosts at the same time: {}. Unmount it on all but one \
+             host, then check the file system",
+            hosts.join(", ")
+        )),
+    }
 }
 
 /// Appends the home host to the names of pools that share a name, because resource names must be unique.

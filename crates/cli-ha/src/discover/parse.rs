@@ -90,51 +90,62 @@ echo "=====end"
 /// Fails if the output lacks the end marker.
 pub fn output(text: &str) -> Result<Found, String> {
     let mut found = Found::default();
-    let mut part = "";
-    let mut ldev = String::new();
+    let mut ldev_text = String::new();
+    let mut section = "";
     for line in text.lines() {
         if let Some(name) = line.strip_prefix("=====") {
-            part = name;
+            section = name;
             if let Some(program) = name.strip_prefix("failed ") {
-                found.warnings.push(format!("{program} failed, so targets may be missing"));
-                found.incomplete = true;
+                found.mark_incomplete(format!("{program} failed, so targets may be missing"));
             }
             continue;
         }
-        match part {
-            "user" if line.trim() != "0" => {
-                found.warnings.push(
-                    "the probe did not run as root, so unmounted targets may be missing; log in as root"
-                        .to_owned(),
-                );
-                found.incomplete = true;
-            }
+
+        match section {
+            "user" if line.trim() != "0" => found.mark_incomplete(
+                "the probe did not run as root, so unmounted targets may be missing; log in as root"
+                    .to_owned(),
+            ),
             "mount" => found.mounts.extend(mount(line)),
             "zpool" => found.pools.extend(pool(line)),
             "zfs" => found.datasets.extend(dataset(line)),
             "blkid" => found.devices.extend(device(line)),
             "links" => found.links.add(line),
-            "ldev" => {
-                ldev.push_str(line);
-                ldev.push('\n');
-            }
+            "ldev" => ldev_text.extend([line, "\n"]),
             // Ignore other output, such as a login banner.
             _ => {}
         }
     }
-    if part != "end" {
+
+    // A broken connection must not look like a host with fewer targets.
+    if section != "end" {
         return Err("the output of the probe script is incomplete".to_owned());
     }
-    let ldev = ldev_conf(&ldev, "ldev.conf");
+
+    let ldev = ldev_conf(&ldev_text, "ldev.conf");
     found.ldev = ldev.lines;
     found.warnings.extend(ldev.warnings);
     found.incomplete |= ldev.incomplete;
-    let names = found.mounts.iter_mut().map(|mount| &mut mount.device);
-    let names = names.chain(found.devices.iter_mut().map(|disk| &mut disk.device));
-    for name in names.chain(found.ldev.iter_mut().map(|line| &mut line.device)) {
-        *name = found.links.same_everywhere(name);
-    }
+
+    found.use_stable_device_names();
     Ok(found)
+}
+
+impl Found {
+    fn mark_incomplete(&mut self, warning: String) {
+        self.warnings.push(warning);
+        self.incomplete = true;
+    }
+
+    /// Replaces kernel names such as `/dev/sdb` with links that identify the same disk on every host.
+    fn use_stable_device_names(&mut self) {
+        let of_mounts = self.mounts.iter_mut().map(|mount| &mut mount.device);
+        let of_disks = self.devices.iter_mut().map(|disk| &mut disk.device);
+        let of_lines = self.ldev.iter_mut().map(|line| &mut line.device);
+        for device in of_mounts.chain(of_disks).chain(of_lines) {
+            *device = self.links.same_everywhere(device);
+        }
+    }
 }
 
 /// Parses a line of `mount -t lustre`: `DEVICE on DIRECTORY type lustre (OPTIONS)`. Returns `None` for a
@@ -143,7 +154,10 @@ pub fn mount(line: &str) -> Option<Mount> {
     let (device, rest) = line.split_once(" on ")?;
     let (mountpoint, options) = rest.rsplit_once(" type lustre (")?;
     let label = options.trim_end_matches(')').split(',').find_map(|option| option.strip_prefix("svname="))?;
-    is_label(label).then(|| Mount {
+    if !is_label(label) {
+        return None;
+    }
+    Some(Mount {
         device: device.to_owned(),
         mountpoint: mountpoint.to_owned(),
         label: normalize_label(label),
@@ -153,23 +167,27 @@ pub fn mount(line: &str) -> Option<Mount> {
 /// Parses a line of `zpool list -H -o name`.
 pub fn pool(line: &str) -> Option<String> {
     let name = line.trim();
-    (!name.is_empty() && !name.contains(char::is_whitespace)).then(|| name.to_owned())
+    if name.is_empty() || name.contains(char::is_whitespace) { None } else { Some(name.to_owned()) }
 }
 
 /// Parses a line of `zfs get -H -o name,value lustre:svname`.
 fn dataset(line: &str) -> Option<(String, String)> {
     let (name, label) = line.split_once('\t')?;
-    is_label(label).then(|| (name.to_owned(), normalize_label(label)))
+    if is_label(label) { Some((name.to_owned(), normalize_label(label))) } else { None }
 }
 
 /// Parses a line of `blkid -o full`: `/dev/sda: LABEL="lustre-OST0000" UUID="..." TYPE="ext4"`.
 fn device(line: &str) -> Option<Disk> {
     let (device, tags) = line.split_once(": ")?;
+    let label = blkid_tag(tags, "LABEL").filter(|label| is_label(label))?;
+    Some(Disk { device: device.to_owned(), label: normalize_label(&label), uuid: blkid_tag(tags, "UUID") })
+}
+
+fn blkid_tag(tags: &str, name: &str) -> Option<String> {
+    // The space before the name keeps `UUID` from matching `PARTUUID`.
     let tags = format!(" {tags}");
-    let tag = |name: &str| Some(tags.split_once(&format!(" {name}=\""))?.1.split_once('"')?.0);
-    let label = tag("LABEL").filter(|label| is_label(label))?;
-    let uuid = tag("UUID").map(str::to_owned);
-    Some(Disk { device: device.to_owned(), label: normalize_label(label), uuid })
+    let (_, rest) = tags.split_once(&format!(" {name}=\""))?;
+    Some(rest.split_once('"')?.0.to_owned())
 }
 
 /// Returns whether `label` is a Lustre target label: `MGS`, or a name such as `lustre-OST0000`. The separator
@@ -203,47 +221,77 @@ fn normalize_label(label: &str) -> String {
     }
 }
 
+/// The reason why a line of `ldev.conf` is not used, or only in part.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+enum LdevProblem {
+    #[error("expected at least four fields (local, foreign, label, device)")]
+    TooFewFields,
+    #[error("the third field is not a Lustre target label")]
+    InvalidLabel,
+    #[error("the array of an md device is not assembled automatically")]
+    MdArray,
+    #[error("the external journal is not managed automatically")]
+    ExternalJournal,
+}
+
 /// Parses an `ldev.conf`. Each line is `local foreign|- label [md|zfs:]device [journal|- [raidtab]]`, and `#`
 /// starts a comment. Invalid lines produce warnings.
 pub fn ldev_conf(text: &str, file: &str) -> Ldev {
-    let Ldev { mut lines, mut warnings, mut incomplete } = Ldev::default();
-    for (number, line) in text.lines().enumerate() {
+    parse_ldev_conf(text, &format!("{file}:"))
+}
+
+/// Like [`ldev_conf`], but each warning starts with `prefix` and the line number.
+pub(crate) fn parse_ldev_conf(text: &str, prefix: &str) -> Ldev {
+    let mut ldev = Ldev::default();
+    for (number, line) in (1..).zip(text.lines()) {
         let line = line.split('#').next().unwrap_or("").trim();
         if line.is_empty() {
             continue;
         }
-        let mut warn = |problem: &str| warnings.push(format!("{file}:{}: {problem}: {line:?}", number + 1));
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let &[local, foreign, label, device, ..] = fields.as_slice() else {
-            warn("expected at least four fields (local, foreign, label, device)");
-            incomplete = true;
-            continue;
-        };
-        if !is_label(label) {
-            warn("the third field is not a Lustre target label");
-            incomplete = true;
-            continue;
-        }
-        let (zfs, device) = match device.split_once(':') {
-            Some(("zfs", device)) => (true, device),
-            Some(("md", device)) => {
-                warn("the array of an md device is not assembled automatically");
-                (false, device)
+
+        let problems = match ldev_line(line) {
+            Ok((parsed, unsupported)) => {
+                ldev.lines.push(parsed);
+                unsupported
             }
-            _ => (false, device),
+            Err(problem) => {
+                ldev.incomplete = true;
+                vec![problem]
+            }
         };
-        if fields.get(4).is_some_and(|journal| *journal != "-") {
-            warn("the external journal is not managed automatically");
-        }
-        lines.push(LdevLine {
-            local: local.to_owned(),
-            foreign: (foreign != "-").then(|| foreign.to_owned()),
-            label: normalize_label(label),
-            device: device.to_owned(),
-            zfs,
-        });
+        ldev.warnings.extend(problems.iter().map(|problem| format!("{prefix}{number}: {problem}: {line:?}")));
     }
-    Ldev { lines, warnings, incomplete }
+    ldev
+}
+
+/// Parses one line. Also returns the features that the line uses and that are not supported.
+fn ldev_line(line: &str) -> Result<(LdevLine, Vec<LdevProblem>), LdevProblem> {
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    let [local, foreign, label, device, ..] = fields[..] else { return Err(LdevProblem::TooFewFields) };
+    if !is_label(label) {
+        return Err(LdevProblem::InvalidLabel);
+    }
+
+    let (backend, device) = match device.split_once(':') {
+        Some((backend @ ("zfs" | "md"), device)) => (backend, device),
+        _ => ("", device),
+    };
+    let mut unsupported = Vec::new();
+    if backend == "md" {
+        unsupported.push(LdevProblem::MdArray);
+    }
+    if fields.get(4).is_some_and(|journal| *journal != "-") {
+        unsupported.push(LdevProblem::ExternalJournal);
+    }
+
+    let parsed = LdevLine {
+        local: local.to_owned(),
+        foreign: if foreign == "-" { None } else { Some(foreign.to_owned()) },
+        label: normalize_label(label),
+        device: device.to_owned(),
+        zfs: backend == "zfs",
+    };
+    Ok((parsed, unsupported))
 }
 
 #[cfg(test)]

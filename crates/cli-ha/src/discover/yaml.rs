@@ -4,8 +4,8 @@ use crate::draft;
 use crate::draft::{Draft, Group, Host};
 
 /// The comment at the top of the file.
-const HEADING: &str = "Written by `ctool fs discover`. Review this file, add a fence device to every host, then \
-         check it with `ctool ha validate`.";
+const HEADING: &str = "Written by `ctool fs discover`. Review this file, add a fence device to every host, \
+    then check it with `ctool ha validate`.";
 
 /// Returns the text of the file. It lists `hosts` in the given order, followed by the hosts that appear only
 /// in groups.

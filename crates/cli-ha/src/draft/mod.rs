@@ -113,6 +113,14 @@ pub struct Resource {
     pub failures: Vec<(&'static str, String)>,
 }
 
+impl Draft {
+    /// Returns the resources of all groups and clones.
+    pub(crate) fn resources(&self) -> impl Iterator<Item = &Resource> {
+        let in_groups = self.groups.iter().flat_map(|group| &group.resources);
+        in_groups.chain(self.clones.iter().flat_map(|clone| &clone.resources))
+    }
+}
+
 impl Host {
     /// Creates a host with default settings and no fence devices.
     pub fn named(name: &str) -> Self {

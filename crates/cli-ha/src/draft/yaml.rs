@@ -55,32 +55,66 @@ impl YamlWriter {
         self.line(&format!("  - hostname: {}", scalar(&host.name)));
         self.settings("    ", &host.settings);
         if host.fencing.is_empty() {
-            let bmc = format!("{}-bmc", host.name);
-            self.line(
-                "    # Add a fence device. Without one, groups do not fail over when this host is lost.",
-            );
-            self.line("    # fencing:");
-            self.line("    #   - agent: fence_ipmilan");
-            self.line(&format!("    #     parameters: {{ip: {}, username: USER, lanplus: 1}}", scalar(&bmc)));
-            self.line("    #     secrets: {password: /etc/coordinatool/secrets/bmc}");
-            return;
+            return self.fencing_example(&host.name);
         }
+
+        // A level with several devices is a nested list.
         self.line("    fencing:");
         for level in &host.fencing {
             for (index, device) in level.iter().enumerate() {
-                let begin = match (level.len(), index) {
+                let dashes = match (level.len(), index) {
                     (1, _) => "      - ",
                     (_, 0) => "      - - ",
                     _ => "        - ",
                 };
-                self.device(begin, device);
+                self.device(dashes, device);
             }
         }
     }
 
-    fn device(&mut self, begin: &str, device: &Device) {
-        let indent = " ".repeat(begin.len());
-        self.line(&format!("{begin}agent: {}", scalar(&device.agent)));
+    fn fencing_example(&mut self, host: &str) {
+        let bmc = scalar(&format!("{host}-bmc"));
+        self.line("    # Add a fence device. Without one, groups do not fail over when this host is lost.");
+        self.line("    # fencing:");
+        self.line("    #   - agent: fence_ipmilan");
+        self.line(&format!("    #     parameters: {{ip: {bmc}, username: USER, lanplus: 1}}"));
+        self.line("    #     secrets: {password: /etc/coordinatool/secrets/bmc}");
+    }
+
+    /// Starts a top-level list. An empty one is written as `[]`, because a key without a value counts as
+    /// missing.
+    fn start_list(&mut self, key: &str, length: usize) {
+        self.line(&format!("{key}:"));
+        if length == 0 {
+            self.line("  []");
+        }
+    }
+
+    fn group(&mut self, group: &Group) {
+        for note in &group.notes {
+            self.comment("  ", note);
+        }
+        self.line(&format!("  - root: {}", scalar(&group.root)));
+        self.line(&format!("    home_host: {}", scalar(&group.home)));
+
+        let reminder = if group.failover.is_empty() {
+            "  # add the other hosts that can access the disks of this group"
+        } else {
+            ""
+        };
+        self.line(&format!("    failover_hosts: {}{reminder}", list(&group.failover)));
+
+        self.settings("    ", &group.settings);
+        for (key, names) in [("prefers", &group.prefers), ("apart_from", &group.apart_from)] {
+            if !names.is_empty() {
+                self.line(&format!("    {key}: {}", list(names)));
+            }
+        }
+    }
+
+    fn device(&mut self, dashes: &str, device: &Device) {
+        let indent = " ".repeat(dashes.len());
+        self.line(&format!("{dashes}agent: {}", scalar(&device.agent)));
         for (key, pairs) in [("parameters", &device.parameters), ("secrets", &device.secrets)] {
             if !pairs.is_empty() {
                 self.line(&format!("{indent}{key}: {}", string_mapping(pairs)));
@@ -110,6 +144,7 @@ impl YamlWriter {
     fn resource(&mut self, resource: &Resource) {
         self.line(&format!("  - name: {}", scalar(&resource.name)));
         self.line(&format!("    kind: {}", scalar(&resource.kind)));
+
         if resource.parameters.is_empty() {
             self.line("    parameters: {}");
         } else {
@@ -118,6 +153,9 @@ impl YamlWriter {
         for (name, value) in &resource.parameters {
             self.line(&format!("      {}: {}", scalar(name), scalar(value)));
         }
+
+        // HALO requires `dependents`. The keys after it are extensions, and are written only if they are
+        // used.
         self.line(&format!("    dependents: {}", list(&resource.dependents)));
         if !resource.after.is_empty() {
             self.line(&format!("    after: {}", list(&resource.after)));
@@ -136,9 +174,6 @@ impl YamlWriter {
 
 /// Returns the text of the configuration file. Hosts that appear only in groups are listed last.
 pub fn render(draft: &Draft) -> String {
-    let mut known: BTreeSet<&str> = draft.hosts.iter().map(|host| host.name.as_str()).collect();
-    let named = draft.groups.iter().flat_map(Group::hosts);
-    let others: Vec<Host> = named.filter(|name| known.insert(name)).map(|name| Host::named(name)).collect();
     let mut file = YamlWriter::default();
     for note in &draft.notes {
         file.comment("", note);
@@ -147,38 +182,26 @@ pub fn render(draft: &Draft) -> String {
         file.line("cluster:");
         file.settings("  ", &draft.cluster);
     }
-    let head = |file: &mut YamlWriter, key: &str, empty: bool| {
-        file.line(&format!("{key}:"));
-        if empty {
-            file.line("  []");
-        }
-    };
-    head(&mut file, "hosts", draft.hosts.is_empty() && others.is_empty());
-    draft.hosts.iter().chain(&others).for_each(|host| file.host(host));
-    head(&mut file, "resources", draft.groups.is_empty() && draft.clones.is_empty());
-    draft.groups.iter().flat_map(|group| &group.resources).for_each(|resource| file.resource(resource));
-    draft.clones.iter().flat_map(|clone| &clone.resources).for_each(|resource| file.resource(resource));
-    head(&mut file, "resource_groups", draft.groups.is_empty() && draft.processes.is_empty());
-    draft.processes.iter().for_each(|group| file.processes(group));
-    for group in &draft.groups {
-        for note in &group.notes {
-            file.comment("  ", note);
-        }
-        file.line(&format!("  - root: {}", scalar(&group.root)));
-        file.line(&format!("    home_host: {}", scalar(&group.home)));
-        let unknown = if group.failover.is_empty() {
-            "  # add the other hosts that can access the disks of this group"
-        } else {
-            ""
-        };
-        file.line(&format!("    failover_hosts: {}{unknown}", list(&group.failover)));
-        file.settings("    ", &group.settings);
-        for (key, names) in [("prefers", &group.prefers), ("apart_from", &group.apart_from)] {
-            if !names.is_empty() {
-                file.line(&format!("    {key}: {}", list(names)));
-            }
-        }
+
+    let unlisted_hosts = unlisted_hosts(draft);
+    file.start_list("hosts", draft.hosts.len() + unlisted_hosts.len());
+    for host in draft.hosts.iter().chain(&unlisted_hosts) {
+        file.host(host);
     }
+
+    file.start_list("resources", draft.groups.len() + draft.clones.len());
+    for resource in draft.resources() {
+        file.resource(resource);
+    }
+
+    file.start_list("resource_groups", draft.groups.len() + draft.processes.len());
+    for group in &draft.processes {
+        file.processes(group);
+    }
+    for group in &draft.groups {
+        file.group(group);
+    }
+
     if !draft.clones.is_empty() {
         file.line("clones:");
     }
@@ -187,6 +210,18 @@ pub fn render(draft: &Draft) -> String {
         file.line(&format!("  - {{root: {}, hosts: {}}}", scalar(root), list(&clone.hosts)));
     }
     file.0
+}
+
+/// Returns the hosts that groups name but the draft does not list, each once.
+fn unlisted_hosts(draft: &Draft) -> Vec<Host> {
+    let mut listed: BTreeSet<&str> = draft.hosts.iter().map(|host| host.name.as_str()).collect();
+    let mut unlisted = Vec::new();
+    for name in draft.groups.iter().flat_map(Group::hosts) {
+        if listed.insert(name) {
+            unlisted.push(Host::named(name));
+        }
+    }
+    unlisted
 }
 
 #[cfg(test)]

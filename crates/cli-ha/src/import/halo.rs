@@ -1,6 +1,5 @@
 //! Imports a file that the HA configuration loader accepts, which includes all versions of HALO's format.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinatool_ha_model::config;
@@ -13,25 +12,20 @@ use crate::draft::{Device, Draft, Group, Host, Resource, render};
 /// Copies the settings that HALO supports. Reports an error if the file has any other setting.
 pub(super) fn import(loaded: &Loaded, secrets: &mut Secrets, report: &mut Report) -> Draft {
     let config = &loaded.config;
-    let mut hosts: Vec<_> = config.hosts.values().collect();
-    hosts.sort_by_key(|host| host.position);
-    let hosts = hosts.into_iter().map(|host| self::host(host, secrets)).collect();
-    let mut groups: Vec<_> = config.groups.values().filter(|group| group.clone_of.is_none()).collect();
-    groups.sort_by_key(|group| group.position);
-    let groups = groups.into_iter().map(|group| self::group(config, group)).collect();
+    let hosts = config.hosts_in_file_order().into_iter().map(|host| self::host(host, secrets)).collect();
+    let groups = groups(config);
     let draft = Draft { hosts, groups, ..Draft::default() };
     for warning in &loaded.warnings {
         report.warn(format!("line {}: {}", warning.line, warning.message));
     }
+
     // Load the rendered draft and compare it with the input. This detects every lost setting, including keys
     // that future versions add.
     let copy = config::load(&render(&draft), "generated configuration");
     if !copy.is_ok_and(|copy| without_secrets(&copy.config) == without_secrets(config)) {
-        report.error(
-            "settings that HALO does not support; this file is already a coordinatool \
-                 configuration and needs no import, so use it unchanged"
-                .to_owned(),
-        );
+        let error = "settings that HALO does not support; this file is already a coordinatool configuration \
+                     and needs no import, so use it unchanged";
+        report.error(error.to_owned());
     }
     draft
 }
@@ -57,10 +51,13 @@ fn host(host: &config::Host, secrets: &mut Secrets) -> Host {
     if host.port != config::DEFAULT_PORT {
         settings.push(("port", host.port.to_string()));
     }
-    let mut level = |level: &config::FenceLevel| -> Vec<Device> {
-        level.devices.iter().map(|device| self::device(host.id.as_str(), device, secrets)).collect()
-    };
-    let fencing = host.fencing.iter().map(&mut level).collect();
+
+    let mut fencing = Vec::new();
+    for level in &host.fencing {
+        fencing.push(
+            level.devices.iter().map(|device| self::device(host.id.as_str(), device, secrets)).collect(),
+        );
+    }
     Host { name: host.id.to_string(), settings, fencing }
 }
 
@@ -79,23 +76,32 @@ fn device(host: &str, device: &FenceDevice, secrets: &mut Secrets) -> Device {
     written
 }
 
+fn groups(config: &Config) -> Vec<Group> {
+    let written = config.groups_in_file_order().into_iter().filter(|group| group.clone_of.is_none());
+    written.map(|group| self::group(config, group)).collect()
+}
+
 fn group(config: &Config, group: &config::Group) -> Group {
-    let resource = |id| {
-        let resource: &config::Resource = config.resources.get(id)?;
-        let parameters: &BTreeMap<String, String> = &resource.spec.parameters;
-        Some(Resource {
-            name: resource.spec.id.to_string(),
-            kind: resource.spec.kind.clone(),
-            parameters: parameters.clone().into_iter().collect(),
-            dependents: resource.children.iter().map(ToString::to_string).collect(),
-            ..Resource::default()
-        })
-    };
     Group {
         root: group.root.to_string(),
         home: group.home.to_string(),
         failover: group.failover.iter().map(ToString::to_string).collect(),
-        resources: group.members.iter().filter_map(resource).collect(),
+        resources: resources(config, group),
         ..Group::default()
+    }
+}
+
+fn resources(config: &Config, group: &config::Group) -> Vec<Resource> {
+    let members = group.members.iter().filter_map(|id| config.resources.get(id));
+    members.map(|member| resource(member)).collect()
+}
+
+fn resource(resource: &config::Resource) -> Resource {
+    Resource {
+        name: resource.spec.id.to_string(),
+        kind: resource.spec.kind.clone(),
+        parameters: resource.spec.parameters.clone().into_iter().collect(),
+        dependents: resource.children.iter().map(ToString::to_string).collect(),
+        ..Resource::default()
     }
 }

@@ -10,34 +10,39 @@ const KNOWN_FIELDS: usize = 5;
 
 /// Translates an `ldev.conf`. Returns `None` if the text has no valid `ldev.conf` line.
 pub(super) fn import(text: &str, mountpoints: &str, report: &mut Report) -> Option<Draft> {
-    let ldev = parse::ldev_conf(text, "ldev.conf");
+    let ldev = parse::parse_ldev_conf(text, "line ");
     if ldev.lines.is_empty() {
         return None;
     }
+
     // Treat the parser's warnings as errors. Each is about an invalid line, or about an array or journal that
     // the target needs before it can be mounted.
     for warning in &ldev.warnings {
+        report.error(format!("{warning}; add the missing resource by hand"));
+    }
+    warn_about_unused_fields(text, report);
+
+    let (groups, warnings) = layout::groups(&[], &ldev.lines, mountpoints.trim_end_matches('/'));
+    warnings.into_iter().for_each(|warning| report.warn(warning));
+
+    // Lines with the same label or pool were merged, which can change the device or the hosts of one of them.
+    for line in ldev.lines.iter().filter(|line| !groups.iter().any(|group| implements(group, line))) {
         report.error(format!(
-            "line {}; add the missing resource by hand",
-            warning.trim_start_matches("ldev.conf:")
+            "target {} on {}: another line has the same label or pool, but a different device or different \
+             hosts; correct the lines and import again",
+            line.label, line.local
         ));
     }
+    Some(Draft { groups, ..Draft::default() })
+}
+
+fn warn_about_unused_fields(text: &str, report: &mut Report) {
     for (number, line) in (1..).zip(text.lines()) {
         let mut extra = line.split('#').next().unwrap_or_default().split_whitespace().skip(KNOWN_FIELDS);
         if let Some(field) = extra.find(|field| *field != "-") {
             report.warn(format!("line {number}: the RAID table or pool cache file {field} is not used"));
         }
     }
-    let (groups, notes) = layout::groups(&[], &ldev.lines, mountpoints.trim_end_matches('/'));
-    notes.into_iter().for_each(|note| report.warn(note));
-    for line in ldev.lines.iter().filter(|line| !groups.iter().any(|group| implements(group, line))) {
-        report.error(format!(
-            "target {} on {}: another line has the same label or pool, but a different device or \
-                 different hosts; correct the lines and import again",
-            line.label, line.local
-        ));
-    }
-    Some(Draft { groups, ..Draft::default() })
 }
 
 /// Returns whether the group mounts the device of `line`, and only on the hosts of that line.

@@ -15,7 +15,7 @@ use crate::draft::{Cloned, Draft, Group, Host, Resource};
 const GLOBAL_NAMES: [&str; 4] = ["/dev/disk/by-id/", "/dev/disk/by-uuid/", "UUID=", "PARTUUID="];
 
 /// Merges `more`, the draft of the next file, into `all`.
-pub(super) fn merge(all: &mut Draft, mut more: Draft, report: &mut Report) {
+pub(crate) fn merge(all: &mut Draft, mut more: Draft, report: &mut Report) {
     for (key, value) in std::mem::take(&mut more.cluster) {
         match all.cluster.iter().find(|(known, _)| *known == key) {
             None => all.cluster.push((key, value)),
@@ -25,11 +25,13 @@ pub(super) fn merge(all: &mut Draft, mut more: Draft, report: &mut Report) {
             )),
         }
     }
+
     for host in std::mem::take(&mut more.hosts) {
         merge_host(&mut all.hosts, host, report);
     }
     all.processes.append(&mut more.processes);
-    more.groups.retain(|group| !is_duplicate(&all.groups, group, report));
+    more.groups = without_duplicates(more.groups, &all.groups, report);
+
     // Each pair of servers may have been a separate cluster with the same clones.
     more.clones.retain(|clone| !extend_clone(&mut all.clones, clone));
     rename_clashes(all, &mut more, report);
@@ -43,8 +45,8 @@ fn merge_host(hosts: &mut Vec<Host>, host: Host, report: &mut Report) {
     let address_agrees = fill(&mut known.settings, host.settings);
     if !fencing_agrees || !address_agrees {
         report.error(format!(
-            "host {}: an earlier file has different fence devices or a different address, and \
-                 takes precedence; check these settings by hand",
+            "host {}: an earlier file has different fence devices or a different address, and takes \
+             precedence; check these settings by hand",
             host.name
         ));
     }
@@ -76,12 +78,14 @@ fn device(resource: &Resource) -> Option<&str> {
     Some(value.trim_end_matches('/'))
 }
 
-/// Returns whether two groups have a host in common. A short host name matches a fully qualified one, because
-/// files may differ in this.
+/// Returns whether two groups have a host in common.
 fn share_host(left: &Group, right: &Group) -> bool {
-    let is_same =
-        |left: &str, right: &str| left == right || left == short_name(right) || short_name(left) == right;
-    left.hosts().any(|host| right.hosts().any(|other| is_same(host, other)))
+    left.hosts().any(|host| right.hosts().any(|other| is_same_host(host, other)))
+}
+
+/// A short host name matches a fully qualified one, because files may differ in this.
+fn is_same_host(left: &str, right: &str) -> bool {
+    left == right || left == short_name(right) || short_name(left) == right
 }
 
 fn is_same_resource(left: &Resource, right: &Resource) -> bool {
@@ -91,65 +95,88 @@ fn is_same_resource(left: &Resource, right: &Resource) -> bool {
     }
 }
 
-/// Returns whether an earlier file already defines a resource of this group. If so, the caller drops the
-/// group, and this function reports a warning, or an error if settings are lost.
-fn is_duplicate(earlier: &[Group], group: &Group, report: &mut Report) -> bool {
-    for known in earlier {
-        let is_known =
-            |resource: &&Resource| known.resources.iter().any(|other| is_same_resource(resource, other));
-        let Some(resource) = group.resources.iter().find(is_known) else { continue };
-        let is_global =
-            device(resource).is_some_and(|name| GLOBAL_NAMES.iter().any(|start| name.starts_with(start)));
-        let root = &group.root;
-        let first = &known.root;
-        if !is_global && !share_host(known, group) {
+/// Drops the groups with a resource that an earlier file already defines. Reports a warning for each, or an
+/// error if settings are lost.
+fn without_duplicates(groups: Vec<Group>, earlier: &[Group], report: &mut Report) -> Vec<Group> {
+    let mut kept = Vec::new();
+    'groups: for group in groups {
+        for first in earlier {
+            let Some(resource) = common_resource(&group, first) else { continue };
+
+            // A name that is not global may mean different disks on different hosts.
+            if has_global_name(resource) || share_host(first, &group) {
+                report_duplicate(&group, first, resource, report);
+                continue 'groups;
+            }
             if let Some(device) = device(resource) {
                 report.warn(format!(
-                    "group {root} and group {first} of an earlier file both use the device name \
-                         {device}, but on different hosts; check that these are different disks"
+                    "group {} and group {} of an earlier file both use the device name {device}, but on \
+                     different hosts; check that these are different disks",
+                    group.root, first.root
                 ));
             }
-            continue;
         }
-        if covers(known, group) {
-            report.warn(format!(
-                "group {root} is skipped: an earlier file already defines it as group {first}"
-            ));
-        } else {
-            report.error(format!(
-                "group {root}: an earlier file has {} in group {first}, but with other hosts, resources or settings; \
-                 name the more complete file first, or merge the groups by hand",
-                resource.name
-            ));
-        }
-        return true;
+        kept.push(group);
     }
-    false
+    kept
+}
+
+/// Returns the first resource of `group` that `other` has too.
+fn common_resource<'a>(group: &'a Group, other: &Group) -> Option<&'a Resource> {
+    group
+        .resources
+        .iter()
+        .find(|resource| other.resources.iter().any(|known| is_same_resource(resource, known)))
+}
+
+fn has_global_name(resource: &Resource) -> bool {
+    device(resource).is_some_and(|name| GLOBAL_NAMES.iter().any(|prefix| name.starts_with(prefix)))
+}
+
+fn report_duplicate(group: &Group, first: &Group, resource: &Resource, report: &mut Report) {
+    let root = &group.root;
+    if covers(first, group) {
+        report.warn(format!(
+            "group {root} is skipped: an earlier file already defines it as group {}",
+            first.root
+        ));
+    } else {
+        report.error(format!(
+            "group {root}: an earlier file has {} in group {}, but with other hosts, resources or settings; \
+             name the more complete file first, or merge the groups by hand",
+            resource.name, first.root
+        ));
+    }
 }
 
 /// Returns whether `first` has all resources and restrictions of `later`.
 fn covers(first: &Group, later: &Group) -> bool {
-    fn is_subset<T: PartialEq>(part: &[T], whole: &[T]) -> bool {
-        part.iter().all(|item| whole.contains(item))
-    }
-    let has_resource = |resource: &Resource| {
-        first.resources.iter().any(|known| {
-            // The mount points of an `ldev.conf` are guesses.
-            let mut parameters = resource.parameters.iter().filter(|(name, _)| name != "mountpoint");
-            is_same_resource(known, resource)
-                && parameters.all(|pair| Some(&*pair.1) == device(known) || known.parameters.contains(pair))
-                && is_subset(&resource.after, &known.after)
-                && is_subset(&resource.operations, &known.operations)
-                && is_subset(&resource.failures, &known.failures)
-        })
-    };
-    first.hosts().all(|host| later.hosts().any(|other| other == host))
-        && is_subset(&later.apart_from, &first.apart_from)
-        && is_subset(&later.prefers, &first.prefers)
-        && later.resources.iter().all(has_resource)
-        && later.resources.iter().all(|resource| {
-            parent(later, resource).is_none_or(|required| starts_after(first, resource, required))
-        })
+    let has_no_other_host = first.hosts().all(|host| later.hosts().any(|other| other == host));
+    let has_rules =
+        is_subset(&later.apart_from, &first.apart_from) && is_subset(&later.prefers, &first.prefers);
+    let has_resources = later
+        .resources
+        .iter()
+        .all(|resource| first.resources.iter().any(|known| covers_resource(known, resource)));
+    let has_order = later.resources.iter().all(|resource| {
+        parent(later, resource).is_none_or(|required| starts_after(first, resource, required))
+    });
+    has_no_other_host && has_rules && has_resources && has_order
+}
+
+/// Returns whether `first` is the same resource as `later`, and has all its settings.
+fn covers_resource(first: &Resource, later: &Resource) -> bool {
+    // The mount points of an `ldev.conf` are guesses.
+    let mut parameters = later.parameters.iter().filter(|(name, _)| name != "mountpoint");
+    is_same_resource(first, later)
+        && parameters.all(|pair| Some(&*pair.1) == device(first) || first.parameters.contains(pair))
+        && is_subset(&later.after, &first.after)
+        && is_subset(&later.operations, &first.operations)
+        && is_subset(&later.failures, &first.failures)
+}
+
+fn is_subset<T: PartialEq>(part: &[T], whole: &[T]) -> bool {
+    part.iter().all(|item| whole.contains(item))
 }
 
 fn parent<'a>(group: &'a Group, resource: &Resource) -> Option<&'a Resource> {
@@ -165,11 +192,10 @@ fn starts_after(group: &Group, resource: &Resource, required: &Resource) -> bool
 
 /// Appends a host name to each resource name that an earlier file uses, and updates the references to it.
 fn rename_clashes(all: &Draft, more: &mut Draft, report: &mut Report) {
-    let in_groups = all.groups.iter().flat_map(|group| &group.resources);
-    let in_clones = all.clones.iter().flat_map(|clone| &clone.resources);
-    let taken: BTreeSet<&String> = in_groups.chain(in_clones).map(|resource| &resource.name).collect();
+    let taken: BTreeSet<&String> = all.resources().map(|resource| &resource.name).collect();
     let groups = more.groups.iter().map(|group| (&group.home, &group.resources));
     let clones = more.clones.iter().filter_map(|clone| Some((clone.hosts.first()?, &clone.resources)));
+
     let mut new_names = BTreeMap::new();
     for (host, resources) in groups.chain(clones) {
         for Resource { name, .. } in resources.iter().filter(|resource| taken.contains(&resource.name)) {
@@ -179,20 +205,28 @@ fn rename_clashes(all: &Draft, more: &mut Draft, report: &mut Report) {
             new_names.insert(name.clone(), format!("{name}-{host}"));
         }
     }
-    let rename = |name: &mut String| {
+
+    for name in resource_names_mut(more) {
         if let Some(new_name) = new_names.get(name) {
             name.clone_from(new_name);
         }
-    };
-    for group in &mut more.groups {
-        [&mut group.root].into_iter().chain(&mut group.prefers).chain(&mut group.apart_from).for_each(rename);
     }
-    let in_groups = more.groups.iter_mut().flat_map(|group| &mut group.resources);
-    for resource in in_groups.chain(more.clones.iter_mut().flat_map(|clone| &mut clone.resources)) {
-        [&mut resource.name]
-            .into_iter()
-            .chain(&mut resource.dependents)
-            .chain(&mut resource.after)
-            .for_each(rename);
+}
+
+/// Returns every occurrence of a resource's name. Groups and clones have the names of their roots.
+fn resource_names_mut(draft: &mut Draft) -> Vec<&mut String> {
+    let mut names = Vec::new();
+    let mut resources = Vec::new();
+    for group in &mut draft.groups {
+        names.push(&mut group.root);
+        names.extend(group.prefers.iter_mut().chain(&mut group.apart_from));
+        resources.extend(&mut group.resources);
     }
+    resources.extend(draft.clones.iter_mut().flat_map(|clone| &mut clone.resources));
+
+    for resource in resources {
+        names.push(&mut resource.name);
+        names.extend(resource.dependents.iter_mut().chain(&mut resource.after));
+    }
+    names
 }

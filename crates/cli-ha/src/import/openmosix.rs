@@ -20,55 +20,68 @@ fn fields(line: &str) -> Option<[&str; 5]> {
     line.splitn(5, ':').map(str::trim).collect::<Vec<_>>().try_into().ok()
 }
 
-pub(super) fn is_cltab(text: &str) -> bool {
+pub(crate) fn is_cltab(text: &str) -> bool {
     lines(text).filter_map(|(_, line)| fields(line)).any(|[.., mode, _]| mode.parse::<Mode>().is_ok())
 }
 
 /// Parses a `hactl` file, or returns `None` if the text is not one. If a group has several lines, the last
 /// line wins.
 pub fn hactl(text: &str) -> Option<Levels> {
-    let entry =
-        |(_, line): (usize, &str)| match *line.split('#').next()?.split_whitespace().collect::<Vec<_>>() {
-            [group, level] if !group.contains(':') => Some((group.to_owned(), level.to_owned())),
-            _ => None,
+    let mut levels = Levels::new();
+    for (_, line) in lines(text) {
+        let words: Vec<&str> = line.split('#').next()?.split_whitespace().collect();
+        match words[..] {
+            [group, level] if !group.contains(':') => levels.insert(group.to_owned(), level.to_owned()),
+            _ => return None,
         };
-    lines(text).map(entry).collect()
+    }
+    Some(levels)
 }
 
 /// Parses a `cltab` and sets each group to its level in `requested`. Returns the groups, and an error message
 /// for each entry that was not imported.
 pub fn cltab(text: &str, requested: &Levels) -> (Vec<ProcessGroup>, Vec<String>) {
-    let (mut groups, mut errors, mut tags) =
-        (BTreeMap::<&str, ProcessGroup>::new(), Vec::new(), BTreeSet::new());
-    let names: BTreeSet<&str> = lines(text).filter_map(|(_, line)| Some(fields(line)?[0])).collect();
+    let group_names: BTreeSet<&str> = lines(text).filter_map(|(_, line)| Some(fields(line)?[0])).collect();
+    let mut groups: BTreeMap<&str, ProcessGroup> = BTreeMap::new();
+    let mut tags = BTreeSet::new();
+    let mut errors = Vec::new();
+
     for (number, line) in lines(text) {
-        let entry = fields(line)
-            .ok_or_else(|| "invalid syntax: expected GROUP:TAG:LEVELS:MODE:COMMAND".to_owned())
-            .and_then(|entry| match entry {
-                // Lines without a group set the paths of Cluster::Init's own files.
-                ["", ..] => Ok(None),
-                [_, tag, ..] if !tags.insert(tag) => Err(format!("duplicate tag {tag:?}")),
-                [.., mode, _] => mode.parse::<Mode>().map(|_| Some(entry)),
-            });
-        let Ok(Some([group, tag, field, mode, command])) =
-            entry.map_err(|message| errors.push(format!("line {number}: {message}")))
-        else {
+        let Some([group, tag, levels_field, mode, command]) = fields(line) else {
+            errors.push(format!("line {number}: invalid syntax: expected GROUP:TAG:LEVELS:MODE:COMMAND"));
             continue;
         };
+        // Lines without a group set the paths of Cluster::Init's own files.
+        if group.is_empty() {
+            continue;
+        }
+        if !tags.insert(tag) {
+            errors.push(format!("line {number}: duplicate tag {tag:?}"));
+            continue;
+        }
+        if let Err(error) = mode.parse::<Mode>() {
+            errors.push(format!("line {number}: {error}"));
+            continue;
+        }
+
         let level = requested.get(group).map_or("stop", String::as_str);
-        let new = || ProcessGroup { name: group.to_owned(), level: level.to_owned(), processes: Vec::new() };
-        groups.entry(group).or_insert_with(new).processes.push(Process {
+        let group = groups.entry(group).or_insert_with(|| ProcessGroup {
+            name: group.to_owned(),
+            level: level.to_owned(),
+            processes: Vec::new(),
+        });
+        group.processes.push(Process {
             // Groups and processes share one namespace in the HA configuration.
-            name: if names.contains(tag) { format!("{tag}.process") } else { tag.to_owned() },
-            levels: levels(field, level),
+            name: if group_names.contains(tag) { format!("{tag}.process") } else { tag.to_owned() },
+            levels: levels(levels_field, level),
             mode: mode.to_owned(),
             command: command.to_owned(),
         });
     }
-    let unknown = requested.keys().filter(|group| !groups.contains_key(group.as_str()));
-    errors.extend(
-        unknown.map(|group| format!("hactl names the group {group}, which is not defined in the cltab")),
-    );
+
+    for group in requested.keys().filter(|group| !groups.contains_key(group.as_str())) {
+        errors.push(format!("hactl names the group {group}, which is not defined in the cltab"));
+    }
     (groups.into_values().collect(), errors)
 }
 
@@ -77,17 +90,17 @@ pub fn cltab(text: &str, requested: &Levels) -> (Vec<ProcessGroup>, Vec<String>)
 /// Without a comma the field is ambiguous: it can be one level name, or a list of one-character levels. The
 /// requested level and the standard level names decide which reading is used.
 fn levels(field: &str, requested: &str) -> Vec<String> {
-    let letters = || field.chars().map(String::from);
+    let letters: Vec<String> = field.chars().map(String::from).collect();
     let is_name = field == requested || ["plan", "test", "start", "stop"].contains(&field);
     let are_letters =
-        letters().any(|letter| letter == requested) || field.bytes().all(|byte| byte.is_ascii_digit());
+        letters.iter().any(|letter| letter == requested) || field.bytes().all(|byte| byte.is_ascii_digit());
     if are_letters && !is_name && !field.contains(',') {
-        return letters().collect();
+        return letters;
     }
     field.split(',').map(str::trim).filter(|level| !level.is_empty()).map(str::to_owned).collect()
 }
 
-pub(super) fn import(text: &str, requested: &Levels, report: &mut Report) -> Draft {
+pub(crate) fn import(text: &str, requested: &Levels, report: &mut Report) -> Draft {
     let (processes, errors) = cltab(text, requested);
     errors.into_iter().for_each(|error| report.error(error));
     report.warn(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 /// Messages in the order in which they were added, without repetitions.
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// Each error means that the result lacks a resource or restriction of the input. Any error makes the
     /// import fail.
     pub errors: Vec<String>,
@@ -30,8 +30,8 @@ impl Report {
     /// Adds an error for an unrecognized part of the input, because that part may be a restriction.
     pub fn unknown(&mut self, part: &str) {
         self.error(format!(
-            "{part} is not supported; if it restricts the cluster, add the restriction to the \
-                 result by hand, otherwise remove it from the input"
+            "{part} is not supported; if it restricts the cluster, add the restriction to the result by \
+             hand, otherwise remove it from the input"
         ));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, OpenOptions};
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -17,31 +17,42 @@ pub(super) fn is_hidden(value: &str) -> bool {
 /// The directory that the configuration refers to if `--secrets` is not given.
 const DEFAULT_DIRECTORY: &str = "/etc/coordinatool/secrets";
 
+#[derive(Debug, thiserror::Error)]
+#[error("cannot store secrets in {}: {source}", path.display())]
+pub struct WriteError {
+    path: PathBuf,
+    source: io::Error,
+}
+
 /// The secrets of the input, by the name of the file that will hold each one.
 pub struct Secrets {
     directory: PathBuf,
-    write: bool,
+    writes_files: bool,
     files: BTreeMap<String, String>,
 }
 
 impl Secrets {
     /// Creates an empty collection. Secret files are written only if `directory` is given.
     pub fn new(directory: Option<&Path>) -> Self {
-        let write = directory.is_some();
         Self {
             directory: directory.unwrap_or(Path::new(DEFAULT_DIRECTORY)).to_owned(),
-            write,
+            writes_files: directory.is_some(),
             files: BTreeMap::new(),
         }
     }
 
     /// Adds a secret and returns the path of the file that will hold it.
     pub fn add(&mut self, name: &str, value: &str) -> String {
-        let plain = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
-        let mut name: String = name.trim_start_matches('.').chars().map(plain).collect();
+        // The name comes from the input, and must not lead out of the directory.
+        let mut name = name
+            .trim_start_matches('.')
+            .replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c), "-");
+
+        // Different secrets can have the same name after that replacement.
         while self.files.get(&name).is_some_and(|known| known != value) {
             name.push('-');
         }
+
         let path = self.directory.join(&name).display().to_string();
         self.files.insert(name, value.to_owned());
         path
@@ -51,11 +62,29 @@ impl Secrets {
     ///
     /// # Errors
     /// Fails if a file already exists or cannot be written.
-    pub fn write(&self, report: &mut Report) -> Result<(), String> {
-        let path = |name: &String| self.directory.join(name);
+    pub fn write(&self, report: &mut Report) -> Result<(), WriteError> {
+        self.report_manual_steps(report);
+        if !self.writes_files {
+            return Ok(());
+        }
+
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.directory);
+        created.map_err(|source| WriteError { path: self.directory.clone(), source })?;
+
+        // An existing file is never overwritten: it may hold a secret that is in use.
+        for (name, value) in self.files.iter().filter(|(_, value)| !is_hidden(value)) {
+            let path = self.directory.join(name);
+            let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+            file.and_then(|mut file| writeln!(file, "{value}"))
+                .map_err(|source| WriteError { path, source })?;
+        }
+        Ok(())
+    }
+
+    fn report_manual_steps(&self, report: &mut Report) {
         for (name, value) in &self.files {
-            let task = format!("write the secret into {} (mode 0600)", path(name).display());
-            match (is_hidden(value), self.write) {
+            let task = format!("write the secret into {} (mode 0600)", self.directory.join(name).display());
+            match (is_hidden(value), self.writes_files) {
                 (true, true) => {
                     report.error(format!("left out: the input hides the value of {name}; {task}"))
                 }
@@ -64,20 +93,5 @@ impl Secrets {
                 (false, true) => {}
             }
         }
-        if !self.write {
-            return Ok(());
-        }
-        let write_error = |path: &Path, error: std::io::Error| {
-            format!("cannot store secrets in {}: {error}", path.display())
-        };
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.directory);
-        made.map_err(|error| write_error(&self.directory, error))?;
-        for (name, value) in self.files.iter().filter(|(_, value)| !is_hidden(value)) {
-            let path = path(name);
-            let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-            let written = file.and_then(|mut file| writeln!(file, "{value}"));
-            written.map_err(|error| write_error(&path, error))?;
-        }
-        Ok(())
     }
 }

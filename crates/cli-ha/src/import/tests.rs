@@ -1,13 +1,12 @@
+use super::merge::merge;
 use super::*;
 
 /// Imports and merges texts as if each were a file.
 fn import(texts: &[&str]) -> (Draft, Report) {
-    let options =
-        ImportOptions { files: Vec::new(), secrets: None, mountpoints: "/mnt".into(), hosts: Vec::new() };
     let mut all = Draft::default();
     let mut report = Report::default();
     for text in texts {
-        let draft = read(text, "f", &options, &mut Secrets::new(None), &mut report).unwrap();
+        let draft = translate(text, "f", "/mnt", &mut Secrets::new(None), &mut report).unwrap();
         merge(&mut all, draft, &mut report);
     }
     (all, report)
@@ -87,10 +86,4 @@ resource_groups: [{root: r, home_host: a}]\n";
     ] {
         expect_error(&[&changed], "needs no import");
     }
-}
-
-#[test]
-fn input_beyond_the_size_limit_is_rejected() {
-    assert_eq!(read_limited("1234".as_bytes(), 4), Ok(b"1234".to_vec()));
-    assert_eq!(read_limited("12345".as_bytes(), 4), Err("the input is longer than 4 bytes".to_owned()));
 }

@@ -213,8 +213,7 @@ fn check_mount_points(reader: &mut Reader, config: &Config, locations: &Location
                 if other != id && reported.insert(id) {
                     let Some(at) = locations.resources.get(id) else { continue };
                     let message = format!(
-                        "{id} and {other} have the same mount point {directory}, and both may run \
-                             on {host}"
+                        "{id} and {other} have the same mount point {directory}, and both may run on {host}"
                     );
                     reader.warn(&locations.parameter(id, at, "mountpoint"), message, None);
                 }

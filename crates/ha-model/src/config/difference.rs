@@ -195,14 +195,14 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
 }
 
 fn fencing(levels: &[FenceLevel]) -> String {
-    let level = |level: &FenceLevel| {
-        let names: Vec<&str> = level.devices.iter().map(|device| device.name.as_str()).collect();
-        names.join(" and ")
-    };
-    match levels {
-        [] => "no fencing".to_owned(),
-        levels => levels.iter().map(level).collect::<Vec<_>>().join(", then "),
+    if levels.is_empty() {
+        return "no fencing".to_owned();
     }
+    levels.iter().map(device_names).collect::<Vec<_>>().join(", then ")
+}
+
+fn device_names(level: &FenceLevel) -> String {
+    level.devices.iter().map(|device| device.name.as_str()).collect::<Vec<_>>().join(" and ")
 }
 
 fn host(old: &Host, new: &Host) -> Vec<String> {

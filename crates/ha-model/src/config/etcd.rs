@@ -145,7 +145,8 @@ pub(super) fn source(root: &Node, extra_files: &[Node]) -> String {
     json(&Node::new(root.place, Value::Map(entries.collect())), true)
 }
 
-/// Returns false if the administrator chooses the keys below `key`, so that `x-` has no special meaning there.
+/// Returns false if the administrator chooses the keys below `key`, so that `x-` has no special meaning
+/// there.
 pub(super) fn holds_known_keys(key: &Key) -> bool {
     !matches!(key.text.as_str(), "parameters" | "fence_parameters" | "secrets" | "nids")
 }
@@ -153,7 +154,6 @@ pub(super) fn holds_known_keys(key: &Key) -> bool {
 /// Serializes a node as JSON. `x-` keys are dropped only if `has_known_keys` is set, which means that the
 /// keys come from [`super::keys`] and are not agent parameters or host names.
 fn json(node: &Node, has_known_keys: bool) -> String {
-    let quoted = |text: &str| serde_json::Value::from(text).to_string();
     match &node.value {
         _ if node.is_null() => "null".to_owned(),
         Value::Scalar { text, .. } => quoted(text),
@@ -167,6 +167,10 @@ fn json(node: &Node, has_known_keys: bool) -> String {
             format!("{{{}}}", written.collect::<Vec<_>>().join(","))
         }
     }
+}
+
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
 }
 
 #[cfg(test)]

@@ -122,10 +122,10 @@ pub(super) const AGENT_WARNINGS: &[(&str, &str)] = &[
     ("fence_mpath", TAKES_RESERVATION),
     ("fence_rcd_serial", "can only reset a server, which does not prove that it is off"),
 ];
-const CUTS_PORT: &str = "disables a switch port instead of the power, which is safe only if the server has no other path \
-     to the storage; reboot the server before you use it again";
-const TAKES_RESERVATION: &str = "revokes disk reservations, and unfencing must run on the fenced server itself, which is not \
-     supported; no resource will be started on this host";
+const CUTS_PORT: &str = "disables a switch port instead of the power, which is safe only if the server has \
+    no other path to the storage; reboot the server before you use it again";
+const TAKES_RESERVATION: &str = "revokes disk reservations, and unfencing must run on the fenced server \
+    itself, which is not supported; no resource will be started on this host";
 
 /// Returns whether a fence agent is unable to report that a server is off.
 pub(super) fn has_no_status_action(agent: &str) -> bool {
@@ -355,13 +355,15 @@ fn secrets(reader: &mut Reader, secrets: &Field<'_>, parameters: &mut BTreeMap<S
 
 /// Builds a device's display name, such as `fence_ipmilan(oss1-bmc)` or `fence_powerman(localhost, oss1)`.
 fn device_name(agent: &str, parameters: &BTreeMap<String, Parameter>) -> String {
-    let first = |names: &[&str]| {
-        names.iter().find_map(|name| match parameters.get(*name) {
-            Some(Parameter::Plain(text)) => Some(text.as_str()),
-            _ => None,
-        })
-    };
-    let parts: Vec<&str> =
-        [first(&["ip", "ipaddr"]), first(&["plug", "port", "target"])].into_iter().flatten().collect();
+    let address = first_plain_value(parameters, &["ip", "ipaddr"]);
+    let plug = first_plain_value(parameters, &["plug", "port", "target"]);
+    let parts: Vec<&str> = address.into_iter().chain(plug).collect();
     if parts.is_empty() { agent.to_owned() } else { format!("{agent}({})", parts.join(", ")) }
+}
+
+fn first_plain_value<'a>(parameters: &'a BTreeMap<String, Parameter>, names: &[&str]) -> Option<&'a str> {
+    names.iter().find_map(|name| match parameters.get(*name) {
+        Some(Parameter::Plain(text)) => Some(text.as_str()),
+        _ => None,
+    })
 }

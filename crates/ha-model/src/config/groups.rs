@@ -264,9 +264,11 @@ pub(super) fn are_processes(node: &Node) -> bool {
 
 /// Resolves the clone names in `prefers`.
 fn preferred(reader: &mut Reader, names: Names, clones: &[RawClone]) -> Vec<GroupId> {
-    let known = || clones.iter().map(|clone| clone.root.as_str());
-    for (at, name) in names.iter().filter(|(_, name)| known().all(|clone| clone != name)) {
-        reader.unknown(at, format!("there is no clone {name:?}"), name, known());
+    let known = clones.iter().map(|clone| clone.root.as_str());
+    for (at, name) in &names {
+        if known.clone().all(|clone| clone != name) {
+            reader.unknown(at, format!("there is no clone {name:?}"), name, known.clone());
+        }
     }
     names.into_iter().map(|(_, name)| name.into()).collect()
 }
@@ -397,8 +399,8 @@ fn group_hosts(reader: &mut Reader, fields: &Field<'_>, hosts: &Hosts) -> (Optio
     (home, failover)
 }
 
-/// Builds the dependency trees. A resource with several parents is placed under the first. Cycles are reported and
-/// broken.
+/// Builds the dependency trees. A resource with several parents is placed under the first. Cycles are
+/// reported and broken.
 fn forest(reader: &mut Reader, raw: &[RawResource], index: &BTreeMap<ResourceId, usize>) -> Forest {
     let mut forest = Forest {
         parent: vec![None; raw.len()],

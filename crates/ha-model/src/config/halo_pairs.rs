@@ -80,7 +80,8 @@ impl Collected {
         let Value::Map(entries) = &host.value else { return host.clone() };
         let resources = host.get("resources").and_then(Node::entries).unwrap_or_default();
 
-        // Turn each `requires` around into `dependents`. A resource that requires nothing is the root of a group.
+        // Turn each `requires` around into `dependents`. A resource that requires nothing is the root of a
+        // group.
         let mut dependents: BTreeMap<&str, Vec<Node>> =
             resources.iter().map(|(key, _)| (key.text.as_str(), Vec::new())).collect();
         for (key, resource) in resources {

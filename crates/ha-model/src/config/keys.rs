@@ -1,4 +1,5 @@
-//! All configuration keys. Keys marked "As in HALO" come from HALO (commit a0fa0b9) and have the same meaning.
+//! All configuration keys. Keys marked "As in HALO" come from HALO (commit a0fa0b9) and have the same
+//! meaning.
 //!
 //! Durations are written as `500ms`, `30s`, `2m`, `1h` or `1d`; a plain number means seconds. Keys that start
 //! with `x-` are ignored everywhere. Use them to define YAML anchors for aliases.
@@ -68,32 +69,32 @@ pub const CLUSTER: Section = Section {
         ("detection_time", "Time without heartbeats after which a host is considered lost. Default: 8s."),
         (
             "fresh_time",
-            "An agent rejects a start if the manager's last known heartbeat from it is older than \
-                 this. Default: 4s.",
+            "An agent rejects a start if the manager's last known heartbeat from it is older than this. \
+             Default: 4s.",
         ),
         (
             "agent_grace",
-            "How long a host's agent may be down, while its kernel still responds, before the host \
-                 is considered lost. Default: 30s.",
+            "How long a host's agent may be down, while its kernel still responds, before the host is \
+             considered lost. Default: 30s.",
         ),
         ("startup_fencing", "Fence lost hosts that this manager has never seen alive. Default: false."),
         (
             "fence_attempts",
-            "Limit on automatic fencing per host: a mapping, or `once` until `ctool ha reset` \
-                 (HALO's rule and the default).",
+            "Limit on automatic fencing per host: a mapping, or `once` until `ctool ha reset` (HALO's rule \
+             and the default).",
         ),
         ("power_on_after_fence", "Power a fenced host on again. Default: false."),
         ("fence_monitor_interval", "How often fence devices are checked; 0 disables the check. Default: 5m."),
         (
             "monitor_interval",
-            "Monitor interval for resources whose configuration and resource agent specify none. \
-                 Default: 5s.",
+            "Monitor interval for resources whose configuration and resource agent specify none. Default: \
+             5s.",
         ),
         ("monitor", "Monitor settings for all resources."),
         (
             "shutdown_wait",
-            "How long the groups of a server that shuts down or reboots wait for it before they \
-                 start elsewhere. Default: 0.",
+            "How long the groups of a server that shuts down or reboots wait for it before they start \
+             elsewhere. Default: 0.",
         ),
         (
             "lustre_order",
@@ -105,28 +106,28 @@ pub const CLUSTER: Section = Section {
         ),
         (
             "failback_after",
-            "With `auto_failback`, how long the home host must be healthy before a group returns \
-                 to it. Default: 10m.",
+            "With `auto_failback`, how long the home host must be healthy before a group returns to it. \
+             Default: 10m.",
         ),
         (
             "leave_after",
-            "How long a preferred clone must be down on a host before a group moves away from that \
-                 host. Default: 30s.",
+            "How long a preferred clone must be down on a host before a group moves away from that host. \
+             Default: 30s.",
         ),
         (
             "unfinished_limit",
-            "A host is fenced if an operation on it is still running this long after its timeout. \
-                 Default: 1m.",
+            "A host is fenced if an operation on it is still running this long after its timeout. Default: \
+             1m.",
         ),
         (
             "proof_age",
-            "Maximum age, at the time of a start, of the proof that a resource is stopped or a \
-                 host is off. Default: 5s.",
+            "Maximum age, at the time of a start, of the proof that a resource is stopped or a host is off. \
+             Default: 5s.",
         ),
         (
             "blast_radius",
-            "No host is fenced automatically if more than this percentage of the hosts is lost at \
-                 the same time. Default: 25.",
+            "No host is fenced automatically if more than this percentage of the hosts is lost at the same \
+             time. Default: 25.",
         ),
         (
             "web",
@@ -174,25 +175,25 @@ pub const HOST: Section = Section {
         (
             "hostname",
             "As in HALO: `name` or `name:port`, or `[::1]:8000` for IPv6. The name without the port \
-                 identifies the host and must be unique.",
+             identifies the host and must be unique.",
         ),
         (
             "fence_agent",
-            "As in HALO: `powerman`, `redfish`, `fence_test` or empty. Unlike HALO, any fence agent's \
-                 name is also accepted.",
+            "As in HALO: `powerman`, `redfish`, `fence_test` or empty. Unlike HALO, any fence agent's name \
+             is also accepted.",
         ),
         ("fence_parameters", "As in HALO: Parameters of `fence_agent`."),
         ("address", "Address of the host's agent, if it differs from the host name."),
         ("port", "Port of the host's agent. Default: 8000."),
         (
             "fencing",
-            "Fence devices in order of preference, instead of `fence_agent`. A nested list holds \
-                 devices that must all be switched to power the host off.",
+            "Fence devices in order of preference, instead of `fence_agent`. A nested list holds devices \
+             that must all be switched to power the host off.",
         ),
         (
             "self_protection",
-            "Time without contact to the manager after which the hardware watchdog resets the \
-                 host. Default: never.",
+            "Time without contact to the manager after which the hardware watchdog resets the host. Default: \
+             never.",
         ),
     ],
 };
@@ -227,8 +228,8 @@ pub const RESOURCE: Section = Section {
         ("parameters", "As in HALO: Parameters of the resource agent."),
         (
             "dependents",
-            "As in HALO: Names of resources that are started after this one and stopped before it. A dependent \
-             of several groups runs on each host that runs one of its parents.",
+            "As in HALO: Names of resources that are started after this one and stopped before it. A \
+             dependent of several groups runs on each host that runs one of its parents.",
         ),
         ("after", "Names of resources that must be running, on any host, before this one is started."),
         ("operations", "Timeouts and intervals of the resource's operations."),
@@ -259,14 +260,14 @@ pub const MONITOR: Section = Section {
         ("timeout", "Timeout of the monitor. Default: the value in the resource agent's metadata."),
         (
             "interval",
-            "How often the monitor runs. Default: the value in the resource agent's metadata, \
-                 otherwise `monitor_interval`.",
+            "How often the monitor runs. Default: the value in the resource agent's metadata, otherwise \
+             `monitor_interval`.",
         ),
         ("depth", "`OCF_CHECK_LEVEL`, 0 to 255. Default: 0."),
         (
             "failures",
-            "Number of consecutive failed monitors after which the resource is stopped. Default: \
-                 the cluster's setting.",
+            "Number of consecutive failed monitors after which the resource is stopped. Default: the \
+             cluster's setting.",
         ),
     ],
 };
@@ -282,8 +283,8 @@ pub const FAILURES: Section = Section {
         ),
         (
             "threshold",
-            "Number of failures on all hosts within `window` after which the resource stays \
-                 stopped until it is cleared. Default: never.",
+            "Number of failures on all hosts within `window` after which the resource stays stopped until it \
+             is cleared. Default: never.",
         ),
         ("window", "How long a failure is counted. Default: 1h."),
     ],
@@ -312,8 +313,8 @@ pub const GROUP: Section = Section {
         ),
         (
             "hosts",
-            "`any`, or a list of hosts and node sets such as `n[1-99]`, instead of `home_host`. \
-                 Only for groups without a device.",
+            "`any`, or a list of hosts and node sets such as `n[1-99]`, instead of `home_host`. Only for \
+             groups without a device.",
         ),
         ("apart_from", "Names of groups that never run on the same host as this one."),
         ("together_with", "Name of a group on whose host this one runs."),
@@ -383,11 +384,13 @@ pub const TARGET: Section = Section {
         ("mgs", "Whether this MDT is also the MGS. Default: false."),
         (
             "hosts",
-            "Hosts on which the target may run, starting with its home host. A dataset has those of its pool.",
+            "Hosts on which the target may run, starting with its home host. A dataset has those of its \
+             pool.",
         ),
         (
             "device",
-            "Path of the target's block device, which must be the same on all of its hosts, or a ZFS dataset.",
+            "Path of the target's block device, which must be the same on all of its hosts, or a ZFS \
+             dataset.",
         ),
         ("serial", "WWN or serial number of the device."),
         ("mountpoint", "Mount point. Default: /mnt/lustre/ followed by the target's name."),
@@ -465,8 +468,7 @@ pub const NOTIFY: Section = Section {
         ("severity", "Minimum severity of alerts: `critical` or `warning`. Default: warning."),
         (
             "per_hour",
-            "Maximum number of messages per hour. Above this rate, notifications are combined. \
-                 Default: 20.",
+            "Maximum number of messages per hour. Above this rate, notifications are combined. Default: 20.",
         ),
     ],
 };

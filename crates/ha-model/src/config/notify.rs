@@ -20,7 +20,8 @@ const MAX_WORDS: usize = 64;
 const RECEIVERS_FILE: keys::Section =
     keys::Section { path: "", keys: &[("notify", "Receivers of notifications.")] };
 
-/// Loads a file that has only the key `notify`, for a program that sends alerts. `file` is used only in messages.
+/// Loads a file that has only the key `notify`, for a program that sends alerts. `file` is used only in
+/// messages.
 ///
 /// # Errors
 /// Returns all errors. It is an error if the file has no receiver, or one that excludes alerts.

@@ -142,7 +142,8 @@ pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> 
             earlier.iter().find(|other| !is_host_local || loaded.config.share_a_host(resource, other))
         {
             let message = format!(
-                "resource {id} duplicates {}: both have the same {}, which the resource agent marks as unique",
+                "resource {id} duplicates {}: both have the same {}, which the resource agent marks as \
+                 unique",
                 other.spec.id,
                 names.join(", ")
             );
@@ -195,17 +196,17 @@ impl<'a> Managed<'a> {
         let groups = config.groups.values().filter(|group| group.hosts().any(|candidate| candidate == host));
         for id in groups.flat_map(|group| &group.members) {
             let Some(resource) = config.resources.get(id) else { continue };
-            let name = id.as_str();
-            let parameter = |key: &str| parameter(resource, key);
-            let (devices, mount_points, pools) = match resource.spec.kind.as_str() {
-                "lustre/Lustre" => (parameter("target"), parameter("mountpoint"), None),
-                "heartbeat/Filesystem" => (parameter("device"), parameter("directory"), None),
-                "heartbeat/ZFS" => (None, None, parameter("pool")),
-                _ => (None, None, None),
-            };
-            managed.devices.extend(devices.map(|device| (device, name)));
-            managed.mount_points.extend(mount_points.map(|directory| (directory, name)));
-            managed.pools.extend(pools.map(|pool| (pool, name)));
+            let [device, mount_point, pool] = match resource.spec.kind.as_str() {
+                "lustre/Lustre" => [Some("target"), Some("mountpoint"), None],
+                "heartbeat/Filesystem" => [Some("device"), Some("directory"), None],
+                "heartbeat/ZFS" => [None, None, Some("pool")],
+                _ => continue,
+            }
+            .map(|name| parameter(resource, name?));
+
+            managed.devices.extend(device.map(|device| (device, id.as_str())));
+            managed.mount_points.extend(mount_point.map(|directory| (directory, id.as_str())));
+            managed.pools.extend(pool.map(|pool| (pool, id.as_str())));
         }
         managed
     }
@@ -245,7 +246,8 @@ fn check_fstab(fstab: &str, managed: &Managed<'_>) -> Vec<Problem> {
         let by_mount_point = managed.mount_points.get(directory.trim_end_matches('/')).copied();
         if let Some(resource) = managed.device(device).or(by_mount_point) {
             let message = format!(
-                "{device} is mounted at boot, but is managed as resource {resource}, which risks a double mount"
+                "{device} is mounted at boot, but is managed as resource {resource}, which risks a double \
+                 mount"
             );
             let problem = problem_at("/etc/fstab", number, device, message);
             problems.push(problem.hint("remove the line, or add the option noauto"));

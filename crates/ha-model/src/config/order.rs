@@ -183,10 +183,11 @@ fn guess_role(spec: &ResourceSpec) -> Option<(String, Role)> {
     if !storage::is_target(spec) {
         return None;
     }
-    let last = |name: &str| spec.parameters.get(name)?.trim_end_matches('/').rsplit('/').next();
-    let names = [Some(spec.id.as_str()), storage::device(spec).and_then(|device| device.rsplit('/').next())];
-    let names = names.into_iter().chain(["mountpoint", "directory"].map(last));
-    names.flatten().find_map(role_in_name)
+
+    let mount_points = ["mountpoint", "directory"].into_iter().filter_map(|name| spec.parameters.get(name));
+    let paths = storage::device(spec).into_iter().chain(mount_points.map(|path| path.trim_end_matches('/')));
+    let file_names = paths.filter_map(|path| path.rsplit('/').next());
+    [spec.id.as_str()].into_iter().chain(file_names).find_map(role_in_name)
 }
 
 fn role_in_name(name: &str) -> Option<(String, Role)> {

@@ -102,8 +102,8 @@ fn in_level<'a>(all: &'a [Process<'a>], level: &'a str) -> impl Iterator<Item = 
 fn name<'a>(reader: &mut Reader, fields: &Field<'a>) -> Option<&'a str> {
     let name = reader.name(&fields.get("name"))?;
     if !is_name(name) {
-        let message = "invalid name: use at most 200 bytes of letters, digits, _, . and -, and do not start with \
-             . or -";
+        let message = "invalid name: use at most 200 bytes of letters, digits, _, . and -, and do not \
+                       start with . or -";
         reader.error(&fields.at.key("name"), message);
     }
     Some(name)

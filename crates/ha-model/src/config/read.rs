@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use coordinatool_base::config::suggest::nearest;
 use coordinatool_base::duration;
+pub(super) use coordinatool_base::duration::exact_short as format_duration;
 
 use super::keys::Section;
 use super::problem::{Problem, sanitized};
@@ -201,18 +202,20 @@ impl Reader {
 
     /// Checks that the value is a mapping, and reports keys that are not in `section`.
     pub fn fields<'a>(&mut self, field: Field<'a>, section: &Section) -> Option<Field<'a>> {
-        let names = || section.keys.iter().map(|(name, _)| *name);
+        let valid_keys = section.keys.iter().map(|(name, _)| *name);
         for (key, _) in self.value(&field, "a mapping", Node::entries)? {
-            if names().all(|name| name != key.text) && !key.text.starts_with("x-") {
-                let hint = self.suggest(&key.text, names());
-                let hint =
-                    hint.unwrap_or_else(|| format!("valid keys: {}", names().collect::<Vec<_>>().join(", ")));
-                self.error_with_hint(
-                    &field.at.key(&sanitized(&key.text)).reported_at(key.place),
-                    "unknown key",
-                    hint,
-                );
+            if valid_keys.clone().any(|name| name == key.text) || key.text.starts_with("x-") {
+                continue;
             }
+
+            let hint = self.suggest(&key.text, valid_keys.clone()).unwrap_or_else(|| {
+                format!("valid keys: {}", valid_keys.clone().collect::<Vec<_>>().join(", "))
+            });
+            self.error_with_hint(
+                &field.at.key(&sanitized(&key.text)).reported_at(key.place),
+                "unknown key",
+                hint,
+            );
         }
         Some(field)
     }
@@ -272,10 +275,13 @@ impl Reader {
 
     /// Reads a list of strings with their locations.
     pub fn names(&mut self, field: &Field<'_>) -> Names {
-        let items = self.list(field).unwrap_or_default();
-        let name =
-            |item: &Field<'_>| Some((field.at.reported_at(item.at.place), self.text(item)?.to_owned()));
-        items.iter().filter_map(name).collect()
+        let mut names = Names::new();
+        for item in self.list(field).unwrap_or_default() {
+            if let Some(text) = self.text(&item) {
+                names.push((field.at.reported_at(item.at.place), text.to_owned()));
+            }
+        }
+        names
     }
 
     /// Like [`Self::names`], but also accepts a single string.
@@ -298,8 +304,9 @@ impl Reader {
     where
         T: std::str::FromStr + PartialOrd + Display,
     {
-        let read = |node: &Node| node.text()?.parse().ok().filter(|number| range.contains(number));
-        self.value(field, format_args!("a number from {} to {}", range.start(), range.end()), read)
+        self.value(field, format_args!("a number from {} to {}", range.start(), range.end()), |node| {
+            node.text()?.parse().ok().filter(|number| range.contains(number))
+        })
     }
 
     /// Reads a duration between `min` and [`MAX_DURATION`].
@@ -326,19 +333,6 @@ impl Reader {
     }
 }
 
-/// Formats a duration in the syntax of the configuration.
-pub(super) fn format_duration(time: Duration) -> String {
-    let millis = time.as_millis();
-    match millis {
-        0 => "0s".to_owned(),
-        _ if millis.is_multiple_of(86_400_000) => format!("{}d", millis / 86_400_000),
-        _ if millis.is_multiple_of(3_600_000) => format!("{}h", millis / 3_600_000),
-        _ if millis.is_multiple_of(60_000) => format!("{}m", millis / 60_000),
-        _ if millis.is_multiple_of(1000) => format!("{}s", millis / 1000),
-        _ => format!("{millis}ms"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -361,7 +355,7 @@ mod tests {
             ("5.", None),
             ("1.2.3", None),
             ("-1", None),
-            ("5 weeks", None),
+            ("5 weeks", Some(35 * 86_400_000)),
             ("99999999999999999999d", None),
             ("18446744073709551615d", None),
         ];

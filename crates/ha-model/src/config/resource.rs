@@ -268,8 +268,7 @@ fn failures(reader: &mut Reader, fields: &Field<'_>) -> FailurePolicy {
     };
     if let Some(threshold) = policy.threshold.filter(|threshold| *threshold <= policy.retries) {
         let message = format!(
-            "the resource would stay stopped after {threshold} failures, before its {} retries are \
-                 used up",
+            "the resource would stay stopped after {threshold} failures, before its {} retries are used up",
             policy.retries
         );
         let hint = "`threshold` must be greater than `retries`".to_owned();

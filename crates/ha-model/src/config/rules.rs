@@ -138,17 +138,18 @@ fn cannot_follow(group: &Group, leader: &Group, groups: &Groups) -> Option<Strin
             "{id} has `together_with: {first}` itself; name a group that has no `together_with`"
         ));
     }
-    let is_there = |other: &GroupId| {
+
+    // The leader's other followers run on its host too.
+    let avoids_leaders_host = group.rules.apart_from.iter().any(|other| {
         other == id || groups.get(other).is_some_and(|other| other.rules.together_with.as_ref() == Some(id))
-    };
-    if group.rules.apart_from.iter().any(is_there) || leader.rules.apart_from.contains(&group.id) {
+    });
+    if avoids_leaders_host || leader.rules.apart_from.contains(&group.id) {
         return Some("`together_with` contradicts `apart_from`".to_owned());
     }
-    let own: BTreeSet<&HostId> = group.hosts().collect();
-    leader
-        .hosts()
-        .find(|host| !own.contains(host))
-        .map(|host| format!("{id} may run on {host}, but {} may not, so they cannot stay together", group.id))
+
+    let own_hosts: BTreeSet<&HostId> = group.hosts().collect();
+    let host = leader.hosts().find(|host| !own_hosts.contains(host))?;
+    Some(format!("{id} may run on {host}, but {} may not, so they cannot stay together", group.id))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Shared resources: resources that are dependents of several groups.
 //!
-//! A shared resource runs on every host on which at least one of its parents runs. This is its meaning in HALO
-//! (`started_groups` in src/resource.rs of commit 476e01d). It becomes a clone on the hosts of those groups, and
-//! each parent lists the instances among its `children`.
+//! A shared resource runs on every host on which at least one of its parents runs. This is its meaning in
+//! HALO (`started_groups` in src/resource.rs of commit 476e01d). It becomes a clone on the hosts of those
+//! groups, and each parent lists the instances among its `children`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -116,7 +116,8 @@ impl Unshareable {
                 raw[*member].spec.id
             ),
             Self::ParentWithoutGroup(parent) => format!(
-                "each of several parents must belong to exactly one group with a `home_host`, and {} does not",
+                "each of several parents must belong to exactly one group with a `home_host`, and {} does \
+                 not",
                 raw[*parent].spec.id
             ),
             Self::ParentsInOneGroup => {

@@ -11,8 +11,8 @@ use crate::ids::{HostId, StorageName};
 use crate::protocol::ResourceSpec;
 use crate::storage;
 
-/// Parameters that select a part of a `target` or `device` that is a plain word: one of the addresses on `device: eth0`
-/// (`heartbeat/Route`), or one of the paths to an iSCSI target (`heartbeat/iscsi`).
+/// Parameters that select a part of a `target` or `device` that is a plain word: one of the addresses on
+/// `device: eth0` (`heartbeat/Route`), or one of the paths to an iSCSI target (`heartbeat/iscsi`).
 const SELECTORS: [&str; 5] = ["ip", "address", "destination", "portal", "lun"];
 /// Parameters that only choose where and how a device is mounted.
 const MOUNT_PARAMETERS: [&str; 3] = ["mountpoint", "directory", "options"];
@@ -43,7 +43,8 @@ impl StorageName {
             return None;
         }
 
-        // Equal identities must give equal names, so these kinds use the parameters of `Resource::identity_of`.
+        // Equal identities must give equal names, so these kinds use the parameters of
+        // `Resource::identity_of`.
         match spec.kind.as_str() {
             "lustre/Lustre" => parameter(spec, "target").map(Self::of_device),
             "heartbeat/Filesystem" => parameter(spec, "device").map(Self::of_device),
@@ -95,7 +96,6 @@ impl StorageName {
     /// `/dev/mapper/mpatha`.
     pub(crate) fn is_host_local(&self) -> bool {
         let Some(device) = self.as_str().strip_prefix("device ") else { return true };
-        let is_wwid = |map: &str| map.bytes().take_while(u8::is_ascii_hexdigit).count() >= MIN_WWID_DIGITS;
         !GLOBAL_PREFIXES.iter().any(|prefix| device.starts_with(prefix))
             && !device.strip_prefix("/dev/mapper/").is_some_and(is_wwid)
     }
@@ -107,23 +107,32 @@ fn parameter<'a>(spec: &'a ResourceSpec, name: &str) -> Option<&'a str> {
     if value.is_empty() { None } else { Some(value) }
 }
 
+/// Returns whether the name of a multipath map starts with a WWID.
+fn is_wwid(map: &str) -> bool {
+    map.bytes().take_while(u8::is_ascii_hexdigit).count() >= MIN_WWID_DIGITS
+}
+
+fn imports_pool(spec: &ResourceSpec) -> bool {
+    let kind = spec.kind.to_ascii_lowercase();
+    storage::pool(spec).is_some() && (kind.contains("zfs") || kind.contains("zpool"))
+}
+
+fn parameters_without_mount(spec: &ResourceSpec) -> impl Iterator<Item = (&String, &String)> {
+    spec.parameters.iter().filter(|(name, _)| !MOUNT_PARAMETERS.contains(&name.as_str()))
+}
+
 impl Resource {
     /// Returns whether two definitions with the same [`StorageName`] activate it in the same way. A lock or a
     /// health check also names the device, but does not replace its mount.
     pub fn is_same_use(one: &ResourceSpec, other: &ResourceSpec) -> bool {
-        let mounts = |spec: &ResourceSpec| storage::mountpoint(spec).is_some();
-        let imports = |spec: &ResourceSpec| {
-            let kind = spec.kind.to_ascii_lowercase();
-            storage::pool(spec).is_some() && (kind.contains("zfs") || kind.contains("zpool"))
-        };
-        one.kind == other.kind || (mounts(one) && mounts(other)) || (imports(one) && imports(other))
+        one.kind == other.kind
+            || (storage::mountpoint(one).is_some() && storage::mountpoint(other).is_some())
+            || (imports_pool(one) && imports_pool(other))
     }
 
     /// Returns whether two definitions differ at most in their mount point and mount options.
     pub(super) fn differ_only_in_mount(one: &ResourceSpec, other: &ResourceSpec) -> bool {
-        let counts = |(name, _): &(&String, &String)| !MOUNT_PARAMETERS.contains(&name.as_str());
-        one.kind == other.kind
-            && one.parameters.iter().filter(counts).eq(other.parameters.iter().filter(counts))
+        one.kind == other.kind && parameters_without_mount(one).eq(parameters_without_mount(other))
     }
 }
 

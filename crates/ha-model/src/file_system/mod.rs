@@ -47,7 +47,7 @@ impl FileSystem {
     /// MGS's NIDs are not configured.
     pub fn source(&self) -> Option<String> {
         let nodes = self.nodes(&self.mgs);
-        (!nodes.is_empty()).then(|| format!("{}:/{}", nodes.join(":"), self.name))
+        if nodes.is_empty() { None } else { Some(format!("{}:/{}", nodes.join(":"), self.name)) }
     }
 }
 
@@ -103,8 +103,8 @@ pub fn migration(ost: &str) -> (String, &'static str) {
 }
 
 impl Target {
-    /// Returns the value that records on which storage the target was put into service: its dataset, or the serial
-    /// of its block device.
+    /// Returns the value that records on which storage the target was put into service: its dataset, or the
+    /// serial of its block device.
     pub fn storage_id(&self) -> Option<&String> {
         if self.zpool().is_some() { Some(&self.device) } else { self.serial.as_ref() }
     }
@@ -118,8 +118,10 @@ impl Target {
     /// If both targets are MGSs, returns a host on which both can run. A server can run only one MGS
     /// (`server_start_mgs` in `lustre/target/tgt_mount.c`).
     pub(crate) fn contested_host(&self, other: &Self) -> Option<&HostId> {
-        let are_rivals = self.is_mgs && other.is_mgs && self.name != other.name;
-        self.hosts.iter().find(|host| are_rivals && other.hosts.contains(host))
+        if !self.is_mgs || !other.is_mgs || self.name == other.name {
+            return None;
+        }
+        self.hosts.iter().find(|host| other.hosts.contains(host))
     }
 
     /// Returns the target's rank in the start order: MGS, MDT0000, other MDTs, OSTs.

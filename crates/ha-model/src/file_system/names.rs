@@ -56,15 +56,26 @@ pub fn plain_serial(text: &str) -> String {
 /// `lnet/lnet/nidstrings.c`).
 pub fn is_nid(text: &str) -> bool {
     let Some((address, network)) = text.split_once('@') else { return false };
-    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    let is_on = |kinds: &[&str]| {
-        let mut numbers = kinds.iter().filter_map(|kind| network.strip_prefix(kind));
-        numbers.any(|number| number.is_empty() || (is_digits(number) && number.parse::<u16>().is_ok()))
-    };
-    (is_on(&["tcp", "o2ib", "efa"]) && address.parse::<IpAddr>().is_ok())
-        || (is_on(&["gip"]) && address.parse::<Ipv4Addr>().is_ok())
-        || (is_on(&["gni", "kfi", "ptlf", "bxi3f"]) && is_digits(address) && address.parse::<u32>().is_ok())
+    let is_number = is_digits(address) && address.parse::<u32>().is_ok();
+    (is_network_of(network, &["tcp", "o2ib", "efa"]) && address.parse::<IpAddr>().is_ok())
+        || (is_network_of(network, &["gip"]) && address.parse::<Ipv4Addr>().is_ok())
+        || (is_network_of(network, &["gni", "kfi", "ptlf", "bxi3f"]) && is_number)
         || text == "0@lo"
+}
+
+/// Returns whether `network` is one of these types, followed by an optional number.
+fn is_network_of(network: &str, types: &[&str]) -> bool {
+    let mut numbers = types.iter().filter_map(|name| network.strip_prefix(name));
+    numbers.any(|number| number.is_empty() || (is_digits(number) && number.parse::<u16>().is_ok()))
+}
+
+fn is_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Returns whether `nids` has `nid` in any spelling.
+pub(super) fn contains_nid<'a>(nids: impl IntoIterator<Item = &'a String>, nid: &str) -> bool {
+    nids.into_iter().any(|other| is_same_nid(nid, other))
 }
 
 /// Returns whether two NIDs are the same address on the same network, regardless of spelling.

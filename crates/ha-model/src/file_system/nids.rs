@@ -1,8 +1,11 @@
 //! Supports changing the NIDs of a file system: checks the precondition of `lctl replace_nids`, and
 //! determines which NIDs are in effect.
 
+use std::collections::BTreeSet;
+
 use super::FileSystem;
-use super::names::is_same_nid;
+use super::device::MountedTarget;
+use super::names::contains_nid;
 use super::site::Site;
 use crate::ids::{CommandId, HostId};
 
@@ -11,18 +14,24 @@ use crate::ids::{CommandId, HostId};
 /// `lctl replace_nids` fails while the MGS's host has any other Lustre device (`only_mgs_is_running` in
 /// `lustre/mgs/mgs_llog.c`). A target has one `osd-*` device, and a client mount has one `lov` device.
 pub fn other_mounts(device_list: &str, own_labels: &[&str]) -> Vec<String> {
-    let describe = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [_, _, "lov", name, ..] => Some(format!("a client mount of {}", name.split_once("-clilov")?.0)),
-        [_, _, kind, name, ..] if kind.starts_with("osd-") => {
-            let label = name.strip_suffix("-osd").unwrap_or(name);
-            (!own_labels.contains(&label)).then(|| label.to_owned())
+    let mut mounts = BTreeSet::new();
+    for line in device_list.lines() {
+        let [_index, _state, kind, name, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            continue;
+        };
+
+        if kind == "lov"
+            && let Some((system, _)) = name.split_once("-clilov")
+        {
+            mounts.insert(format!("a client mount of {system}"));
         }
-        _ => None,
-    };
-    let mut mounts: Vec<String> = device_list.lines().filter_map(describe).collect();
-    mounts.sort();
-    mounts.dedup();
-    mounts
+
+        let label = name.strip_suffix("-osd").unwrap_or(name);
+        if kind.starts_with("osd-") && !own_labels.contains(&label) {
+            mounts.insert(label.to_owned());
+        }
+    }
+    mounts.into_iter().collect()
 }
 
 /// The configured NIDs of a file system are not, or may not be, the ones in effect.
@@ -40,41 +49,62 @@ pub struct Mismatch {
 pub fn mismatch(site: Site<'_>, system: &FileSystem, unfinished: Option<CommandId>) -> Option<Mismatch> {
     let name = &system.name;
     let configured_source = system.source()?;
-    let configured = |host: &HostId| system.nids.get(host).map_or(&[][..], Vec::as_slice);
-    let lacks_a_nid = |host: &HostId| {
-        let present = site.nids(host);
-        let is_present = |nid: &String| present.iter().any(|other| is_same_nid(nid, other));
-        !present.is_empty() && !configured(host).iter().all(is_present)
-    };
-    let is_configured = |nid: &str| {
-        nid == "0@lo" || system.mgs.hosts.iter().flat_map(configured).any(|other| is_same_nid(nid, other))
-    };
     let mounts: Vec<_> = site.mounts().filter(|mount| mount.system == Some(name)).collect();
-    let outdated = mounts
-        .iter()
-        .find(|mount| !mount.target.mgs_nodes.iter().flat_map(|node| node.split(',')).all(is_configured));
 
-    let (source, cause) = if let Some(mount) = outdated {
+    let source;
+    let cause;
+    if let Some(mount) = mounts.iter().find(|mount| !uses_configured_mgs(mount.target, system)) {
         let nodes = mount.target.mgs_nodes.join(":");
-        (Some(format!("{nodes}:/{name}")), format!("{} uses the MGS at {nodes}", mount.target.label))
-    } else if let Some(host) = system.nids.keys().find(|host| lacks_a_nid(host)) {
-        let in_effect = |host| if lacks_a_nid(host) { site.nids(host) } else { configured(host) }.join(",");
-        let nodes: Vec<String> =
-            system.mgs.hosts.iter().map(in_effect).filter(|node| !node.is_empty()).collect();
-        (
-            Some(format!("{}:/{name}", nodes.join(":"))),
-            format!("{host} has the NIDs {}", site.nids(host).join(", ")),
-        )
+        source = Some(format!("{nodes}:/{name}"));
+        cause = format!("{} uses the MGS at {nodes}", mount.target.label);
+    } else if let Some(host) = system.nids.keys().find(|host| lacks_configured_nid(site, system, host)) {
+        source = Some(source_in_effect(site, system));
+        cause = format!("{host} has the NIDs {}", site.nids(host).join(", "));
     } else {
         // Only a mounted target shows which NIDs are written on the disks.
-        let source = (!mounts.is_empty()).then_some(configured_source);
-        (source, format!("command {} has not rewritten all targets", unfinished?))
-    };
+        source = if mounts.is_empty() { None } else { Some(configured_source) };
+        cause = format!("command {} has not rewritten all targets", unfinished?);
+    }
+
     let warning = format!(
-        "the configured NIDs of {name} are not in effect: {cause}. Run `ctool fs nids {name}`, or \
-             restore the old NIDs in the file system's configuration file and reload"
+        "the configured NIDs of {name} are not in effect: {cause}. Run `ctool fs nids {name}`, or restore \
+         the old NIDs in the file system's configuration file and reload"
     );
     Some(Mismatch { source, warning })
+}
+
+fn configured_nids<'a>(system: &'a FileSystem, host: &HostId) -> &'a [String] {
+    system.nids.get(host).map_or(&[], Vec::as_slice)
+}
+
+/// Returns whether all MGS addresses that a target was mounted with are in the configuration.
+fn uses_configured_mgs(target: &MountedTarget, system: &FileSystem) -> bool {
+    let configured: Vec<&String> =
+        system.mgs.hosts.iter().flat_map(|host| configured_nids(system, host)).collect();
+    let mut nids = target.mgs_nodes.iter().flat_map(|node| node.split(','));
+    nids.all(|nid| nid == "0@lo" || contains_nid(configured.iter().copied(), nid))
+}
+
+/// Returns false if LNet is down on the host, because its NIDs are unknown then.
+fn lacks_configured_nid(site: Site<'_>, system: &FileSystem, host: &HostId) -> bool {
+    let present = site.nids(host);
+    !present.is_empty() && !configured_nids(system, host).iter().all(|nid| contains_nid(present, nid))
+}
+
+/// Returns the mount source with the NIDs that the hosts of the MGS have now.
+fn source_in_effect(site: Site<'_>, system: &FileSystem) -> String {
+    let mut nodes = Vec::new();
+    for host in &system.mgs.hosts {
+        let nids = if lacks_configured_nid(site, system, host) {
+            site.nids(host)
+        } else {
+            configured_nids(system, host)
+        };
+        if !nids.is_empty() {
+            nodes.push(nids.join(","));
+        }
+    }
+    format!("{}:/{}", nodes.join(":"), system.name)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::names::is_same_nid;
+use super::names::contains_nid;
 use super::{FileSystem, Target};
 use crate::config::Config;
 use crate::ids::HostId;
@@ -48,12 +48,13 @@ impl ServiceNodes {
         let Some(registered) = self.targets.get(target).filter(|nids| !nids.is_empty()) else { return false };
         let mut own = self.hosts.get(host).into_iter().chain(configured.get(host)).flatten().peekable();
         if own.peek().is_some() {
-            return !own.any(|nid| registered.iter().any(|other| is_same_nid(nid, other)));
+            return !own.any(|nid| contains_nid(registered, nid));
         }
         // An idle server may not have loaded LNet yet. It is not a service node if all registered NIDs belong
         // to other hosts.
-        let known = || self.hosts.values().chain(configured.values()).flatten();
-        registered.iter().all(|nid| known().any(|other| is_same_nid(nid, other)))
+        registered
+            .iter()
+            .all(|nid| contains_nid(self.hosts.values().chain(configured.values()).flatten(), nid))
     }
 
     /// Returns whether a registered NID is a floating address that moves with the target's group. The
@@ -63,10 +64,10 @@ impl ServiceNodes {
             config.resources.get(&target.resource).and_then(|resource| config.groups.get(&resource.group));
         let members =
             group.into_iter().flat_map(|group| &group.members).filter_map(|id| config.resources.get(id));
-        let registered = || self.targets.get(&target.name).into_iter().flatten();
+        let Some(registered) = self.targets.get(&target.name) else { return false };
         members
             .filter_map(|member| member.spec.parameters.get("ip"))
-            .any(|address| registered().any(|nid| nid.split('@').next() == Some(address.as_str())))
+            .any(|address| registered.iter().any(|nid| nid.split('@').next() == Some(address.as_str())))
     }
 }
 

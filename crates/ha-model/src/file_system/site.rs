@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Role;
 use super::device::{HostSurvey, MountedTarget, Survey};
 use super::format::MGS;
-use super::names::{check_fsname, is_same_nid, parse_target, short_name};
+use super::names::{check_fsname, contains_nid, parse_target, short_name};
 use super::status::{FileSystemStatus, TargetState, TargetStatus};
 use crate::config::{Config, Resource};
 use crate::ids::HostId;
@@ -80,8 +80,12 @@ impl<'a> Site<'a> {
     /// configured as part of another file system.
     pub fn targets(self, system: &str) -> Vec<Mount<'a>> {
         let mut own: Vec<_> = self.mounts().filter(|mount| mount.system == Some(system)).collect();
-        let is_free = |mgs: &Mount<'_>| self.owner(mgs).is_none_or(|owner| owner == system);
-        own.extend(self.mgs(system).filter(|mgs| mgs.role == Role::Mgt && is_free(mgs)));
+        if let Some(mgs) = self.mgs(system)
+            && mgs.role == Role::Mgt
+            && self.owner(&mgs).is_none_or(|owner| owner == system)
+        {
+            own.push(mgs);
+        }
         own.sort_by_key(|mount| (!mount.is_mgs(), mount.role, mount.index));
         own
     }
@@ -90,16 +94,17 @@ impl<'a> Site<'a> {
     /// targets were mounted with.
     pub fn mgs(self, system: &str) -> Option<Mount<'a>> {
         let own: Vec<_> = self.mounts().filter(|mount| mount.system == Some(system)).collect();
-        let serves = |mgs: &Mount<'_>| {
-            let nids = self.nids(mgs.host);
-            own.iter().any(|mount| {
-                let mut wanted = mount.target.mgs_nodes.iter().flat_map(|node| node.split(','));
-                wanted.any(|nid| {
-                    nids.iter().any(|own| is_same_nid(own, nid)) || (nid == "0@lo" && mount.host == mgs.host)
-                })
-            })
-        };
-        own.iter().copied().find(Mount::is_mgs).or_else(|| self.mounts().filter(Mount::is_mgs).find(serves))
+        if let Some(mgs) = own.iter().find(|mount| mount.is_mgs()) {
+            return Some(*mgs);
+        }
+        self.mounts().filter(Mount::is_mgs).find(|mgs| own.iter().any(|mount| self.uses_mgs(mount, mgs)))
+    }
+
+    /// Returns whether a target was mounted with an address of the host that runs `mgs`.
+    fn uses_mgs(self, mount: &Mount<'_>, mgs: &Mount<'_>) -> bool {
+        let mut addresses = mount.target.mgs_nodes.iter().flat_map(|node| node.split(','));
+        addresses
+            .any(|nid| contains_nid(self.nids(mgs.host), nid) || (nid == "0@lo" && mount.host == mgs.host))
     }
 
     /// Returns the configured file system whose targets include this MGS.
@@ -114,17 +119,23 @@ impl<'a> Site<'a> {
     /// Returns the resource that mounts a target. It is matched by device, or else by mount point, because
     /// the device may have another name in the configuration.
     pub fn resource(self, mount: &Mount<'_>) -> Option<&'a Resource> {
-        let here = || {
-            let groups =
-                self.config.groups.values().filter(|group| group.hosts().any(|host| host == mount.host));
-            let members =
-                groups.flat_map(|group| &group.members).filter_map(|id| self.config.resources.get(id));
-            members.map(|resource| &**resource).filter(|resource| storage::is_target(&resource.spec))
-        };
         let MountedTarget { device, mountpoint, .. } = mount.target;
-        here()
-            .find(|resource| storage::device(&resource.spec) == Some(device))
-            .or_else(|| here().find(|resource| storage::mountpoint(&resource.spec) == Some(mountpoint)))
+        let by_device = self
+            .target_resources(mount.host)
+            .find(|resource| storage::device(&resource.spec) == Some(device));
+        by_device.or_else(|| {
+            self.target_resources(mount.host)
+                .find(|resource| storage::mountpoint(&resource.spec) == Some(mountpoint))
+        })
+    }
+
+    /// Returns the resources that mount a target and may run on `host`.
+    fn target_resources(self, host: &HostId) -> impl Iterator<Item = &'a Resource> {
+        let groups =
+            self.config.groups.values().filter(move |group| group.hosts().any(|other| other == host));
+        let members =
+            groups.flat_map(|group| &group.members).filter_map(move |id| self.config.resources.get(id));
+        members.map(|resource| &**resource).filter(|resource| storage::is_target(&resource.spec))
     }
 
     /// Returns the hosts on which a target may run: those of its group, or else its current host and all
@@ -141,13 +152,16 @@ impl<'a> Site<'a> {
 
     /// Returns the other hosts that see a target's device, each with its paths to the device.
     pub fn others(self, mount: &Mount<'_>) -> Vec<(&'a HostId, Vec<&'a str>)> {
-        let serial = &mount.target.serial;
-        let paths = |survey: &'a Survey| -> Vec<&str> {
-            let same = survey.devices.iter().filter(|device| serial.is_some() && device.serial == *serial);
-            same.map(|device| device.path.as_str()).collect()
-        };
-        let all = self.answers().map(|(host, survey)| (host, paths(survey)));
-        all.filter(|(host, paths)| *host != mount.host && !paths.is_empty()).collect()
+        let mut others = Vec::new();
+        let Some(serial) = &mount.target.serial else { return others };
+        for (host, survey) in self.answers().filter(|(host, _)| *host != mount.host) {
+            let same_device = survey.devices.iter().filter(|device| device.serial.as_ref() == Some(serial));
+            let paths: Vec<&str> = same_device.map(|device| device.path.as_str()).collect();
+            if !paths.is_empty() {
+                others.push((host, paths));
+            }
+        }
+        others
     }
 
     /// Adds mounted but unconfigured file systems and targets to the engine's list. The result is sorted by

@@ -50,17 +50,18 @@ fn unsupported_reason(clone: &Container, members: &[&Primitive], host_count: usi
     let has_several = clone.meta.get("clone-node-max").is_some_and(|count| count != "1");
     let is_unique = options::differs(&clone.meta, "globally-unique", false)
         || (has_several && !clone.meta.contains_key("globally-unique"));
+
     let has_none = clone.meta.get("clone-node-max").is_some_and(|count| count == "0");
-    let covers_hosts = |limit: &String| {
-        values::score(limit)
-            .is_some_and(|limit| usize::try_from(limit).is_ok_and(|limit| limit >= host_count))
-    };
+    let covers_hosts = clone.meta.get("clone-max").is_none_or(|text| {
+        values::score(text).and_then(|max| usize::try_from(max).ok()).is_some_and(|max| max >= host_count)
+    });
+
     if is_unique || options::differs(&clone.meta, "promotable", false) {
         Some("promotable and globally unique clones are not supported; keep this clone in Pacemaker")
-    } else if has_none || !clone.meta.get("clone-max").is_none_or(covers_hosts) {
+    } else if has_none || !covers_hosts {
         Some(
-            "the clone has fewer instances than hosts; add it to `clones` by hand, with the hosts \
-                 that should run it",
+            "the clone has fewer instances than hosts; add it to `clones` by hand, with the hosts that \
+             should run it",
         )
     } else if host_count == 0 {
         Some("its location constraints allow no host; add it to `clones` by hand if it should run")
@@ -75,32 +76,41 @@ pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones
         let members: Vec<&Primitive> =
             cluster.primitives.iter().filter(|primitive| primitive.ancestors.contains(&clone.id)).collect();
         let Some(root) = members.first().copied() else { continue };
+
         let candidates = placement::candidates(cluster, &[], &members, report);
-        if let Some(unsupported_reason) = unsupported_reason(clone, &members, candidates.len()) {
-            report.error(format!("clone {}: {unsupported_reason}", clone.id));
+        if let Some(reason) = unsupported_reason(clone, &members, candidates.len()) {
+            report.error(format!("clone {}: {reason}", clone.id));
             continue;
         }
         let hosts: Vec<String> = candidates.iter().map(|candidate| candidate.host.to_owned()).collect();
+
+        // The members of a cloned group start one after another.
         let mut resources = Vec::new();
         for (index, member) in members.iter().enumerate() {
             options::check_state(member, &root.id, report);
             let mut resource = operations::resource(cluster, member, 1, report);
             resource.dependents.extend(members.get(index + 1).map(|next| next.id.clone()));
-            if let Some(default) = default_attribute(member) {
-                // A health check fails for as long as the network is down. Remove the failure threshold so
-                // that the check recovers with the network.
+
+            // A health check fails for as long as the network is down. Remove the failure threshold so that
+            // the check recovers with the network.
+            if let Some(check) = health_check(member, &root.id, &hosts) {
                 resource.failures.retain(|(key, _)| *key != "threshold");
-                let multiplier = member.parameters.get("multiplier").and_then(|text| text.parse().ok());
-                clones.checks.push(HealthCheck {
-                    clone: root.id.clone(),
-                    attribute: member.parameters.get("name").map_or(default, String::as_str).to_owned(),
-                    minimum: multiplier.unwrap_or(1),
-                    hosts: hosts.clone(),
-                });
+                clones.checks.push(check);
             }
             resources.push(resource);
         }
         clones.imported.push(ImportedClone { members, name: &root.id, draft: Cloned { hosts, resources } });
     }
     clones
+}
+
+/// Describes a member of `clone` if it is a health check.
+fn health_check(member: &Primitive, clone: &str, hosts: &[String]) -> Option<HealthCheck> {
+    let default_attribute = default_attribute(member)?;
+    Some(HealthCheck {
+        clone: clone.to_owned(),
+        attribute: member.parameter("name").unwrap_or(default_attribute).to_owned(),
+        minimum: member.parameter("multiplier").and_then(|text| text.parse().ok()).unwrap_or(1),
+        hosts: hosts.to_vec(),
+    })
 }

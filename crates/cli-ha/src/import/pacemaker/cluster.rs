@@ -136,6 +136,10 @@ impl Primitive {
         self.meta.get(name).map(String::as_str)
     }
 
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.parameters.get(name).map(String::as_str)
+    }
+
     pub fn is_disabled(&self) -> bool {
         self.meta("target-role").is_some_and(|role| role.eq_ignore_ascii_case("stopped"))
     }

@@ -1,12 +1,14 @@
 //! The tree of a CIB (Pacemaker's cluster information base). All input formats are parsed into it.
 //!
-//! Reading an attribute or a child marks it. Anything that is unmarked after the translation is reported as an error, so a
-//! restriction that the importer does not know cannot be lost silently.
+//! Reading an attribute or a child marks it. Anything that is unmarked after the translation is reported as
+//! an error, so a restriction that the importer does not know cannot be lost silently.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use roxmltree::{Document, Node, ParsingOptions};
+
+use super::error::InvalidInput;
 
 /// Limits recursion. A CIB has about ten levels, plus those of nested rules.
 const MAX_DEPTH: usize = 64;
@@ -38,18 +40,22 @@ impl Element {
     }
 
     /// Parses XML that begins in line `first_line` of the input.
-    pub fn from_xml(text: &str, first_line: usize) -> Result<Self, String> {
+    pub fn from_xml(text: &str, first_line: usize) -> Result<Self, InvalidInput> {
         let options = ParsingOptions { nodes_limit: MAX_XML_NODES, ..ParsingOptions::default() };
-        let document = Document::parse_with_options(text, options).map_err(|error| error.to_string())?;
+        let document = Document::parse_with_options(text, options)?;
         let line_ends: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
         let line_of = |offset: usize| first_line + line_ends.partition_point(|end| *end < offset);
         Self::from_node(document.root_element(), &line_of, 0)
     }
 
-    fn from_node(node: Node<'_, '_>, line_of: &dyn Fn(usize) -> usize, depth: usize) -> Result<Self, String> {
+    fn from_node(
+        node: Node<'_, '_>,
+        line_of: &dyn Fn(usize) -> usize,
+        depth: usize,
+    ) -> Result<Self, InvalidInput> {
         let mut element = Self::new(node.tag_name().name(), line_of(node.range().start));
         if depth > MAX_DEPTH {
-            return Err(format!("line {}: elements are nested more than {MAX_DEPTH} deep", element.line));
+            return Err(InvalidInput::TooDeep { line: element.line, max_depth: MAX_DEPTH });
         }
         for attribute in node.attributes() {
             element.set(attribute.name(), attribute.value());
@@ -60,7 +66,8 @@ impl Element {
         Ok(element)
     }
 
-    /// Adds an attribute. If the name is repeated, only the first value is ever read and the others are reported.
+    /// Adds an attribute. If the name is repeated, only the first value is ever read and the others are
+    /// reported.
     pub fn set(&mut self, name: &str, value: &str) {
         let is_read = Cell::new(LABELS.contains(&name));
         self.attributes.push(Attribute { name: name.to_owned(), value: value.to_owned(), is_read });
@@ -96,13 +103,19 @@ impl Element {
         Some(&attribute.value)
     }
 
+    /// Marks an attribute as read because it is irrelevant.
+    pub fn ignore(&self, name: &str) {
+        self.get(name);
+    }
+
     /// Returns all attributes except `id` and `description`, and marks them as read.
     pub fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
         let attributes = self.attributes.iter().filter(|attribute| !LABELS.contains(&&*attribute.name));
         attributes.inspect(|attribute| attribute.is_read.set(true)).map(|one| (&*one.name, &*one.value))
     }
 
-    /// Returns the children that have one of these names, and marks them as read. Their content stays unmarked.
+    /// Returns the children that have one of these names, and marks them as read. Their content stays
+    /// unmarked.
     pub fn children(&self, names: &[&str]) -> Vec<&Self> {
         let children = self.children.iter().filter(|child| names.contains(&child.name.as_str()));
         children.inspect(|child| child.is_read.set(true)).collect()
@@ -129,7 +142,8 @@ impl Element {
         format!("line {}: {} {}", self.line, self.name, self.id()).trim_end().to_owned()
     }
 
-    /// Describes each unread attribute and element below this one. Values are omitted, because they may be passwords.
+    /// Describes each unread attribute and element below this one. Values are omitted, because they may be
+    /// passwords.
     pub fn unread(&self, found: &mut Vec<String>) {
         for attribute in self.attributes.iter().filter(|attribute| !attribute.is_read.get()) {
             found.push(format!("{}: attribute {}", self.place(), attribute.name));

@@ -1,6 +1,7 @@
 //! Translates stonith devices and the fencing topology into the fence levels of each host.
 //!
-//! A level is imported with all its devices or not at all: a part of a level can report success while the host still has power.
+//! A level is imported with all its devices or not at all: a part of a level can report success while the
+//! host still has power.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,8 @@ const TRANSLATED: &[&str] = &[
     "pcmk_reboot_timeout",
 ];
 
-/// Parameters that tune queries of the device, or that stop nodes from fencing each other. Only the manager fences.
+/// Parameters that tune queries of the device, or that stop nodes from fencing each other. Only the manager
+/// fences.
 const IRRELEVANT: &[&str] = &[
     "pcmk_delay_max",
     "pcmk_list_action",
@@ -44,8 +46,11 @@ const IRRELEVANT: &[&str] = &[
 /// Parameters of the agent that the manager sets itself.
 const RESERVED: [&str; 3] = ["action", "nodename", "option"];
 
+/// Two names of the parameter that selects a node on a fence device.
+const PLUG_PARAMETERS: [&str; 2] = ["plug", "port"];
+
 /// A fence device that can power off a particular node.
-struct Outlet<'a> {
+struct NodeDevice<'a> {
     primitive: &'a Primitive,
     /// The name of the node on the device, from `pcmk_host_map`.
     alias: Option<&'a str>,
@@ -54,26 +59,37 @@ struct Outlet<'a> {
 /// Returns all hosts with their fence levels.
 pub(super) fn hosts(cluster: &Cluster, secrets: &mut Secrets, report: &mut Report) -> Vec<Host> {
     let topologies: Vec<_> = cluster.nodes.iter().map(|node| topology(cluster, node, report)).collect();
-    let mut outlets: BTreeMap<&str, Vec<Outlet<'_>>> = BTreeMap::new();
+
+    // Pacemaker lists the nodes of each device. The HA configuration lists the devices of each host.
+    let mut devices_by_node: BTreeMap<&str, Vec<NodeDevice<'_>>> = BTreeMap::new();
     for primitive in &cluster.fence_devices {
-        if !is_usable(primitive, report) {
+        if !check_agent(primitive, report) {
             continue;
         }
-        let in_level =
-            |levels: &Option<Vec<Vec<&str>>>| levels.iter().flatten().flatten().any(|id| *id == primitive.id);
-        let users = cluster.nodes.iter().zip(&topologies).filter(|(_, levels)| in_level(levels));
-        for (node, alias) in targets(cluster, primitive, users.map(|(node, _)| node).collect(), report) {
-            outlets.entry(node).or_default().push(Outlet { primitive, alias });
+        check_parameters(primitive, report);
+
+        let mut users = Vec::new();
+        for (node, topology) in cluster.nodes.iter().zip(&topologies) {
+            if topology.iter().flatten().any(|level| level.contains(&primitive.id.as_str())) {
+                users.push(node);
+            }
+        }
+        for (node, alias) in targets(cluster, primitive, users, report) {
+            devices_by_node.entry(node).or_default().push(NodeDevice { primitive, alias });
         }
     }
+
     let mut hosts = Vec::new();
     for (node, topology) in cluster.nodes.iter().zip(topologies) {
-        let outlets = outlets.remove(node.name.as_str()).unwrap_or_default();
+        let devices = devices_by_node.remove(node.name.as_str()).unwrap_or_default();
         let mut host = Host::named(&node.name);
-        for level in topology.map(|topology| levels(node, &topology, &outlets, report)).unwrap_or_default() {
-            host.fencing.push(
-                level.into_iter().map(|outlet| device(cluster, outlet, node, secrets, report)).collect(),
-            );
+
+        // A host with uncertain levels gets no fencing at all.
+        if let Some(topology) = topology {
+            for level in levels(node, &topology, &devices, report) {
+                let level = level.into_iter().map(|device| translate(cluster, device, node, secrets, report));
+                host.fencing.push(level.collect());
+            }
         }
         hosts.push(host);
     }
@@ -88,6 +104,7 @@ fn topology<'a>(cluster: &'a Cluster, node: &Node, report: &mut Report) -> Optio
     if cluster.has_unreadable_level {
         return None;
     }
+
     let mut by_name = Vec::new();
     let mut by_selector: BTreeMap<String, Vec<&Level>> = BTreeMap::new();
     for level in &cluster.levels {
@@ -102,16 +119,18 @@ fn topology<'a>(cluster: &'a Cluster, node: &Node, report: &mut Report) -> Optio
             _ => {}
         }
     }
+
     if by_name.is_empty() && by_selector.len() > 1 {
         let selectors = by_selector.into_keys().collect::<Vec<_>>().join(" and ");
         report.error(format!(
-            "fencing of {}: the fencing levels for {selectors} all match this host, so the choice \
-                 is ambiguous; write its `fencing` by hand",
+            "fencing of {}: the fencing levels for {selectors} all match this host, so the choice is \
+             ambiguous; write its `fencing` by hand",
             node.name
         ));
         return None;
     }
     let levels = if by_name.is_empty() { by_selector.into_values().flatten().collect() } else { by_name };
+
     // Pacemaker joins levels that have the same index.
     let mut by_index: BTreeMap<u32, Vec<&str>> = BTreeMap::new();
     for level in levels {
@@ -120,35 +139,40 @@ fn topology<'a>(cluster: &'a Cluster, node: &Node, report: &mut Report) -> Optio
     Some(by_index.into_values().collect())
 }
 
+/// Returns the devices of each fencing level of a node. `devices` are all that can power the node off.
 fn levels<'a>(
     node: &Node,
     topology: &[Vec<&str>],
-    outlets: &'a [Outlet<'a>],
+    devices: &'a [NodeDevice<'a>],
     report: &mut Report,
-) -> Vec<Vec<&'a Outlet<'a>>> {
-    let name = &node.name;
+) -> Vec<Vec<&'a NodeDevice<'a>>> {
+    // Without a topology any one device is enough. fence_kdump must come first, while the host still has
+    // power.
     if topology.is_empty() {
-        // Without a topology any one device is enough. fence_kdump must come first, while the host still has power.
-        let mut outlets: Vec<_> = outlets.iter().collect();
-        outlets.sort_by_key(|outlet| outlet.primitive.kind != "fence_kdump");
-        return outlets.into_iter().map(|outlet| vec![outlet]).collect();
+        let mut devices: Vec<_> = devices.iter().collect();
+        devices.sort_by_key(|device| device.primitive.kind != "fence_kdump");
+        return devices.into_iter().map(|device| vec![device]).collect();
     }
-    for Outlet { primitive, .. } in outlets {
-        if !topology.iter().flatten().any(|id| *id == primitive.id) {
+
+    let name = &node.name;
+    for id in devices.iter().map(|device| device.primitive.id.as_str()) {
+        if !topology.iter().any(|level| level.contains(&id)) {
             report.warn(format!(
-                "fence device {} is not in any fencing level of {name}, so it is not used for that \
-                     host",
-                primitive.id
+                "fence device {id} is not in any fencing level of {name}, so it is not used for that host"
             ));
         }
     }
+
+    // A level is left out if one of its devices is missing: the others could report success while the host
+    // still has power.
     let mut levels = Vec::new();
     for ids in topology {
-        let find = |id: &&str| outlets.iter().find(|outlet| outlet.primitive.id == *id).ok_or(id.to_string());
-        match ids.iter().map(find).collect() {
+        let level = ids.iter().map(|id| devices.iter().find(|device| device.primitive.id == *id).ok_or(id));
+        match level.collect() {
             Ok(level) => levels.push(level),
             Err(missing) => report.error(format!(
-                "fencing level {} of {name}: {missing} is not a usable device for this host; write the complete level by hand",
+                "fencing level {} of {name}: {missing} is not a usable device for this host; write the \
+                 complete level by hand",
                 ids.join(",")
             )),
         }
@@ -156,10 +180,11 @@ fn levels<'a>(
     levels
 }
 
-/// Returns whether a fence device can be imported. Reports its unsupported parameters.
-fn is_usable(primitive: &Primitive, report: &mut Report) -> bool {
+/// Reports a fence device that is disabled or has an unsupported agent. Returns false if the device is left
+/// out.
+fn check_agent(primitive: &Primitive, report: &mut Report) -> bool {
     let object = format!("fence device {}", primitive.id);
-    let agent = &primitive.kind;
+    let agent = primitive.kind.as_str();
     if primitive.is_disabled() {
         report.warn(format!("{object} is disabled (target-role=Stopped), and is not imported"));
         return false;
@@ -170,32 +195,46 @@ fn is_usable(primitive: &Primitive, report: &mut Report) -> bool {
         ));
         return false;
     }
-    if ["fence_scsi", "fence_mpath"].contains(&agent.as_str()) {
+
+    if ["fence_scsi", "fence_mpath"].contains(&agent) {
         report.error(format!(
             "{object}: {agent} needs unfencing, which is not supported; add a power fence device"
         ));
     }
+    true
+}
+
+/// Reports the parameters of a fence device that Pacemaker interprets and that cannot be translated.
+fn check_parameters(primitive: &Primitive, report: &mut Report) {
+    let object = format!("fence device {}", primitive.id);
     for (name, value) in &primitive.parameters {
         match (name.as_str(), value.as_str()) {
             (name, _) if TRANSLATED.contains(&name) || IRRELEVANT.contains(&name) => {}
+
+            // The manager always uses the actions off, on and status.
             ("action" | "option" | "pcmk_reboot_action", "off" | "reboot")
             | ("pcmk_off_action", "off")
             | ("pcmk_on_action", "on")
             | ("pcmk_status_action", "status") => {}
-            ("action" | "option" | "pcmk_off_action" | "pcmk_on_action" | "pcmk_reboot_action", _) => report.error(format!(
-                "{object}: {name}={value} is not supported; check that the actions off, on and status work with this agent"
-            )),
+            ("action" | "option" | "pcmk_off_action" | "pcmk_on_action" | "pcmk_reboot_action", _) => {
+                report.error(format!(
+                    "{object}: {name}={value} is not supported; check that the actions off, on and status \
+                     work with this agent"
+                ));
+            }
             ("pcmk_action_limit" | "pcmk_status_action", _) => {
                 report.warn(format!("{object}: {name}={value} is not imported"));
             }
+
+            // The parameters without Pacemaker's prefix are passed to the agent.
             (name, _) if name.starts_with("pcmk_") => report.unknown(&format!("{object}: parameter {name}")),
             _ => {}
         }
     }
-    true
 }
 
-/// Returns the nodes that a device can fence, with their aliases. `users` are the nodes that have the device in a level.
+/// Returns the nodes that a device can fence, with their aliases. `users` are the nodes that have the device
+/// in a level.
 fn targets<'a>(
     cluster: &'a Cluster,
     primitive: &'a Primitive,
@@ -203,96 +242,125 @@ fn targets<'a>(
     report: &mut Report,
 ) -> BTreeMap<&'a str, Option<&'a str>> {
     let id = &primitive.id;
-    let entries = |name: &str, separators: &'static [char]| {
-        let text = primitive.parameters.get(name).map_or("", String::as_str);
-        text.split(separators).filter(|entry| !entry.is_empty())
-    };
-    let mut listed: Vec<_> =
-        entries("pcmk_host_list", &[',', ';', ' ', '\t']).map(|name| (name, None)).collect();
-    for entry in entries("pcmk_host_map", &[';', ' ', '\t']) {
-        // A comma separates several plugs of one node. A second colon suggests that the comma was meant to
-        // separate nodes, which Pacemaker misreads.
-        let is_plain = |alias: &str| !alias.is_empty() && !alias.contains(['\\', ':', '=']);
-        match entry.split_once([':', '=']).filter(|(_, alias)| is_plain(alias)) {
-            Some((name, alias)) => listed.push((name, Some(alias))),
-            None => {
-                report.error(format!(
-                    "fence device {id}: {entry:?} in pcmk_host_map is not NODE:PLUG; add the device by hand"
-                ));
-                return BTreeMap::new();
-            }
-        }
-    }
     let mut targets = BTreeMap::new();
-    for (name, alias) in &listed {
-        match cluster.node(name) {
-            Some(node) => drop(targets.insert(node.name.as_str(), *alias)),
-            None => report.warn(format!("fence device {id} lists {name}, which is not a cluster node")),
-        }
-    }
+    let Some(listed) = listed_nodes(primitive, report) else { return targets };
+
     if listed.is_empty() {
         targets.extend(users.into_iter().map(|node| (node.name.as_str(), None)));
     }
+    for (name, alias) in listed {
+        if let Some(node) = cluster.node(name) {
+            targets.insert(node.name.as_str(), alias);
+        } else {
+            report.warn(format!("fence device {id} lists {name}, which is not a cluster node"));
+        }
+    }
+
     // Without a host list, Pacemaker queries the device at run time. Do not guess from names: that could
     // power off the wrong host.
     if targets.is_empty() {
         report.error(format!(
-            "fence device {id}: the input does not show which hosts it powers off; set pcmk_host_list and import again, \
-             or add the device by hand"
+            "fence device {id}: the input does not show which hosts it powers off; set pcmk_host_list and \
+             import again, or add the device by hand"
         ));
     }
     targets
 }
 
-fn device(
+/// Returns the names in `pcmk_host_list`, and those in `pcmk_host_map` with their aliases. Reports an invalid
+/// map and returns `None`.
+fn listed_nodes<'a>(
+    primitive: &'a Primitive,
+    report: &mut Report,
+) -> Option<Vec<(&'a str, Option<&'a str>)>> {
+    let host_list = primitive.parameter("pcmk_host_list").unwrap_or_default().split([',', ';', ' ', '\t']);
+    let mut listed: Vec<_> = host_list.filter(|name| !name.is_empty()).map(|name| (name, None)).collect();
+
+    let host_map = primitive.parameter("pcmk_host_map").unwrap_or_default().split([';', ' ', '\t']);
+    for entry in host_map.filter(|entry| !entry.is_empty()) {
+        // A comma separates several plugs of one node. A second colon suggests that the comma was meant to
+        // separate nodes, which Pacemaker misreads.
+        match entry.split_once([':', '=']) {
+            Some((name, alias)) if !alias.is_empty() && !alias.contains(['\\', ':', '=']) => {
+                listed.push((name, Some(alias)));
+            }
+            _ => {
+                report.error(format!(
+                    "fence device {}: {entry:?} in pcmk_host_map is not NODE:PLUG; add the device by hand",
+                    primitive.id
+                ));
+                return None;
+            }
+        }
+    }
+    Some(listed)
+}
+
+/// Translates a fence device for one node.
+fn translate(
     cluster: &Cluster,
-    outlet: &Outlet<'_>,
+    source: &NodeDevice<'_>,
     node: &Node,
     secrets: &mut Secrets,
     report: &mut Report,
 ) -> Device {
-    let Outlet { primitive, alias } = *outlet;
+    let primitive = source.primitive;
     let object = format!("fence device {}", primitive.id);
-    let get = |name: &str| primitive.parameters.get(name).map(String::as_str);
     let mut device = Device { agent: primitive.kind.clone(), ..Device::default() };
-    for (name, value) in &primitive.parameters {
-        // Pacemaker replaces `dynamic` with the name of the node.
-        let is_placeholder = ["plug", "port"].contains(&name.as_str()) && value == "dynamic";
-        if name.starts_with("pcmk_") || RESERVED.contains(&name.as_str()) || is_placeholder {
-            continue;
-        }
+
+    for (name, value) in primitive.parameters.iter().filter(|(name, value)| is_for_agent(name, value)) {
         if is_secret(name) || is_hidden(value) {
             device.secrets.push((name.clone(), secrets.add(&format!("{}-{name}", primitive.id), value)));
         } else {
             device.parameters.push((name.clone(), value.clone()));
         }
     }
-    if let Some(other) = get("nodename").filter(|name| !name.eq_ignore_ascii_case(&node.name)) {
+
+    // The manager sets `nodename` itself. If the input has another name, the agent could switch another host.
+    if let Some(other) = primitive.parameter("nodename")
+        && !other.eq_ignore_ascii_case(&node.name)
+    {
         report.error(format!(
             "{object}: the agent gets nodename={} instead of {other}; set `plug` by hand",
             node.name
         ));
     }
-    // Without an alias, agents take the plug from `nodename`.
-    let (names, value) = match get("pcmk_host_argument") {
-        None | Some("plug" | "port") => (vec!["plug", "port"], alias),
-        Some("none") => (Vec::new(), None),
-        Some(name) => (vec![name], alias.or(Some(&node.name))),
-    };
-    if let Some((name, value)) = names.first().zip(value) {
-        match device.parameters.iter().find(|(fixed, _)| names.contains(&fixed.as_str())) {
-            None => device.parameters.push(((*name).to_owned(), value.to_owned())),
-            Some((fixed, other)) if alias.is_some() && other != value => report.error(format!(
-                "{object}: {fixed}={other} contradicts {}:{value} in pcmk_host_map; set the right plug by hand",
-                node.name
-            )),
-            Some(_) => {}
-        }
-    }
+
+    add_plug(&mut device, source, node, &object, report);
     device.settings = settings(cluster, primitive, node, &object, report);
     device
 }
 
+/// Returns whether a parameter is passed to the fence agent as it is.
+fn is_for_agent(name: &str, value: &str) -> bool {
+    // Pacemaker replaces `dynamic` with the name of the node.
+    let is_placeholder = PLUG_PARAMETERS.contains(&name) && value == "dynamic";
+    !name.starts_with("pcmk_") && !RESERVED.contains(&name) && !is_placeholder
+}
+
+/// Adds the parameter that tells the agent which node to switch, as Pacemaker does at each call.
+fn add_plug(device: &mut Device, source: &NodeDevice<'_>, node: &Node, object: &str, report: &mut Report) {
+    let (names, plug) = match (source.primitive.parameter("pcmk_host_argument"), source.alias) {
+        (Some("none"), _) => return,
+        // Without an alias, agents take the plug from `nodename`.
+        (None | Some("plug" | "port"), None) => return,
+        (None | Some("plug" | "port"), Some(alias)) => (PLUG_PARAMETERS.to_vec(), alias),
+        (Some(name), alias) => (vec![name], alias.unwrap_or(&node.name)),
+    };
+
+    let Some((name, fixed)) = device.parameters.iter().find(|(name, _)| names.contains(&name.as_str()))
+    else {
+        return device.parameters.push((names[0].to_owned(), plug.to_owned()));
+    };
+    if source.alias.is_some() && fixed != plug {
+        report.error(format!(
+            "{object}: {name}={fixed} contradicts {}:{plug} in pcmk_host_map; set the right plug by hand",
+            node.name
+        ));
+    }
+}
+
+/// Returns the timeout, the delay and the number of attempts of a device.
 fn settings(
     cluster: &Cluster,
     primitive: &Primitive,
@@ -300,21 +368,29 @@ fn settings(
     object: &str,
     report: &mut Report,
 ) -> Vec<(&'static str, String)> {
-    let get = |name: &str| primitive.parameters.get(name).map(String::as_str);
-    // The delay is a single duration, or one duration per node: `oss1:5s;oss2:0s`.
-    let delay = get("pcmk_delay_base").and_then(|text| {
-        let mut per_node = text.split([';', ' ']).filter_map(|entry| entry.split_once(':'));
-        let own = per_node.find(|(name, _)| name.eq_ignore_ascii_case(&node.name));
-        own.map(|(_, time)| time).or(Some(text).filter(|text| !text.contains(':')))
-    });
-    let default_timeout = cluster.properties.get("stonith-timeout").map(String::as_str);
-    let timeout = get("pcmk_off_timeout").or(get("pcmk_reboot_timeout")).or(default_timeout);
+    // The manager only powers off, so the settings for `off` take precedence over those for `reboot`.
+    let timeout = primitive
+        .parameter("pcmk_off_timeout")
+        .or(primitive.parameter("pcmk_reboot_timeout"))
+        .or(cluster.properties.get("stonith-timeout").map(String::as_str));
+    let attempts = primitive.parameter("pcmk_off_retries").or(primitive.parameter("pcmk_reboot_retries"));
+    let delay = primitive.parameter("pcmk_delay_base").and_then(|text| delay_of(node, text));
+
     let mut settings = Vec::new();
     for (key, text) in [("timeout", timeout), ("delay", delay)] {
-        let time = text.and_then(|text| duration(object, key, text, report));
-        settings.extend(time.map(|time| (key, format_duration(time))));
+        if let Some(time) = text.and_then(|text| duration(object, key, text, report)) {
+            settings.push((key, format_duration(time)));
+        }
     }
-    let attempts = get("pcmk_off_retries").or(get("pcmk_reboot_retries"));
     settings.extend(attempts.map(|count| ("attempts", count.to_owned())));
     settings
+}
+
+/// Reads `pcmk_delay_base`, which is a single duration, or one duration per node: `oss1:5s;oss2:0s`.
+fn delay_of<'a>(node: &Node, text: &'a str) -> Option<&'a str> {
+    if !text.contains(':') {
+        return Some(text);
+    }
+    let mut by_node = text.split([';', ' ']).filter_map(|entry| entry.split_once(':'));
+    by_node.find(|(name, _)| name.eq_ignore_ascii_case(&node.name)).map(|(_, delay)| delay)
 }

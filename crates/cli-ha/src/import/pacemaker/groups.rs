@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::clones::Clones;
 use super::cluster::{Cluster, Primitive};
+use super::order::StartTree;
 use super::placement::{self, Candidate};
 use super::relations::Relations;
 use super::{operations, options, order, values};
@@ -30,6 +31,8 @@ pub(super) fn translate<'a>(cluster: &'a Cluster, clones: &Clones<'a>, report: &
     groups.into_values().collect()
 }
 
+/// Builds the group `key`, whose resources have these `indices` in [`Relations::primitives`]. Returns `None`
+/// if no host may run it.
 fn group(
     cluster: &Cluster,
     clones: &Clones<'_>,
@@ -38,76 +41,92 @@ fn group(
     indices: &[usize],
     report: &mut Report,
 ) -> Option<Group> {
-    let (sorted, dependents, is_chain) = order::tree(indices.len(), &relations.starts.among(indices));
-    let primitive = |position: &usize| relations.primitives[indices[*position]];
-    let members: Vec<&Primitive> = sorted.iter().map(primitive).collect();
+    // The tree refers to the resources by their positions in `primitives`.
+    let primitives: Vec<&Primitive> = indices.iter().map(|index| relations.primitives[*index]).collect();
+    let StartTree { sorted, dependents, is_chain } =
+        order::tree(indices.len(), &relations.starts.among(indices));
+    let members: Vec<&Primitive> = sorted.iter().map(|position| primitives[*position]).collect();
     let root = members.first()?.id.clone();
     let names = members.iter().map(|member| member.id.as_str()).collect::<Vec<_>>().join(", ");
 
+    // The group may run only where all its resources, and the clones that it needs, may run.
     let mut candidates = placement::candidates(cluster, &clones.checks, &members, report);
     for hosts in relations.confined_to.get(&key).into_iter().flatten() {
         candidates.retain(|candidate| hosts.iter().any(|host| host == candidate.host));
     }
     let Some((home, others)) = candidates.split_first() else {
         report.error(format!(
-            "group {root}: the constraints allow no host for all of {names}; add the group by hand if it should run"
+            "group {root}: the constraints allow no host for all of {names}; add the group by hand if it \
+             should run"
         ));
         return None;
     };
 
     let mut resources = Vec::new();
-    for position in &sorted {
-        options::check_state(primitive(position), &root, report);
-        let mut resource = operations::resource(cluster, primitive(position), candidates.len(), report);
-        resource.dependents =
-            dependents.get(position).into_iter().flatten().map(|next| primitive(next).id.clone()).collect();
-        resource.after = relations
-            .after
-            .get(&indices[*position])
-            .into_iter()
-            .flatten()
-            .map(|id| (*id).to_owned())
-            .collect();
+    for position in sorted {
+        options::check_state(primitives[position], &root, report);
+        let mut resource = operations::resource(cluster, primitives[position], candidates.len(), report);
+        let children = dependents.get(&position).into_iter().flatten();
+        resource.dependents = children.map(|child| primitives[*child].id.clone()).collect();
+        let after = relations.after.get(&indices[position]).into_iter().flatten();
+        resource.after = after.map(|id| (*id).to_owned()).collect();
         resources.push(resource);
     }
 
+    // A location rule that reads the attribute of a health check becomes `prefers`.
     let mut prefers: BTreeSet<&str> = relations.prefers.get(&key).cloned().unwrap_or_default();
     for location in members.iter().flat_map(|member| placement::locations(cluster, member)) {
         let checks = clones.checks.iter().filter(|check| location.rule.reads(&check.attribute));
         prefers.extend(checks.map(|check| check.clone.as_str()));
     }
 
+    // Each note is both a warning and a comment in the file.
     let mut notes = Vec::new();
     if is_chain {
         notes.push(format!(
             "the start order is not a tree, so the resources start one after another: {names}"
         ));
     }
-    if others.is_empty() && cluster.nodes.len() > 1 {
-        notes.push(format!("the constraints allow only {}, so the group cannot fail over", home.host));
-    } else if others.first().is_some_and(|second| second.score == home.score) {
-        notes
-            .push(format!("no host is preferred; {} is the home host because it is listed first", home.host));
-    }
-    for clone in &prefers {
-        notes.push(format!(
-            "the group prefers hosts where {clone} runs, but is not stopped if {clone} fails on \
-                 all hosts"
-        ));
-    }
+    notes.extend(placement_notes(cluster, home, others, &prefers));
     notes.iter().for_each(|note| report.warn(format!("group {root}: {note}")));
 
-    let fails_back = fails_back(&members, home, others, report);
+    let mut settings = Vec::new();
+    if fails_back(&members, home, others, report) {
+        settings.push(("auto_failback", "true".to_owned()));
+    }
     Some(Group {
         root,
         home: home.host.to_owned(),
         failover: others.iter().map(|other| other.host.to_owned()).collect(),
         prefers: prefers.into_iter().map(str::to_owned).collect(),
         apart_from: Vec::new(),
-        settings: fails_back.then(|| ("auto_failback", "true".to_owned())).into_iter().collect(),
+        settings,
         resources,
         notes,
     })
+}
+
+/// Describes what may surprise the administrator about the hosts of a group.
+fn placement_notes(
+    cluster: &Cluster,
+    home: &Candidate<'_>,
+    others: &[Candidate<'_>],
+    prefers: &BTreeSet<&str>,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    if others.is_empty() && cluster.nodes.len() > 1 {
+        notes.push(format!("the constraints allow only {}, so the group cannot fail over", home.host));
+    } else if others.first().is_some_and(|second| second.score == home.score) {
+        notes
+            .push(format!("no host is preferred; {} is the home host because it is listed first", home.host));
+    }
+
+    for clone in prefers {
+        notes.push(format!(
+            "the group prefers hosts where {clone} runs, but is not stopped if {clone} fails on all hosts"
+        ));
+    }
+    notes
 }
 
 /// Returns whether Pacemaker would fail the group back: the score of the home host must exceed that of every

@@ -1,12 +1,14 @@
 //! Imports a Pacemaker cluster from the output of `cibadmin -Q`, `pcs config` or `crm configure show`.
 //!
-//! Each format is parsed into the tree of a CIB ([`element`]), which [`cib`] reads into a [`cluster::Cluster`]. The other
-//! modules translate that. Every part of the input is translated, listed as irrelevant, or reported.
+//! Each format is parsed into the tree of a CIB ([`element`]), which [`cib`] reads into a
+//! [`cluster::Cluster`]. The other modules translate that. Every part of the input is translated, listed as
+//! irrelevant, or reported.
 
 mod cib;
 mod clones;
 mod cluster;
 mod element;
+mod error;
 mod fencing;
 mod groups;
 mod operations;
@@ -19,6 +21,7 @@ mod text;
 mod values;
 
 use self::element::Element;
+pub(crate) use self::error::InvalidInput;
 use super::report::Report;
 use super::secrets::Secrets;
 use crate::draft::Draft;
@@ -32,18 +35,20 @@ pub(super) enum Format {
 
 impl Format {
     pub fn detect(text: &str) -> Option<Self> {
-        let has_line =
-            |starts: &[&str]| text.lines().any(|line| starts.iter().any(|start| line.starts_with(start)));
         if text.trim_start().starts_with('<') {
             Some(Self::Xml)
-        } else if has_line(&["Pacemaker Nodes:", "Stonith Devices:", "Resources:"]) {
+        } else if has_line_starting_with(text, &["Pacemaker Nodes:", "Stonith Devices:", "Resources:"]) {
             Some(Self::Pcs)
-        } else if has_line(&["primitive ", "property ", "xml <"]) {
+        } else if has_line_starting_with(text, &["primitive ", "property ", "xml <"]) {
             Some(Self::Crm)
         } else {
             None
         }
     }
+}
+
+fn has_line_starting_with(text: &str, prefixes: &[&str]) -> bool {
+    text.lines().any(|line| prefixes.iter().any(|prefix| line.starts_with(prefix)))
 }
 
 /// Translates a cluster. Fails if the text is not a complete Pacemaker configuration.
@@ -52,7 +57,7 @@ pub(super) fn import(
     format: Format,
     secrets: &mut Secrets,
     report: &mut Report,
-) -> Result<Draft, String> {
+) -> Result<Draft, InvalidInput> {
     let root = match format {
         Format::Xml => Element::from_xml(text, 1)?,
         Format::Pcs => text::pcs::parse(text, report),
@@ -60,10 +65,9 @@ pub(super) fn import(
     };
     let cluster = cib::read(&root, report)?;
     if cluster.nodes.is_empty() {
-        return Err(
-            "the input lists no cluster nodes; import the complete output of `cibadmin -Q`".to_owned()
-        );
+        return Err(InvalidInput::NoNodes);
     }
+
     let settings = options::cluster_settings(&cluster.properties, report);
     let hosts = fencing::hosts(&cluster, secrets, report);
     let clones = clones::translate(&cluster, report);

@@ -15,6 +15,7 @@ const MAX_RETRIES: i64 = 1000;
 const MAX_THRESHOLD: i64 = 10_000;
 const MAX_WINDOW: Duration = Duration::from_secs(30 * 24 * 3600);
 
+const USED_ACTIONS: [&str; 3] = ["start", "stop", "monitor"];
 /// Actions that the manager never calls, so that their settings are irrelevant.
 const UNUSED_ACTIONS: &[&str] = &[
     "demote",
@@ -62,34 +63,24 @@ pub(super) fn resource(
     for (name, _) in primitive.parameters.iter().filter(|(_, value)| is_hidden(value)) {
         report.error(format!("resource {id}: the input hides the value of {name}; set it by hand"));
     }
+
+    // The HA configuration has one failure policy per resource, so the strictest `on-fail` applies.
     let mut operations = Vec::new();
     let mut reaction = Reaction::Restart;
-    for action in ["start", "stop", "monitor"] {
-        let object = format!("{action} of {id}");
-        let mut times = Vec::new();
-        // The strictest `on-fail` of all monitors applies, but only the first monitor provides the timeout
-        // and interval.
-        for (index, settings) in settings_of(cluster, primitive, action, report).iter().enumerate() {
-            reaction = reaction.max(on_fail(action, &object, settings, report));
-            check_settings(&object, settings, report);
-            if index == 0 {
-                times = self::times(action, &object, settings, report);
-            } else {
-                let shown: Vec<String> =
-                    settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
-                report.warn(format!("a second {object} ({}) is not imported", shown.join(" ")));
-            }
-        }
+    for action in USED_ACTIONS {
+        let (times, on_fail) = translate_action(cluster, primitive, action, report);
+        reaction = reaction.max(on_fail);
         if !times.is_empty() {
             operations.push((action, times));
         }
     }
+
     for Operation { name, .. } in &primitive.operations {
-        if !["start", "stop", "monitor"].contains(&name.as_str()) && !UNUSED_ACTIONS.contains(&name.as_str())
-        {
+        if !USED_ACTIONS.contains(&name.as_str()) && !UNUSED_ACTIONS.contains(&name.as_str()) {
             report.warn(format!("resource {id}: the HA manager never calls the action {name}"));
         }
     }
+
     Resource {
         name: id.clone(),
         kind: match primitive.class.as_str() {
@@ -103,38 +94,67 @@ pub(super) fn resource(
     }
 }
 
+/// Returns the timeout and interval of the first operation for an action, and the strictest reaction of all
+/// operations for it. Pacemaker allows several monitors, but the manager runs only one.
+fn translate_action(
+    cluster: &Cluster,
+    primitive: &Primitive,
+    action: &str,
+    report: &mut Report,
+) -> (Vec<(&'static str, String)>, Reaction) {
+    let object = format!("{action} of {}", primitive.id);
+    let mut first_times = Vec::new();
+    let mut reaction = Reaction::Restart;
+    for (index, settings) in settings_of(cluster, primitive, action, report).iter().enumerate() {
+        reaction = reaction.max(on_fail(action, &object, settings, report));
+        check_settings(&object, settings, report);
+
+        if index == 0 {
+            first_times = times(action, &object, settings, report);
+        } else {
+            let shown: Vec<String> = settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            report.warn(format!("a second {object} ({}) is not imported", shown.join(" ")));
+        }
+    }
+    (first_times, reaction)
+}
+
 /// Returns the settings of each enabled operation for an action, with the defaults applied. The operation
 /// with the shortest interval is first.
 fn settings_of(cluster: &Cluster, primitive: &Primitive, action: &str, report: &mut Report) -> Vec<Pairs> {
-    let with_defaults = |operation: &Operation| {
+    let mut all: Vec<Pairs> = Vec::new();
+    for operation in primitive.operations.iter().filter(|operation| operation.name == action) {
         let mut settings = cluster.operation_defaults.clone();
         settings.extend(operation.settings.clone());
-        settings
-    };
-    let mut all: Vec<Pairs> =
-        primitive.operations.iter().filter(|operation| operation.name == action).map(with_defaults).collect();
-    // Ignore operations for other roles: the manager probes stopped resources anyway, and never promotes a
-    // resource.
-    all.retain(|settings| {
-        !settings.get("role").is_some_and(|role| ["Stopped", "Promoted", "Master"].contains(&&**role))
-    });
-    let configured = all.len();
+
+        // Ignore operations for other roles: the manager probes stopped resources anyway, and never promotes
+        // a resource.
+        if !matches!(settings.get("role").map(String::as_str), Some("Stopped" | "Promoted" | "Master")) {
+            all.push(settings);
+        }
+    }
+
+    // The manager cannot run a resource without monitoring it.
+    let was_configured = !all.is_empty();
     all.retain(|settings| !options::differs(settings, "enabled", true));
-    if action == "monitor" && all.is_empty() && configured > 0 {
+    if action == "monitor" && was_configured && all.is_empty() {
         report.error(format!(
-            "monitor of {}: enabled=false is not supported, so a failure restarts the resource; to \
-                 prevent that, run `ctool ha unmanage` for its group",
+            "monitor of {}: enabled=false is not supported, so a failure restarts the resource; to prevent \
+             that, run `ctool ha unmanage` for its group",
             primitive.id
         ));
     }
-    // A monitor with the interval 0 is the initial probe.
-    let interval =
-        |settings: &Pairs| values::duration(settings.get("interval")?).filter(|time| !time.is_zero());
-    all.sort_by_key(|settings| interval(settings).unwrap_or(Duration::MAX));
+
+    all.sort_by_key(|settings| repeat_interval(settings).unwrap_or(Duration::MAX));
     if all.is_empty() {
         all.push(cluster.operation_defaults.clone());
     }
     all
+}
+
+/// Returns the interval of an operation that repeats. A monitor with the interval 0 is the initial probe.
+fn repeat_interval(settings: &Pairs) -> Option<Duration> {
+    values::duration(settings.get("interval")?).filter(|time| !time.is_zero())
 }
 
 fn check_settings(object: &str, settings: &Pairs, report: &mut Report) {
@@ -162,52 +182,70 @@ pub(super) fn duration(object: &str, name: &str, text: &str, report: &mut Report
     time.filter(|time| !time.is_zero())
 }
 
+/// Returns the timeout of an operation, and for a monitor also its interval and depth.
 fn times(action: &str, object: &str, settings: &Pairs, report: &mut Report) -> Vec<(&'static str, String)> {
-    let mut time =
-        |key: &'static str| Some((key, format_duration(duration(object, key, settings.get(key)?, report)?)));
-    let mut times = Vec::from_iter(time("timeout"));
-    if action == "monitor" {
-        times.extend(time("interval"));
-        times.extend(settings.get("OCF_CHECK_LEVEL").map(|depth| ("depth", depth.clone())));
+    let is_monitor = action == "monitor";
+    let keys: &[&'static str] = if is_monitor { &["timeout", "interval"] } else { &["timeout"] };
+
+    let mut times = Vec::new();
+    for key in keys {
+        if let Some(time) = settings.get(*key).and_then(|text| duration(object, key, text, report)) {
+            times.push((*key, format_duration(time)));
+        }
+    }
+    if is_monitor && let Some(depth) = settings.get("OCF_CHECK_LEVEL") {
+        times.push(("depth", depth.clone()));
     }
     times
 }
 
+/// Translates the `on-fail` of an operation, and reports where the manager behaves differently.
 fn on_fail(action: &str, object: &str, settings: &Pairs, report: &mut Report) -> Reaction {
     let Some(value) = settings.get("on-fail") else { return Reaction::Restart };
     let setting = format!("{object}: on-fail={value}");
-    match (action, value.to_ascii_lowercase().as_str()) {
-        // For a stop, Pacemaker replaces `stop` with its default, which is `fence`.
-        ("stop", "fence" | "stop") | ("start" | "monitor", "restart") => Reaction::Restart,
-        ("stop", "restart") => {
-            report.warn(format!("{setting} is not imported: if the stop fails twice, the host is fenced"));
-            Reaction::Restart
-        }
-        ("stop", _) => {
+    let value = value.to_ascii_lowercase();
+
+    // The failure policy does not apply to stops.
+    if action == "stop" {
+        check_on_fail_of_stop(&setting, &value, report);
+        return Reaction::Restart;
+    }
+
+    match value.as_str() {
+        "restart" => Reaction::Restart,
+        "stop" => Reaction::StayStopped,
+        "fence" | "standby" => {
             report.error(format!(
-                "{setting} is not supported: if the stop fails twice, the host is fenced; to \
-                     prevent that, remove `fencing` from the hosts of the resource"
-            ));
-            Reaction::Restart
-        }
-        (_, "stop") => Reaction::StayStopped,
-        (_, "fence" | "standby") => {
-            report.error(format!(
-                "{setting} is not supported and was imported as `retries: 0`: the group moves, but \
-                     the host stays in use unless the stop fails; check that this is enough"
+                "{setting} is not supported and was imported as `retries: 0`: the group moves, but the host \
+                 stays in use unless the stop fails; check that this is enough"
             ));
             Reaction::Move
         }
         _ => {
             report.error(format!(
-                "{setting} is not supported: a failed resource is stopped and restarted; adjust \
-                     `failures`, or run `ctool ha unmanage` for its group"
+                "{setting} is not supported: a failed resource is stopped and restarted; adjust `failures`, \
+                 or run `ctool ha unmanage` for its group"
             ));
             Reaction::Restart
         }
     }
 }
 
+fn check_on_fail_of_stop(setting: &str, value: &str, report: &mut Report) {
+    match value {
+        // For a stop, Pacemaker replaces `stop` with its default, which is `fence`.
+        "fence" | "stop" => {}
+        "restart" => {
+            report.warn(format!("{setting} is not imported: if the stop fails twice, the host is fenced"))
+        }
+        _ => report.error(format!(
+            "{setting} is not supported: if the stop fails twice, the host is fenced; to prevent that, \
+             remove `fencing` from the hosts of the resource"
+        )),
+    }
+}
+
+/// Returns the keys of a resource's `failures`.
 fn failures(
     primitive: &Primitive,
     reaction: Reaction,
@@ -217,34 +255,41 @@ fn failures(
     let object = format!("resource {}", primitive.id);
     let timeout = primitive.meta("failure-timeout");
     let mut window = timeout.and_then(|text| duration(&object, "failure-timeout", text, report));
-    let per_host = primitive.meta("migration-threshold").and_then(|text| {
-        let count = values::score(text);
-        if count.is_none() {
-            report.unknown(&format!("{object}: migration-threshold={text}"));
-        }
-        // Both 0 and INFINITY disable the threshold.
-        count.filter(|count| (1..INFINITY).contains(count)).map(|count| count.min(MAX_RETRIES))
-    });
-    let (retries, threshold) = match (reaction, per_host) {
-        (Reaction::StayStopped, _) => {
-            if window.is_none() {
-                window = Some(MAX_WINDOW);
-                report.warn(format!(
-                    "{object}: with on-fail=stop, a failed resource stays stopped for 30 days, or \
-                         until you run `ctool ha clear`"
-                ));
-            }
-            (Some(0), Some(1))
-        }
-        (Reaction::Move, _) => (Some(0), None),
+    let failures_per_host = migration_threshold(primitive, &object, report);
+
+    // Without a timeout Pacemaker counts a failure forever, but a window is limited.
+    if reaction == Reaction::StayStopped && window.is_none() {
+        window = Some(MAX_WINDOW);
+        report.warn(format!(
+            "{object}: with on-fail=stop, a failed resource stays stopped for 30 days, or until you run \
+             `ctool ha clear`"
+        ));
+    }
+
+    let counts = match (reaction, failures_per_host) {
+        (Reaction::StayStopped, _) => vec![("retries", 0), ("threshold", 1)],
+        (Reaction::Move, _) => vec![("retries", 0)],
         // Pacemaker counts failures for each host, and `threshold` counts them over all hosts.
         (Reaction::Restart, Some(count)) => {
             let total = count.saturating_mul(i64::try_from(host_count).unwrap_or(i64::MAX));
-            (Some(count - 1), Some(total.min(MAX_THRESHOLD)))
+            vec![("retries", count - 1), ("threshold", total.min(MAX_THRESHOLD))]
         }
-        (Reaction::Restart, None) => (None, None),
+        (Reaction::Restart, None) => Vec::new(),
     };
-    let counts = [("retries", retries), ("threshold", threshold)];
-    let counts = counts.into_iter().filter_map(|(key, count)| Some((key, count?.to_string())));
-    counts.chain(window.map(|window| ("window", format_duration(window)))).collect()
+
+    let mut keys: Vec<_> = counts.into_iter().map(|(key, count)| (key, count.to_string())).collect();
+    keys.extend(window.map(|window| ("window", format_duration(window))));
+    keys
+}
+
+/// Returns the number of failures on one host after which Pacemaker moves a resource.
+fn migration_threshold(primitive: &Primitive, object: &str, report: &mut Report) -> Option<i64> {
+    let text = primitive.meta("migration-threshold")?;
+    let Some(count) = values::score(text) else {
+        report.unknown(&format!("{object}: migration-threshold={text}"));
+        return None;
+    };
+
+    // Both 0 and INFINITY disable the threshold.
+    if (1..INFINITY).contains(&count) { Some(count.min(MAX_RETRIES)) } else { None }
 }

@@ -1,12 +1,12 @@
-//! Classifies cluster properties, meta attributes and node attributes (`lib/common/options.c`, Pacemaker 3.0). A property or
-//! meta attribute that is not listed here is an error.
+//! Classifies cluster properties, meta attributes and node attributes (`lib/common/options.c`, Pacemaker
+//! 3.0). A property or meta attribute that is not listed here is an error.
 
 use super::cluster::{Pairs, Primitive};
 use super::values::{self, boolean};
 use crate::import::report::Report;
 
-/// Properties that record Pacemaker's state, or tune its membership, quorum, logging and throttling. The manager needs no
-/// quorum of servers, and starts a resource only with proof that it runs nowhere else.
+/// Properties that record Pacemaker's state, or tune its membership, quorum, logging and throttling. The
+/// manager needs no quorum of servers, and starts a resource only with proof that it runs nowhere else.
 const IRRELEVANT_PROPERTIES: &[&str] = &[
     "batch-limit",
     "cluster-delay",
@@ -105,94 +105,110 @@ pub(super) fn normalize_properties(properties: &mut Pairs) {
 pub(super) fn cluster_settings(properties: &Pairs, report: &mut Report) -> Vec<(&'static str, String)> {
     let mut settings = Vec::new();
     for (name, value) in properties {
-        let property = format!("property {name}={value}");
-        if let Some((_, key)) = REPLACED_PROPERTIES.iter().find(|(known, _)| known == name) {
-            report.warn(format!("{property} is not imported; see {key}"));
-            continue;
-        }
-        match (name.as_str(), value.as_str(), boolean(value)) {
-            (name, ..) if IRRELEVANT_PROPERTIES.contains(&name) => {}
-            ("cluster-name", "", _) => {}
-            ("cluster-name", ..) => settings.push(("name", value.clone())),
-            ("maintenance-mode", _, Some(true)) => {
-                settings.push(("manage", "false".to_owned()));
-                report.warn(format!("{property}: imported as `manage: false`"));
+        if name == "cluster-name" {
+            if !value.is_empty() {
+                settings.push(("name", value.clone()));
             }
-            ("stonith-enabled", _, Some(false)) => {
-                report.warn(format!(
-                    "{property}: a lost host must still be fenced before its groups fail over"
-                ));
-            }
-            ("stonith-timeout", ..) | ("symmetric-cluster" | "stonith-enabled", _, Some(_)) => {}
-            ("maintenance-mode" | "stop-all-resources" | "shutdown-lock", _, Some(false))
-            | ("placement-strategy", "default", _)
-            | ("node-health-strategy", "none", _) => {}
-            ("stonith-watchdog-timeout", ..)
-                if values::duration(value).is_some_and(|time| time.is_zero()) => {}
-            ("stonith-watchdog-timeout", ..) => {
-                report.error(format!("{property}: SBD is not supported; set `self_protection` or `fencing`"));
-            }
-            ("stop-all-resources", ..) => {
-                report.error(format!(
-                    "{property} is not supported; do not enable `manage` while the resources must stay \
-                     stopped"
-                ));
-            }
-            ("shutdown-lock", ..) => {
-                report.error(format!(
-                    "{property} is not supported: groups fail over when a host shuts down; set \
-                         `shutdown_wait`"
-                ));
-            }
-            ("placement-strategy", ..) => report.error(format!(
-                "{property} is not supported: hosts have no capacity limits; use `apart_from` or \
-                     shorter `failover_hosts`"
-            )),
-            ("node-health-strategy", ..) => report.error(format!(
-                "{property} is not supported: node health attributes are not read; use `test`, or \
-                     a clone with `prefers`"
-            )),
-            _ => report.unknown(&property),
+        } else if name == "maintenance-mode" && boolean(value) == Some(true) {
+            settings.push(("manage", "false".to_owned()));
+            report.warn(format!("property {name}={value}: imported as `manage: false`"));
+        } else if !is_harmless_property(name, value) {
+            report_property(name, value, report);
         }
     }
     settings
 }
 
+/// Returns whether a property is irrelevant, is read by another part of the import, or has a value with which
+/// Pacemaker behaves like the manager.
+fn is_harmless_property(name: &str, value: &str) -> bool {
+    match name {
+        "stonith-timeout" => true,
+        "symmetric-cluster" => boolean(value).is_some(),
+        "stonith-enabled" => boolean(value) == Some(true),
+        "maintenance-mode" | "stop-all-resources" | "shutdown-lock" => boolean(value) == Some(false),
+        "placement-strategy" => value == "default",
+        "node-health-strategy" => value == "none",
+        "stonith-watchdog-timeout" => values::duration(value).is_some_and(|time| time.is_zero()),
+        _ => IRRELEVANT_PROPERTIES.contains(&name),
+    }
+}
+
+/// Reports a property that is not imported.
+fn report_property(name: &str, value: &str, report: &mut Report) {
+    let property = format!("property {name}={value}");
+    if let Some((_, key)) = REPLACED_PROPERTIES.iter().find(|(known, _)| *known == name) {
+        return report.warn(format!("{property} is not imported; see {key}"));
+    }
+    if name == "stonith-enabled" && boolean(value) == Some(false) {
+        return report
+            .warn(format!("{property}: a lost host must still be fenced before its groups fail over"));
+    }
+
+    // The other properties restrict the cluster, so losing them is an error.
+    match name {
+        "stonith-watchdog-timeout" => {
+            report.error(format!("{property}: SBD is not supported; set `self_protection` or `fencing`"));
+        }
+        "stop-all-resources" => report.error(format!(
+            "{property} is not supported; do not enable `manage` while the resources must stay stopped"
+        )),
+        "shutdown-lock" => report.error(format!(
+            "{property} is not supported: groups fail over when a host shuts down; set `shutdown_wait`"
+        )),
+        "placement-strategy" => report.error(format!(
+            "{property} is not supported: hosts have no capacity limits; use `apart_from` or shorter \
+             `failover_hosts`"
+        )),
+        "node-health-strategy" => report.error(format!(
+            "{property} is not supported: node health attributes are not read; use `test`, or a clone with \
+             `prefers`"
+        )),
+        _ => report.unknown(&property),
+    }
+}
+
 /// Reports the unsupported meta attributes of one object.
 pub(super) fn check_meta(object: &str, meta: &Pairs, report: &mut Report) {
-    for (name, value) in meta {
+    for (name, value) in meta.iter().filter(|(name, value)| !is_harmless_meta(name, value)) {
         let setting = format!("{object}: {name}={value}");
-        match (name.as_str(), value.as_str(), boolean(value)) {
-            (name, ..) if TRANSLATED_META.contains(&name) || IRRELEVANT_META.contains(&name) => {}
-            // The manager always requires fencing before a failover.
-            ("requires", "nothing" | "quorum" | "fencing", _)
-            | ("multiple-active", "block", _)
-            | ("clone-min" | "priority", "0", _)
-            | ("allow-migrate" | "notify", _, Some(false))
-            | ("collocated" | "critical", _, Some(true)) => {}
-            ("allow-migrate" | "collocated" | "critical" | "ordered" | "priority", ..) => {
+        match name.as_str() {
+            "allow-migrate" | "collocated" | "critical" | "ordered" | "priority" => {
                 report.warn(format!("{setting} is not imported"));
             }
-            ("requires" | "provides", "unfencing", _) => {
+            "multiple-active" => report.warn(format!(
+                "{setting} is not imported: a group that is active on two hosts is frozen, as with `block`"
+            )),
+
+            // The resource may not work without these, so losing them is an error.
+            "requires" | "provides" if value == "unfencing" => {
                 report.error(format!("{setting}: unfencing is not supported; use a power fence device"));
             }
-            ("multiple-active", ..) => {
-                report.warn(format!(
-                    "{setting} is not imported: a group that is active on two hosts is frozen, as with \
-                     `block`"
-                ));
-            }
-            ("notify" | "clone-min", ..) => report.error(format!(
-                "{setting} is not supported: the instances of a clone are independent; check that \
-                     the resource agent works without this setting"
+            "notify" | "clone-min" => report.error(format!(
+                "{setting} is not supported: the instances of a clone are independent; check that the \
+                 resource agent works without this setting"
             )),
-            ("remote-node", ..) => {
+            "remote-node" => {
                 report.error(format!(
                     "{setting}: guest nodes are not supported; add the guest to `hosts` by hand"
                 ));
             }
             _ => report.unknown(&format!("{object}: meta attribute {name}")),
         }
+    }
+}
+
+/// Returns whether a meta attribute is irrelevant, is translated elsewhere, or has a value with which
+/// Pacemaker behaves like the manager.
+fn is_harmless_meta(name: &str, value: &str) -> bool {
+    match name {
+        // The manager always requires fencing before a failover.
+        "requires" => matches!(value, "nothing" | "quorum" | "fencing"),
+        "multiple-active" => value == "block",
+        "clone-min" | "priority" => value == "0",
+        "allow-migrate" | "notify" => boolean(value) == Some(false),
+        "collocated" | "critical" => boolean(value) == Some(true),
+        _ => TRANSLATED_META.contains(&name) || IRRELEVANT_META.contains(&name),
     }
 }
 
@@ -209,14 +225,14 @@ pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Repor
     let id = &primitive.id;
     if let Some(role) = primitive.meta("target-role").filter(|role| !role.eq_ignore_ascii_case("started")) {
         report.error(format!(
-            "resource {id}: target-role={role} cannot be set in the configuration; remove {id} \
-                 until it should run"
+            "resource {id}: target-role={role} cannot be set in the configuration; remove {id} until it \
+             should run"
         ));
     }
     if differs(&primitive.meta, "is-managed", true) || differs(&primitive.meta, "maintenance", false) {
         report.error(format!(
-            "resource {id}: the unmanaged state cannot be set in the configuration; remove group \
-                 {group} from the generated file until the HA manager should control it"
+            "resource {id}: the unmanaged state cannot be set in the configuration; remove group {group} \
+             from the generated file until the HA manager should control it"
         ));
     }
 }
@@ -229,8 +245,8 @@ pub(super) fn check_node(node: &str, attributes: &Pairs, report: &mut Report) {
     ] {
         if differs(attributes, state, false) {
             report.error(format!(
-                "node {node}: {state} mode cannot be set in the configuration; {fix} before you \
-                     enable `manage`"
+                "node {node}: {state} mode cannot be set in the configuration; {fix} before you enable \
+                 `manage`"
             ));
         }
     }

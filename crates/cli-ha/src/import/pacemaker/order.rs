@@ -35,73 +35,92 @@ impl Graph {
     }
 }
 
-/// Arranges the resources `0..members` of a group as a tree. Each pair in `orders` is `(first, then)`.
-///
-/// Returns the resources in start order (root first), the dependents of each resource, and a flag. The flag
-/// is true if `orders` does not form a tree; the resources are then chained one after another, which
-/// satisfies every order.
-pub(super) fn tree(
-    members: usize,
-    orders: &BTreeSet<(usize, usize)>,
-) -> (Vec<usize>, BTreeMap<usize, Vec<usize>>, bool) {
-    let mut before: Vec<BTreeSet<usize>> = vec![BTreeSet::new(); members];
-    let mut next: Vec<Vec<usize>> = vec![Vec::new(); members];
+/// The resources of a group, arranged as a tree.
+pub(super) struct StartTree {
+    /// The resources in start order, with the root first.
+    pub sorted: Vec<usize>,
+    pub dependents: BTreeMap<usize, Vec<usize>>,
+    /// The orders do not form a tree. The resources start one after another, which satisfies every order.
+    pub is_chain: bool,
+}
+
+/// Arranges the resources `0..count` of a group as a tree. Each pair in `orders` is `(first, then)`.
+pub(super) fn tree(count: usize, orders: &BTreeSet<(usize, usize)>) -> StartTree {
+    let mut predecessors: Vec<BTreeSet<usize>> = vec![BTreeSet::new(); count];
+    let mut successors: Vec<Vec<usize>> = vec![Vec::new(); count];
     for (first, then) in orders {
-        before[*then].insert(*first);
-        next[*first].push(*then);
+        predecessors[*then].insert(*first);
+        successors[*first].push(*then);
     }
-    let mut pending_predecessors: Vec<usize> = before.iter().map(BTreeSet::len).collect();
+    let sorted = sort_topologically(&predecessors, &successors);
+
+    let parents = parents(&sorted, &predecessors);
+    let is_chain = parents.is_none();
+    let parents = parents.unwrap_or_else(|| sorted.windows(2).map(|pair| (pair[1], pair[0])).collect());
+
+    let mut dependents: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for (child, parent) in parents {
+        dependents.entry(parent).or_default().push(child);
+    }
+    StartTree { sorted, dependents, is_chain }
+}
+
+/// Sorts the resources so that each follows its predecessors. Resources in a cycle keep the order of the
+/// input.
+fn sort_topologically(predecessors: &[BTreeSet<usize>], successors: &[Vec<usize>]) -> Vec<usize> {
+    let mut unsorted_predecessors: Vec<usize> = predecessors.iter().map(BTreeSet::len).collect();
+    let mut unsorted: BTreeSet<usize> = (0..predecessors.len()).collect();
     let mut ready: BTreeSet<usize> =
-        (0..members).filter(|member| pending_predecessors[*member] == 0).collect();
-    let mut unsorted: BTreeSet<usize> = (0..members).collect();
-    let mut sorted: Vec<usize> = Vec::new();
-    // Sort topologically. Resources in a cycle keep the order of the input.
+        unsorted.iter().copied().filter(|member| predecessors[*member].is_empty()).collect();
+
+    // If no resource is ready, the remaining ones wait for a cycle, and the first is taken anyway.
+    let mut sorted = Vec::new();
     while let Some(member) = ready.pop_first().or_else(|| unsorted.first().copied()) {
         if !unsorted.remove(&member) {
             continue;
         }
         sorted.push(member);
-        for then in &next[member] {
-            pending_predecessors[*then] = pending_predecessors[*then].saturating_sub(1);
-            if pending_predecessors[*then] == 0 {
+
+        for then in &successors[member] {
+            unsorted_predecessors[*then] = unsorted_predecessors[*then].saturating_sub(1);
+            if unsorted_predecessors[*then] == 0 {
                 ready.insert(*then);
             }
         }
     }
-    let mut after: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    if let Some(parents) = parents(&sorted, &before) {
-        for (child, parent) in parents {
-            after.entry(parent).or_default().push(child);
-        }
-        return (sorted, after, false);
-    }
-    sorted.windows(2).for_each(|pair| after.entry(pair[0]).or_default().push(pair[1]));
-    (sorted, after, true)
+    sorted
 }
 
 /// Returns `(resource, parent)` pairs, or `None` if a tree cannot satisfy all orders. The parent is the last
 /// predecessor of the resource, and all other predecessors must be ancestors of that parent.
-fn parents(sorted: &[usize], before: &[BTreeSet<usize>]) -> Option<Vec<(usize, usize)>> {
+fn parents(sorted: &[usize], predecessors: &[BTreeSet<usize>]) -> Option<Vec<(usize, usize)>> {
     let (root, others) = sorted.split_first()?;
-    let place: BTreeMap<usize, usize> =
-        sorted.iter().enumerate().map(|(place, member)| (*member, place)).collect();
+    if !predecessors[*root].is_empty() {
+        return None;
+    }
+    let position: BTreeMap<usize, usize> = sorted.iter().copied().zip(0..).collect();
+
     let mut parent_of: BTreeMap<usize, usize> = BTreeMap::new();
     let mut parents = Vec::new();
     for member in others {
-        let parent = *before[*member].iter().max_by_key(|first| place.get(first))?;
-        let mut left = before[*member].clone();
-        let mut at = Some(parent);
-        while let Some(next) = at.filter(|_| !left.is_empty()) {
-            left.remove(&next);
-            at = parent_of.get(&next).copied();
-        }
-        if !left.is_empty() || place.get(&parent) > place.get(member) {
+        let parent = *predecessors[*member].iter().max_by_key(|first| position.get(first))?;
+        if position.get(&parent) > position.get(member) {
             return None;
         }
+
+        // Walk up from the parent until all predecessors have been seen. Passing the root ends the search.
+        let mut unseen = predecessors[*member].clone();
+        let mut ancestor = parent;
+        unseen.remove(&ancestor);
+        while !unseen.is_empty() {
+            ancestor = *parent_of.get(&ancestor)?;
+            unseen.remove(&ancestor);
+        }
+
         parent_of.insert(*member, parent);
         parents.push((*member, parent));
     }
-    before[*root].is_empty().then_some(parents)
+    Some(parents)
 }
 
 #[cfg(test)]
@@ -123,10 +142,15 @@ mod tests {
             (2, &[(0, 1), (1, 0)], &[(0, &[1])], true),
         ];
         for (members, orders, expected, expect_chain) in table {
-            let (sorted, after, chain) = tree(*members, &orders.iter().copied().collect());
+            let StartTree { sorted, dependents, is_chain } =
+                tree(*members, &orders.iter().copied().collect());
             let expected: BTreeMap<usize, Vec<usize>> =
                 expected.iter().map(|(member, then)| (*member, then.to_vec())).collect();
-            assert_eq!((after, chain, sorted.len()), (expected, *expect_chain, *members), "{orders:?}");
+            assert_eq!(
+                (dependents, is_chain, sorted.len()),
+                (expected, *expect_chain, *members),
+                "{orders:?}"
+            );
         }
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn candidates<'a>(
         let mut scores = BTreeMap::new();
         let mut is_allowed = true;
         for member in members {
-            is_allowed &= allows(&context, member, &mut scores, report);
+            is_allowed &= evaluate_locations(&context, member, &mut scores, report);
         }
         if is_allowed {
             candidates.push(Candidate { host: &node.name, score: scores.into_values().fold(0, add_scores) });
@@ -52,42 +52,54 @@ pub(super) fn candidates<'a>(
 /// Pacemaker never starts a resource on a node with a negative score, even a finite one
 /// (`pcmk__node_available`). This function does not offset the scores of different ids against each other, so
 /// it can only exclude more hosts than Pacemaker.
-fn allows<'a>(
+fn evaluate_locations<'a>(
     context: &Context<'_>,
     primitive: &'a Primitive,
     scores: &mut BTreeMap<&'a str, i64>,
     report: &mut Report,
 ) -> bool {
+    // In an opt-in cluster, and for a resource with an exclusive constraint, a constraint must enable the
+    // node.
     let cluster = context.cluster;
     let is_opt_in = options::differs(&cluster.properties, "symmetric-cluster", true);
     let needs_exclusive = locations(cluster, primitive).any(|location| location.is_exclusive);
     let mut is_enabled = !is_opt_in && !needs_exclusive;
-    let mut is_banned = false;
+
     let clone = cluster.clones.iter().find(|clone| primitive.ancestors.contains(&clone.id));
+    let mut is_banned = false;
     for id in primitive.ids() {
         // A constraint on a resource inside a clone does not enable a node for the clone.
         let can_enable = clone.is_none_or(|clone| clone.id == id);
+
         let mut total = 0;
         for location in cluster.locations.get(id).into_iter().flatten() {
-            match location.rule.evaluate(context) {
-                Ok(None) => {}
-                Ok(Some(score)) => {
-                    total = add_scores(total, score);
-                    is_enabled |= can_enable && (location.is_exclusive || !needs_exclusive);
-                }
-                Err(Undecidable(input)) if location.rule.can_ban() => report.error(format!(
-                    "{}: the rule depends on {input}; remove the hosts that it bans from `home_host` and \
-                     `failover_hosts`, or give the group a `test`",
-                    location.place
-                )),
-                Err(Undecidable(input)) => report.warn(format!(
-                    "{}: the preference depends on {input}, and is not imported",
-                    location.place
-                )),
+            if let Some(score) = score_on_node(location, context, report) {
+                total = add_scores(total, score);
+                is_enabled |= can_enable && (location.is_exclusive || !needs_exclusive);
             }
         }
         is_banned |= total < 0;
         scores.insert(id, total);
     }
     is_enabled && !is_banned
+}
+
+/// Returns the score of a constraint that matches the node. Reports a constraint that has no fixed result: as
+/// an error if it could ban the node, and otherwise as a warning.
+fn score_on_node(location: &Location, context: &Context<'_>, report: &mut Report) -> Option<i64> {
+    let Undecidable(input) = match location.rule.evaluate(context) {
+        Ok(score) => return score,
+        Err(undecidable) => undecidable,
+    };
+
+    let place = &location.place;
+    if location.rule.can_ban() {
+        report.error(format!(
+            "{place}: the rule depends on {input}; remove the hosts that it bans from `home_host` and \
+             `failover_hosts`, or give the group a `test`"
+        ));
+    } else {
+        report.warn(format!("{place}: the preference depends on {input}, and is not imported"));
+    }
+    None
 }

@@ -30,12 +30,60 @@ pub(super) struct Relations<'a> {
 
 impl<'a> Relations<'a> {
     pub fn new(cluster: &'a Cluster, clones: &Clones<'a>, report: &mut Report) -> Self {
-        let primitives = uncloned_primitives(cluster, report);
+        let mut relations = Self::unrelated(uncloned_primitives(cluster, report));
+
+        // The members of a Pacemaker group share a host, and start one after another.
+        for group in &cluster.groups {
+            let members = relations.indices.get(group.id.as_str()).cloned().unwrap_or_default();
+            for pair in members.windows(2) {
+                relations.join(pair[0], pair[1]);
+                relations.starts.add(pair[0], pair[1]);
+            }
+        }
+
+        // The manager calls fence devices itself, so constraints on them are irrelevant.
+        let colocations: Vec<&Colocation> = cluster
+            .colocations
+            .iter()
+            .filter(|colocation| !cluster.is_fence_device(&colocation.resource))
+            .collect();
+        let mut orders: Vec<&Order> =
+            cluster.orders.iter().filter(|order| !cluster.is_fence_device(&order.then)).collect();
+
+        // Mandatory colocations complete the groups, which the translation of all other constraints needs.
+        let mut colocated = Vec::new();
+        for colocation in colocations.iter().filter(|colocation| colocation.score >= INFINITY) {
+            if let Some((primary, dependent)) = relations.ends(&colocation.with, &colocation.resource) {
+                relations.join(primary, dependent);
+                colocated.push((primary, dependent));
+            }
+        }
+
+        // Mandatory orders come first, so that they win if an optional one contradicts them.
+        orders.sort_by_key(|order| !order.is_mandatory);
+        for order in orders {
+            relations.add_order(order, clones, report);
+        }
+
+        // Start a colocated resource after its primary, because it must not run without the primary. An
+        // explicit order in the other direction takes precedence.
+        for (primary, dependent) in colocated {
+            relations.starts.add(primary, dependent);
+        }
+
+        for colocation in colocations {
+            relations.add_colocation(colocation, clones, report);
+        }
+        relations
+    }
+
+    /// Puts each primitive into a group of its own.
+    fn unrelated(primitives: Vec<&'a Primitive>) -> Self {
         let mut indices: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (index, primitive) in primitives.iter().enumerate() {
             primitive.ids().for_each(|id| indices.entry(id).or_default().push(index));
         }
-        let mut relations = Self {
+        Self {
             parents: (0..primitives.len()).collect(),
             primitives,
             indices,
@@ -44,29 +92,7 @@ impl<'a> Relations<'a> {
             apart: BTreeMap::new(),
             prefers: BTreeMap::new(),
             confined_to: BTreeMap::new(),
-        };
-        for group in &cluster.groups {
-            for pair in relations.indices.get(group.id.as_str()).cloned().unwrap_or_default().windows(2) {
-                relations.join(pair[0], pair[1]);
-                relations.starts.add(pair[0], pair[1]);
-            }
         }
-        // The manager calls fence devices itself, so their placement is irrelevant.
-        let colocations = || cluster.colocations.iter().filter(|one| !cluster.is_fence_device(&one.resource));
-        let together = colocations().filter(|colocation| colocation.score >= INFINITY);
-        let together: Vec<_> = together.filter_map(|one| relations.ends(&one.with, &one.resource)).collect();
-        together.iter().for_each(|(primary, dependent)| relations.join(*primary, *dependent));
-        let mut orders: Vec<&Order> =
-            cluster.orders.iter().filter(|one| !cluster.is_fence_device(&one.then)).collect();
-        orders.sort_by_key(|order| !order.is_mandatory);
-        orders.into_iter().for_each(|order| relations.order(order, clones, report));
-        // Start a colocated resource after its primary, because it must not run without the primary. An
-        // explicit order in the other direction takes precedence.
-        for (primary, dependent) in together {
-            relations.starts.add(primary, dependent);
-        }
-        colocations().for_each(|colocation| relations.colocation(colocation, clones, report));
-        relations
     }
 
     /// Returns the resources of each group, by the index that identifies the group.
@@ -101,89 +127,107 @@ impl<'a> Relations<'a> {
     }
 
     fn has_lustre_target(&self, group: usize) -> bool {
-        let is_target = |primitive: &Primitive| {
-            primitive.kind.eq_ignore_ascii_case("lustre")
-                || primitive.parameters.get("fstype").is_some_and(|fstype| fstype == "lustre")
-        };
-        self.primitives.iter().enumerate().any(|(index, one)| is_target(one) && self.group_of(index) == group)
+        self.primitives.iter().enumerate().any(|(index, primitive)| {
+            let is_target = primitive.kind.eq_ignore_ascii_case("lustre")
+                || primitive.parameter("fstype") == Some("lustre");
+            is_target && self.group_of(index) == group
+        })
     }
 
-    fn order(&mut self, order: &Order, clones: &Clones<'a>, report: &mut Report) {
+    fn add_order(&mut self, order: &Order, clones: &Clones<'a>, report: &mut Report) {
         let Order { place, first, then, .. } = order;
-        let problem = match (self.ends(first, then), self.first_of(then).zip(clones.find(first))) {
-            (Some((earlier, later)), _) if self.group_of(earlier) == self.group_of(later) => {
-                if self.starts.add(earlier, later) {
-                    return;
-                }
-                format!(
+        let ends = self.ends(first, then);
+
+        // Inside a group, an order becomes a dependency, which applies to both starts and stops.
+        if let Some((earlier, later)) = ends
+            && self.group_of(earlier) == self.group_of(later)
+        {
+            if !self.starts.add(earlier, later) {
+                let problem = format!(
                     "the order of {first} and {then} contradicts other constraints; set `dependents` by hand"
-                )
-            }
-            _ if order.stops_only => {
-                format!("stops are ordered only inside a group; stop {then} before {first} by hand")
-            }
-            (Some((earlier, later)), _) => {
-                self.after.entry(later).or_default().insert(&self.primitives[earlier].id);
-                if !order.is_mandatory {
-                    return;
-                }
-                let difference = format!(
-                    "imported as `after`: {then} waits at most five minutes for {first}, and is \
-                         not stopped with it"
                 );
-                // Lustre targets may start in any order. They wait for each other over the network.
-                if [earlier, later].iter().all(|index| self.has_lustre_target(self.group_of(*index))) {
-                    return report.warn(format!("constraint between Lustre targets {difference}"));
-                }
-                format!("{difference}; if {then} must never run without {first}, put both in one group")
+                report_lost_order(order, &problem, report);
             }
-            (None, Some((later, clone))) => {
-                return self.prefer(later, clone, place, order.is_mandatory, report);
-            }
-            (None, None) => format!(
-                "{then} does not wait for {first}, because one of them is a clone or was not \
-                     imported; check that {then} can start alone"
-            ),
-        };
-        if order.is_mandatory {
-            report.error(format!("{place}: {problem}"));
+            return;
+        }
+
+        if order.stops_only {
+            let problem =
+                format!("stops are ordered only inside a group; stop {then} before {first} by hand");
+            report_lost_order(order, &problem, report);
+        } else if let Some((earlier, later)) = ends {
+            self.add_order_between_groups(order, earlier, later, report);
+        } else if let Some((later, clone)) = self.first_of(then).zip(clones.find(first)) {
+            self.prefer(later, clone, place, order.is_mandatory, report);
         } else {
-            report.warn(format!("{place}: {problem}"));
+            let problem = format!(
+                "{then} does not wait for {first}, because one of them is a clone or was not imported; check \
+                 that {then} can start alone"
+            );
+            report_lost_order(order, &problem, report);
         }
     }
 
-    fn colocation(&mut self, colocation: &Colocation, clones: &Clones<'a>, report: &mut Report) {
+    /// Translates an order as `after`, which is weaker than a mandatory order.
+    fn add_order_between_groups(&mut self, order: &Order, earlier: usize, later: usize, report: &mut Report) {
+        self.after.entry(later).or_default().insert(&self.primitives[earlier].id);
+        if !order.is_mandatory {
+            return;
+        }
+
+        let Order { place, first, then, .. } = order;
+        let difference = format!(
+            "imported as `after`: {then} waits at most five minutes for {first}, and is not stopped with it"
+        );
+
+        // Lustre targets may start in any order. They wait for each other over the network.
+        if [earlier, later].iter().all(|index| self.has_lustre_target(self.group_of(*index))) {
+            report.warn(format!("constraint between Lustre targets {difference}"));
+        } else {
+            report.error(format!(
+                "{place}: {difference}; if {then} must never run without {first}, put both in one group"
+            ));
+        }
+    }
+
+    fn add_colocation(&mut self, colocation: &Colocation, clones: &Clones<'a>, report: &mut Report) {
         let Colocation { place, resource, with, score } = colocation;
         let is_mandatory = score.abs() >= INFINITY;
-        if *score > 0
-            && let Some((dependent, clone)) = self.first_of(resource).zip(clones.find(with))
-        {
+        let is_together = *score > 0;
+
+        // A group cannot contain a clone, but it can prefer the hosts on which the clone runs.
+        if is_together && let Some((dependent, clone)) = self.first_of(resource).zip(clones.find(with)) {
             if is_mandatory {
                 self.confined_to.entry(self.group_of(dependent)).or_default().push(clone.draft.hosts.clone());
             }
             return self.prefer(dependent, clone, place, is_mandatory, report);
         }
-        let relation = if *score < 0 { "apart from" } else { "together with" };
+
+        let relation = if is_together { "together with" } else { "apart from" };
         if !is_mandatory {
             return report.warn(format!(
                 "the preference to run {resource} {relation} {with} (score {score}) is not imported"
             ));
         }
-        let groups =
-            self.ends(with, resource).map(|(left, right)| (self.group_of(left), self.group_of(right)));
-        match groups {
-            Some(_) if *score > 0 => {}
-            Some((primary, dependent)) if primary != dependent => {
-                self.apart.entry(dependent).or_default().insert(primary);
-            }
-            Some(_) => report.error(format!(
-                "{place}: {resource} and {with} must run both together and apart; correct the constraints in the input"
-            )),
-            None => report.error(format!(
-                "{place}: {resource} is not kept {relation} {with}, because one of them is a clone or was not imported; \
-                 choose their hosts by hand"
-            )),
+        let Some((primary, dependent)) = self.ends(with, resource) else {
+            return report.error(format!(
+                "{place}: {resource} is not kept {relation} {with}, because one of them is a clone or was \
+                 not imported; choose their hosts by hand"
+            ));
+        };
+
+        // Resources that must run together are in one group already.
+        if is_together {
+            return;
         }
+        let (primary, dependent) = (self.group_of(primary), self.group_of(dependent));
+        if primary == dependent {
+            return report.error(format!(
+                "{place}: {resource} and {with} must run both together and apart; correct the constraints in \
+                 the input"
+            ));
+        }
+        self.apart.entry(dependent).or_default().insert(primary);
     }
 
     /// Makes the group of a resource prefer hosts where a clone runs. This is weaker than a mandatory
@@ -201,8 +245,8 @@ impl<'a> Relations<'a> {
         if is_mandatory && !clone.is_health_check() {
             let id = &self.primitives[index].id;
             report.error(format!(
-                "{place}: imported as `prefers`, so {id} also runs if {} is down on all its hosts; \
-                     to prevent that, give the group a `test`",
+                "{place}: imported as `prefers`, so {id} also runs if {} is down on all its hosts; to \
+                 prevent that, give the group a `test`",
                 clone.name
             ));
         }
@@ -223,4 +267,10 @@ fn uncloned_primitives<'a>(cluster: &'a Cluster, report: &mut Report) -> Vec<&'a
         }
     }
     primitives
+}
+
+/// Reports an order that is not imported. This is an error only if the order is mandatory.
+fn report_lost_order(order: &Order, problem: &str, report: &mut Report) {
+    let message = format!("{}: {problem}", order.place);
+    if order.is_mandatory { report.error(message) } else { report.warn(message) }
 }

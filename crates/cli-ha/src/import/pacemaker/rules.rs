@@ -1,7 +1,8 @@
 //! Evaluates location rules for each node at import time (`lib/common/rules.c`, Pacemaker 3.0).
 //!
-//! The HA configuration has fixed host lists. A rule that depends on the time, or on a node attribute that is set at run time,
-//! has no fixed result. The exception is the attribute of a health check, for which rules are evaluated as on a healthy node.
+//! The HA configuration has fixed host lists. A rule that depends on the time, or on a node attribute that is
+//! set at run time, has no fixed result. The exception is the attribute of a health check, for which rules
+//! are evaluated as on a healthy node.
 
 use std::cmp::Ordering;
 
@@ -47,7 +48,8 @@ pub(super) enum Operator {
     GreaterOrEqual,
 }
 
-/// A cloned agent that publishes the health of its node in a node attribute: 0 if it is down, else a positive number.
+/// A cloned agent that publishes the health of its node in a node attribute: 0 if it is down, else a positive
+/// number.
 #[derive(Debug)]
 pub(super) struct HealthCheck {
     /// The name of the clone in the result.
@@ -128,7 +130,7 @@ impl Rule {
 
     /// Returns the score on a node, or `None` if the rule does not match the node.
     pub fn evaluate(&self, context: &Context<'_>) -> Result<Option<i64>, Undecidable> {
-        if !self.condition.holds(context)? {
+        if !self.condition.evaluate(context)? {
             return Ok(None);
         }
         let name = match &self.score {
@@ -136,7 +138,8 @@ impl Rule {
             RuleScore::Attribute(name) => name,
         };
         match context.value(name)? {
-            // Pacemaker 2 bans a node that lacks the attribute. Pacemaker 3 skips the rule, which is less strict.
+            // Pacemaker 2 bans a node that lacks the attribute. Pacemaker 3 skips the rule, which is less
+            // strict.
             Value::Undefined => Ok(Some(-values::INFINITY)),
             Value::AtLeast(minimum) => Ok(Some(minimum.min(values::INFINITY))),
             Value::Fixed(text) => values::score(text)
@@ -157,7 +160,7 @@ impl Condition {
         }
     }
 
-    fn holds(&self, context: &Context<'_>) -> Result<bool, Undecidable> {
+    fn evaluate(&self, context: &Context<'_>) -> Result<bool, Undecidable> {
         match self {
             Self::All(parts) => combine(parts, false, context),
             Self::Any(parts) => combine(parts, true, context),
@@ -165,37 +168,43 @@ impl Condition {
             Self::NotDefined(name) => Ok(matches!(context.value(name)?, Value::Undefined)),
             Self::Unsupported(reason) => Err(Undecidable(reason.clone())),
             Self::Compare { attribute, operator, value, as_number } => {
-                let ordering = match context.value(attribute)? {
-                    Value::Undefined => return Ok(*operator == Operator::NotEqual),
-                    Value::Fixed(actual) => compare(actual, value, *as_number),
-                    Value::AtLeast(minimum) => {
-                        let is_numeric = *as_number || operator.is_equality();
-                        let threshold = value.parse::<i64>().ok().filter(|_| is_numeric);
-                        // The result must be the same for the minimum and for every greater value.
-                        threshold.map(|threshold| minimum.cmp(&threshold)).filter(|at_minimum| {
-                            at_minimum.is_ge()
-                                && operator.accepts(*at_minimum) == operator.accepts(Ordering::Greater)
-                        })
+                let result = match context.value(attribute)? {
+                    Value::Undefined => Some(*operator == Operator::NotEqual),
+                    Value::Fixed(actual) => {
+                        compare(actual, value, *as_number).map(|ordering| operator.accepts(ordering))
                     }
+                    Value::AtLeast(minimum) => compare_health(minimum, *operator, value, *as_number),
                 };
-                let undecidable = || Undecidable(format!("a comparison of {attribute} with {value}"));
-                ordering.map(|ordering| operator.accepts(ordering)).ok_or_else(undecidable)
+                result.ok_or_else(|| Undecidable(format!("a comparison of {attribute} with {value}")))
             }
         }
     }
 }
 
-/// Evaluates `and` (`decisive` is false) or `or` (true). One decisive part is enough, even if others are undecidable.
+/// Evaluates `and` (`decisive` is false) or `or` (true). One decisive part is enough, even if others are
+/// undecidable.
 fn combine(parts: &[Condition], decisive: bool, context: &Context<'_>) -> Result<bool, Undecidable> {
     let mut result = Ok(!decisive);
     for part in parts {
-        match part.holds(context) {
+        match part.evaluate(context) {
             Ok(value) if value == decisive => return Ok(decisive),
             Ok(_) => {}
             Err(reason) => result = Err(reason),
         }
     }
     result
+}
+
+/// Compares the attribute of a health check on a healthy node, where it is `minimum` or more. Returns `None`
+/// unless the result is the same for all those values.
+fn compare_health(minimum: i64, operator: Operator, reference: &str, as_number: bool) -> Option<bool> {
+    if !as_number && !operator.is_equality() {
+        return None;
+    }
+
+    let at_minimum = minimum.cmp(&reference.parse().ok()?);
+    let result = operator.accepts(at_minimum);
+    if at_minimum.is_ge() && result == operator.accepts(Ordering::Greater) { Some(result) } else { None }
 }
 
 fn compare(actual: &str, reference: &str, as_number: bool) -> Option<Ordering> {
@@ -213,6 +222,7 @@ impl Context<'_> {
             let local = checks.filter(|check| check.hosts.contains(&self.node.name));
             return Ok(local.map(|check| check.minimum).min().map_or(Value::Undefined, Value::AtLeast));
         }
+
         // An attribute that no node has in the configuration can only come from a resource agent or a script.
         let is_permanent = !self.cluster.transient_attributes.contains(name)
             && self.cluster.nodes.iter().any(|node| node.attributes.contains_key(name));

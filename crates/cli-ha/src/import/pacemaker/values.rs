@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use regex_lite::Regex;
 
+use super::error::Rejection;
+
 /// A score of this size makes a constraint mandatory.
 pub(super) const INFINITY: i64 = 1_000_000;
 
@@ -44,7 +46,7 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
     if !unit.bytes().all(|byte| byte.is_ascii_alphabetic()) || unit.eq_ignore_ascii_case("d") {
         return None;
     }
-    coordinatool_base::duration::parse(text)
+    coordinatool_base::duration::parse_ocf(text)
 }
 
 /// Formats a duration for the HA configuration.
@@ -53,7 +55,7 @@ pub(super) fn format_duration(time: Duration) -> String {
 }
 
 /// Compiles a POSIX extended regular expression. Rejects syntax that has another meaning in the regex crate.
-pub(super) fn pattern(text: &str) -> Result<Regex, String> {
+pub(super) fn pattern(text: &str) -> Result<Regex, Rejection> {
     let has_class_escape = text
         .split('\\')
         .skip(1)
@@ -62,9 +64,9 @@ pub(super) fn pattern(text: &str) -> Result<Regex, String> {
         text.split('[').skip(1).any(|rest| rest.split(']').next().is_some_and(|set| set.contains('\\')));
     let has_extension = ["(?", "+?", "}?", "[=", "[."].iter().any(|syntax| text.contains(syntax));
     if has_class_escape || has_escape_in_brackets || has_extension {
-        return Err(format!("the pattern {text:?} uses syntax that differs between regex libraries"));
+        return Err(Rejection::AmbiguousPattern(text.to_owned()));
     }
-    Regex::new(text).map_err(|error| format!("the pattern {text:?} is invalid ({error})"))
+    Regex::new(text).map_err(|source| Rejection::InvalidPattern { pattern: text.to_owned(), source })
 }
 
 #[cfg(test)]

@@ -36,8 +36,8 @@ const RESERVED_OPTIONS: [&str; 11] = [
     "--servicenode",
 ];
 
-/// Options that have no effect on a dataset. `--device-size` would also replace all `--mkfsoptions` (`zfs_mkfs_opts`
-/// in `lustre/utils/libmount_utils_zfs.c`).
+/// Options that have no effect on a dataset. `--device-size` would also replace all `--mkfsoptions`
+/// (`zfs_mkfs_opts` in `lustre/utils/libmount_utils_zfs.c`).
 const LDISKFS_OPTIONS: [&str; 4] = ["--backfs-mount-opts", "--device-size", SKIP_MMP, "--stripe-count-hint"];
 
 /// The reason why an option is rejected. The text follows the option in a message.

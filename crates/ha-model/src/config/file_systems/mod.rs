@@ -96,8 +96,8 @@ impl Systems {
         Some(name)
     }
 
-    /// Adds the resources generated from pools and targets, records each target's role in its resource, and returns the
-    /// generated groups.
+    /// Adds the resources generated from pools and targets, records each target's role in its resource, and
+    /// returns the generated groups.
     pub fn join(
         &mut self,
         reader: &mut Reader,
@@ -175,8 +175,8 @@ impl Systems {
         groups
     }
 
-    /// Checks that each pool has a target, and that its disks belong to nothing else. `serials` has the locations of
-    /// the targets' serials.
+    /// Checks that each pool has a target, and that its disks belong to nothing else. `serials` has the
+    /// locations of the targets' serials.
     fn check_pools(&self, reader: &mut Reader, config: &Config, mut serials: Definitions) {
         // After an error, a pool may seem unused only because its target was invalid.
         let is_complete = reader.errors.is_empty();

@@ -141,11 +141,10 @@ fn pool<'a>(fields: &Field<'a>) -> Option<&'a str> {
 /// Returns whether `text` is a normalized absolute path without white space or wildcards.
 /// `lustre/conf/resource/Lustre` passes its parameters to the shell unquoted.
 pub(super) fn is_path(text: &str) -> bool {
-    let fits = |c: char| !c.is_whitespace() && !c.is_control() && !"*?[".contains(c);
-    let parts = text.strip_prefix('/').map(|rest| rest.trim_end_matches('/').split('/'));
+    let Some(relative) = text.strip_prefix('/') else { return false };
     text.len() < 4096
-        && text.chars().all(fits)
-        && parts.is_some_and(|mut parts| parts.all(|part| !matches!(part, "" | "." | "..")))
+        && !text.contains(|c: char| c.is_whitespace() || c.is_control() || "*?[".contains(c))
+        && relative.trim_end_matches('/').split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
 
 fn derive(
@@ -273,7 +272,8 @@ impl RawTarget {
             let known = config.resources.keys().map(|id| id.as_str());
             reader.unknown(at, format!("there is no resource {id} in any group"), id.as_str(), known);
         } else if reader.errors.is_empty() {
-            // Without another error, a generated resource can be missing only because its pool is in no group.
+            // Without another error, a generated resource can be missing only because its pool is in no
+            // group.
             let message = format!("the resource that imports the pool of {id} is not in any group");
             reader.error(&self.at.key("device"), message);
         }

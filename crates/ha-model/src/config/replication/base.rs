@@ -98,7 +98,8 @@ pub(super) struct Rewritten {
 }
 
 impl BaseFile {
-    /// Returns the record of the manager's change, if `file` is the result of that change or was edited from it.
+    /// Returns the record of the manager's change, if `file` is the result of that change or was edited from
+    /// it.
     pub fn rewritten_in(&self, file: &LocalFile) -> Option<&Rewritten> {
         self.rewritten.as_ref().filter(|rewritten| file.has_marker(rewritten.version))
     }
@@ -107,10 +108,11 @@ impl BaseFile {
 impl Base {
     /// Returns the base for a manager that has none yet: its files as they are now.
     pub fn unconfirmed(files: &BTreeMap<FileId, LocalFile>) -> Self {
-        let unconfirmed =
-            |file: &LocalFile| BaseFile { content: file.content.clone(), stamp: None, rewritten: None };
-        let files = files.iter().map(|(id, file)| (id.clone(), unconfirmed(file))).collect();
-        Self { version: VersionNumber::default(), files }
+        let mut base = Self::default();
+        for (id, file) in files {
+            base.set(id, Some(&file.content), None, None);
+        }
+        base
     }
 
     /// Records the content that a file is based on, or with `None` that the file does not exist.

@@ -50,19 +50,26 @@ impl Comparison {
         if tree::same_or_absent(old, new) || (self.has_base && tree::same_or_absent(base, old)) {
             return;
         }
-        // A missing section counts as an empty one, so that each of its hosts or settings gets a line.
-        let parts = |node: Option<&Node>| {
-            node.filter(|node| !node.is_null()).map_or(path.len() == 1, |node| children(node).is_some())
-        };
-        if !(parts(old) && parts(new)) {
+
+        if !has_parts(old, path) || !has_parts(new, path) {
             self.lines.push(line(path, old, new));
             return;
         }
+
         let [base, old, new] = [base, old, new].map(|node| node.and_then(children).unwrap_or_default());
         for step in old.keys().chain(new.keys().filter(|step| !old.contains_key(step))) {
             let path = [path, std::slice::from_ref(step)].concat();
             self.visit(&path, base.get(step).copied(), old.get(step).copied(), new.get(step).copied());
         }
+    }
+}
+
+/// Returns whether the value at `path` is compared part by part.
+fn has_parts(node: Option<&Node>, path: &[Step]) -> bool {
+    match node {
+        Some(node) if !node.is_null() => children(node).is_some(),
+        // A missing section counts as an empty one, so that each of its hosts or settings gets a line.
+        _ => path.len() == 1,
     }
 }
 

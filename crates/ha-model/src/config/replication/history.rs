@@ -38,6 +38,12 @@ pub struct Version {
     pub changes: Vec<String>,
 }
 
+impl Version {
+    fn text_bytes(&self) -> usize {
+        self.changes.iter().chain(&self.reason).map(String::len).sum()
+    }
+}
+
 /// The most recent versions, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History(Vec<Version>);
@@ -61,10 +67,9 @@ impl History {
             version.changes.push(format!("({omitted} more)"));
         }
         self.0.push(version);
-        let bytes =
-            |version: &Version| version.changes.iter().chain(&version.reason).map(String::len).sum::<usize>();
+
         while self.0.len() > MAX_VERSIONS
-            || (self.0.len() > 1 && self.0.iter().map(bytes).sum::<usize>() > MAX_HISTORY_BYTES)
+            || (self.0.len() > 1 && self.0.iter().map(Version::text_bytes).sum::<usize>() > MAX_HISTORY_BYTES)
         {
             self.0.remove(0);
         }
@@ -121,14 +126,20 @@ impl Stored {
 /// [`crate::state::log::recover`], which needs far more time and memory.
 pub fn configuration_line(state_file: &[u8]) -> Option<&[u8]> {
     const CHECKSUM_BYTES: usize = "00000000 ".len();
-    const STARTS: [&[u8]; 2] = [br#"{"record":{"change":{"record":"configuration""#, br#"{"state":"#];
-    let mut ends = memchr::memrchr_iter(b'\n', state_file).map(|at| at + 1).chain([0]);
-    let mut end = ends.next()?;
-    ends.find_map(|start| {
-        let line = &state_file[start..std::mem::replace(&mut end, start)];
-        let json = line.get(CHECKSUM_BYTES..)?;
-        STARTS.iter().any(|start| json.starts_with(start)).then_some(line)
-    })
+    const PREFIXES: [&[u8]; 2] = [br#"{"record":{"change":{"record":"configuration""#, br#"{"state":"#];
+
+    // Search backwards. Text after the last newline is an incomplete line, and is skipped.
+    let mut line_starts = memchr::memrchr_iter(b'\n', state_file).map(|newline| newline + 1).chain([0]);
+    let mut end = line_starts.next()?;
+    for start in line_starts {
+        let line = &state_file[start..end];
+        let json = line.get(CHECKSUM_BYTES..).unwrap_or_default();
+        if PREFIXES.iter().any(|prefix| json.starts_with(prefix)) {
+            return Some(line);
+        }
+        end = start;
+    }
+    None
 }
 
 /// The response to `GET /api/v1/ha/config`.

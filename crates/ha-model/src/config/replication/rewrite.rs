@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::document::{parse, without_extensions};
 use super::{render, tree};
-use crate::config::yaml::{Node, Value};
+use crate::config::yaml::{Node, Place, Value};
 
 /// Returns `text` changed so that its content is `wanted`.
 ///
@@ -37,6 +37,12 @@ struct Part<'a> {
     line: usize,
 }
 
+impl<'a> Part<'a> {
+    fn new(label: String, written: &'a Node, start: Place) -> Self {
+        Self { label, written, line: start.line.saturating_sub(1) }
+    }
+}
+
 /// Edits the mapping or list that occupies `range`. `written` is its tree with positions, and `old` is the
 /// same tree without `x-` keys. Returns `None` unless each entry or item starts its own line.
 fn block(
@@ -55,11 +61,11 @@ fn block(
     // Whole lines can be replaced only if each part starts a line of its own, at the same indentation.
     let first = parts.first()?.line;
     let indent = indentation(lines.get(first)?);
-    let starts_line = |part: &Part<'_>| {
-        let line = lines.get(part.line).filter(|_| range.contains(&part.line));
-        line.is_some_and(|line| indentation(line) == indent && line[indent..].starts_with('-') == is_list)
-    };
-    if !parts.iter().all(starts_line) || !parts.is_sorted_by(|one, next| one.line < next.line) {
+    let all_start_lines = parts.iter().all(|part| {
+        range.contains(&part.line)
+            && lines.get(part.line).is_some_and(|line| starts_part(line, indent, is_list))
+    });
+    if !all_start_lines || !parts.is_sorted_by(|one, next| one.line < next.line) {
         return None;
     }
 
@@ -134,15 +140,19 @@ fn changed_item(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new: 
     render::item(new, indent)
 }
 
+/// Returns whether a line starts an item of a list, or else an entry of a mapping, at this indentation.
+fn starts_part(line: &str, indent: usize, is_list: bool) -> bool {
+    indentation(line) == indent && line[indent..].starts_with('-') == is_list
+}
+
 fn parts(written: &Node) -> Option<Vec<Part<'_>>> {
-    let part = |label, written, line: usize| Part { label, written, line: line.saturating_sub(1) };
     match &written.value {
         Value::Map(entries) => {
-            Some(entries.iter().map(|(key, node)| part(key.text.clone(), node, key.place.line)).collect())
+            Some(entries.iter().map(|(key, node)| Part::new(key.text.clone(), node, key.place)).collect())
         }
         Value::List(items) => {
             let items = tree::labeled(items).into_iter();
-            Some(items.map(|(label, node)| part(label, node, node.place.line)).collect())
+            Some(items.map(|(label, node)| Part::new(label, node, node.place)).collect())
         }
         Value::Scalar { .. } => None,
     }

@@ -46,8 +46,7 @@ pub(super) fn same_or_absent(one: Option<&Node>, other: Option<&Node>) -> bool {
 
 /// Pairs each item of a list with its name, or with its index if the items lack unique names.
 pub(super) fn labeled(items: &[Node]) -> Vec<(String, &Node)> {
-    let name = |item| IDENTITY_KEYS.iter().find_map(|key| Node::get(item, key)?.text());
-    let names: Vec<&str> = items.iter().filter_map(name).collect();
+    let names: Vec<&str> = items.iter().filter_map(identity).collect();
     if names.iter().collect::<BTreeSet<_>>().len() == items.len() {
         names.into_iter().map(str::to_owned).zip(items).collect()
     } else {
@@ -58,4 +57,8 @@ pub(super) fn labeled(items: &[Node]) -> Vec<(String, &Node)> {
 /// Returns whether this is a list of strings or numbers, which is compared and written as one value.
 pub(super) fn is_scalar_list(node: &Node) -> bool {
     node.items().is_some_and(|items| !items.is_empty() && items.iter().all(|item| item.text().is_some()))
+}
+
+fn identity(item: &Node) -> Option<&str> {
+    IDENTITY_KEYS.iter().find_map(|key| item.get(key)?.text())
 }

@@ -58,16 +58,25 @@ fn indent(lines: &[impl AsRef<str>]) -> Option<usize> {
 
 /// Returns the line range of the block under a top-level key. Trailing comments are included only if they are
 /// indented as part of the last entry, so that a `# format: true` stays with its target.
-fn block(all: &[impl AsRef<str>], key: &str) -> Option<Range<usize>> {
-    let lines = || all.iter().map(|line| line.as_ref().trim_start_matches('\u{feff}')).enumerate();
-    let first =
-        1 + lines().position(|(_, line)| line.strip_prefix(key).is_some_and(|rest| !is_content(rest)))?;
-    let inside = " ".repeat(indent(&all[first..]).unwrap_or(0) + 1);
-    let below = lines()
-        .skip(first)
-        .filter(|(_, line)| is_content(line) || (line.starts_with(&inside) && !line.trim().is_empty()));
-    let last = below.take_while(|(_, line)| line.starts_with([' ', '-'])).last();
-    Some(first..last.map_or(first, |(number, _)| number + 1))
+fn block(lines: &[impl AsRef<str>], key: &str) -> Option<Range<usize>> {
+    let lines: Vec<&str> = lines.iter().map(|line| line.as_ref().trim_start_matches('\u{feff}')).collect();
+    let start =
+        1 + lines.iter().position(|line| line.strip_prefix(key).is_some_and(|rest| !is_content(rest)))?;
+    let inside_entry = " ".repeat(indent(&lines[start..]).unwrap_or(0) + 1);
+
+    let mut end = start;
+    for (index, line) in lines.iter().enumerate().skip(start) {
+        let is_comment_of_entry = line.starts_with(&inside_entry) && !line.trim().is_empty();
+        if !is_content(line) && !is_comment_of_entry {
+            continue;
+        }
+        // The next top-level key ends the block.
+        if !line.starts_with([' ', '-']) {
+            break;
+        }
+        end = index + 1;
+    }
+    Some(start..end)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use super::text::Text;
 use super::{Draft, Registered};
 use crate::config::Resource;
 use crate::file_system::Role;
-use crate::file_system::names::{is_same_nid, short_name};
+use crate::file_system::names::{contains_nid, short_name};
 use crate::file_system::service_nodes::ServiceNodes;
 use crate::file_system::site::{Mount, Site};
 use crate::file_system::zfs::pool_of;
@@ -82,7 +82,8 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
     Ok(Draft { text: text.0, warnings, extends: false })
 }
 
-/// Keeps only the first mount of each target, and warns about the others. The mounts must be sorted by target.
+/// Keeps only the first mount of each target, and warns about the others. The mounts must be sorted by
+/// target.
 fn remove_double_mounts(mounts: &mut Vec<Mount<'_>>, system: &str, warnings: &mut Vec<String>) {
     mounts.dedup_by(|second, first| {
         if first.target.label != second.target.label {
@@ -188,8 +189,8 @@ fn importer<'a>(site: Site<'a>, mount: &Mount<'_>) -> Option<&'a Resource> {
     })
 }
 
-/// Returns the pools that need an entry in `zpools`, with their hosts: the current one, and those that are service
-/// nodes of all targets in the pool.
+/// Returns the pools that need an entry in `zpools`, with their hosts: the current one, and those that are
+/// service nodes of all targets in the pool.
 fn undefined_pools<'a>(
     site: Site<'a>,
     name: &str,
@@ -206,8 +207,9 @@ fn undefined_pools<'a>(
             pools.entry(pool).or_insert_with(|| [mount.host].into_iter().chain(others).cloned().collect());
 
         let registered = nodes.targets.get(&mount.name(name)).map_or(&[][..], Vec::as_slice);
-        let is_registered = |nid: &String| registered.iter().any(|other| is_same_nid(nid, other));
-        hosts.retain(|host| host == mount.host || site.nids(host).iter().any(is_registered));
+        hosts.retain(|host| {
+            host == mount.host || site.nids(host).iter().any(|nid| contains_nid(registered, nid))
+        });
     }
     pools
 }
@@ -215,8 +217,8 @@ fn undefined_pools<'a>(
 fn pool_warning(pool: &str, hosts: &[HostId]) -> String {
     match hosts {
         [_, others @ ..] if !others.is_empty() => format!(
-            "pool {pool} may fail over to its service nodes ({}); check that they see its disks, and that it has \
-             multihost=on and cachefile=none",
+            "pool {pool} may fail over to its service nodes ({}); check that they see its disks, and that it \
+             has multihost=on and cachefile=none",
             others.join(", ")
         ),
         _ => format!("pool {pool} cannot fail over: no other host is a service node of all its targets"),

@@ -69,8 +69,9 @@ pub(super) struct DraftedPool<'a> {
     pub disks: Vec<Free<'a>>,
 }
 
-/// Arranges devices in pools whose disks have the same size and the same hosts. With `has_mdt`, the first device
-/// goes into the first pool, which is for the MDT. Adds a line to `skipped` for each device that is left over.
+/// Arranges devices in pools whose disks have the same size and the same hosts. With `has_mdt`, the first
+/// device goes into the first pool, which is for the MDT. Adds a line to `skipped` for each device that is
+/// left over.
 pub(super) fn arrange<'a>(
     mut free: Vec<Free<'a>>,
     layout: &PoolLayout,
@@ -107,13 +108,16 @@ pub(super) fn arrange<'a>(
 /// Removes the first device from `free`, together with enough like it for a pool.
 fn take_pool<'a>(free: &mut Vec<Free<'a>>, layout: &PoolLayout) -> Option<DraftedPool<'a>> {
     let first = free.first()?.clone();
-    let is_alike = |other: &Free<'_>| other.hosts == first.hosts && other.device.size == first.device.size;
-    if free.iter().filter(|other| is_alike(other)).count() < layout.disks {
+    if free.iter().filter(|other| are_alike(&first, other)).count() < layout.disks {
         return None;
     }
 
-    let disks = free.extract_if(.., |other| is_alike(other)).take(layout.disks).collect();
+    let disks = free.extract_if(.., |other| are_alike(&first, other)).take(layout.disks).collect();
     Some(DraftedPool { redundancy: layout.redundancy.clone(), disks })
+}
+
+fn are_alike(one: &Free<'_>, other: &Free<'_>) -> bool {
+    one.hosts == other.hosts && one.device.size == other.device.size
 }
 
 fn skipped_line(free: &Free<'_>, why: &str) -> String {

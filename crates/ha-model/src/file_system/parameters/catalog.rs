@@ -54,7 +54,8 @@ const NO_LIMIT: i64 = i32::MAX as i64;
 
 #[rustfmt::skip]
 pub(super) const CATALOG: &[Entry] = &[
-    // obdclass/obd_sysfs.c; defaults in obdclass/class_obd.c and jobid.c. An MDS lowers `ldlm_timeout` (`mdt_init0`).
+    // obdclass/obd_sysfs.c; defaults in obdclass/class_obd.c and jobid.c. An MDS lowers `ldlm_timeout`
+    // (`mdt_init0`).
     entry("timeout", Both, Number(1, NO_LIMIT), "seconds", Fixed("100"), "Base timeout from which the ping, eviction and recovery times are derived"),
     entry("ldlm_timeout", Server, Number(1, NO_LIMIT), "seconds", Varies, "Time for a client to respond to a lock callback when adaptive timeouts are off"),
     entry("at_min", Both, Number(0, NO_LIMIT), "seconds", Uniform, "Minimum adaptive timeout of a request"),

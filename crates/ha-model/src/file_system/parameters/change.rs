@@ -295,11 +295,12 @@ fn removal(Logged { setting, records }: &Logged) -> Result<Vec<Vec<String>>, Den
             )));
         }
         Some(own) if conf_param::cannot_be_deleted(own) => {
-            let cancel = |(log, index): &(String, u32)| {
-                // Lustre 2.12 rejects `--log_idx` after a positional argument (`jt_llog_cancel` in `lustre/utils/obd.c`).
-                call(["--device", "MGS", "llog_cancel", log, &index.to_string()])
-            };
-            records.iter().map(cancel).collect()
+            // Lustre 2.12 rejects `--log_idx` after a positional argument (`jt_llog_cancel` in
+            // `lustre/utils/obd.c`).
+            records
+                .iter()
+                .map(|(log, index)| call(["--device", "MGS", "llog_cancel", log, &index.to_string()]))
+                .collect()
         }
         Some(own) => vec![call(["conf_param", "-d", own])],
     })
@@ -308,7 +309,10 @@ fn removal(Logged { setting, records }: &Logged) -> Result<Vec<Vec<String>>, Den
 fn note_about_neighbours(name: &str, neighbours: &[String]) -> Option<String> {
     let others: Vec<&str> =
         neighbours.iter().map(String::as_str).filter(|other| name::concerns(name, other)).collect();
-    (!others.is_empty()).then(|| format!("this change also applies to {} on the same MGS", others.join(", ")))
+    if others.is_empty() {
+        return None;
+    }
+    Some(format!("this change also applies to {} on the same MGS", others.join(", ")))
 }
 
 fn call<const N: usize>(words: [&str; N]) -> Vec<String> {

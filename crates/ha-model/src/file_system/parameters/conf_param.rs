@@ -28,7 +28,10 @@ const BY_TARGET: [(&str, &str, &str, &str); 8] = [
 pub(super) fn target<'a>(device: &'a str, system: &str) -> Option<&'a str> {
     let own = device.strip_prefix(system)?;
     let index = own.strip_prefix("-MDT").or_else(|| own.strip_prefix("-OST"))?.get(..4)?;
-    index.bytes().all(|digit| digit.is_ascii_hexdigit()).then(|| &device[..system.len() + "-MDT0000".len()])
+    if !index.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    Some(&device[..system.len() + "-MDT0000".len()])
 }
 
 /// Returns the `conf_param` name that created a record, or `None` for a copy that the MGS made for another

@@ -23,15 +23,18 @@ pub fn version(printed: &str) -> Option<Version> {
 /// Selects the logs with a file system's parameters from the output of `llog_catlist`. The `set_param -P` log
 /// comes last, because nodes read it last (`mgc_process_config` in `lustre/mgc/mgc_request.c`).
 pub fn wanted(system: &str, version: Version, listed: &str) -> Vec<String> {
-    let is_own = |log: &&str| {
-        log.strip_prefix(system) == Some("-client") || conf_param::target(log, system) == Some(log)
-    };
-    let mut logs: Vec<String> = llog::names(listed).filter(is_own).map(str::to_owned).collect();
+    let mut logs: Vec<String> =
+        llog::names(listed).filter(|log| is_log_of(log, system)).map(str::to_owned).collect();
     logs.sort();
     if version >= SHOWS_SET_PARAM {
         logs.push(llog::PARAMS.to_owned());
     }
     logs
+}
+
+/// Returns whether a log is the client log of a file system, or the log of one of its targets.
+fn is_log_of(log: &str, system: &str) -> bool {
+    log.strip_prefix(system) == Some("-client") || conf_param::target(log, system) == Some(log)
 }
 
 /// A setting, with the log name and index of each of its records.
@@ -104,5 +107,10 @@ fn setting(record: &llog::Assignment, system: &str) -> Option<Permanent> {
             (conf_param::translate(&own, system)?, Some(own))
         }
     };
-    name::concerns(&name, system).then(|| Permanent { name, value: record.value.to_owned(), conf_param })
+
+    // The log of `set_param -P` also has the settings of the MGS's other file systems.
+    if !name::concerns(&name, system) {
+        return None;
+    }
+    Some(Permanent { name, value: record.value.to_owned(), conf_param })
 }

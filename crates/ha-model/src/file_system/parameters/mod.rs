@@ -60,8 +60,7 @@ impl Parameters {
             });
             known.logs = Some(logs);
             known.warn(
-                "the MGS is older than Lustre 2.15, so it still lists settings that were removed \
-                     manually"
+                "the MGS is older than Lustre 2.15, so it still lists settings that were removed manually"
                     .to_owned(),
             );
         }
@@ -98,7 +97,7 @@ impl Parameters {
     /// readable.
     pub fn question(names: &[String]) -> Option<Vec<String>> {
         let readable: Vec<String> = names.iter().filter(|name| name::is_readable(name)).cloned().collect();
-        (!readable.is_empty()).then(|| [vec!["get_param".to_owned()], readable].concat())
+        if readable.is_empty() { None } else { Some([vec!["get_param".to_owned()], readable].concat()) }
     }
 
     /// Adds a server's output of that query. Only single-line values are kept; old Lustre versions print a

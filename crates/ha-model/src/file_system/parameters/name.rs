@@ -64,16 +64,17 @@ pub fn resolve(typed: &str, system: &str) -> Result<String, String> {
 }
 
 fn is_valid_part(part: &str) -> bool {
-    part.starts_with(|first| first != '-')
-        && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-*?[]".contains(c))
-        && Pattern::new(part).is_ok()
+    is_pattern(part) && !part.starts_with('-') && Pattern::new(part).is_ok()
 }
 
 /// Returns the error message for an unknown parameter, with a suggestion.
 pub(super) fn unknown(name: &str) -> String {
-    let leaf = |name| str::rsplit(name, '.').next().unwrap_or_default();
-    let suggestion = did_you_mean(leaf(name), CATALOG.iter().map(|entry| leaf(entry.name)));
+    let suggestion = did_you_mean(last_part(name), CATALOG.iter().map(|entry| last_part(entry.name)));
     format!("the catalog and the servers have no parameter `{name}`{suggestion}")
+}
+
+fn last_part(name: &str) -> &str {
+    name.rsplit('.').next().unwrap_or_default()
 }
 
 /// Inserts the device pattern of a file system into a name that has no devices.
@@ -87,7 +88,8 @@ pub(super) fn with_devices(short: &str, system: &str) -> String {
         ("quota", "mdt") => format!("osd-*.{system}-MDT*.quota_slave.enabled"),
         // MDTs enforce block quota too, for Data-on-MDT (`qsd_init` in `lustre/quota/qsd_lib.c`).
         ("quota", "ost") => format!("osd-*.{system}-*.quota_slave_dt.enabled"),
-        // Clients have these under `llite`. Before 2.15.2 they ignore a setting that begins with `mdt` (LU-15625).
+        // Clients have these under `llite`. Before 2.15.2 they ignore a setting that begins with `mdt`
+        // (LU-15625).
         ("mdt", leaf) if SQUASH_PARAMETERS.contains(&leaf) => format!("*.{system}-*.{leaf}"),
         ("ost", _) if !second.is_empty() => format!("ost.OSS.{rest}"),
         ("mds", _) => format!("mds.MDS.{rest}"),
@@ -151,21 +153,24 @@ pub(super) fn covers(pattern: &str, name: &str) -> bool {
 /// Returns whether some parameter may match both names. For two patterns, only their literal prefixes and
 /// suffixes are compared.
 pub(super) fn overlap(one: &str, other: &str) -> bool {
-    let through_link =
-        |one, other| partial_name(one).is_some_and(|partial| patterns_overlap(&partial, other));
-    patterns_overlap(one, other) || through_link(one, other) || through_link(other, one)
+    patterns_overlap(one, other)
+        || partial_name(one).is_some_and(|partial| patterns_overlap(&partial, other))
+        || partial_name(other).is_some_and(|partial| patterns_overlap(&partial, one))
 }
 
 fn patterns_overlap(one: &str, other: &str) -> bool {
-    fn ends(part: &str) -> Option<(&str, &str)> {
-        Some((&part[..part.find(['*', '?', '['])?], &part[part.rfind(['*', '?', ']'])? + 1..]))
-    }
-    all_parts(one, other, |one, other| match (ends(one), ends(other)) {
-        (Some((a, y)), Some((b, z))) => {
-            (a.starts_with(b) || b.starts_with(a)) && (y.ends_with(z) || z.ends_with(y))
+    all_parts(one, other, |one, other| match (literal_ends(one), literal_ends(other)) {
+        (Some((prefix, suffix)), Some((other_prefix, other_suffix))) => {
+            (prefix.starts_with(other_prefix) || other_prefix.starts_with(prefix))
+                && (suffix.ends_with(other_suffix) || other_suffix.ends_with(suffix))
         }
         _ => matches(one, other) || matches(other, one),
     })
+}
+
+/// Returns the text before the first and after the last wildcard, or `None` if there is no wildcard.
+fn literal_ends(part: &str) -> Option<(&str, &str)> {
+    Some((&part[..part.find(['*', '?', '['])?], &part[part.rfind(['*', '?', ']'])? + 1..]))
 }
 
 fn all_parts(one: &str, other: &str, agree: impl Fn(&str, &str) -> bool) -> bool {
@@ -184,11 +189,6 @@ fn matches(pattern: &str, part: &str) -> bool {
 /// must be literal and the directory must hold settings. This excludes Kerberos, shared keys, nodemaps and
 /// exports.
 pub(super) fn is_readable(name: &str) -> bool {
-    let is_word =
-        |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    let is_pattern = |part: &str| {
-        !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-*?[]".contains(c))
-    };
     let leaf = match name.split('.').collect::<Vec<_>>()[..] {
         [leaf] => leaf,
         ["ost", "OSS" | "*", service, leaf] | ["mds", "MDS" | "*", service, leaf] if is_pattern(service) => {
@@ -205,6 +205,14 @@ pub(super) fn is_readable(name: &str) -> bool {
         _ => return false,
     };
     is_word(leaf) && !DUMP_NAME_PARTS.iter().any(|dump| leaf.contains(dump))
+}
+
+fn is_word(part: &str) -> bool {
+    !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+}
+
+fn is_pattern(part: &str) -> bool {
+    !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-*?[]".contains(c))
 }
 
 #[cfg(test)]

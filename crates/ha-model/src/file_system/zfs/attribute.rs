@@ -1,8 +1,8 @@
 //! Stores the entries of `zpools` in a configuration.
 //!
-//! The fields of [`Config`] and of its parts are released and cannot be extended. A pool is therefore a meta attribute
-//! of the resource that imports it. As in Pacemaker, a meta attribute is for the manager: agents do not get it, and a
-//! change does not restart the resource.
+//! The fields of [`Config`] and of its parts are released and cannot be extended. A pool is therefore a meta
+//! attribute of the resource that imports it. As in Pacemaker, a meta attribute is for the manager: agents do
+//! not get it, and a change does not restart the resource.
 
 use super::pool::Zpool;
 use crate::config::{Config, Resource};
@@ -28,7 +28,8 @@ impl Resource {
 }
 
 impl Config {
-    /// Returns the names of the `zpools` of all file systems. A pool's resource and its group have the same name.
+    /// Returns the names of the `zpools` of all file systems. A pool's resource and its group have the same
+    /// name.
     pub fn zpool_names(&self) -> impl Iterator<Item = &str> {
         let importers = self.resources.values().filter(|it| it.spec.parameters.contains_key(ZPOOL_ATTRIBUTE));
         importers.map(|importer| importer.spec.id.as_str())

@@ -1,9 +1,9 @@
 //! Decides whether a pool may be created on its disks, and how far its creation has progressed.
 //!
 //! `zpool create` first gives each whole disk a partition table (`make_disks` in OpenZFS's
-//! `cmd/zpool/zpool_vdev.c`), then writes labels to all disks, and finally commits the pool. A server can crash
-//! between any two of these steps. The agent therefore stores a [`FormatIntent`] for each disk, in the same place as
-//! for an ldiskfs target.
+//! `cmd/zpool/zpool_vdev.c`), then writes labels to all disks, and finally commits the pool. A server can
+//! crash between any two of these steps. The agent therefore stores a [`FormatIntent`] for each disk, in the
+//! same place as for an ldiskfs target.
 
 use std::fmt;
 use std::time::Duration;
@@ -45,8 +45,8 @@ impl PoolQuery {
 pub enum PoolChange {
     /// Create the pool, or finish its creation. Afterwards, it is imported on the agent's host.
     CreatePool(NewPool),
-    /// Make the kernel read the partition tables that another host has written. Until then, `zpool import` does
-    /// not find the pool.
+    /// Make the kernel read the partition tables that another host has written. Until then, `zpool import`
+    /// does not find the pool.
     RereadPartitions(NewPool),
 }
 
@@ -91,7 +91,8 @@ pub enum MemberContent {
     UnknownData,
     /// The disk has a partition table that this host's kernel has not read.
     UnreadPartitions,
-    /// The disk has the partitions or labels of ZFS, but no pool's name. Cache and spare disks stay like this.
+    /// The disk has the partitions or labels of ZFS, but no pool's name. Cache and spare disks stay like
+    /// this.
     Prepared,
     /// The disk has ZFS labels with the name of this pool.
     Labelled,
@@ -162,10 +163,7 @@ pub enum PoolCondition {
 /// Determines the condition of a pool from its disks, as its home host sees them.
 pub fn examine(members: &[Member]) -> PoolCondition {
     // A pool that has been in use for long may have lost some of its original disks.
-    let is_proof = |member: &Member| {
-        member.history == MemberHistory::Created && member.content == MemberContent::Labelled
-    };
-    if members.iter().any(is_proof) {
+    if members.iter().any(Member::proves_creation) {
         return PoolCondition::Created;
     }
 
@@ -181,6 +179,10 @@ pub fn examine(members: &[Member]) -> PoolCondition {
 }
 
 impl Member {
+    /// Returns whether this disk holds the pool that this agent has created.
+    fn proves_creation(&self) -> bool {
+        self.history == MemberHistory::Created && self.content == MemberContent::Labelled
+    }
     /// Returns the reason why `zpool create` must not write to this disk, if there is one.
     fn obstacle(&self) -> Option<String> {
         if self.history == MemberHistory::Creating && !matches!(self.content, MemberContent::Unusable(_)) {
@@ -201,8 +203,8 @@ impl Member {
             MemberContent::UnreadPartitions => format!("{path} contains a partition table"),
             MemberContent::Prepared => format!("{path} is or was a member of a ZFS pool"),
             MemberContent::Labelled => format!(
-                "{path} belongs to an existing pool of this name; to use that pool as it is, remove its `vdevs` \
-                 from the configuration"
+                "{path} belongs to an existing pool of this name; to use that pool as it is, remove its \
+                 `vdevs` from the configuration"
             ),
         })
     }

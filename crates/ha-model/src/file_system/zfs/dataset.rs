@@ -1,8 +1,8 @@
 //! Describes a dataset in the terms of [`crate::file_system::format`], whose rules apply to ZFS too.
 //!
-//! A pool can fail over while one of its targets is being created. The intent is therefore not stored on a server,
-//! but in the dataset's property [`PROPERTY`]. `mkfs.lustre` sets it in the `zfs create` that makes the dataset, so
-//! a dataset without it was created by someone else.
+//! A pool can fail over while one of its targets is being created. The intent is therefore not stored on a
+//! server, but in the dataset's property [`PROPERTY`]. `mkfs.lustre` sets it in the `zfs create` that makes
+//! the dataset, so a dataset without it was created by someone else.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,19 @@ use super::{checksum, pool_key, pool_of};
 use crate::file_system::device::{DeviceName, Signature};
 use crate::file_system::format::{Content, Format, FormatIntent, Stage, with_sign};
 
-/// The user property that holds the intent, as `LABEL.CHECKSUM.STAGE`. The value must be short, because Lustre
-/// copies each user property into a fixed buffer (`zfs_get_prop_params` in `lustre/utils/libmount_utils_zfs.c`).
+/// The user property that holds the intent, as `LABEL.CHECKSUM.STAGE`. The value must be short, because
+/// Lustre copies each user property into a fixed buffer (`zfs_get_prop_params` in
+/// `lustre/utils/libmount_utils_zfs.c`).
 pub const PROPERTY: &str = "coordinatool:format";
 /// The argument of `mkfs.lustre` that selects ZFS.
 pub const BACKEND_ARGUMENT: &str = "--backfstype=zfs";
-/// The room for configured `--mkfsoptions`. `mkfs.lustre` cuts the value at 511 bytes, and [`PROPERTY`] needs some.
+/// The room for configured `--mkfsoptions`. `mkfs.lustre` cuts the value at 511 bytes, and [`PROPERTY`] needs
+/// some.
 pub const MAX_MKFS_OPTIONS: usize = 400;
 
 const MKFS_OPTIONS: &str = "--mkfsoptions=";
-/// The properties that `mkfs.lustre` writes last (`zfs_write_ldd`). The second is written only if it has a value.
+/// The properties that `mkfs.lustre` writes last (`zfs_write_ldd`). The second is written only if it has a
+/// value.
 const LABEL_PROPERTY: &str = "lustre:svname";
 const MOUNT_OPTIONS_PROPERTY: &str = "lustre:mountopts";
 
@@ -34,8 +37,8 @@ const STAGES: [(Stage, &str); 4] = [
 pub type Properties = BTreeMap<String, String>;
 
 impl DeviceName {
-    /// Identifies a dataset in a job step, or returns `None` if `device` is not one. The steps on the datasets of
-    /// one pool share a serial, so they run one at a time.
+    /// Identifies a dataset in a job step, or returns `None` if `device` is not one. The steps on the
+    /// datasets of one pool share a serial, so they run one at a time.
     pub fn of_dataset(device: &str) -> Option<Self> {
         Some(Self { serial: pool_key(pool_of(device)?), path: device.to_owned() })
     }
@@ -74,7 +77,8 @@ pub fn mkfs_arguments(format: &Format, stage: Stage) -> Vec<String> {
     others.cloned().chain([options]).collect()
 }
 
-/// Returns the content and the intent of an existing dataset. `mounted_on` is its mount point, if it is mounted.
+/// Returns the content and the intent of an existing dataset. `mounted_on` is its mount point, if it is
+/// mounted.
 pub fn inspect(
     wanted: &Format,
     properties: &Properties,

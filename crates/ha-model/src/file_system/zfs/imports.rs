@@ -48,8 +48,8 @@ pub fn parse_pools(output: &str) -> Option<BTreeMap<String, ImportedPool>> {
 
 /// Parses the output of [`LIST_DISKS`] into pairs of a pool and the path of a disk.
 ///
-/// Headings such as `logs` look like the line of a pool (`print_list_stats` in OpenZFS's `cmd/zpool/zpool_main.c`),
-/// so the caller passes the names of the `pools`.
+/// Headings such as `logs` look like the line of a pool (`print_list_stats` in OpenZFS's
+/// `cmd/zpool/zpool_main.c`), so the caller passes the names of the `pools`.
 pub fn parse_disks<'a>(output: &'a str, pools: &[String]) -> Vec<(&'a str, &'a str)> {
     let mut disks = Vec::new();
     let mut pool = "";

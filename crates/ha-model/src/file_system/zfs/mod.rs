@@ -1,9 +1,9 @@
 //! Targets on ZFS.
 //!
-//! A pool and its targets are created by separate jobs. The pool comes first ([`creation`]), and is then a normal
-//! resource group. Each target is a dataset ([`dataset`]), which is formatted on the host that has imported the
-//! pool. `mkfs.lustre` is never given a disk, because it would run `zpool create -f` (`zfs_make_lustre` in
-//! `lustre/utils/libmount_utils_zfs.c`).
+//! A pool and its targets are created by separate jobs. The pool comes first ([`creation`]), and is then a
+//! normal resource group. Each target is a dataset ([`dataset`]), which is formatted on the host that has
+//! imported the pool. `mkfs.lustre` is never given a disk, because it would run `zpool create -f`
+//! (`zfs_make_lustre` in `lustre/utils/libmount_utils_zfs.c`).
 
 pub mod attribute;
 pub mod creation;
@@ -24,14 +24,14 @@ pub fn pool_of(device: &str) -> Option<&str> {
     if is_dataset { Some(pool) } else { None }
 }
 
-/// See `valid_char` in OpenZFS's `module/zcommon/zfs_namecheck.c`. Spaces are not accepted here, because Lustre's
-/// programs pass names to a shell.
+/// See `valid_char` in OpenZFS's `module/zcommon/zfs_namecheck.c`. Spaces are not accepted here, because
+/// Lustre's programs pass names to a shell.
 fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"_-.:".contains(&byte)
 }
 
-/// Returns the name under which jobs, steps and the stored state refer to a pool. It takes the place of a serial,
-/// and must not change.
+/// Returns the name under which jobs, steps and the stored state refer to a pool. It takes the place of a
+/// serial, and must not change.
 pub fn pool_key(pool: &str) -> String {
     format!("pool {pool}")
 }

@@ -168,8 +168,8 @@ impl NewPool {
         }
         layout.push(pool.name.clone());
 
-        // A keyword applies to all disks up to the next keyword. Single disks therefore come first in their class,
-        // where they cannot become part of a mirror.
+        // A keyword applies to all disks up to the next keyword. Single disks therefore come first in their
+        // class, where they cannot become part of a mirror.
         let mut vdevs: Vec<&Vdev> = pool.vdevs.iter().collect();
         vdevs.sort_by_key(|vdev| (vdev.class, vdev.redundancy != Redundancy::Stripe));
 
@@ -197,8 +197,8 @@ impl NewPool {
 
     /// Returns the arguments for `zpool create`.
     ///
-    /// They never include `-f`, so that ZFS also checks each disk. With `cachefile=none`, a server does not import
-    /// the pool when it boots.
+    /// They never include `-f`, so that ZFS also checks each disk. With `cachefile=none`, a server does not
+    /// import the pool when it boots.
     pub fn arguments(&self) -> Vec<String> {
         let comment = format!("comment={}", self.comment());
         let fixed = ["-o", "cachefile=none", "-o", "multihost=on", "-o", &comment, "-O", "canmount=off"];

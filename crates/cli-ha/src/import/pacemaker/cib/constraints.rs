@@ -1,8 +1,9 @@
-//! Reads `<constraints>`, and expands resource sets into pairs (`pcmk_sched_ordering.c` and `pcmk_sched_colocation.c`,
-//! Pacemaker 3.0).
+//! Reads `<constraints>`, and expands resource sets into pairs (`pcmk_sched_ordering.c` and
+//! `pcmk_sched_colocation.c`, Pacemaker 3.0).
 
 use super::super::cluster::{Colocation, Order};
 use super::super::element::Element;
+use super::super::error::Rejection;
 use super::super::values;
 use super::{Reader, entries};
 
@@ -17,6 +18,10 @@ pub(super) struct Set<'a> {
 }
 
 impl<'a> Set<'a> {
+    /// Returns the action that an order constraint applies to.
+    fn action(&self) -> &'a str {
+        self.element.get("action").unwrap_or("start")
+    }
     /// Returns the members that are constrained when another set is linked to the start of this set.
     fn head(&self) -> &[&'a str] {
         if self.is_sequential {
@@ -43,31 +48,31 @@ enum OrderKind {
     Serialize,
 }
 
-pub(super) fn score(element: &Element) -> Result<Option<i64>, String> {
-    let parse = |text| values::score(text).ok_or_else(|| format!("the score {text:?} is invalid"));
-    element.get("score").map(parse).transpose()
+pub(super) fn score(element: &Element) -> Result<Option<i64>, Rejection> {
+    let Some(text) = element.get("score") else { return Ok(None) };
+    values::score(text).map(Some).ok_or_else(|| Rejection::InvalidScore(text.to_owned()))
 }
 
-fn flag(element: &Element, name: &str) -> Result<Option<bool>, String> {
-    let parse = |text| values::boolean(text).ok_or_else(|| format!("{name}={text} is not a boolean"));
-    element.get(name).map(parse).transpose()
+fn flag(element: &Element, name: &'static str) -> Result<Option<bool>, Rejection> {
+    let Some(text) = element.get(name) else { return Ok(None) };
+    values::boolean(text).map(Some).ok_or_else(|| Rejection::NotBoolean { name, value: text.to_owned() })
 }
 
-fn order_kind(element: &Element) -> Result<Option<OrderKind>, String> {
+fn order_kind(element: &Element) -> Result<Option<OrderKind>, Rejection> {
     // `kind` replaced `score`, where 0 meant optional.
     match (element.get("kind"), score(element)?) {
         (None, None) => Ok(None),
         (Some("Optional"), _) | (None, Some(0)) => Ok(Some(OrderKind::Optional)),
         (Some("Mandatory"), _) | (None, Some(_)) => Ok(Some(OrderKind::Mandatory)),
         (Some("Serialize"), _) => Ok(Some(OrderKind::Serialize)),
-        (Some(other), _) => Err(format!("kind={other} is invalid")),
+        (Some(other), _) => Err(Rejection::invalid_attribute("kind", other)),
     }
 }
 
-fn check_started(element: &Element, attribute: &str) -> Result<(), String> {
+fn check_started(element: &Element, attribute: &str) -> Result<(), Rejection> {
     match element.get(attribute) {
         None | Some("Started") => Ok(()),
-        Some(role) => Err(format!("it applies to the role {role}, and resource roles are not supported")),
+        Some(role) => Err(Rejection::Role(role.to_owned())),
     }
 }
 
@@ -80,22 +85,22 @@ impl<'a> Reader<'a> {
                 "rsc_order" => (self.order(constraint), "set `dependents` or `after` by hand"),
                 "rsc_colocation" => (self.colocation(constraint), "set `dependents` or `apart_from` by hand"),
                 _ => (
-                    Err("tickets are not supported".to_owned()),
+                    Err(Rejection::Ticket),
                     "keep its resources out of the configuration if another site can run them",
                 ),
             };
             if let Err(cause) = result {
-                self.reject(constraint, &cause, fix);
+                self.reject(constraint, cause, fix);
             }
         }
     }
 
     /// Returns the resources that the id of a resource, tag or template refers to.
-    pub(super) fn referenced(&self, id: &str) -> Result<Vec<&'a str>, String> {
-        self.references.get(id).cloned().ok_or_else(|| format!("the input defines no resource {id:?}"))
+    pub(super) fn referenced(&self, id: &str) -> Result<Vec<&'a str>, Rejection> {
+        self.references.get(id).cloned().ok_or_else(|| Rejection::UnknownResource(id.to_owned()))
     }
 
-    pub(super) fn sets(&mut self, constraint: &'a Element) -> Result<Vec<Set<'a>>, String> {
+    pub(super) fn sets(&mut self, constraint: &'a Element) -> Result<Vec<Set<'a>>, Rejection> {
         let mut sets = Vec::new();
         for element in constraint.children(&["resource_set"]) {
             let Some(element) = self.resolve(element) else { continue };
@@ -111,22 +116,25 @@ impl<'a> Reader<'a> {
         Ok(sets)
     }
 
-    fn side(&self, constraint: &Element, attribute: &str) -> Result<Vec<&'a str>, String> {
-        self.referenced(constraint.get(attribute).ok_or_else(|| format!("it has no attribute {attribute}"))?)
+    /// Returns the resources on one side of a constraint without sets.
+    fn side(&self, constraint: &Element, attribute: &'static str) -> Result<Vec<&'a str>, Rejection> {
+        self.referenced(constraint.get(attribute).ok_or(Rejection::MissingAttribute(attribute))?)
     }
 
     /// Combines each resource on the left with each on the right.
-    fn product(&self, left: &[&'a str], right: &[&'a str]) -> Result<Vec<(&'a str, &'a str)>, String> {
+    fn product(&self, left: &[&'a str], right: &[&'a str]) -> Result<Vec<(&'a str, &'a str)>, Rejection> {
         let stored = self.cluster.orders.len() + self.cluster.colocations.len();
         if left.len().saturating_mul(right.len()).saturating_add(stored) > MAX_PAIRS {
-            return Err(format!("the constraints relate more than {MAX_PAIRS} pairs of resources"));
+            return Err(Rejection::TooManyPairs(MAX_PAIRS));
         }
         Ok(left.iter().flat_map(|left| right.iter().map(move |right| (*left, *right))).collect())
     }
 
-    fn order(&mut self, constraint: &'a Element) -> Result<(), String> {
+    fn order(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
         let kind = order_kind(constraint)?.unwrap_or(OrderKind::Mandatory);
+        // The value is only validated. See `Self::sets`.
         flag(constraint, "require-all")?;
+
         let sets = self.sets(constraint)?;
         if sets.is_empty() {
             let first = self.side(constraint, "first")?;
@@ -135,22 +143,30 @@ impl<'a> Reader<'a> {
             let actions = (first_action, constraint.get("then-action").unwrap_or(first_action));
             return self.add_orders(constraint, kind, actions, &first, &then);
         }
-        let action = |set: &Set<'a>| set.element.get("action").unwrap_or("start");
+
+        // Inside a sequential set, each member follows the previous one.
         for set in &sets {
             // Pacemaker ignores the role in an order set.
-            set.element.get("role");
+            set.element.ignore("role");
             let kind = order_kind(set.element)?.unwrap_or(kind);
-            let actions = (action(set), action(set));
-            for pair in set.members.windows(2).filter(|_| set.is_sequential || kind == OrderKind::Serialize) {
-                self.add_orders(constraint, kind, actions, &pair[..1], &pair[1..])?;
+            let action = set.action();
+            if set.is_sequential || kind == OrderKind::Serialize {
+                for pair in set.members.windows(2) {
+                    self.add_orders(constraint, kind, (action, action), &pair[..1], &pair[1..])?;
+                }
             }
         }
+
+        // Each set follows the previous set.
         for (first, then) in sets.iter().zip(&sets[1..]) {
-            self.add_orders(constraint, kind, (action(first), action(then)), first.tail(), then.head())?;
+            self.add_orders(constraint, kind, (first.action(), then.action()), first.tail(), then.head())?;
         }
+
+        // Read the attribute even if the sets have produced no pair, so that it is not reported as unknown.
         flag(constraint, "symmetrical").map(drop)
     }
 
+    /// Orders an action of each resource in `first` before an action of each resource in `then`.
     fn add_orders(
         &mut self,
         constraint: &Element,
@@ -158,21 +174,25 @@ impl<'a> Reader<'a> {
         actions: (&str, &str),
         first: &[&'a str],
         then: &[&'a str],
-    ) -> Result<(), String> {
+    ) -> Result<(), Rejection> {
         let is_symmetrical = flag(constraint, "symmetrical")?.unwrap_or(true);
+        if kind == OrderKind::Serialize {
+            self.report.warn(format!(
+                "constraint {} (Serialize) is not imported: its resources can start at the same time",
+                constraint.id()
+            ));
+            return Ok(());
+        }
+
+        // Resources stop in the reverse order of their starts, so an order of stops is stored turned around.
         let (pairs, stops_only) = match actions {
-            _ if kind == OrderKind::Serialize => {
-                let id = constraint.id();
-                self.report.warn(format!(
-                    "constraint {id} (Serialize) is not imported: its resources can start at the \
-                         same time"
-                ));
-                return Ok(());
-            }
             ("start", "start") => (self.product(first, then)?, false),
             ("stop", "stop") => (self.product(then, first)?, !is_symmetrical),
-            (first, then) => return Err(format!("an order of {first} before {then} is not supported")),
+            (first, then) => {
+                return Err(Rejection::OrderOfActions { first: first.to_owned(), then: then.to_owned() });
+            }
         };
+
         self.cluster.orders.extend(pairs.into_iter().map(|(first, then)| Order {
             place: constraint.place(),
             first: first.to_owned(),
@@ -183,13 +203,14 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn colocation(&mut self, constraint: &'a Element) -> Result<(), String> {
+    fn colocation(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
         // `influence` only decides whether a failing dependent moves its primary.
-        constraint.get("influence");
+        constraint.ignore("influence");
         if let Some(name) = constraint.get("node-attribute").filter(|name| *name != "#uname") {
-            return Err(format!("it compares the node attribute {name} instead of hosts"));
+            return Err(Rejection::ColocationByAttribute(name.to_owned()));
         }
         let common_score = score(constraint)?;
+
         let sets = self.sets(constraint)?;
         if sets.is_empty() {
             check_started(constraint, "rsc-role")?;
@@ -198,21 +219,38 @@ impl<'a> Reader<'a> {
             let primaries = self.side(constraint, "with-rsc")?;
             return self.add_colocations(constraint, common_score, &dependents, &primaries);
         }
+
         sets.iter().try_for_each(|set| check_started(set.element, "role"))?;
         for set in &sets {
-            let score = score(set.element)?.or(common_score);
-            let mut members = set.members.clone();
-            if set.element.get("ordering").is_some_and(|ordering| ordering != "group") {
-                members.reverse();
-            }
-            for index in (1..members.len()).filter(|_| set.is_sequential) {
-                // A member runs with the previous member, or apart from all previous members.
-                let from = if score.is_some_and(i64::is_negative) { 0 } else { index - 1 };
-                self.add_colocations(constraint, score, &members[index..=index], &members[from..index])?;
-            }
+            self.colocate_members(constraint, set, score(set.element)?.or(common_score))?;
         }
+
+        // Each set is placed relative to the next set.
         for (dependents, primaries) in sets.iter().zip(&sets[1..]) {
             self.add_colocations(constraint, common_score, dependents.head(), primaries.tail())?;
+        }
+        Ok(())
+    }
+
+    /// Adds the colocations inside one set.
+    fn colocate_members(
+        &mut self,
+        constraint: &Element,
+        set: &Set<'a>,
+        score: Option<i64>,
+    ) -> Result<(), Rejection> {
+        let mut members = set.members.clone();
+        if set.element.get("ordering").is_some_and(|ordering| ordering != "group") {
+            members.reverse();
+        }
+        if !set.is_sequential {
+            return Ok(());
+        }
+
+        // A member runs with the previous member, or apart from all previous members.
+        for index in 1..members.len() {
+            let from = if score.is_some_and(i64::is_negative) { 0 } else { index - 1 };
+            self.add_colocations(constraint, score, &members[index..=index], &members[from..index])?;
         }
         Ok(())
     }
@@ -223,10 +261,14 @@ impl<'a> Reader<'a> {
         score: Option<i64>,
         dependents: &[&'a str],
         primaries: &[&'a str],
-    ) -> Result<(), String> {
-        let score = score.ok_or("it has no score")?;
-        let pairs = self.product(dependents, primaries)?.into_iter().filter(|_| score != 0);
-        self.cluster.colocations.extend(pairs.map(|(resource, with)| Colocation {
+    ) -> Result<(), Rejection> {
+        let score = score.ok_or(Rejection::Missing("score"))?;
+        let pairs = self.product(dependents, primaries)?;
+        if score == 0 {
+            return Ok(());
+        }
+
+        self.cluster.colocations.extend(pairs.into_iter().map(|(resource, with)| Colocation {
             place: constraint.place(),
             resource: resource.to_owned(),
             with: with.to_owned(),

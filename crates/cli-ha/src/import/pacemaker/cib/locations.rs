@@ -2,6 +2,7 @@
 
 use super::super::cluster::Location;
 use super::super::element::Element;
+use super::super::error::Rejection;
 use super::super::rules::{Condition, Operator, Rule, RuleScore};
 use super::super::values;
 use super::Reader;
@@ -11,60 +12,71 @@ use super::constraints::score;
 const MANUAL_MOVES: [&str; 3] = ["cli-ban-", "cli-prefer-", "cli-standby-"];
 
 impl<'a> Reader<'a> {
-    pub(super) fn location(&mut self, constraint: &'a Element) -> Result<(), String> {
+    pub(super) fn location(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
         let is_exclusive = match constraint.get("resource-discovery") {
             // These need no translation, because the manager probes a resource only on the hosts of its
             // group.
             None | Some("always" | "never") => false,
             Some("exclusive") => true,
-            Some(other) => return Err(format!("resource-discovery={other} is invalid")),
+            Some(other) => return Err(Rejection::invalid_attribute("resource-discovery", other)),
         };
-        let mut rules = Vec::new();
-        if let Some(node) = constraint.get("node") {
-            rules.push(Rule::for_node(node, score(constraint)?.ok_or("it has no score")?));
-        }
-        for rule in constraint.children(&["rule"]) {
-            let Some(rule) = self.resolve(rule) else { continue };
-            check_role(rule)?;
-            let score = match rule.get("score-attribute") {
-                Some(name) => RuleScore::Attribute(name.to_owned()),
-                None => RuleScore::Fixed(score(rule)?.ok_or("its rule has no score")?),
-            };
-            rules.push(Rule { score, condition: condition(rule)? });
-        }
-        if rules.is_empty() {
-            return Err("it has neither a node nor a rule".to_owned());
-        }
+        let rules = self.rules(constraint)?;
         check_role(constraint)?;
+
         let place = constraint.place();
         for resource in self.located_resources(constraint)? {
             let locations =
                 rules.iter().map(|rule| Location { place: place.clone(), rule: rule.clone(), is_exclusive });
             self.cluster.locations.entry(resource.to_owned()).or_default().extend(locations);
         }
+
         if MANUAL_MOVES.iter().any(|prefix| constraint.id().starts_with(prefix)) {
             self.report.warn(format!(
-                "constraint {} is left over from a manual move, and is imported as permanent; \
-                 to drop it, run `crm_resource --clear` and import again",
+                "constraint {} is left over from a manual move, and is imported as permanent; to drop it, \
+                 run `crm_resource --clear` and import again",
                 constraint.id()
             ));
         }
         Ok(())
     }
 
-    fn located_resources(&mut self, constraint: &'a Element) -> Result<Vec<&'a str>, String> {
+    /// Returns the rules of a location constraint. Its attribute `node` becomes a rule too.
+    fn rules(&mut self, constraint: &'a Element) -> Result<Vec<Rule>, Rejection> {
+        let mut rules = Vec::new();
+        if let Some(node) = constraint.get("node") {
+            rules.push(Rule::for_node(node, score(constraint)?.ok_or(Rejection::Missing("score"))?));
+        }
+
+        for rule in constraint.children(&["rule"]) {
+            let Some(rule) = self.resolve(rule) else { continue };
+            check_role(rule)?;
+            let score = match rule.get("score-attribute") {
+                Some(name) => RuleScore::Attribute(name.to_owned()),
+                None => RuleScore::Fixed(score(rule)?.ok_or(Rejection::RuleWithoutScore)?),
+            };
+            rules.push(Rule { score, condition: condition(rule)? });
+        }
+
+        if rules.is_empty() { Err(Rejection::NoNodeOrRule) } else { Ok(rules) }
+    }
+
+    fn located_resources(&mut self, constraint: &'a Element) -> Result<Vec<&'a str>, Rejection> {
         if let Some(id) = constraint.get("rsc") {
             return self.referenced(id);
         }
+
+        // A leading `!` selects the resources that do not match.
         if let Some(text) = constraint.get("rsc-pattern") {
             let inverted = text.strip_prefix('!');
             let pattern = values::pattern(inverted.unwrap_or(text))?;
-            let matches = |id: &&str| pattern.is_match(id) == inverted.is_none();
-            return Ok(self.top_level.iter().copied().filter(matches).collect());
+            let mut ids = self.top_level.clone();
+            ids.retain(|id| pattern.is_match(id) == inverted.is_none());
+            return Ok(ids);
         }
+
         let sets = self.sets(constraint)?;
         if sets.is_empty() {
-            return Err("it names no resource".to_owned());
+            return Err(Rejection::NoResource);
         }
         sets.iter().try_for_each(|set| check_role(set.element))?;
         Ok(sets.into_iter().flat_map(|set| set.members).collect())
@@ -73,21 +85,21 @@ impl<'a> Reader<'a> {
 
 /// Rejects roles that cannot be imported. Pacemaker applies a location for the unpromoted role to every
 /// started instance, so that role is accepted.
-fn check_role(element: &Element) -> Result<(), String> {
+fn check_role(element: &Element) -> Result<(), Rejection> {
     match element.get("role") {
         None | Some("Started" | "Unpromoted" | "Slave") => Ok(()),
-        Some(role) => Err(format!("it applies to the role {role}, and resource roles are not supported")),
+        Some(role) => Err(Rejection::Role(role.to_owned())),
     }
 }
 
-fn condition(rule: &Element) -> Result<Condition, String> {
+fn condition(rule: &Element) -> Result<Condition, Rejection> {
     let mut parts = Vec::new();
     for part in rule.children(&["expression", "date_expression", "rule"]) {
         parts.push(match part.name.as_str() {
             "expression" => expression(part)?,
             "rule" => {
                 // Only the score of the outermost rule counts.
-                part.get("score");
+                part.ignore("score");
                 condition(part)?
             }
             _ => {
@@ -96,33 +108,37 @@ fn condition(rule: &Element) -> Result<Condition, String> {
             }
         });
     }
+
     match rule.get("boolean-op") {
-        _ if parts.is_empty() => Err("one of its rules has no expression".to_owned()),
+        _ if parts.is_empty() => Err(Rejection::EmptyRule),
         None | Some("and") => Ok(Condition::All(parts)),
         Some("or") => Ok(Condition::Any(parts)),
-        Some(other) => Err(format!("boolean-op={other} is invalid")),
+        Some(other) => Err(Rejection::invalid_attribute("boolean-op", other)),
     }
 }
 
-fn expression(element: &Element) -> Result<Condition, String> {
-    let attribute = element.get("attribute").ok_or("an expression has no attribute")?.to_owned();
+fn expression(element: &Element) -> Result<Condition, Rejection> {
+    let attribute = element.get("attribute").ok_or(Rejection::IncompleteExpression("attribute"))?.to_owned();
     let value = element.get("value");
     let value_type = element.get("type");
     if element.get("value-source").is_some_and(|source| source != "literal") {
         element.skip();
         return Ok(Condition::Unsupported("a parameter of the resource".to_owned()));
     }
+
     let operator = match element.get("operation").unwrap_or_default() {
         "defined" => return Ok(Condition::Defined(attribute)),
         "not_defined" => return Ok(Condition::NotDefined(attribute)),
-        other => Operator::parse(other).ok_or_else(|| format!("the operation {other:?} is invalid"))?,
+        other => Operator::parse(other).ok_or_else(|| Rejection::InvalidOperation(other.to_owned()))?,
     };
+
+    // Without a type, `eq` and `ne` compare strings, and the other operators compare numbers.
     let as_number = match value_type {
         None => !operator.is_equality(),
         Some("string") => false,
         Some("integer" | "number") => true,
         Some(other) => return Ok(Condition::Unsupported(format!("a comparison of type {other}"))),
     };
-    let value = value.ok_or("an expression has no value")?.to_owned();
+    let value = value.ok_or(Rejection::IncompleteExpression("value"))?.to_owned();
     Ok(Condition::Compare { attribute, operator, value, as_number })
 }

@@ -1,13 +1,16 @@
-//! Reads the tree of a CIB into a [`Cluster`] (Pacemaker's schemas in `xml/*.rng`), and reports every part that was not read.
+//! Reads the tree of a CIB into a [`Cluster`] (Pacemaker's schemas in `xml/*.rng`), and reports every part
+//! that was not read.
 
 mod constraints;
 mod locations;
 mod resources;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use super::cluster::{Cluster, Level, Node, Pairs, Target};
 use super::element::Element;
+use super::error::{InvalidInput, Rejection};
 use super::{options, values};
 use crate::import::report::Report;
 
@@ -27,17 +30,17 @@ struct Reader<'a> {
 }
 
 /// Reads a `<cib>` or its `<configuration>`.
-pub(super) fn read(root: &Element, report: &mut Report) -> Result<Cluster, String> {
+pub(super) fn read(root: &Element, report: &mut Report) -> Result<Cluster, InvalidInput> {
     let configuration = match (root.name.as_str(), root.children(&["configuration"]).as_slice()) {
         ("cib", [configuration]) => *configuration,
-        ("cib", _) => return Err("<cib> must contain exactly one <configuration>".to_owned()),
+        ("cib", _) => return Err(InvalidInput::ConfigurationCount),
         ("configuration", _) => root,
-        (name, _) => {
-            return Err(format!("the XML root element is <{name}>, but Pacemaker's <cib> was expected"));
-        }
+        (name, _) => return Err(InvalidInput::WrongRoot(name.to_owned())),
     };
-    // The attributes of the root are version counters and the state of the last election.
+
+    // Mark the attributes of the root as read. They are version counters and the state of the last election.
     root.attributes().for_each(drop);
+
     let mut reader = Reader {
         index: BTreeMap::new(),
         references: BTreeMap::new(),
@@ -50,6 +53,8 @@ pub(super) fn read(root: &Element, report: &mut Report) -> Result<Cluster, Strin
     for status in root.children(&["status"]) {
         reader.status(status);
     }
+
+    // A part that the reader does not know may be a restriction, so it must not be dropped silently.
     let mut unread = Vec::new();
     root.unread(&mut unread);
     for part in unread {
@@ -64,44 +69,61 @@ fn entries<'a>(parent: &'a Element, section: &str, names: &[&str]) -> Vec<&'a El
 }
 
 impl<'a> Reader<'a> {
+    /// Reads the sections in an order in which each can refer to the earlier ones.
     fn configuration(&mut self, configuration: &'a Element) {
-        self.cluster.properties = self.merge(entries(configuration, "crm_config", &["cluster_property_set"]));
-        options::normalize_properties(&mut self.cluster.properties);
-        let mut defaults = self.merge(entries(configuration, "rsc_defaults", &["meta_attributes"]));
-        options::check_meta("resource defaults", &defaults, self.report);
-        self.cluster.operation_defaults =
-            self.merge(entries(configuration, "op_defaults", &["meta_attributes"]));
-        // Pacemaker 1 also has these defaults as properties.
-        for (property, name, target) in [
-            ("default-resource-stickiness", "resource-stickiness", &mut defaults),
-            ("default-action-timeout", "timeout", &mut self.cluster.operation_defaults),
-        ] {
-            if let Some(value) = self.cluster.properties.remove(property) {
-                target.entry(name.to_owned()).or_insert(value);
-            }
-        }
+        let resource_defaults = self.properties_and_defaults(configuration);
         for node in entries(configuration, "nodes", &["node"]) {
             self.node(node);
         }
-        self.resources(configuration, defaults);
+        self.resources(configuration, resource_defaults);
         for tag in entries(configuration, "tags", &["tag"]) {
             self.tag(tag);
         }
         self.constraints(configuration);
-        for level in entries(configuration, "fencing-topology", &["fencing-level"]) {
-            match self.level(level) {
+
+        for element in entries(configuration, "fencing-topology", &["fencing-level"]) {
+            match self.level(element) {
                 Ok(level) => self.cluster.levels.push(level),
                 Err(cause) => {
                     self.cluster.has_unreadable_level = true;
-                    self.reject(level, &cause, "write `fencing` for the hosts that have none");
+                    self.reject(element, cause, "write `fencing` for the hosts that have none");
                 }
             }
         }
+
+        self.skip_alerts_and_acls(configuration);
+    }
+
+    /// Reads the cluster's properties and the defaults for operations. Returns the defaults for resources.
+    fn properties_and_defaults(&mut self, configuration: &'a Element) -> Pairs {
+        self.cluster.properties = self.merge(entries(configuration, "crm_config", &["cluster_property_set"]));
+        options::normalize_properties(&mut self.cluster.properties);
+
+        let mut resource_defaults = self.merge(entries(configuration, "rsc_defaults", &["meta_attributes"]));
+        options::check_meta("resource defaults", &resource_defaults, self.report);
+        self.cluster.operation_defaults =
+            self.merge(entries(configuration, "op_defaults", &["meta_attributes"]));
+
+        // Pacemaker 1 also has these defaults as properties.
+        for (property, name, defaults) in [
+            ("default-resource-stickiness", "resource-stickiness", &mut resource_defaults),
+            ("default-action-timeout", "timeout", &mut self.cluster.operation_defaults),
+        ] {
+            if let Some(value) = self.cluster.properties.remove(property) {
+                defaults.entry(name.to_owned()).or_insert(value);
+            }
+        }
+        resource_defaults
+    }
+
+    /// Alerts and ACLs do not affect where resources run, so leaving them out is only a warning.
+    fn skip_alerts_and_acls(&mut self, configuration: &Element) {
         for alert in entries(configuration, "alerts", &["alert"]) {
             alert.skip();
             self.report
                 .warn(format!("alert {}: Pacemaker's alert agents are not called; use `notify`", alert.id()));
         }
+
         for acls in configuration.children(&["acls"]) {
             if !acls.children(&["acl_role", "acl_target", "acl_group", "acl_user"]).is_empty() {
                 self.report
@@ -112,7 +134,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reports an element as a whole.
-    fn reject(&mut self, element: &Element, cause: &str, fix: &str) {
+    fn reject(&mut self, element: &Element, cause: impl Display, fix: &str) {
         element.skip();
         self.report.error(format!("{}: {cause}; {fix}", element.place()));
     }
@@ -123,7 +145,7 @@ impl<'a> Reader<'a> {
         let target = self.index.get(&(element.name.as_str(), id)).copied();
         let target = target.filter(|target| target.peek("id-ref").is_none());
         if target.is_none() {
-            self.reject(element, &format!("id-ref {id} is not defined"), "import the complete CIB");
+            self.reject(element, format!("id-ref {id} is not defined"), "import the complete CIB");
         }
         target
     }
@@ -133,25 +155,14 @@ impl<'a> Reader<'a> {
         self.merge(parent.children(&[name]))
     }
 
-    /// Merges attribute sets. The highest score wins, then the first set (`pcmk__cmp_nvpair_blocks`, Pacemaker 3.0).
+    /// Merges attribute sets. The highest score wins, then the first set (`pcmk__cmp_nvpair_blocks`,
+    /// Pacemaker 3.0).
     fn merge(&mut self, sets: Vec<&'a Element>) -> Pairs {
-        let mut ranked = Vec::new();
-        for set in sets {
-            let Some(set) = self.resolve(set) else { continue };
-            if !set.children(&["rule"]).is_empty() {
-                let cause = "its values apply only on the hosts or at the times that a rule selects, which is \
-                     not supported";
-                self.reject(set, cause, "set one value by hand that is right on every host and at all times");
-                continue;
-            }
-            match values::score(set.get("score").unwrap_or("0")) {
-                Some(score) => ranked.push(((set.id() != BOOTSTRAP_OPTIONS, -score), set)),
-                None => self.reject(set, "its score is invalid", "correct it in the input"),
-            }
-        }
-        ranked.sort_by_key(|(rank, _)| *rank);
+        let sets = self.sort_by_priority(sets);
+
         let mut pairs = Pairs::new();
-        for pair in ranked.into_iter().flat_map(|(_, set)| set.children(&["nvpair"])) {
+        for pair in sets.into_iter().flat_map(|set| set.children(&["nvpair"])) {
+            // A pair with an `id-ref` takes the value of another pair, and may give it its own name.
             let Some(source) = self.resolve(pair) else { continue };
             match (pair.get("name").or(source.get("name")), source.get("value")) {
                 (None, _) => self.reject(pair, "it has no name", "correct it in the input"),
@@ -163,6 +174,27 @@ impl<'a> Reader<'a> {
             }
         }
         pairs
+    }
+
+    /// Returns the attribute sets that can be imported, with the highest priority first. Reports the others.
+    fn sort_by_priority(&mut self, sets: Vec<&'a Element>) -> Vec<&'a Element> {
+        let mut scored = Vec::new();
+        for set in sets {
+            let Some(set) = self.resolve(set) else { continue };
+            if !set.children(&["rule"]).is_empty() {
+                let cause = "its values apply only on the hosts or at the times that a rule selects, which \
+                             is not supported";
+                self.reject(set, cause, "set one value by hand that is right on every host and at all times");
+                continue;
+            }
+            match values::score(set.get("score").unwrap_or("0")) {
+                Some(score) => scored.push((set, score)),
+                None => self.reject(set, "its score is invalid", "correct it in the input"),
+            }
+        }
+
+        scored.sort_by_key(|(set, score)| (set.id() != BOOTSTRAP_OPTIONS, -score));
+        scored.into_iter().map(|(set, _)| set).collect()
     }
 
     fn node(&mut self, node: &'a Element) {
@@ -177,6 +209,7 @@ impl<'a> Reader<'a> {
                 "if it is a server, add it to `hosts` and to its groups by hand",
             );
         }
+
         skip_utilization(node);
         let attributes = self.pairs(node, "instance_attributes");
         options::check_node(name, &attributes, self.report);
@@ -187,29 +220,34 @@ impl<'a> Reader<'a> {
     fn tag(&mut self, tag: &'a Element) {
         // A tag may also name objects that are not resources. Constraints ignore those.
         let members = tag.children(&["obj_ref"]).into_iter().map(Element::id);
-        let is_resource = |id: &&str| self.references.get(id).is_some_and(|ids| *ids == [*id]);
-        let members = members.filter(is_resource).collect();
+        let members = members.filter(|id| self.is_resource(id)).collect();
         self.references.insert(tag.id(), members);
     }
 
-    fn level(&self, level: &Element) -> Result<Level, String> {
+    /// Unlike a tag or a template, a resource refers only to itself.
+    fn is_resource(&self, id: &str) -> bool {
+        self.references.get(id).is_some_and(|ids| *ids == [id])
+    }
+
+    fn level(&self, level: &Element) -> Result<Level, Rejection> {
         let target = match (level.get("target"), level.get("target-pattern"), level.get("target-attribute")) {
             (Some(name), None, None) => {
-                let node = self.cluster.node(name).ok_or_else(|| format!("{name} is not a cluster node"))?;
+                let node = self.cluster.node(name).ok_or_else(|| Rejection::UnknownNode(name.to_owned()))?;
                 Target::Node(node.name.clone())
             }
             (None, Some(pattern), None) => Target::Pattern(values::pattern(pattern)?),
             (None, None, Some(name)) => {
                 if !self.cluster.nodes.iter().any(|node| node.attributes.contains_key(name)) {
-                    return Err(format!("no node in the input has the attribute {name}"));
+                    return Err(Rejection::UnknownNodeAttribute(name.to_owned()));
                 }
-                let value = level.get("target-value").ok_or("it has no target-value")?;
+                let value = level.get("target-value").ok_or(Rejection::Missing("target-value"))?;
                 Target::Attribute { name: name.to_owned(), value: value.to_owned() }
             }
-            _ => return Err("it needs exactly one target".to_owned()),
+            _ => return Err(Rejection::TargetCount),
         };
-        let index = level.get("index").and_then(|index| index.parse().ok()).ok_or("its index is invalid")?;
-        let devices = level.get("devices").ok_or("it has no devices")?;
+
+        let index = level.get("index").and_then(|index| index.parse().ok()).ok_or(Rejection::InvalidIndex)?;
+        let devices = level.get("devices").ok_or(Rejection::Missing("devices"))?;
         Ok(Level { target, index, devices: devices.split(',').map(|id| id.trim().to_owned()).collect() })
     }
 

@@ -54,33 +54,44 @@ impl<'a> Reader<'a> {
         inherited.parameters.extend(self.pairs(element, "instance_attributes"));
     }
 
+    /// Reads a group or a clone, and the resources inside it.
     fn container(&mut self, element: &'a Element, inherited: &Inherited) {
         let is_group = element.name == "group";
         let mut inherited = inherited.clone();
         inherited.ancestors.push(element.id().to_owned());
         self.inherit(element, &mut inherited);
-        let first_member = self.cluster.primitives.len();
-        let first_device = self.cluster.fence_devices.len();
+
+        // The members are the primitives that the children append to the cluster.
+        let primitives_before = self.cluster.primitives.len();
+        let devices_before = self.cluster.fence_devices.len();
         for child in element.children(if is_group { &["primitive"] } else { &["primitive", "group"] }) {
             self.resource(child, &inherited);
         }
         let members: Vec<String> =
-            self.cluster.primitives[first_member..].iter().map(|member| member.id.clone()).collect();
+            self.cluster.primitives[primitives_before..].iter().map(|member| member.id.clone()).collect();
+
+        // The manager calls fence devices itself, so a container that has only those needs no translation.
         if members.is_empty() {
             return;
         }
-        if self.cluster.fence_devices.len() > first_device {
+        if self.cluster.fence_devices.len() > devices_before {
             self.report.error(format!(
-                "{}: it mixes fence devices and resources; check that the resources do not depend on the devices",
+                "{}: it mixes fence devices and resources; check that the resources do not depend on the \
+                 devices",
                 element.place()
             ));
         }
+
+        // `<master>` is the old form of a promotable clone.
         let mut container = Container { id: element.id().to_owned(), members, meta: inherited.meta };
         if element.name == "master" {
             container.meta.insert("promotable".to_owned(), "true".to_owned());
         }
-        let containers = if is_group { &mut self.cluster.groups } else { &mut self.cluster.clones };
-        containers.push(container);
+        if is_group {
+            self.cluster.groups.push(container);
+        } else {
+            self.cluster.clones.push(container);
+        }
     }
 
     fn primitive(&mut self, element: &'a Element, inherited: &Inherited) {
@@ -88,32 +99,43 @@ impl<'a> Reader<'a> {
         if let Some(name) = element.get("template") {
             template = self.index.get(&("template", name)).copied();
             if template.is_none() {
-                let cause = format!("template {name} is not defined");
-                return self.reject(element, &cause, "import the complete CIB");
+                return self.reject(
+                    element,
+                    format!("template {name} is not defined"),
+                    "import the complete CIB",
+                );
             }
+            // A constraint on a template applies to all primitives that use it.
             self.references.entry(name).or_default().push(element.id());
         }
+
+        // The template overrides the enclosing group and clone, and the primitive overrides the template.
         let mut inherited = inherited.clone();
         for source in template.into_iter().chain([element]) {
             self.inherit(source, &mut inherited);
         }
+
+        // An operation of the primitive replaces those of the template with the same name.
         let mut operations = self.operations(element);
         if let Some(template) = template {
-            // An operation of the primitive replaces those of the template with the same name.
             let mut defaults = self.operations(template);
             defaults.retain(|default| operations.iter().all(|own| own.name != default.name));
             operations.extend(defaults);
         }
-        let attribute = |name: &str| template.unwrap_or(element).get(name).unwrap_or_default().to_owned();
+
+        let agent = template.unwrap_or(element);
+        let [class, provider, kind] =
+            ["class", "provider", "type"].map(|name| agent.get(name).unwrap_or_default().to_owned());
+        let Inherited { ancestors, parameters, meta } = inherited;
         let primitive = Primitive {
             id: element.id().to_owned(),
-            class: attribute("class"),
-            provider: attribute("provider"),
-            kind: attribute("type"),
-            parameters: inherited.parameters,
-            meta: inherited.meta,
+            class,
+            provider,
+            kind,
+            parameters,
+            meta,
             operations,
-            ancestors: inherited.ancestors,
+            ancestors,
         };
         if primitive.class == "stonith" {
             self.cluster.fence_devices.push(primitive);

@@ -1,10 +1,11 @@
-//! Parses the output of `crm configure show` (`cliformat.py` and `cibconfig.py`, crmsh 4.4). crmsh prints an object as
-//! `xml ...` if its own syntax cannot express it. A statement that is not understood completely is an error.
+//! Parses the output of `crm configure show` (`cliformat.py` and `cibconfig.py`, crmsh 4.4). crmsh prints an
+//! object as `xml ...` if its own syntax cannot express it. A statement that is not understood completely is
+//! an error.
 
 use std::collections::BTreeMap;
 
 use super::super::element::Element;
-use super::{Sections, Word, crm_constraints, nvpair, words};
+use super::{Sections, Word, crm_constraints, fencing_level, nvpair, words};
 use crate::import::report::Report;
 
 /// Keywords that start a clause of a node or resource, with the element that the clause becomes.
@@ -17,6 +18,27 @@ const CLAUSES: [(&str, &str); 8] = [
     ("operations", "operations"),
     ("params", "instance_attributes"),
     ("utilization", "utilization"),
+];
+
+/// The keywords that an id follows, with the section of the CIB and the element that the statement becomes.
+const STATEMENTS_WITH_ID: [(&str, &str, &str); 17] = [
+    ("primitive", "resources", "primitive"),
+    ("rsc_template", "resources", "template"),
+    ("group", "resources", "group"),
+    ("clone", "resources", "clone"),
+    ("ms", "resources", "master"),
+    ("master", "resources", "master"),
+    ("bundle", "resources", "bundle"),
+    ("location", "constraints", "rsc_location"),
+    ("order", "constraints", "rsc_order"),
+    ("colocation", "constraints", "rsc_colocation"),
+    ("rsc_ticket", "constraints", "rsc_ticket"),
+    ("alert", "alerts", "alert"),
+    ("role", "acls", "acl_role"),
+    ("user", "acls", "acl_role"),
+    ("acl_target", "acls", "acl_role"),
+    ("acl_group", "acls", "acl_role"),
+    ("tag", "tags", "tag"),
 ];
 
 /// A resource, and the ids of the resources inside it. crmsh prints those as separate statements.
@@ -67,44 +89,49 @@ fn statements(text: &str) -> Vec<(usize, String)> {
 }
 
 impl Parser {
+    /// Adds a statement to the configuration. Returns `None` if it is not understood.
     fn statement(&mut self, text: &str, line: usize) -> Option<()> {
         if let Some(xml) = text.strip_prefix("xml ") {
             return self.xml(Element::from_xml(xml.trim(), line).ok()?);
         }
         let words = words(text)?;
         let (keyword, words) = words.split_first()?;
-        let named =
-            |name: &str| Some(Element::new(name, line).with("id", words.first()?.text.trim_end_matches(':')));
+
+        // These statements need not start with an id.
         let (section, element) = match keyword.text.as_str() {
-            "primitive" => return self.resource(named("primitive")?, &words[1..]),
-            "rsc_template" => return self.resource(named("template")?, &words[1..]),
-            name @ ("group" | "clone") => return self.resource(named(name)?, &words[1..]),
-            "ms" | "master" => return self.resource(named("master")?, &words[1..]),
-            "bundle" => ("resources", named("bundle")?),
             "node" => ("nodes", node(words, line)?),
-            "location" => ("constraints", crm_constraints::location(named("rsc_location")?, &words[1..])?),
-            "order" => ("constraints", crm_constraints::order(named("rsc_order")?, &words[1..])?),
-            "colocation" => {
-                ("constraints", crm_constraints::colocation(named("rsc_colocation")?, &words[1..])?)
-            }
-            "rsc_ticket" => ("constraints", named("rsc_ticket")?),
             "property" => ("crm_config", named_set("cluster_property_set", words, line)?),
             "rsc_defaults" => ("rsc_defaults", named_set("meta_attributes", words, line)?),
             "op_defaults" => ("op_defaults", named_set("meta_attributes", words, line)?),
-            "alert" => ("alerts", named("alert")?),
-            "role" | "user" | "acl_target" | "acl_group" => ("acls", named("acl_role")?),
-            "tag" => {
-                let members =
-                    words.iter().skip(1).map(|id| Element::new("obj_ref", line).with("id", &id.text));
-                ("tags", named("tag")?.with_children(members))
-            }
             "fencing_topology" => {
-                levels(words, line)?
-                    .into_iter()
-                    .for_each(|level| self.sections.add("fencing-topology", level));
+                for level in levels(words, line)? {
+                    self.sections.add("fencing-topology", level);
+                }
                 return Some(());
             }
-            _ => return None,
+            keyword => return self.statement_with_id(keyword, words, line),
+        };
+        self.sections.add(section, element);
+        Some(())
+    }
+
+    /// Adds a statement of the form `KEYWORD ID ...`.
+    fn statement_with_id(&mut self, keyword: &str, words: &[Word], line: usize) -> Option<()> {
+        let (id, words) = words.split_first()?;
+        let (_, section, name) = STATEMENTS_WITH_ID.iter().find(|(known, ..)| *known == keyword)?;
+        let element = Element::new(name, line).with("id", id.text.trim_end_matches(':'));
+
+        let element = match *name {
+            // A resource is added to its section later, when it is known whether a group or clone contains
+            // it.
+            "primitive" | "template" | "group" | "clone" | "master" => return self.resource(element, words),
+            "rsc_location" => crm_constraints::location(element, words)?,
+            "rsc_order" => crm_constraints::order(element, words)?,
+            "rsc_colocation" => crm_constraints::colocation(element, words)?,
+            "tag" => element
+                .with_children(words.iter().map(|id| Element::new("obj_ref", line).with("id", &id.text))),
+            // The other objects are not imported, and only their ids are reported.
+            _ => element,
         };
         self.sections.add(section, element);
         Some(())
@@ -157,27 +184,41 @@ fn set_agent(element: &mut Element, agent: &str) -> Option<()> {
 fn nest(resources: Vec<Resource>, report: &mut Report) -> Vec<Element> {
     let positions: BTreeMap<String, usize> =
         resources.iter().enumerate().map(|(position, one)| (one.element.id().to_owned(), position)).collect();
+
+    // A resource leaves its slot when it moves into a container. Groups are filled first, because a clone
+    // can contain a group.
     let mut slots: Vec<Option<Resource>> = resources.into_iter().map(Some).collect();
-    for (outer, inner) in
-        [(&["group"][..], &["primitive"][..]), (&["clone", "master"], &["primitive", "group"])]
-    {
-        for position in 0..slots.len() {
-            let is_outer = |resource: &mut Resource| outer.contains(&resource.element.name.as_str());
-            let Some(mut container) = slots[position].take_if(is_outer) else { continue };
-            for id in &container.members {
-                let is_inner = |resource: &mut Resource| inner.contains(&resource.element.name.as_str());
-                match positions.get(id).and_then(|member| slots[*member].take_if(is_inner)) {
-                    Some(member) => container.element.push(member.element),
-                    None => report.error(format!(
-                        "{}: its member {id} is missing; import the output of `cibadmin -Q` instead",
-                        container.element.place()
-                    )),
-                }
-            }
-            slots[position] = Some(container);
-        }
-    }
+    fill_containers(&mut slots, &positions, &["group"], &["primitive"], report);
+    fill_containers(&mut slots, &positions, &["clone", "master"], &["primitive", "group"], report);
     slots.into_iter().flatten().map(|resource| resource.element).collect()
+}
+
+/// Moves the members of each container of these kinds into it. `positions` has the slot of each id.
+fn fill_containers(
+    slots: &mut [Option<Resource>],
+    positions: &BTreeMap<String, usize>,
+    container_kinds: &[&str],
+    member_kinds: &[&str],
+    report: &mut Report,
+) {
+    for position in 0..slots.len() {
+        let Some(mut container) = take_if_kind(&mut slots[position], container_kinds) else { continue };
+
+        for id in &container.members {
+            match positions.get(id).and_then(|member| take_if_kind(&mut slots[*member], member_kinds)) {
+                Some(member) => container.element.push(member.element),
+                None => report.error(format!(
+                    "{}: its member {id} is missing; import the output of `cibadmin -Q` instead",
+                    container.element.place()
+                )),
+            }
+        }
+        slots[position] = Some(container);
+    }
+}
+
+fn take_if_kind(slot: &mut Option<Resource>, kinds: &[&str]) -> Option<Resource> {
+    slot.take_if(|resource| kinds.contains(&resource.element.name.as_str()))
 }
 
 fn clause_element(word: &Word) -> Option<&'static str> {
@@ -195,13 +236,16 @@ fn clauses(element: &mut Element, words: &[Word]) -> Option<Vec<String>> {
             None => plain.push(word.text.clone()),
         }
     }
-    let mut list = Element::new("operations", line);
+
+    // Each clause runs from its keyword to the next keyword. `op_meta` and `op_params` belong to the
+    // preceding `op`.
+    let mut operation_list = Element::new("operations", line);
     let mut operations: Vec<Element> = Vec::new();
     for clause in rest.chunk_by(|_, next| clause_element(next).is_none()) {
         let (keyword, words) = clause.split_first()?;
         let name = clause_element(keyword)?;
         match keyword.text.as_str() {
-            "operations" => set_attributes(&mut list, words)?,
+            "operations" => set_attributes(&mut operation_list, words)?,
             "op" => {
                 let (action, settings) = words.split_first()?;
                 let mut operation = Element::new(name, line).with("name", &action.text);
@@ -214,8 +258,12 @@ fn clauses(element: &mut Element, words: &[Word]) -> Option<Vec<String>> {
             _ => element.push(attribute_set(Element::new(name, line), words)?),
         }
     }
-    if !operations.is_empty() || list.peek("id-ref").is_some() || list.peek("id").is_some() {
-        element.push(list.with_children(operations));
+
+    if !operations.is_empty()
+        || operation_list.peek("id-ref").is_some()
+        || operation_list.peek("id").is_some()
+    {
+        element.push(operation_list.with_children(operations));
     }
     Some(plain)
 }
@@ -229,32 +277,41 @@ fn set_attributes(element: &mut Element, words: &[Word]) -> Option<()> {
     Some(())
 }
 
-/// Parses `[$id=ID | $id-ref=ID] [SCORE:] [rule ...] PAIR...`, where a pair is `name=value`, `$ID:name=value` or `@ID[:name]`.
+/// Parses `[$id=ID | $id-ref=ID] [SCORE:] [rule ...] PAIR...`, where a pair is `name=value`, `$ID:name=value`
+/// or `@ID[:name]`.
 fn attribute_set(mut set: Element, words: &[Word]) -> Option<Element> {
     let line = set.line;
     for word in words {
+        // An attribute set with a rule is reported as an error, so the remaining words need not be parsed.
         if word.is("rule") {
-            // An attribute set with a rule is reported as an error, so the remaining words need not be
-            // parsed.
             set.push(Element::new("rule", line));
             break;
         }
+
         match (word.pair(), word.text.strip_prefix('@')) {
             (Some((name @ ("$id" | "$id-ref"), value)), _) => set.set(&name[1..], value),
-            (Some((name, value)), _) => set.push(match name.strip_prefix('$') {
-                Some(rest) => {
-                    rest.split_once(':').map(|(id, name)| nvpair(name, value, line).with("id", id))?
-                }
-                None => nvpair(name, value, line),
-            }),
-            (None, Some(reference)) => set.push(match reference.split_once(':') {
-                Some((id, name)) => Element::new("nvpair", line).with("id-ref", id).with("name", name),
-                None => Element::new("nvpair", line).with("id-ref", reference),
-            }),
+            (Some((name, value)), _) => set.push(pair_with_optional_id(name, value, line)?),
+            (None, Some(reference)) => set.push(pair_reference(reference, line)),
             (None, None) => set.set("score", crm_constraints::score(word)?),
         }
     }
     Some(set)
+}
+
+/// Parses a pair whose left side is `name` or `$ID:name`.
+fn pair_with_optional_id(left: &str, value: &str, line: usize) -> Option<Element> {
+    let Some(id_and_name) = left.strip_prefix('$') else { return Some(nvpair(left, value, line)) };
+    let (id, name) = id_and_name.split_once(':')?;
+    Some(nvpair(name, value, line).with("id", id))
+}
+
+/// Parses the `ID[:name]` after an `@`, which refers to the value of another pair.
+fn pair_reference(text: &str, line: usize) -> Element {
+    let pair = Element::new("nvpair", line);
+    match text.split_once(':') {
+        Some((id, name)) => pair.with("id-ref", id).with("name", name),
+        None => pair.with("id-ref", text),
+    }
 }
 
 /// Parses `[ID:] PAIR...` after `property`, `rsc_defaults` or `op_defaults`.
@@ -284,29 +341,29 @@ fn node(words: &[Word], line: usize) -> Option<Element> {
     })
 }
 
-/// Parses `[NODE: | pattern:REGEX | attr:NAME=VALUE] DEVICE[,DEVICE]...`, repeated. Levels without a target are for all nodes.
+/// Parses `[NODE: | pattern:REGEX | attr:NAME=VALUE] DEVICE[,DEVICE]...`, repeated.
 fn levels(words: &[Word], line: usize) -> Option<Vec<Element>> {
-    let mut levels = Vec::new();
+    // Levels without a target are for all nodes.
     let mut target = vec![("target-pattern", ".*")];
     let mut index = 0_usize;
+
+    // A target applies to all following levels, and restarts their numbering.
+    let mut levels = Vec::new();
     for Word { text, .. } in words {
-        target = if let Some(pattern) = text.strip_prefix("pattern:").filter(|pattern| !pattern.is_empty()) {
-            vec![("target-pattern", pattern)]
+        if let Some(pattern) = text.strip_prefix("pattern:").filter(|pattern| !pattern.is_empty()) {
+            target = vec![("target-pattern", pattern)];
+            index = 0;
         } else if let Some(node) = text.strip_suffix(':') {
-            vec![("target", node)]
+            target = vec![("target", node)];
+            index = 0;
         } else if let Some(attribute) = text.strip_prefix("attr:") {
-            attribute
-                .split_once('=')
-                .map(|(name, value)| vec![("target-attribute", name), ("target-value", value)])?
+            let (name, value) = attribute.split_once('=')?;
+            target = vec![("target-attribute", name), ("target-value", value)];
+            index = 0;
         } else {
             index += 1;
-            let mut level =
-                Element::new("fencing-level", line).with("index", &index.to_string()).with("devices", text);
-            target.iter().for_each(|(name, value)| level.set(name, value));
-            levels.push(level);
-            continue;
-        };
-        index = 0;
+            levels.push(fencing_level(&index.to_string(), text, &target, line));
+        }
     }
     Some(levels)
 }

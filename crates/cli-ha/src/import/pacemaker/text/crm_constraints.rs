@@ -1,4 +1,5 @@
-//! Parses the constraints in the output of `crm configure show`. Each function gets the words after the constraint's id.
+//! Parses the constraints in the output of `crm configure show`. Each function gets the words after the
+//! constraint's id.
 
 use super::super::element::Element;
 use super::super::values;
@@ -29,6 +30,8 @@ pub(super) fn location(mut element: Element, words: &[Word]) -> Option<Element> 
     } else {
         element.set("rsc", &subject.text);
     }
+
+    // The words before the first `rule` are options, and may end with a score and a node.
     let mut parts = rest.split(|word| word.is("rule"));
     match without_options(&mut element, parts.next()?).as_slice() {
         [] => {}
@@ -54,6 +57,7 @@ fn rule(mut words: &[Word], line: usize) -> Option<Element> {
         rule.set(name.strip_prefix('$')?, value);
         words = &words[1..];
     }
+
     let Some(first) = words.first() else { return Some(rule) };
     match (score(first), first.text.strip_suffix(':')) {
         (Some(score), _) => rule.set("score", score),
@@ -61,9 +65,10 @@ fn rule(mut words: &[Word], line: usize) -> Option<Element> {
         (None, None) => rule.set("score", "INFINITY"),
     }
     let words = &words[usize::from(first.text.ends_with(':'))..];
-    let has = |operator: &str| words.iter().any(|word| word.is(operator));
-    let operator = if has("or") { "or" } else { "and" };
-    if has("or") && has("and") {
+
+    // Without parentheses, a rule can have only one kind of operator.
+    let operator = if words.iter().any(|word| word.is("or")) { "or" } else { "and" };
+    if operator == "or" && words.iter().any(|word| word.is("and")) {
         return None;
     }
     for part in words.split(|word| word.is(operator)) {
@@ -96,8 +101,8 @@ pub(super) fn colocation(element: Element, words: &[Word]) -> Option<Element> {
     )
 }
 
-/// Parses the resources of an order or colocation. `sides` names the attributes of a constraint without sets, and `qualifier`
-/// the attribute of a set for the text after a colon.
+/// Parses the resources of an order or colocation. `sides` names the attributes of a constraint without sets,
+/// and `qualifier` the attribute of a set for the text after a colon.
 fn related(
     mut element: Element,
     words: &[Word],
@@ -107,10 +112,13 @@ fn related(
     let end = words.iter().rposition(|word| word.pair().is_none())? + 1;
     let (words, options) = words.split_at(end);
     without_options(&mut element, options);
+
+    // Exactly two resources form a constraint without sets.
     if words.len() != sides.len() || words[0].is(SET_MARKER) {
         let sets = sets(words, qualifier, element.line)?;
         return Some(element.with_children(sets));
     }
+
     for (word, (resource, qualifier)) in words.iter().zip(sides) {
         element = match word.text.split_once(':') {
             Some((id, value)) => element.with(resource, id).with(qualifier, value),
@@ -120,45 +128,63 @@ fn related(
     Some(element)
 }
 
-/// Parses resource sets. `( a b )` is not sequential, and `[ a b ]` also has `require-all=false`. Outside brackets, a new set
-/// starts where the action or role changes.
+/// Parses resource sets. `qualifier` is the attribute of a set for the text after a member's colon.
 fn sets(mut words: &[Word], qualifier: &str, line: usize) -> Option<Vec<Element>> {
-    let suffix = |word: &Word| word.text.split_once(':').map(|(_, suffix)| suffix.to_owned());
-    let closing = |word: &Word| {
-        [("(", ")"), ("[", "]")].into_iter().find(|(open, _)| word.is(open)).map(|(_, close)| close)
-    };
     let mut sets = Vec::new();
     while let Some((first, rest)) = words.split_first() {
         if first.is(SET_MARKER) {
             words = rest;
             continue;
         }
+
         let mut set = Element::new("resource_set", line);
         let members;
-        if let Some(close) = closing(first) {
-            let end = rest.iter().position(|word| word.is(close))?;
+        if let Some(bracket) = closing_bracket(first) {
+            // `( a b )` is not sequential. `[ a b ]` also has `require-all=false`, which the import ignores.
+            let end = rest.iter().position(|word| word.is(bracket))?;
             members = without_options(&mut set, &rest[..end]);
             if set.peek("sequential").is_none() {
                 set.set("sequential", "false");
             }
             words = &rest[end + 1..];
         } else {
+            // Outside brackets, a new set starts where the action or role changes.
             let length = words
                 .iter()
-                .take_while(|word| closing(word).is_none() && suffix(word) == suffix(first))
+                .take_while(|word| {
+                    closing_bracket(word).is_none() && action_or_role(word) == action_or_role(first)
+                })
                 .count();
             members = words[..length].to_vec();
             words = &words[length..];
         }
-        let common = suffix(members.first()?);
-        if members.iter().any(|member| suffix(member) != common) {
-            return None;
-        }
-        if let Some(value) = &common {
-            set.set(qualifier, value);
-        }
-        let ids = members.iter().filter_map(|member| member.text.split(':').next());
-        sets.push(set.with_children(ids.map(|id| resource_ref(id, line))));
+
+        sets.push(with_members(set, &members, qualifier)?);
     }
     Some(sets)
+}
+
+/// Adds the members to a set. Returns `None` if there is none, or if their actions or roles differ.
+fn with_members(mut set: Element, members: &[Word], qualifier: &str) -> Option<Element> {
+    let common = action_or_role(members.first()?);
+    if members.iter().any(|member| action_or_role(member) != common) {
+        return None;
+    }
+    if let Some(value) = common {
+        set.set(qualifier, value);
+    }
+
+    let line = set.line;
+    let ids = members.iter().filter_map(|member| member.text.split(':').next());
+    Some(set.with_children(ids.map(|id| resource_ref(id, line))))
+}
+
+/// Returns the text after the colon in `RESOURCE:ACTION` or `RESOURCE:ROLE`.
+fn action_or_role(word: &Word) -> Option<&str> {
+    word.text.split_once(':').map(|(_, suffix)| suffix)
+}
+
+/// If `word` is an opening bracket, returns its counterpart.
+fn closing_bracket(word: &Word) -> Option<&'static str> {
+    [("(", ")"), ("[", "]")].into_iter().find(|(open, _)| word.is(open)).map(|(_, close)| close)
 }

@@ -1,11 +1,11 @@
-//! Parses the output of `pcs config`. The layout differs between pcs 0.9 and 0.10 (RHEL 7 and 8), and 0.11 and 0.12 (RHEL 9
-//! and 10). A line that fits none of them is an error.
+//! Parses the output of `pcs config`. The layout differs between pcs 0.9 and 0.10 (RHEL 7 and 8), and 0.11
+//! and 0.12 (RHEL 9 and 10). A line that fits none of them is an error.
 
 use std::collections::BTreeSet;
 
 use super::super::element::Element;
 use super::pcs_lines::{Line, Token, Unparsed, tree};
-use super::{Sections, nvpair, pcs_constraints};
+use super::{Sections, fencing_level, nvpair, pcs_constraints};
 use crate::import::report::Report;
 
 /// Lines that stand for an empty section.
@@ -38,47 +38,45 @@ impl Parser<'_> {
             .error(format!("line {number}: unknown syntax; import the output of `cibadmin -Q` instead"));
     }
 
+    /// Adds a top-level line of the output, with the lines below it, to the configuration.
     fn section(&mut self, section: &Line) -> Result<(), Unparsed> {
-        let name = match section.head() {
+        match section.head() {
             "Cluster Name" if section.below.is_empty() => {
+                // The lowest score lets a `cluster-name` in the properties take precedence.
                 let name = nvpair("cluster-name", section.rest(), section.number);
                 let set = section.element("cluster_property_set").with("score", "-INFINITY");
                 self.sections.add("crm_config", set.with_children([name]));
-                return Ok(());
             }
             "Cluster Properties" => {
-                self.sections.add("crm_config", attribute_set(section, "cluster_property_set")?);
-                return Ok(());
+                self.sections.add("crm_config", attribute_set(section, "cluster_property_set")?)
             }
             // These sections describe Corosync and are irrelevant.
-            "Corosync Nodes" | "Quorum" | "UID/GID" => return Ok(()),
-            "Pacemaker Nodes" => "nodes",
-            "Resources" | "Stonith Devices" => "resources",
-            "Fencing Levels" => "fencing-topology",
-            "Resources Defaults" => "rsc_defaults",
-            "Operations Defaults" => "op_defaults",
-            "Alerts" => "alerts",
-            "Tags" => "tags",
-            head if head.ends_with(" Constraints") => "constraints",
-            _ => return Err(section.unparsed()),
-        };
-        if !section.rest().is_empty() {
-            return Err(section.unparsed());
+            "Corosync Nodes" | "Quorum" | "UID/GID" => {}
+            heading => match cib_section(heading) {
+                Some(name) if section.rest().is_empty() => self.entries(name, section),
+                _ => return Err(section.unparsed()),
+            },
         }
+        Ok(())
+    }
+
+    /// Adds the entries of a section, and reports those that cannot be parsed. `name` is the section of the
+    /// CIB.
+    fn entries(&mut self, name: &'static str, section: &Line) {
         for line in &section.below {
             match self.entry(name, section, line) {
                 Ok(elements) => elements.into_iter().for_each(|element| self.sections.add(name, element)),
                 Err(unparsed) => {
                     self.reject(&unparsed);
+
+                    // Add an invalid level, so that no fencing is imported. Without it, devices that must all
+                    // succeed could be imported as alternatives.
                     if name == "fencing-topology" {
-                        // Add an invalid level, so that no fencing is imported. Without it, devices that must
-                        // all succeed could be imported as alternatives.
                         self.sections.add(name, line.element("fencing-level"));
                     }
                 }
             }
         }
-        Ok(())
     }
 
     /// Parses one entry of a section. `name` is the section of the CIB.
@@ -117,19 +115,32 @@ impl Parser<'_> {
             ("Target (regexp)" | "Target", _) => vec![("target-pattern", target)],
             _ => return Err(line.unparsed()),
         };
+
         let mut levels = Vec::new();
         for level in &line.below {
             let text = level.whole();
             let words: Vec<&str> =
                 text.split([' ', ',', ':']).filter(|word| !["", "-"].contains(word)).collect();
             let ["Level", index, devices @ ..] = words.as_slice() else { return Err(level.unparsed()) };
-            let mut element =
-                level.element("fencing-level").with("index", index).with("devices", &devices.join(","));
-            attributes.iter().for_each(|(name, value)| element.set(name, value));
-            levels.push(element);
+            levels.push(fencing_level(index, &devices.join(","), &attributes, level.number));
         }
         if levels.is_empty() { Err(line.unparsed()) } else { Ok(levels) }
     }
+}
+
+/// Returns the section of the CIB for the entries below a heading.
+fn cib_section(heading: &str) -> Option<&'static str> {
+    Some(match heading {
+        "Pacemaker Nodes" => "nodes",
+        "Resources" | "Stonith Devices" => "resources",
+        "Fencing Levels" => "fencing-topology",
+        "Resources Defaults" => "rsc_defaults",
+        "Operations Defaults" => "op_defaults",
+        "Alerts" => "alerts",
+        "Tags" => "tags",
+        _ if heading.ends_with(" Constraints") => "constraints",
+        _ => return None,
+    })
 }
 
 fn first_word(text: &str) -> &str {
@@ -145,12 +156,15 @@ fn nvpairs(line: &Line) -> Result<Vec<Element>, Unparsed> {
 }
 
 fn pairs_in(line: &Line, tokens: Vec<Token>) -> Result<Vec<Element>, Unparsed> {
-    let pair = |token| match token {
-        Token::Pair(name, value) => Some(Ok(nvpair(&name, &value, line.number))),
-        Token::Id(_) => None,
-        Token::Word(_) => Some(Err(line.unparsed())),
-    };
-    tokens.into_iter().filter_map(pair).collect()
+    let mut pairs = Vec::new();
+    for token in tokens {
+        match token {
+            Token::Pair(name, value) => pairs.push(nvpair(&name, &value, line.number)),
+            Token::Id(_) => {}
+            Token::Word(_) => return Err(line.unparsed()),
+        }
+    }
+    Ok(pairs)
 }
 
 /// Parses `Attributes: ID score=1` with pairs below it, or the older `Attributes: a=b`.
@@ -165,6 +179,7 @@ fn attribute_set(line: &Line, name: &str) -> Result<Element, Unparsed> {
     } else {
         set = set.with_children(pairs_in(line, tokens)?);
     }
+
     for inner in &line.below {
         if inner.head() == "Rule" || inner.text.starts_with("Rule (") {
             // An attribute set with a rule is reported as an error, so the rule need not be parsed.
@@ -185,9 +200,11 @@ fn resource(line: &Line) -> Result<Element, Unparsed> {
         "Bundle" => return Ok(line.element("bundle").with("id", first_word(line.rest()))),
         _ => return Err(line.unparsed()),
     };
+
     let id = first_word(line.rest());
     let mut element = line.element(name).with("id", id);
     line.apply_all(&line.rest()[id.len()..], &mut element)?;
+
     for part in &line.below {
         element.push(match part.head() {
             "Description" => continue,
@@ -201,7 +218,8 @@ fn resource(line: &Line) -> Result<Element, Unparsed> {
     Ok(element)
 }
 
-/// Parses `monitor: ID` with settings below it, or the older `monitor interval=20s (ID)`, which starts on the heading's line.
+/// Parses `monitor: ID` with settings below it, or the older `monitor interval=20s (ID)`, which starts on the
+/// heading's line.
 fn operations(heading: &Line) -> Result<Element, Unparsed> {
     let first = Some((heading, heading.rest().to_owned())).filter(|(_, text)| !text.is_empty());
     let mut operations = heading.element("operations");

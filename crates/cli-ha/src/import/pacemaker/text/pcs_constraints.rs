@@ -31,8 +31,8 @@ fn as_strs(words: &[String]) -> Vec<&str> {
     words.iter().map(String::as_str).collect()
 }
 
-/// Parses `start resource 'a' then start resource 'b'` or `a with b`. `sides` names the attributes for the resource and for its
-/// action or role.
+/// Parses `start resource 'a' then start resource 'b'` or `a with b`. `sides` names the attributes for the
+/// resource and for its action or role.
 fn pair(name: &str, line: &Line, separator: &str, sides: [(&str, &str); 2]) -> Result<Element, Unparsed> {
     let mut element = line.element(name);
     let words = line.apply(&line.whole(), &mut element)?;
@@ -54,8 +54,10 @@ fn pair(name: &str, line: &Line, separator: &str, sides: [(&str, &str); 2]) -> R
     Ok(element)
 }
 
-/// Parses `[ROLE] resource [pattern] 'a' [prefers|avoids node 'b' with score 1]` and the options and rules below it.
+/// Parses `[ROLE] resource [pattern] 'a' [prefers|avoids node 'b' with score 1]` and the options and rules
+/// below it.
 fn location_sentence(line: &Line) -> Result<Element, Unparsed> {
+    // pcs wraps a long sentence, so all lines below it except the rules continue it.
     let mut element = line.element("rsc_location");
     let mut text = line.text.clone();
     for part in &line.below {
@@ -65,9 +67,11 @@ fn location_sentence(line: &Line) -> Result<Element, Unparsed> {
             text = text + " " + &part.whole();
         }
     }
+
+    // Remove the optional words before the id: the role, `resource` and `pattern`.
     let words = line.apply(&text, &mut element)?;
     let words = as_strs(&words);
-    let words = match words.as_slice() {
+    let after_resource = match words.as_slice() {
         ["resource", rest @ ..] => rest,
         [role, "resource", rest @ ..] => {
             element.set("role", role);
@@ -75,11 +79,14 @@ fn location_sentence(line: &Line) -> Result<Element, Unparsed> {
         }
         _ => return Err(line.unparsed()),
     };
-    let (attribute, words) = match words {
+
+    // A resource may also be named `pattern`.
+    let (attribute, from_id) = match after_resource {
         ["pattern", rest @ ..] if line.text.contains("resource pattern '") => ("rsc-pattern", rest),
-        _ => ("rsc", words),
+        _ => ("rsc", after_resource),
     };
-    match *words {
+
+    match *from_id {
         [id] => Ok(element.with(attribute, id)),
         [id, verb @ ("prefers" | "avoids"), "node", node, "with", "score", score] => {
             let sign = if verb == "avoids" { "-" } else { "" };
@@ -92,20 +99,18 @@ fn location_sentence(line: &Line) -> Result<Element, Unparsed> {
 /// Parses the older `Resource: a` with `Enabled on:`, `Disabled on:` and `Constraint:` below it.
 fn locations_of(resource: &Line, attribute: &str) -> Result<Vec<Element>, Unparsed> {
     let mut locations = Vec::new();
-    let mut add = |line: &Line, word_attribute: &str, rules: Vec<Element>| {
-        let mut element = line.element("rsc_location").with(attribute, resource.rest()).with_children(rules);
-        let words = line.apply(line.rest(), &mut element)?;
-        let [word] = words.as_slice() else { return Err(line.unparsed()) };
-        locations.push(element.with(word_attribute, word));
-        Ok(())
-    };
     for part in &resource.below {
         match part.head() {
-            "Constraint" | "Constraint (expired)" => add(part, "id", rules(part)?)?,
+            "Constraint" | "Constraint (expired)" => {
+                let location = part.element("rsc_location").with(attribute, resource.rest());
+                locations.push(with_options(location.with_children(rules(part)?), part, "id")?);
+            }
             "Enabled on" | "Disabled on" => {
                 // pcs 0.9 prints the node on the same line, and 0.10 prints `Node:` lines below.
-                for line in Some(part).filter(|part| !part.rest().is_empty()).into_iter().chain(&part.below) {
-                    add(line, "node", Vec::new())?;
+                let same_line = if part.rest().is_empty() { None } else { Some(part) };
+                for line in same_line.into_iter().chain(&part.below) {
+                    let location = line.element("rsc_location").with(attribute, resource.rest());
+                    locations.push(with_options(location, line, "node")?);
                 }
             }
             _ => return Err(part.unparsed()),
@@ -114,9 +119,21 @@ fn locations_of(resource: &Line, attribute: &str) -> Result<Vec<Element>, Unpars
     Ok(locations)
 }
 
+/// Adds the options of a line to an element. The line's only plain word becomes the attribute `name`.
+fn with_options(mut element: Element, line: &Line, name: &str) -> Result<Element, Unparsed> {
+    let words = line.apply(line.rest(), &mut element)?;
+    let [word] = words.as_slice() else { return Err(line.unparsed()) };
+    Ok(element.with(name, word))
+}
+
 /// Parses the rules and expressions below a line.
 fn rules(parent: &Line) -> Result<Vec<Element>, Unparsed> {
-    let parse = |line: &Line| match line.head().split(" (").next() {
+    parent.below.iter().map(rule_or_expression).collect()
+}
+
+fn rule_or_expression(line: &Line) -> Result<Element, Unparsed> {
+    // A remark in parentheses may follow the keyword, as in `Rule (expired):`.
+    match line.head().split(" (").next() {
         Some("Rule") => {
             let mut rule = line.element("rule");
             line.apply_all(line.rest(), &mut rule)?;
@@ -126,19 +143,22 @@ fn rules(parent: &Line) -> Result<Vec<Element>, Unparsed> {
             Ok(line.element("date_expression"))
         }
         Some("Expression") => {
-            let mut words = Vec::new();
-            for token in line.tokens(&line.whole_rest())? {
-                match token {
-                    Token::Word(word) => words.push(word),
-                    Token::Pair(name, value) => words.push(format!("{name}={value}")),
-                    Token::Id(_) => {}
-                }
-            }
-            expression(&as_strs(&words), line.number).ok_or(line.unparsed())
+            expression(&as_strs(&words_without_id(line)?), line.number).ok_or(line.unparsed())
         }
         _ => Err(line.unparsed()),
-    };
-    parent.below.iter().map(parse).collect()
+    }
+}
+
+fn words_without_id(line: &Line) -> Result<Vec<String>, Unparsed> {
+    let mut words = Vec::new();
+    for token in line.tokens(&line.whole_rest())? {
+        match token {
+            Token::Word(word) => words.push(word),
+            Token::Pair(name, value) => words.push(format!("{name}={value}")),
+            Token::Id(_) => {}
+        }
+    }
+    Ok(words)
 }
 
 /// Parses the older `set a b sequential=false set c setoptions kind=Optional`.
@@ -161,49 +181,61 @@ fn inline_sets(name: &str, line: &Line) -> Result<Element, Unparsed> {
     Ok(constraint.with_children(sets))
 }
 
-/// Parses `Set Constraint:` with `Resource Set:` lines below it. Returns `None` if the order of the members is uncertain.
+/// Parses `Set Constraint:` with `Resource Set:` lines below it. Returns `None` if the order of the members
+/// is uncertain.
 ///
-/// pcs 0.11.6 to 0.12.2 sort the members by name (`format_list` in `pcs/cli/constraint/output/set.py`), and the output does not
-/// show the version. Only members that are not sorted are certainly in their real order.
+/// pcs 0.11.6 to 0.12.2 sort the members by name (`format_list` in `pcs/cli/constraint/output/set.py`), and
+/// the output does not show the version. Only members that are not sorted are certainly in their real order.
 fn nested_sets(name: &str, line: &Line, report: &mut Report) -> Result<Option<Element>, Unparsed> {
     let mut constraint = line.element(name).with("id", line.rest());
     let mut set_count = 0;
     let mut may_be_reordered = false;
     for part in &line.below {
+        // The other lines have the options of the constraint.
         if part.head() != "Resource Set" {
             part.apply_all(&part.whole(), &mut constraint)?;
             continue;
         }
-        let mut set = part.element("resource_set");
-        let mut members = Vec::new();
-        for inner in &part.below {
-            if inner.head() == "Resources" {
-                members
-                    .extend(inner.whole_rest().split(',').map(|id| id.trim().trim_matches('\'').to_owned()));
-            } else {
-                inner.apply_all(&inner.whole(), &mut set)?;
-            }
-        }
+
+        let (set, members) = nested_set(part)?;
         let is_sequential = !matches!(set.peek("sequential"), Some("0" | "false"));
         may_be_reordered |= is_sequential && members.len() > 1 && members.is_sorted();
         set_count += 1;
         constraint.push(set.with_children(members.iter().map(|id| resource_ref(id, part.number))));
     }
-    let order_matters = match name {
+
+    if may_be_reordered && depends_on_member_order(&constraint, set_count) {
+        report.error(format!(
+            "{}: pcs prints the members of a set sorted by name, so their order is unknown; import the \
+             output of `cibadmin -Q` instead",
+            constraint.place()
+        ));
+        return Ok(None);
+    }
+    Ok(Some(constraint))
+}
+
+/// Parses a `Resource Set:` into an element with its options, and the ids of its members.
+fn nested_set(heading: &Line) -> Result<(Element, Vec<String>), Unparsed> {
+    let mut set = heading.element("resource_set");
+    let mut members = Vec::new();
+    for line in &heading.below {
+        if line.head() == "Resources" {
+            members.extend(line.whole_rest().split(',').map(|id| id.trim().trim_matches('\'').to_owned()));
+        } else {
+            line.apply_all(&line.whole(), &mut set)?;
+        }
+    }
+    Ok((set, members))
+}
+
+fn depends_on_member_order(constraint: &Element, set_count: usize) -> bool {
+    match constraint.name.as_str() {
         "rsc_order" => constraint.peek("kind") != Some("Serialize"),
         // Only the first and the last member of a set are kept apart from the neighboring sets.
         "rsc_colocation" => {
             set_count > 1 && constraint.peek("score").is_some_and(|score| score.starts_with('-'))
         }
         _ => false,
-    };
-    if order_matters && may_be_reordered {
-        report.error(format!(
-            "{}: pcs prints the members of a set sorted by name, so their order is unknown; import the output of \
-             `cibadmin -Q` instead",
-            constraint.place()
-        ));
-        return Ok(None);
     }
-    Ok(Some(constraint))
 }

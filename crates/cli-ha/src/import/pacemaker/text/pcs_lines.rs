@@ -60,7 +60,10 @@ impl Line {
         let mut tokens = Vec::new();
         let mut words = words(text).ok_or(self.unparsed())?.into_iter();
         while let Some(word) = words.next() {
-            if let Some(start) = word.text.strip_prefix('(').filter(|_| !word.is_quoted) {
+            if !word.is_quoted
+                && let Some(start) = word.text.strip_prefix('(')
+            {
+                // The text in parentheses may span several words.
                 let mut inner = start.to_owned();
                 while !inner.ends_with(')') {
                     inner = inner + " " + &words.next().ok_or(self.unparsed())?.text;
@@ -99,14 +102,17 @@ impl Token {
     }
 }
 
+/// Parses the text between parentheses: options such as `a=b c=d`, one `name:value`, or an id.
 fn parenthesized(text: &str) -> Vec<Token> {
-    let pair = |name: &str, value: &str| Token::Pair(name.to_owned(), value.trim().to_owned());
     if text.contains('=') {
-        let token = |word: &str| {
-            word.split_once('=').map_or(Token::Word(word.into()), |(name, value)| pair(name, value))
-        };
-        return text.trim_start_matches("Options:").split_whitespace().map(token).collect();
+        let words = text.trim_start_matches("Options:").split_whitespace();
+        return words
+            .map(|word| {
+                word.split_once('=').map_or(Token::Word(word.into()), |(name, value)| pair(name, value))
+            })
+            .collect();
     }
+
     vec![match text.split_once(':') {
         Some(("id", id)) => Token::Id(id.trim().to_owned()),
         Some((name, value)) => pair(name, value),
@@ -115,26 +121,34 @@ fn parenthesized(text: &str) -> Vec<Token> {
     }]
 }
 
+fn pair(name: &str, value: &str) -> Token {
+    Token::Pair(name.to_owned(), value.trim().to_owned())
+}
+
 /// Nests lines by their indentation.
 pub(super) fn tree(text: &str) -> Vec<Line> {
+    let mut top_level = Vec::new();
+    // The lines that can still get lines below them, with their indentation, from the outermost.
     let mut open: Vec<(usize, Line)> = Vec::new();
-    let mut all = Vec::new();
-    let mut close = |open: &mut Vec<(usize, Line)>| {
-        let Some((_, line)) = open.pop() else { return };
-        match open.last_mut() {
-            Some((_, above)) => above.below.push(line),
-            None => all.push(line),
-        }
-    };
+
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
         let indent = line.len() - line.trim_start().len();
         while open.last().is_some_and(|(last, _)| *last >= indent) || open.len() > MAX_DEPTH {
-            close(&mut open);
+            close_innermost(&mut open, &mut top_level);
         }
         open.push((indent, Line { number, text: line.trim().to_owned(), below: Vec::new() }));
     }
+
     while !open.is_empty() {
-        close(&mut open);
+        close_innermost(&mut open, &mut top_level);
     }
-    all
+    top_level
+}
+
+fn close_innermost(open: &mut Vec<(usize, Line)>, top_level: &mut Vec<Line>) {
+    let Some((_, line)) = open.pop() else { return };
+    match open.last_mut() {
+        Some((_, above)) => above.below.push(line),
+        None => top_level.push(line),
+    }
 }

@@ -1,0 +1,146 @@
+//! Confirmation prompts for dangerous commands.
+
+use std::io;
+use std::io::{BufRead, IsTerminal, Write};
+
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::print_error;
+use coordinatool_cli_common::text::one_line;
+
+use crate::commands::submit::{CommandRequest, submit_and_wait, submit_dry_run};
+use crate::options::{ConfirmOptions, EtcdCommand};
+use crate::outcome::Outcome;
+use crate::output::progress::print_notice;
+
+const YES_HINT: &str = "pass -y to proceed without confirmation";
+
+/// Returns whether standard input is a terminal. If it is not, prints an error with `hint`.
+fn can_prompt(hint: &str) -> bool {
+    let can = io::stdin().is_terminal();
+    if !can {
+        print_error(&format!("cannot prompt for confirmation: standard input is not a terminal; {hint}"));
+    }
+    can
+}
+
+/// Shows the consequences of a command, and submits it if `prompt` returns true. A command that the manager
+/// would reject fails before the prompt.
+async fn confirm_and_submit(
+    api: &Api,
+    request: CommandRequest,
+    asking: ConfirmOptions,
+    hint: &str,
+    prompt: impl Fn() -> bool,
+) -> Outcome {
+    match preview_and_prompt(api, &request, &asking, hint, prompt).await {
+        Ok(()) => submit_and_wait(api, &[request], &asking.acting).await,
+        Err(outcome) => outcome,
+    }
+}
+
+async fn preview_and_prompt(
+    api: &Api,
+    request: &CommandRequest,
+    asking: &ConfirmOptions,
+    hint: &str,
+    prompt: impl Fn() -> bool,
+) -> Result<(), Outcome> {
+    if asking.yes || asking.acting.dry_run {
+        return Ok(());
+    }
+    if !can_prompt(hint) {
+        return Err(Outcome::Usage);
+    }
+
+    let consequences = submit_dry_run(api, request, &asking.acting).await?.consequences;
+    if consequences.is_empty() {
+        print_notice(&asking.acting, "would change nothing");
+    }
+    consequences.iter().for_each(|line| print_notice(&asking.acting, &format!("would: {}", one_line(line))));
+
+    if prompt() { Ok(()) } else { Err(Outcome::Usage) }
+}
+
+/// Shows the consequences of a command and prompts for confirmation. The error is the outcome to exit with.
+pub(crate) async fn require_confirmation(
+    api: &Api,
+    request: &CommandRequest,
+    asking: &ConfirmOptions,
+) -> Result<(), Outcome> {
+    preview_and_prompt(api, request, asking, YES_HINT, prompt_to_continue).await
+}
+
+/// Like [`require_confirmation`], and then submits the command.
+pub(crate) async fn confirm(api: &Api, request: CommandRequest, asking: ConfirmOptions) -> Outcome {
+    confirm_and_submit(api, request, asking, YES_HINT, prompt_to_continue).await
+}
+
+/// Prompts with `question` and returns whether the reply is in `accepted`. Prints `otherwise` if it is not.
+fn read_reply(question: &str, accepted: &[&str], otherwise: &str) -> bool {
+    // Prompt on standard error, because standard output may be redirected. If the write fails, the operator
+    // sees no question and will not confirm.
+    let _ = write!(io::stderr(), "{question}");
+    let mut answer = String::new();
+    if io::stdin().lock().read_line(&mut answer).is_err() {
+        return false;
+    }
+    let is_accepted = accepted.contains(&answer.trim());
+    if !is_accepted {
+        print_error(otherwise);
+    }
+    is_accepted
+}
+
+fn prompt_to_continue() -> bool {
+    read_reply("Continue? [y/N] ", &["y", "Y", "yes"], "aborted; no changes were made")
+}
+
+/// Prompts for confirmation. Returns false if there is no terminal.
+pub(crate) fn prompt() -> bool {
+    can_prompt(YES_HINT) && prompt_to_continue()
+}
+
+/// Runs `ha confirm-off`, with which the operator vouches that a host is powered off.
+pub(crate) async fn confirm_off(api: &Api, host: &str, asking: ConfirmOptions) -> Outcome {
+    let hint = "if you have verified that the host is off, pass --yes-it-is-off";
+    confirm_and_submit(api, CommandRequest::host(host, "confirm_off"), asking, hint, || prompt_for_name(host))
+        .await
+}
+
+/// Warns about the risk of `confirm-off`, and returns whether the operator then types the host's name.
+fn prompt_for_name(host: &str) -> bool {
+    print_error(&format!(
+        "you are about to confirm that {host} is powered off, although no fence device has verified it.\n\
+         Its resource groups will then start on other hosts. If {host} is still running, two servers will \
+         mount\nthe same target and destroy it. Check the host in person, or unplug its power cords."
+    ));
+    read_reply(
+        "To confirm, type the name of the host that is off: ",
+        &[host],
+        "the name does not match; no changes were made",
+    )
+}
+
+/// Runs `ha takeover`: prompts, and makes this manager take control of all agents.
+pub(crate) async fn takeover(api: &Api, asking: ConfirmOptions) -> Outcome {
+    confirm_and_submit(api, CommandRequest::at("takeover", "cluster"), asking, YES_HINT, prompt_for_takeover)
+        .await
+}
+
+fn prompt_for_takeover() -> bool {
+    print_error(
+        "after a takeover, the agents accept operations only from this manager and reject the previous \
+         one.\nMake sure that the previous manager is stopped, and that this manager's state is not a copy \
+         of its state.",
+    );
+    prompt_to_continue()
+}
+
+/// Runs `ha etcd detach` or `ha etcd attach` after a prompt.
+pub(crate) async fn etcd(api: &Api, command: EtcdCommand) -> Outcome {
+    let (path, asking) = match command {
+        EtcdCommand::Detach(asking) => ("etcd/detach", asking),
+        EtcdCommand::Attach(asking) => ("etcd/attach", asking),
+    };
+    confirm(api, CommandRequest::at(path, "cluster"), asking).await
+}

@@ -1,0 +1,207 @@
+//! `ctool fs discover` and `ctool fs import`: fetch a drafted file system from the manager and write it to
+//! `ha.d`.
+
+use std::fmt::Display;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use coordinatool_base::error::{Context, Result};
+use coordinatool_cli_common::api::{Api, ApiError, Failure};
+use coordinatool_cli_common::console::{print, print_error, say};
+use coordinatool_cli_common::text::{hosts, one_line};
+use coordinatool_ha_io::config_files;
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::File;
+use coordinatool_ha_model::file_system::draft::{Draft, PoolLayout, append};
+use coordinatool_ha_model::jobs::task::QUERY_TIME;
+use coordinatool_http_client::address::segment;
+use coordinatool_system::atomic_file::PendingFile;
+use hyper::Method;
+use serde_json::json;
+
+use crate::commands::submit::{CommandRequest, submit_and_wait};
+use crate::commands::{confirmation, discover, validate};
+use crate::options::{ConfirmOptions, FsDiscoverOptions, FsImportOptions};
+use crate::outcome::Outcome;
+use crate::output::config::ReloadPreview;
+
+/// Runs `fs discover`: through the manager with `--devices`, and otherwise over ssh.
+pub(crate) async fn discover(api: &Api, options: &FsDiscoverOptions, zfs: Option<&PoolLayout>) -> Outcome {
+    match &options.devices {
+        Some(name) => draft_on_free_devices(api, name, options, zfs).await.unwrap_or_else(|outcome| outcome),
+        None => discover::run(&options.over_ssh, false).await,
+    }
+}
+
+async fn draft_on_free_devices(
+    api: &Api,
+    name: &str,
+    options: &FsDiscoverOptions,
+    zfs: Option<&PoolLayout>,
+) -> Result<Outcome, Outcome> {
+    let hosts = hosts(&options.over_ssh.hosts).map_err(|error| Outcome::usage(&error))?;
+    let source = match zfs {
+        Some(layout) => format!("zfs_devices&layout={}", segment(&layout.to_string())),
+        None => "devices".to_owned(),
+    };
+    let draft = fetch(api, name, &format!("{source}&hosts={}", segment(&hosts.join(",")))).await?;
+    print(&draft.text);
+
+    if options.print {
+        return Ok(Outcome::Done);
+    }
+
+    if draft.extends && !options.append {
+        print_error(&format!(
+            "file system {name} already exists, so the draft was not written; pass --append to add \
+             these OSTs to its file"
+        ));
+        return Ok(Outcome::Done);
+    }
+
+    let file = PlannedFile::new(options.config.as_deref(), name, &draft)?;
+    file.write()?;
+    let verb = if draft.extends { "extend" } else { "create" };
+    print_error(&format!("wrote {}; review it, then run: ctool fs {verb} {name}", file.path.display()));
+    Ok(Outcome::Done)
+}
+
+/// Runs `fs import`: shows the draft, prompts, writes it and reloads the manager.
+pub(crate) async fn import(api: &Api, options: FsImportOptions) -> Result<Outcome, Outcome> {
+    let FsImportOptions { name, config, asking: ConfirmOptions { acting, yes } } = options;
+    let draft = fetch(api, &name, "mounted").await?;
+    if !acting.json {
+        print(&draft.text);
+    } else if acting.dry_run {
+        say(&json!(draft).to_string());
+    }
+    if acting.dry_run {
+        return Ok(Outcome::Done);
+    }
+
+    // A reload loads all files, so the operator also confirms the edits that were made before.
+    let file = PlannedFile::new(config.as_deref(), &name, &draft)?;
+    let earlier_changes = pending_changes(api).await?;
+    for line in &earlier_changes {
+        print_error(&format!("the reload will also apply this pending change: {}", one_line(line)));
+    }
+    if !yes {
+        print_error(&format!(
+            "the draft will be written to {}, and the manager will reload its configuration",
+            file.path.display()
+        ));
+        if !confirmation::prompt() {
+            return Err(Outcome::Usage);
+        }
+    }
+    file.write()?;
+
+    // If the manager reads the new file, a reload now has an additional change that names the file system.
+    let changes = pending_changes(api).await?;
+    if !changes.iter().any(|line| line.contains(&name) && !earlier_changes.contains(line)) {
+        return Err(Outcome::failed(format!(
+            "wrote {}, but the manager does not read that directory; copy the file to the manager's ha.d \
+             and run `ctool ha reload`",
+            file.path.display()
+        )));
+    }
+    Ok(submit_and_wait(api, &[CommandRequest::at("reload", "configuration")], &acting).await)
+}
+
+/// Returns the changes that a reload would make now.
+async fn pending_changes(api: &Api) -> Result<Vec<String>, Outcome> {
+    let request = CommandRequest::at("reload", "configuration").with("dry_run", true);
+    Ok(request.post::<ReloadPreview>(api).await.map_err(report_failure)?.difference)
+}
+
+async fn fetch(api: &Api, name: &str, from: &str) -> Result<Draft, Outcome> {
+    let path = format!("/api/v1/ha/file-systems/{name}/draft?from={from}");
+    let draft: Draft = api.request(Method::GET, &path, None, QUERY_TIME).await.map_err(report_failure)?;
+    draft.warnings.iter().for_each(|warning| print_error(&format!("warning: {}", one_line(warning))));
+    Ok(draft)
+}
+
+fn report_failure(failure: Failure) -> Outcome {
+    match &failure.error {
+        ApiError::Refused { errors, .. } => errors.iter().for_each(|line| print_error(&one_line(line))),
+        other => print_error(&other.to_string()),
+    }
+    Outcome::of_failure(&failure)
+}
+
+/// The new content of a file in `ha.d`. The configuration has been verified to load with it.
+struct PlannedFile {
+    path: PathBuf,
+    text: String,
+    replaces: bool,
+}
+
+impl PlannedFile {
+    fn new(main_path: Option<&Path>, name: &str, draft: &Draft) -> Result<Self, Outcome> {
+        let Some(main_path) = main_path.map(Path::to_owned).or_else(validate::usual_file) else {
+            return Err(report_invalid(
+                "no HA configuration found on this host; pass its path with --config",
+            ));
+        };
+        let main_name = main_path.display().to_string();
+        let main = validate::content(&main_path)
+            .map_err(|error| report_invalid(format!("cannot read {main_name}: {error}")))?;
+        let mut files = config_files::further(&main_path).map_err(report_invalid)?;
+
+        let path = config_files::file_of(&main_path, name);
+        let file_name = path.display().to_string();
+        let old = files.iter().position(|file| file.name == file_name).map(|index| files.remove(index));
+        let text = new_text(old, name, draft)
+            .with_context(|| format!("cannot write {file_name}"))
+            .map_err(Outcome::failed)?;
+
+        // An invalid file in `ha.d` would make every later reload fail.
+        files.push(File { name: file_name, text: text.clone() });
+        if let Err(problems) = config::load_with(&String::from_utf8_lossy(&main), &main_name, &files) {
+            return Err(report_invalid(
+                problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"),
+            ));
+        }
+        Ok(Self { path, text, replaces: draft.extends })
+    }
+
+    fn write(&self) -> Result<(), Outcome> {
+        self.write_atomically()
+            .map_err(|error| Outcome::failed(format!("cannot write {}: {error}", self.path.display())))
+    }
+
+    /// Writes the file atomically, so that the manager never reads a partial file, even after a crash.
+    fn write_atomically(&self) -> io::Result<()> {
+        // If the old file is a symbolic link, its target is replaced.
+        let path = if self.replaces { self.path.canonicalize()? } else { self.path.clone() };
+        std::fs::create_dir_all(path.parent().unwrap_or(&path))?;
+
+        let pending = PendingFile::with_content(&path, self.text.as_bytes(), 0o666)?;
+        if self.replaces {
+            pending.file().set_permissions(path.metadata()?.permissions())?;
+            pending.replace()?;
+        } else {
+            pending.create_new()?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the content of the file of the file system `name`. The text of an `old` file is never discarded.
+fn new_text(old: Option<File>, name: &str, draft: &Draft) -> Result<String> {
+    match (old, draft.extends) {
+        (None, false) => Ok(draft.text.clone()),
+        (Some(old), true) => append(&old.text, &draft.text)
+            .map_err(|error| format!("{error}; add the entries manually").into()),
+        (None, true) => {
+            Err(format!("the file does not exist; add the entries manually to the file that defines {name}")
+                .into())
+        }
+        (Some(_), false) => Err("the file already exists".into()),
+    }
+}
+
+fn report_invalid(problem: impl Display) -> Outcome {
+    print_error(&format!("{problem}\nthe draft was not written"));
+    Outcome::BadConfiguration
+}

@@ -1,0 +1,167 @@
+//! `ctool ha`: runs the simple verbs, and passes the others to their modules.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use coordinatool_base::error::Result;
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::{print, program_name};
+use coordinatool_cli_common::text;
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::status::Status;
+use serde_json::{Map, Value};
+
+use super::{cert, config, events, fs, import, job, param, status, storage};
+use crate::commands::submit::{CommandRequest, submit_and_wait, wait_for};
+use crate::commands::{confirmation, validate};
+use crate::options::{
+    Command, ConfirmOptions, EventsCommand, Groups, Hosts, OptionalTarget, Options, Target, WithManager,
+};
+use crate::outcome::Outcome;
+
+/// Returns a shell's completion script for the named program. The caller provides it, because the script also
+/// covers the HSM commands.
+pub type CompletionScript = fn(clap_complete::Shell, &str) -> String;
+
+/// Runs a verb of `ctool ha`.
+pub fn run(Options { socket, remote, command }: Options, script: CompletionScript) -> ExitCode {
+    WithManager { socket, remote, command }
+        .run(async |api, command| run_subcommand(api, command, script).await)
+}
+
+async fn run_subcommand(api: &Api, command: Command, script: CompletionScript) -> Outcome {
+    match command {
+        // Queries.
+        Command::Status(options) => status::run(api, &options).await,
+        Command::Hastat => status::hastat(api).await,
+        Command::Events(options) => match &options.clear {
+            Some(EventsCommand::Clear(acting)) => {
+                submit_and_wait(api, &[CommandRequest::at("clear_events", "events")], acting).await
+            }
+            None => events::run(api, &options).await,
+        },
+        Command::History { object, json } => events::history(api, &object, json).await,
+
+        // Commands for hosts.
+        Command::Activate(hosts) => on_hosts(api, hosts, "activate", None).await,
+        Command::Deactivate { hosts, force } => {
+            on_hosts(api, hosts, "deactivate", Some(("force", force.into()))).await
+        }
+        Command::Leave(hosts) => on_hosts(api, hosts, "leave", None).await,
+        Command::Failback { onto, acting } => {
+            submit_and_wait(api, &[CommandRequest::host(&onto, "failback")], &acting).await
+        }
+        Command::Fence { hosts, force } => on_hosts(api, hosts, "fence", Some(("force", force.into()))).await,
+        Command::Reset(hosts) => on_hosts(api, hosts, "reset", None).await,
+        Command::Power { action, hosts } => {
+            on_hosts(api, hosts, "power", Some(("action", action.word().into()))).await
+        }
+        Command::ConfirmOff { host, yes_it_is_off, acting } => {
+            confirmation::confirm_off(api, &host, ConfirmOptions { acting, yes: yes_it_is_off }).await
+        }
+
+        // Commands for groups and resources.
+        Command::Manage(groups) => on_groups(api, groups, "manage").await,
+        Command::Unmanage(groups) => on_groups(api, groups, "unmanage").await,
+        Command::Move { group, to, acting } => {
+            let request = CommandRequest::group(&group, "move").with_some("to", to);
+            submit_and_wait(api, &[request], &acting).await
+        }
+        Command::Start(target) => on_target(api, target, "start").await,
+        Command::Stop(target) => on_target(api, target, "stop").await,
+        Command::Clear(OptionalTarget { target, acting }) => {
+            let request = CommandRequest::at("clear", "all").with_some("target", target);
+            submit_and_wait(api, &[request], &acting).await
+        }
+        // With `--end` there is no time, and a duration of 0 ends the maintenance.
+        Command::Maintenance { object, time, end: _, acting } => {
+            match maintenance_request(api, object.as_deref(), time.unwrap_or_default()).await {
+                Ok(request) => submit_and_wait(api, &[request], &acting).await,
+                Err(error) => Outcome::failed(error),
+            }
+        }
+
+        // Commands for the manager and its configuration.
+        Command::Reload(options) => config::reload(api, options).await,
+        Command::Config(command) => config::run(api, command).await,
+        Command::Validate(options) => validate::run_with(api, &options).await,
+        Command::Import(options) => import::run(&options),
+        Command::Takeover(options) => confirmation::takeover(api, options).await,
+        Command::Etcd(command) => confirmation::etcd(api, command).await,
+
+        // Hidden aliases of the commands of other nouns.
+        Command::Wait { number, json } => wait_for(api, CommandId(number), json).await,
+        Command::Command(options) => job::run(api, options).await,
+        Command::Fs(command) => fs::run(api, command).await,
+        Command::Site(command) => fs::changes::site(api, command).await,
+        Command::Discover(options) => fs::drafts::discover(api, &options, None).await,
+        Command::Param(options) => param::run(api, options).await,
+        Command::Storage(options) => storage::run(api, options).await,
+        Command::Ca(command) => cert::run(&command),
+        Command::Completion { shell, halo } => {
+            print(&script(shell, if halo { "halo" } else { program_name() }));
+            Outcome::Done
+        }
+    }
+}
+
+async fn on_groups(api: &Api, Groups { groups, acting }: Groups, verb: &str) -> Outcome {
+    let requests: Vec<_> = groups.iter().map(|group| CommandRequest::group(group, verb)).collect();
+    submit_and_wait(api, &requests, &acting).await
+}
+
+async fn on_target(api: &Api, Target { target, acting }: Target, verb: &str) -> Outcome {
+    let request = CommandRequest::at(verb, &target).with("target", target);
+    submit_and_wait(api, &[request], &acting).await
+}
+
+/// Submits the same command, with an optional parameter, for each host.
+async fn on_hosts(api: &Api, hosts: Hosts, verb: &str, parameter: Option<(&str, Value)>) -> Outcome {
+    let names = match text::hosts(&hosts.hosts) {
+        Ok(names) => names,
+        Err(error) => return Outcome::usage(&error),
+    };
+
+    let body: Map<_, _> = parameter.map(|(key, value)| (key.to_owned(), value)).into_iter().collect();
+    let requests: Vec<_> = names
+        .iter()
+        .map(|name| CommandRequest { body: body.clone(), ..CommandRequest::host(name, verb) })
+        .collect();
+    submit_and_wait(api, &requests, &hosts.acting).await
+}
+
+/// Rounds up, because the API takes whole seconds and 0 ends the maintenance.
+fn maintenance_seconds(time: Duration) -> u64 {
+    time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0))
+}
+
+/// Builds the maintenance command for `object`, after querying the manager whether it is a group or a host.
+async fn maintenance_request(api: &Api, object: Option<&str>, time: Duration) -> Result<CommandRequest> {
+    let seconds = maintenance_seconds(time);
+    let Some(name) = object else {
+        return Ok(CommandRequest::at("maintenance", "cluster").with("seconds", seconds));
+    };
+
+    let status: Status = api.get("/api/v1/ha/status").await?;
+    let is_group = status.groups.iter().any(|group| group.id.as_str() == name);
+    let is_host = status.hosts.iter().any(|host| host.id.as_str() == name);
+    match (is_group, is_host) {
+        (true, false) => Ok(CommandRequest::group(name, "maintenance").with("seconds", seconds)),
+        (false, true) => Ok(CommandRequest::host(name, "maintenance").with("seconds", seconds)),
+        (true, true) => {
+            Err(format!("'{name}' is ambiguous: both a resource group and a host have this name").into())
+        }
+        (false, false) => Err(format!("no resource group or host is named '{name}'").into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_maintenance_is_not_rounded_to_its_end() {
+        let seconds = [0, 500, 1000, 1500].map(|millis| maintenance_seconds(Duration::from_millis(millis)));
+        assert_eq!(seconds, [0, 1, 1, 2]);
+    }
+}

@@ -1,0 +1,135 @@
+//! `ctool fs param`: manages Lustre parameters. `edit` derives a new value from the current one.
+
+mod edit;
+
+use std::io;
+use std::io::IsTerminal;
+
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::{print, print_error, say};
+use coordinatool_cli_common::table::columns;
+use coordinatool_cli_common::text::one_line;
+use coordinatool_ha_model::file_system::parameters::status::{ParameterStatus, ParametersStatus};
+use coordinatool_ha_model::file_system::status::FileSystemStatus;
+use coordinatool_http_client::address::segment;
+
+use crate::commands::submit::{CommandRequest, submit_and_wait};
+use crate::options::{ParamCommand, ParamOptions};
+use crate::outcome::Outcome;
+use crate::output;
+
+/// Runs a `param` subcommand.
+pub async fn run(api: &Api, options: ParamOptions) -> Outcome {
+    try_run(api, options).await.unwrap_or_else(|outcome| outcome)
+}
+
+async fn try_run(api: &Api, ParamOptions { fs, command }: ParamOptions) -> Result<Outcome, Outcome> {
+    let system = match fs {
+        Some(system) => system,
+        None => only_file_system(api).await?,
+    };
+    let path = format!("/api/v1/ha/file-systems/{}/parameters", segment(&system));
+
+    match command {
+        ParamCommand::List { all, json } => {
+            let mut status = fetch(api, &path, None).await?;
+            status.parameters.retain(|parameter| all || parameter.is_notable());
+            print_status(&status, json, || output::param::list(&status, all, columns()))
+        }
+        ParamCommand::Get { name, json } => {
+            let status = fetch(api, &path, Some(&name)).await?;
+            print_status(&status, json, || {
+                status
+                    .parameters
+                    .iter()
+                    .map(|parameter| output::param::details(parameter, columns()))
+                    .collect()
+            })
+        }
+        ParamCommand::Diff { json } => diff(api, &path, json).await,
+        ParamCommand::Set { assignment, force, acting } => {
+            let (name, value) = new_value(api, &path, &assignment).await?;
+            let request = change_request(&path, name).with("value", value).with("force", force);
+            Ok(submit_and_wait(api, &[request], &acting).await)
+        }
+        ParamCommand::Unset { name, acting } => {
+            let request = change_request(&path, &name).with("value", serde_json::Value::Null);
+            Ok(submit_and_wait(api, &[request], &acting).await)
+        }
+    }
+}
+
+fn change_request(path: &str, name: &str) -> CommandRequest {
+    CommandRequest::new(path.to_owned(), name).with("name", name)
+}
+
+async fn diff(api: &Api, path: &str, json: bool) -> Result<Outcome, Outcome> {
+    let mut status = fetch(api, path, None).await?;
+    status.parameters.retain(|parameter| !parameter.differences.is_empty());
+    print_status(&status, json, || output::param::differences(&status, columns()))?;
+
+    // Without a `method`, the MGS could not be queried, and nothing was compared.
+    let is_consistent = status.parameters.is_empty() && status.method.is_some();
+    Ok(if is_consistent { Outcome::Done } else { Outcome::Failed })
+}
+
+async fn only_file_system(api: &Api) -> Result<String, Outcome> {
+    let all: Vec<FileSystemStatus> = api.get("/api/v1/ha/file-systems").await.map_err(Outcome::failed)?;
+    let names: Vec<String> =
+        all.into_iter().filter(|system| system.configured).map(|system| system.name).collect();
+    match &names[..] {
+        [only] => Ok(only.clone()),
+        [] => Err(Outcome::failed(
+            "the HA configuration has no file system; add a running one with `ctool fs import NAME`",
+        )),
+        _ => Err(Outcome::usage(&format!(
+            "several file systems are configured; select one with --fs {}",
+            names.join(" or --fs ")
+        ))),
+    }
+}
+
+async fn fetch(api: &Api, path: &str, name: Option<&str>) -> Result<ParametersStatus, Outcome> {
+    let query = name.map(|name| format!("?name={}", segment(name))).unwrap_or_default();
+    api.get(&format!("{path}{query}")).await.map_err(Outcome::failed)
+}
+
+fn print_status(
+    status: &ParametersStatus,
+    json: bool,
+    text: impl FnOnce() -> String,
+) -> Result<Outcome, Outcome> {
+    if json {
+        say(&serde_json::to_string_pretty(status).map_err(Outcome::failed)?);
+    } else {
+        print(&text());
+        status.warnings.iter().for_each(|warning| print_error(&format!("warning: {}", one_line(warning))));
+    }
+    Ok(Outcome::Done)
+}
+
+/// Resolves the argument of `set` to a parameter name and its new value.
+async fn new_value<'a>(api: &Api, path: &str, assignment: &'a str) -> Result<(&'a str, String), Outcome> {
+    // `NAME` alone: the operator edits the current value.
+    let Some((left, right)) = assignment.split_once('=') else {
+        if !io::stdin().is_terminal() {
+            return Err(Outcome::usage(format!(
+                "cannot edit the value: standard input is not a terminal; pass {assignment}=VALUE"
+            )));
+        }
+        return Ok((assignment, edit::on_terminal(&fetch_one(api, path, assignment).await?)?));
+    };
+
+    // `NAME=VALUE`.
+    let Some(name) = left.strip_suffix(['+', '-']) else { return Ok((left, right.to_owned())) };
+
+    // `NAME+=N` or `NAME-=N`.
+    let sign = &left[name.len()..];
+    let value = edit::adjusted(&fetch_one(api, path, name).await?, sign, right).map_err(Outcome::failed)?;
+    Ok((name, value))
+}
+
+async fn fetch_one(api: &Api, path: &str, name: &str) -> Result<ParameterStatus, Outcome> {
+    let mut status = fetch(api, path, Some(name)).await?;
+    status.parameters.pop().ok_or_else(|| Outcome::failed("the manager returned no such parameter"))
+}

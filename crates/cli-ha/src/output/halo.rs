@@ -1,0 +1,70 @@
+//! Prints messages in HALO's wording.
+
+use crate::outcome::Outcome;
+
+/// Prints a message to standard error without the program name, as HALO does.
+pub(crate) fn print_unprefixed(message: &str) {
+    use std::io::Write;
+    // A failed write to standard error cannot be reported.
+    let _ = writeln!(std::io::stderr(), "{message}");
+}
+
+pub(crate) fn fail(message: &str) -> Outcome {
+    print_unprefixed(message);
+    Outcome::Failed
+}
+
+/// Formats a rejection as HALO's error sentence. The manager's `reason` is either that whole sentence or its
+/// last part.
+pub(crate) fn refusal(verb: &str, subject: &str, not_found: bool, reason: &str) -> String {
+    let could_not = match verb {
+        "manage" | "unmanage" => format!("Could not update '{subject}'"),
+        "failback" => format!("Could not perform failback onto '{subject}'"),
+        verb => format!("Could not {verb} '{subject}'"),
+    };
+    if not_found && !matches!(verb, "manage" | "unmanage") {
+        return format!("{could_not}: host not found.");
+    }
+    if reason.starts_with("Could not ") || reason.starts_with("Will not ") {
+        return reason.to_owned();
+    }
+    if verb == "fence" {
+        format!("Will not fence '{subject}': {reason}")
+    } else {
+        format!("{could_not}: {reason}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejections_use_halos_wording() {
+        for (verb, not_found, reason, wanted) in [
+            (
+                "fence",
+                false,
+                "Host has already been fenced.",
+                "Will not fence 'h1': Host has already been fenced.",
+            ),
+            (
+                "fence",
+                false,
+                "Will not fence 'h1': Partner is deactivated.",
+                "Will not fence 'h1': Partner is deactivated.",
+            ),
+            ("fence", true, "Host 'h1' not found.", "Could not fence 'h1': host not found."),
+            ("reset", false, "Host has not been fenced.", "Could not reset 'h1': Host has not been fenced."),
+            (
+                "failback",
+                false,
+                "Could not perform failback onto 'h1': Host is deactivated. Please activate it before running resources on it.",
+                "Could not perform failback onto 'h1': Host is deactivated. Please activate it before running resources on it.",
+            ),
+            ("manage", true, "Resource group not found.", "Could not update 'h1': Resource group not found."),
+        ] {
+            assert_eq!(refusal(verb, "h1", not_found, reason), wanted);
+        }
+    }
+}
