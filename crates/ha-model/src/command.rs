@@ -1,5 +1,6 @@
 //! Commands that an operator can give to the HA engine, and their results.
 
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -127,6 +128,65 @@ pub struct Denied {
     pub kind: DeniedKind,
     /// The explanation for the operator.
     pub message: String,
+}
+
+/// A rejected request with the parts of its message, which the released [`Denied`] has only as one text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Denial {
+    pub kind: DeniedKind,
+    /// Set if the message begins with HALO's words for this operation. Without it, `halo` adds those words.
+    pub operation: Option<DeniedOperation>,
+    /// The explanation for the operator.
+    pub reason: String,
+}
+
+impl fmt::Display for Denial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.operation {
+            Some(operation) => write!(f, "{operation}: {}", self.reason),
+            None => f.write_str(&self.reason),
+        }
+    }
+}
+
+impl From<Denied> for Denial {
+    fn from(denied: Denied) -> Self {
+        Self { kind: denied.kind, operation: None, reason: denied.message }
+    }
+}
+
+impl From<&Denial> for Denied {
+    fn from(denial: &Denial) -> Self {
+        Self { kind: denial.kind, message: denial.to_string() }
+    }
+}
+
+/// An operation that HALO also has. `Display` gives the words with which HALO rejects it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum DeniedOperation {
+    Fence { host: HostId },
+    Failback { host: HostId },
+    Reset { host: HostId },
+    Deactivate { host: HostId },
+}
+
+impl DeniedOperation {
+    /// Rejects the operation, because it is not possible in the current state.
+    pub fn because(self, reason: impl ToString) -> Denial {
+        Denial { kind: DeniedKind::Conflict, operation: Some(self), reason: reason.to_string() }
+    }
+}
+
+impl fmt::Display for DeniedOperation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fence { host } => write!(f, "Will not fence '{host}'"),
+            Self::Failback { host } => write!(f, "Could not perform failback onto '{host}'"),
+            Self::Reset { host } => write!(f, "Could not reset '{host}'"),
+            Self::Deactivate { host } => write!(f, "Could not deactivate '{host}'"),
+        }
+    }
 }
 
 /// Classes of rejected requests, which map to HTTP status codes.

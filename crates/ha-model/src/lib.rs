@@ -5,9 +5,12 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+pub mod alert;
 mod alert_kind;
 pub mod command;
 pub mod config;
+pub mod detailed_status;
+pub mod events;
 pub mod fencing;
 pub mod file_system;
 pub mod hsm;
@@ -18,7 +21,9 @@ pub mod notices;
 pub mod ocf;
 pub mod process;
 pub mod protocol;
+pub mod reasons;
 pub mod records;
 pub mod state;
 pub mod status;
 pub mod storage;
+pub mod suggestion;

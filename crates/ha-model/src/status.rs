@@ -117,6 +117,21 @@ pub struct PowerStatus {
     pub at: i64,
 }
 
+impl PowerStatus {
+    /// The values of `said` for a known power state.
+    pub const ON: &str = "on";
+    pub const OFF: &str = "off";
+
+    /// Returns whether the host was on, or `None` if the fence devices have failed to report that.
+    pub fn is_on(&self) -> Option<bool> {
+        match self.said.as_str() {
+            Self::ON => Some(true),
+            Self::OFF => Some(false),
+            _ => None,
+        }
+    }
+}
+
 /// The status of a resource group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupStatus {
@@ -226,7 +241,7 @@ pub enum SeenState {
 pub struct Failure {
     pub at: i64,
     pub host: HostId,
-    /// `start`, `stop`, `monitor` or [`Self::REFUSED_START`].
+    /// [`Self::START`], [`Self::STOP`], [`Self::MONITOR`] or [`Self::REFUSED_START`].
     pub action: String,
     /// A description of the failure.
     pub what: String,
@@ -240,8 +255,15 @@ pub struct Failure {
 }
 
 impl Failure {
+    pub const START: &str = "start";
+    pub const STOP: &str = "stop";
+    pub const MONITOR: &str = "monitor";
     /// The `action` of a start that the multi-mount protection of the resource's disk has refused.
     pub const REFUSED_START: &str = "refused_start";
+
+    pub fn is_stop(&self) -> bool {
+        self.action == Self::STOP
+    }
 
     pub fn is_refused_start(&self) -> bool {
         self.action == Self::REFUSED_START

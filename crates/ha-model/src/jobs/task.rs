@@ -42,6 +42,23 @@ pub enum Query {
     Plugin(PluginAction),
 }
 
+/// A query for listings, which must not wait for a ZFS import. It is encoded as [`Query::Survey`] with one more
+/// field, which an older agent ignores.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ListingQuery {
+    /// With `skip_pools`, `Device::in_use` omits the use by a ZFS pool, so the result never proves that a
+    /// device is free.
+    Survey { signatures: bool, skip_pools: bool },
+}
+
+impl ListingQuery {
+    /// See [`Query::operation`].
+    pub fn operation(&self, name: ResourceId) -> Operation {
+        operation(name, Action::Query, self, QUERY_TIME)
+    }
+}
+
 /// The exit code and output of a program, whether it succeeded or not.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Printed {
@@ -155,21 +172,24 @@ impl std::fmt::Display for Change {
                 }
                 write!(f, "{} {}", format.device.path, format.mountpoint)
             }
-            Self::Offline { device: DeviceName { path, .. }, work, .. } => match work {
-                OfflineWork::Tunefs(arguments) => write!(f, "tunefs.lustre {} {path}", arguments.join(" ")),
-                OfflineWork::Check { repair } => {
-                    write!(f, "e2fsck -f -{} {path}", if *repair { 'p' } else { 'n' })
-                }
-                OfflineWork::ReplaceNids(all) => {
-                    write!(f, "lctl replace_nids for {} targets, on {path}", all.len())
-                }
-            },
+            Self::Offline { device, work, .. } => work.write_command_line(f, &device.path),
             Self::Lctl(arguments) => write!(f, "lctl {}", arguments.join(" ")),
             Self::PowerOff => f.write_str("systemctl poweroff"),
             Self::Plugin(PluginAction { plugin, action, component, arguments }) => {
                 write!(f, "{plugin} {action} {component}")?;
                 arguments.iter().try_for_each(|(name, value)| write!(f, " {name}={value}"))
             }
+        }
+    }
+}
+
+impl OfflineWork {
+    fn write_command_line(&self, f: &mut std::fmt::Formatter<'_>, path: &str) -> std::fmt::Result {
+        match self {
+            Self::Tunefs(arguments) => write!(f, "tunefs.lustre {} {path}", arguments.join(" ")),
+            Self::Check { repair: true } => write!(f, "e2fsck -f -p {path}"),
+            Self::Check { repair: false } => write!(f, "e2fsck -f -n {path}"),
+            Self::ReplaceNids(all) => write!(f, "lctl replace_nids for {} targets, on {path}", all.len()),
         }
     }
 }

@@ -1,171 +1,29 @@
 //! Applies records to the state.
 
+use std::collections::BTreeMap;
+
 use super::record::{
-    ATTEMPTS, COMMANDS, CandidateHost, CommandRecord, EVENTS, FAILURES, FenceAttempt, GroupFlags, HostFlags,
+    COMMANDS, CandidateHost, CommandRecord, EVENTS, FAILURES, FenceAttempt, GroupFlags, HostFlags,
 };
-use super::{Record, State, absent_hosts};
+use super::{Event, FenceAction, Record, State, absent_hosts};
 use crate::command::Progress;
+use crate::ids::{CommandId, GroupId, HostId, Identity, ResourceId};
 use crate::ocf::Recovery;
+use crate::status::Failure;
 
 impl State {
     /// Applies one record.
     pub fn apply(&mut self, record: &Record) {
         self.stamp_decisions(record);
+
         match record {
+            // The manager and its store.
             Record::Reign { manager, epoch } => {
                 self.manager = Some(*manager);
                 self.epoch = *epoch;
             }
-            Record::Candidate { identity, spec, host, address, port } => {
-                let at = CandidateHost { spec: spec.clone(), address: address.clone(), port: *port };
-                self.candidates.entry(identity.clone()).or_default().insert(host.clone(), at);
-            }
-            Record::NoCandidate { identity, host } => {
-                if let Some(hosts) = self.candidates.get_mut(identity) {
-                    hosts.remove(host);
-                    if hosts.is_empty() {
-                        self.candidates.remove(identity);
-                    }
-                }
-            }
-            Record::StorageScopes { storage, scopes } if scopes.is_empty() => {
-                self.storage_scopes.remove(storage);
-            }
-            Record::StorageScopes { storage, scopes } => {
-                self.storage_scopes.insert(storage.clone(), scopes.clone());
-            }
-            Record::ServiceNodes { target, nids } if nids.is_empty() => {
-                self.service_nodes.remove(target);
-            }
-            Record::ServiceNodes { target, nids } => {
-                self.service_nodes.insert(target.clone(), nids.clone());
-            }
-            Record::FenceIntent { id, host, action, until, automatic, at, reason: _ } => {
-                self.clock = self.clock.map(|_| *at);
-                self.last_fence = self.last_fence.max(*id);
-                self.fences.entry(host.clone()).or_default().push(FenceAttempt {
-                    id: *id,
-                    action: action.clone(),
-                    until: *until,
-                    automatic: *automatic,
-                    at: *at,
-                    result: None,
-                    shift: 0,
-                });
-            }
-            Record::FenceCall { id, host, until } => {
-                let attempts = self.fences.get_mut(host);
-                if let Some(attempt) =
-                    attempts.and_then(|all| all.iter_mut().find(|attempt| attempt.id == *id))
-                {
-                    attempt.until = attempt.until.max(*until);
-                }
-            }
-            Record::FenceResult { id, host, success, result, at: _ } => {
-                let Some(attempts) = self.fences.get_mut(host) else { return };
-                if let Some(attempt) = attempts.iter_mut().find(|attempt| attempt.id == *id) {
-                    attempt.result = Some((*success, result.clone()));
-                }
-                // A finished unfence attempt has no further effect, so drop it.
-                attempts.retain(|attempt| attempt.action != "unfence" || attempt.result.is_none());
-                let over = |attempt: &FenceAttempt| attempt.result.is_some() && attempt.action != "confirm";
-                if attempts.len() > ATTEMPTS
-                    && let Some(oldest) = attempts.iter().position(over)
-                {
-                    attempts.remove(oldest);
-                }
-                if attempts.is_empty() {
-                    self.fences.remove(host);
-                }
-            }
-            // Keep attempts without a result: the manager must wait for their deadline even after a reset.
-            Record::Reset { host } => {
-                self.distrusted.remove(host);
-                self.distrusted_devices.remove(host);
-                if let Some(attempts) = self.fences.get_mut(host) {
-                    attempts.retain(|attempt| attempt.result.is_none());
-                    attempts.iter_mut().for_each(|attempt| attempt.automatic = false);
-                    if attempts.is_empty() {
-                        self.fences.remove(host);
-                    }
-                }
-            }
-            Record::Failed { resource, failure } => {
-                let failures = self.failures.entry(resource.clone()).or_default();
-                failures.push(failure.clone());
-                if failures.len() > FAILURES {
-                    // Drop a soft failure first, because hard and fatal failures do not expire.
-                    let soft = failures.iter().position(|failure| failure.recovery == Recovery::Soft);
-                    failures.remove(soft.unwrap_or(0));
-                }
-            }
-            Record::Cleared { resource } => {
-                self.failures.remove(resource);
-            }
-            Record::GroupFlags { group, flags } => {
-                if !flags.stopped {
-                    self.stopped_with_site.remove(group);
-                }
-                if *flags == GroupFlags::default() {
-                    self.groups.remove(group);
-                } else {
-                    self.groups.insert(group.clone(), flags.clone());
-                }
-            }
-            Record::HostFlags { host, flags } => {
-                if *flags == HostFlags::default() {
-                    self.hosts.remove(host);
-                } else {
-                    self.hosts.insert(host.clone(), flags.clone());
-                }
-            }
-            Record::ResourceStopped { resource, stopped: true } => {
-                self.stopped.insert(resource.clone());
-            }
-            Record::ResourceStopped { resource, stopped: false } => {
-                self.stopped.remove(resource);
-            }
-            Record::Maintenance { until } => self.maintenance_until = *until,
-            Record::HostSeen { host } => {
-                self.seen.insert(host.clone());
-            }
-            Record::AbsentHost { host, facts } => absent_hosts::apply(&mut self.absent_hosts, host, facts),
-            Record::Alive { host } => {
-                if let Some(attempts) = self.fences.get_mut(host) {
-                    attempts.retain(|attempt| attempt.action != "confirm");
-                    if attempts.is_empty() {
-                        self.fences.remove(host);
-                    }
-                }
-            }
-            Record::Distrusted { host, device: None, why } => {
-                self.distrusted.insert(host.clone(), why.clone());
-            }
-            Record::Distrusted { host, device: Some(device), why } => {
-                let devices = self.distrusted_devices.entry(host.clone()).or_default();
-                devices.insert(device.clone(), why.clone());
-            }
-            Record::Command { id, what, by, reason, at, progress } => {
-                self.last_command = self.last_command.max(*id);
-                let what = what.clone();
-                let by = by.clone();
-                let reason = reason.clone();
-                self.commands
-                    .insert(*id, CommandRecord { what, by, reason, at: *at, progress: progress.clone() });
-                if !matches!(progress, Progress::Running { .. }) {
-                    self.goals.remove(id);
-                }
-                self.forget_old_commands();
-            }
-            Record::Event(event) => {
-                self.clock = self.clock.map(|_| event.at);
-                self.events.push_back(event.clone());
-                if self.events.len() > EVENTS {
-                    self.events.pop_front();
-                }
-            }
-            Record::EventsCleared { at } => self.events_cleared = *at,
             Record::Clock { at, shift } => self.set_clock(*at, *shift),
+            Record::Configuration { text } => self.configuration.clone_from(text),
             Record::Batch { position, detached } => {
                 self.lineage.add(*position);
                 self.detached = *detached;
@@ -173,29 +31,150 @@ impl State {
                     self.forget_hosts();
                 }
             }
-            Record::Configuration { text } => self.configuration.clone_from(text),
-            Record::Goal { id, goal } => {
-                self.goals.insert(*id, goal.clone());
-            }
-            Record::Joined { host, boot: Some(boot) } => {
-                self.joined.insert(host.clone(), boot.clone());
-            }
-            Record::Joined { host, boot: None } => {
-                self.joined.remove(host);
-            }
-            Record::Watchdog { host, armed: Some(armed) } => {
-                self.watchdogs.insert(host.clone(), *armed);
-            }
-            Record::Watchdog { host, armed: None } => {
-                self.watchdogs.remove(host);
-            }
             Record::WentBack { why, missing } => {
                 self.went_back.get_or_insert_with(|| why.clone());
-                missing.iter().for_each(|position| self.missing.add(*position));
+                if let Some(position) = missing {
+                    self.missing.add(*position);
+                }
                 self.forget_hosts();
             }
             Record::Resumed => self.went_back = None,
+
+            // Where resources may be active, and how they have failed.
+            Record::Candidate { identity, spec, host, address, port } => {
+                let candidate = CandidateHost { spec: spec.clone(), address: address.clone(), port: *port };
+                self.candidates.entry(identity.clone()).or_default().insert(host.clone(), candidate);
+            }
+            Record::NoCandidate { identity, host } => self.remove_candidate(identity, host),
+            Record::StorageScopes { storage, scopes } => {
+                set_unless_default(&mut self.storage_scopes, storage, scopes)
+            }
+            Record::ServiceNodes { target, nids } => {
+                set_unless_default(&mut self.service_nodes, target, nids)
+            }
+            Record::Failed { resource, failure } => self.add_failure(resource, failure),
+            Record::Cleared { resource } => {
+                self.failures.remove(resource);
+            }
+
+            // Fencing.
+            Record::FenceIntent { id, host, action, until, automatic, at, reason: _ } => {
+                let attempt = FenceAttempt {
+                    id: *id,
+                    action: action.clone(),
+                    until: *until,
+                    automatic: *automatic,
+                    at: *at,
+                    result: None,
+                    shift: 0,
+                };
+                self.begin_fence_attempt(host, attempt);
+            }
+            Record::FenceCall { id, host, until } => self.extend_fence_attempt(host, *id, *until),
+            Record::FenceResult { id, host, success, result, at: _ } => {
+                self.end_fence_attempt(host, *id, (*success, result.clone()));
+            }
+            Record::Reset { host } => self.reset_host(host),
+            Record::Alive { host } => self.withdraw_confirmation(host),
+            Record::Distrusted { host, device: None, why } => {
+                self.distrusted.insert(host.clone(), why.clone());
+            }
+            Record::Distrusted { host, device: Some(device), why } => {
+                let devices = self.distrusted_devices.entry(host.clone()).or_default();
+                devices.insert(device.clone(), why.clone());
+            }
+
+            // What the next manager may assume about hosts.
+            Record::HostSeen { host } => {
+                self.seen.insert(host.clone());
+            }
+            Record::AbsentHost { host, facts } => absent_hosts::apply(&mut self.absent_hosts, host, facts),
+            Record::Joined { host, boot } => set_or_remove(&mut self.joined, host, boot.as_ref()),
+            Record::Watchdog { host, armed } => set_or_remove(&mut self.watchdogs, host, armed.as_ref()),
+
+            // The decisions of operators.
+            Record::GroupFlags { group, flags } => self.set_group_flags(group, flags),
+            Record::HostFlags { host, flags } => self.set_host_flags(host, flags),
+            Record::ResourceStopped { resource, stopped: true } => {
+                self.stopped.insert(resource.clone());
+            }
+            Record::ResourceStopped { resource, stopped: false } => {
+                self.stopped.remove(resource);
+            }
+            Record::Maintenance { until } => self.maintenance_until = *until,
+
+            // Commands and the history.
+            Record::Command { id, what, by, reason, at, progress } => {
+                let command = CommandRecord {
+                    what: what.clone(),
+                    by: by.clone(),
+                    reason: reason.clone(),
+                    at: *at,
+                    progress: progress.clone(),
+                };
+                self.set_command(*id, command);
+            }
+            Record::Goal { id, goal } => {
+                self.goals.insert(*id, goal.clone());
+            }
             Record::Job(record) => self.apply_to_jobs(record),
+            Record::Event(event) => self.add_event(event),
+            Record::EventsCleared { at } => self.events_cleared = *at,
+        }
+    }
+
+    fn remove_candidate(&mut self, identity: &Identity, host: &HostId) {
+        let Some(hosts) = self.candidates.get_mut(identity) else { return };
+        hosts.remove(host);
+        if hosts.is_empty() {
+            self.candidates.remove(identity);
+        }
+    }
+
+    fn add_failure(&mut self, resource: &ResourceId, failure: &Failure) {
+        let failures = self.failures.entry(resource.clone()).or_default();
+        failures.push(failure.clone());
+
+        if failures.len() > FAILURES {
+            // Drop a soft failure first, because hard and fatal failures do not expire.
+            let soft = failures.iter().position(|failure| failure.recovery == Recovery::Soft);
+            failures.remove(soft.unwrap_or(0));
+        }
+    }
+
+    fn set_group_flags(&mut self, group: &GroupId, flags: &GroupFlags) {
+        if !flags.stopped {
+            self.stopped_with_site.remove(group);
+        }
+        set_unless_default(&mut self.groups, group, flags);
+    }
+
+    fn set_host_flags(&mut self, host: &HostId, flags: &HostFlags) {
+        set_unless_default(&mut self.hosts, host, flags);
+    }
+
+    fn set_command(&mut self, id: CommandId, command: CommandRecord) {
+        if !command.is_running() {
+            self.goals.remove(&id);
+        }
+        self.last_command = self.last_command.max(id);
+        self.commands.insert(id, command);
+        self.forget_old_commands();
+    }
+
+    fn add_event(&mut self, event: &Event) {
+        self.advance_clock(event.at);
+        self.events.push_back(event.clone());
+        if self.events.len() > EVENTS {
+            self.events.pop_front();
+        }
+    }
+
+    /// Takes the time of a record as the latest reading of the clock. A state that has never had a
+    /// [`Record::Clock`] stays without a reading.
+    pub(super) fn advance_clock(&mut self, at: i64) {
+        if self.clock.is_some() {
+            self.clock = Some(at);
         }
     }
 
@@ -205,31 +184,65 @@ impl State {
         self.watchdogs.clear();
         self.joined.clear();
         self.fences.retain(|_, attempts| {
-            attempts.retain(|attempt| attempt.action != "confirm");
+            attempts.retain(|attempt| !attempt.is(FenceAction::Confirm));
             !attempts.is_empty()
         });
     }
 
+    /// Records a reading of the clock, and moves every stored deadline by `shift`.
     fn set_clock(&mut self, at: i64, shift: i64) {
         self.clock = Some(at);
+
         let hosts = self.hosts.values_mut().map(|flags| &mut flags.maintenance_until);
         let groups = self.groups.values_mut().map(|flags| &mut flags.maintenance_until);
-        let ends = hosts.chain(groups).chain([&mut self.maintenance_until]).flatten();
+        let maintenance_ends = hosts.chain(groups).chain([&mut self.maintenance_until]).flatten();
         let failures = self.failures.values_mut().flatten().map(|failure| &mut failure.shift);
         let attempts =
             self.fences.values_mut().flatten().flat_map(|attempt| [&mut attempt.shift, &mut attempt.until]);
-        ends.chain(failures).chain(attempts).for_each(|time| *time = time.saturating_add(shift));
+
+        for time in maintenance_ends.chain(failures).chain(attempts) {
+            *time = time.saturating_add(shift);
+        }
     }
 
     fn forget_old_commands(&mut self) {
         while self.commands.len() > COMMANDS {
-            let ended = |record: &CommandRecord| !matches!(record.progress, Progress::Running { .. });
-            let Some(oldest) = self.commands.iter().find(|(_, record)| ended(record)).map(|(id, _)| *id)
-            else {
-                return;
-            };
-            self.commands.remove(&oldest);
-            self.jobs.remove(&oldest);
+            let oldest_finished = self.commands.iter().find(|(_, command)| !command.is_running());
+            let Some((&id, _)) = oldest_finished else { return };
+            self.commands.remove(&id);
+            self.jobs.remove(&id);
         }
+    }
+}
+
+impl CommandRecord {
+    pub fn is_running(&self) -> bool {
+        matches!(self.progress, Progress::Running { .. })
+    }
+
+    /// Returns the record that changes the progress of this command, which has the id `id`.
+    pub fn with_progress(&self, id: CommandId, progress: Progress) -> Record {
+        let Self { what, by, reason, at, progress: _ } = self.clone();
+        Record::Command { id, what, by, reason, at, progress }
+    }
+}
+
+fn set_or_remove<K: Ord + Clone, V: Clone>(map: &mut BTreeMap<K, V>, key: &K, value: Option<&V>) {
+    match value {
+        Some(value) => map.insert(key.clone(), value.clone()),
+        None => map.remove(key),
+    };
+}
+
+/// Sets an entry of a map in which a missing entry means the default value.
+fn set_unless_default<K: Ord + Clone, V: Clone + Default + PartialEq>(
+    map: &mut BTreeMap<K, V>,
+    key: &K,
+    value: &V,
+) {
+    if *value == V::default() {
+        map.remove(key);
+    } else {
+        map.insert(key.clone(), value.clone());
     }
 }

@@ -3,6 +3,7 @@
 mod absent_hosts;
 mod apply;
 mod decisions;
+mod fences;
 mod jobs;
 mod lineage;
 pub mod log;
@@ -10,6 +11,7 @@ pub mod record;
 
 pub use absent_hosts::{AbsentHost, ReplacedManager};
 pub use decisions::DecisionStamps;
+pub use fences::FenceAction;
 pub use jobs::JobRecord;
 pub use lineage::{Lineage, Position};
 pub use record::{Event, Record, State};

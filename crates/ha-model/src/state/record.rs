@@ -65,8 +65,7 @@ pub enum Record {
     FenceIntent {
         id: FenceId,
         host: HostId,
-        /// `off`, `on`, `unfence`, or `confirm`. With `confirm`, no device is called and an operator vouches
-        /// that the host is off.
+        /// The name of a [`super::FenceAction`].
         action: String,
         /// The initial deadline. Each device call is preceded by a [`Record::FenceCall`] that extends it, so
         /// without one, a new leader need not wait.
@@ -235,7 +234,7 @@ pub struct HostFlags {
 pub struct Event {
     /// Wall-clock time in nanoseconds.
     pub at: i64,
-    /// The event type, such as `fence`, `start`, `failed` or `manage`.
+    /// The name of the event's kind. Programs use [`Event::kind`].
     pub event: String,
     /// The host, group, resource, or `cluster`.
     pub object: String,

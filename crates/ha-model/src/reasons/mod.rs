@@ -1,0 +1,34 @@
+//! Why a group waits, why a host cannot run it, and why a host is or is not fenced.
+//!
+//! The engine decides from these types. Their `Display` gives the text for operators. The names of the variants
+//! and fields are part of the API: add new ones, but never rename or reuse one. Each enum has a variant
+//! `Unknown` for the reasons of a newer manager.
+
+mod fencing;
+mod obstacle;
+mod wait;
+
+use std::fmt;
+
+pub use fencing::{FenceBlocker, FenceReason, FenceWait, WidespreadOutage};
+pub use obstacle::{Exhaustion, MAX_LISTED, Obstacle, describe_obstacles};
+pub use wait::{DrainProgress, WaitReason};
+
+use crate::suggestion::SuggestedCommand;
+
+/// The text of each variant `Unknown`.
+const UNKNOWN_REASON: &str = "a reason that this version cannot show";
+
+/// Renders each item, and joins the texts with `separator`.
+pub fn join(items: &[impl fmt::Display], separator: &str) -> String {
+    let texts: Vec<String> = items.iter().map(ToString::to_string).collect();
+    texts.join(separator)
+}
+
+/// Ends a sentence with the instruction to run `command`, if there is one.
+fn write_instruction(f: &mut fmt::Formatter<'_>, command: Option<&SuggestedCommand>) -> fmt::Result {
+    match command {
+        Some(command) => write!(f, "; run `{command}`"),
+        None => Ok(()),
+    }
+}

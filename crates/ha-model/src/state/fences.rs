@@ -1,0 +1,117 @@
+//! The stored attempts to change the power of hosts.
+
+use super::State;
+use super::record::{ATTEMPTS, FenceAttempt};
+use crate::ids::{FenceId, HostId};
+
+/// What a [`FenceAttempt`] does to its host. The released records store it by name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FenceAction {
+    Off,
+    On,
+    Unfence,
+    /// No device is called: an operator vouches that the host is off.
+    Confirm,
+}
+
+impl FenceAction {
+    /// Returns the stored name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::On => "on",
+            Self::Unfence => "unfence",
+            Self::Confirm => "confirm",
+        }
+    }
+
+    /// Returns `None` for an action of a newer version.
+    pub fn from_name(name: &str) -> Option<Self> {
+        [Self::Off, Self::On, Self::Unfence, Self::Confirm].into_iter().find(|action| action.as_str() == name)
+    }
+}
+
+impl FenceAttempt {
+    pub fn is(&self, action: FenceAction) -> bool {
+        self.action == action.as_str()
+    }
+
+    /// Returns true while the attempt has no recorded result.
+    pub fn is_open(&self) -> bool {
+        self.result.is_none()
+    }
+
+    pub fn has_succeeded(&self) -> bool {
+        matches!(self.result, Some((true, _)))
+    }
+}
+
+impl State {
+    /// Returns the retained attempts on a host, oldest first.
+    pub fn fence_attempts(&self, host: &HostId) -> &[FenceAttempt] {
+        self.fences.get(host).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn begin_fence_attempt(&mut self, host: &HostId, attempt: FenceAttempt) {
+        self.advance_clock(attempt.at);
+        self.last_fence = self.last_fence.max(attempt.id);
+        self.fences.entry(host.clone()).or_default().push(attempt);
+    }
+
+    pub(super) fn extend_fence_attempt(&mut self, host: &HostId, id: FenceId, until: i64) {
+        let Some(attempts) = self.fences.get_mut(host) else { return };
+        if let Some(attempt) = attempts.iter_mut().find(|attempt| attempt.id == id) {
+            attempt.until = attempt.until.max(until);
+        }
+    }
+
+    pub(super) fn end_fence_attempt(&mut self, host: &HostId, id: FenceId, result: (bool, String)) {
+        self.change_fence_attempts(host, |attempts| {
+            if let Some(attempt) = attempts.iter_mut().find(|attempt| attempt.id == id) {
+                attempt.result = Some(result);
+            }
+
+            // A finished unfence attempt has no further effect, so drop it.
+            attempts.retain(|attempt| !attempt.is(FenceAction::Unfence) || attempt.is_open());
+
+            // The next manager must wait for an open attempt, and restores an off-proof from a confirmation.
+            // Only the other attempts may be dropped.
+            if attempts.len() > ATTEMPTS
+                && let Some(oldest) = attempts
+                    .iter()
+                    .position(|attempt| !attempt.is_open() && !attempt.is(FenceAction::Confirm))
+            {
+                attempts.remove(oldest);
+            }
+        });
+    }
+
+    /// Trusts the fence devices of a host again, and forgets the attempts that count toward `fence_attempts`.
+    pub(super) fn reset_host(&mut self, host: &HostId) {
+        self.distrusted.remove(host);
+        self.distrusted_devices.remove(host);
+
+        // Keep open attempts: the manager must wait for their deadline even after a reset.
+        self.change_fence_attempts(host, |attempts| {
+            attempts.retain(FenceAttempt::is_open);
+            for attempt in attempts {
+                attempt.automatic = false;
+            }
+        });
+    }
+
+    pub(super) fn withdraw_confirmation(&mut self, host: &HostId) {
+        self.change_fence_attempts(host, |attempts| {
+            attempts.retain(|attempt| !attempt.is(FenceAction::Confirm))
+        });
+    }
+
+    /// Changes the attempts on a host, and removes the host's entry if none remains.
+    fn change_fence_attempts(&mut self, host: &HostId, change: impl FnOnce(&mut Vec<FenceAttempt>)) {
+        let Some(attempts) = self.fences.get_mut(host) else { return };
+        change(attempts);
+        if attempts.is_empty() {
+            self.fences.remove(host);
+        }
+    }
+}
