@@ -4,16 +4,20 @@
 //! The caller periodically passes in the current status, delivers any message that it gets back, and reports
 //! whether the delivery succeeded. Undelivered content is sent again later.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::alert::AlertId;
 use coordinatool_base::time::{Mono, Now};
 
+use super::alert::DetailedAlert;
 use super::config::{Notify, Topic};
+use super::detailed_status::DetailedStatus;
+use super::events::EventKind;
 use super::ids::{GroupId, HostId};
 use super::state::Event;
-use super::status::{Alert, Severity, Status};
+use super::status::{Alert, GroupStatus, Phase, Status};
 
 /// Delay before a message is sent, so that related problems share one message. An alert that clears within
 /// this time is not sent.
@@ -54,34 +58,46 @@ pub struct Message {
     pub more: usize,
 }
 
-impl Message {
-    fn is_empty(&self) -> bool {
-        self.alerts.is_empty() && self.over.is_empty() && self.happened.is_empty()
-    }
+/// The changes since the last delivered message.
+#[derive(Debug, Default)]
+struct Changes {
+    /// Alerts that the receiver lacks, or has with another severity or command. The most urgent is first.
+    raised: Vec<DetailedAlert>,
+    cleared: Vec<DetailedAlert>,
+    happened: Vec<Happening>,
+    more: usize,
 }
 
-/// Identifies an alert over its lifetime. Digits are removed from the text, because it may contain a changing
-/// duration.
-type Key = (Severity, String, String);
+impl Changes {
+    fn is_empty(&self) -> bool {
+        self.raised.is_empty() && self.cleared.is_empty() && self.happened.is_empty()
+    }
 
-fn key(alert: &Alert) -> Key {
-    let text = alert.text.chars().filter(|letter| !letter.is_ascii_digit()).collect();
-    (alert.severity, alert.object.clone(), text)
+    fn to_message(&self, sender: &str) -> Message {
+        Message {
+            cluster: sender.to_owned(),
+            alerts: self.raised.iter().cloned().map(Alert::from).collect(),
+            over: self.cleared.iter().cloned().map(Alert::from).collect(),
+            happened: self.happened.clone(),
+            more: self.more,
+        }
+    }
 }
 
 /// The notification state of one receiver.
 #[derive(Debug)]
 pub struct Notices {
     wants: Arc<Notify>,
-    notified: BTreeMap<Key, Alert>,
+    /// The alerts that the receiver has, as they were delivered.
+    notified: BTreeMap<AlertId, DetailedAlert>,
     happened: VecDeque<Happening>,
     more: usize,
     /// The host on which each group was last seen running.
     last_hosts: BTreeMap<GroupId, HostId>,
     /// The time since which there has been content to send.
     since: Option<Mono>,
-    /// The message whose delivery is in progress.
-    sent: Option<Message>,
+    /// The content of the message whose delivery is in progress.
+    sent: Option<Changes>,
     /// Rate limiter: each message advances this time by one hour divided by `per_hour`.
     budget_used_until: Mono,
     /// The earliest time for the next attempt after a failed delivery.
@@ -112,102 +128,140 @@ impl Notices {
     }
 
     /// Takes the current status and the events since the last call. Returns a message if one is due.
+    pub fn poll_cluster(&mut self, now: Now, status: &DetailedStatus, events: &[Event]) -> Option<Message> {
+        self.queue_fencings(events);
+        self.queue_failovers(now, &status.groups);
+        self.poll_alerts(now, &status.cluster, &status.alerts)
+    }
+
+    /// Like [`Self::poll_cluster`], for a status whose alerts have no ids.
     pub fn look(&mut self, now: Now, status: &Status, events: &[Event]) -> Option<Message> {
-        self.record_happenings(now, status, events);
+        self.queue_fencings(events);
+        self.queue_failovers(now, &status.groups);
         self.check_alerts(now, &status.cluster, &status.alerts)
     }
 
-    /// Like [`Self::look`], for a sender that has alerts but no cluster. `sender` replaces the cluster's name.
+    /// Like [`Self::poll_alerts`], for alerts that have no ids. Their kind, object and position identify them.
     pub fn check_alerts(&mut self, now: Now, sender: &str, alerts: &[Alert]) -> Option<Message> {
+        self.poll_alerts(now, sender, &DetailedAlert::from_released(alerts.iter().cloned()))
+    }
+
+    /// Like [`Self::poll_cluster`], for a sender that has alerts but no cluster. `sender` replaces the cluster's
+    /// name.
+    pub fn poll_alerts(&mut self, now: Now, sender: &str, alerts: &[DetailedAlert]) -> Option<Message> {
         if self.sent.is_some() {
             return None;
         }
-        let message = self.message(sender, alerts);
-        if message.is_empty() {
+
+        let changes = self.changes(alerts);
+        if changes.is_empty() {
             self.since = None;
             return None;
         }
+
         let since = *self.since.get_or_insert(now.mono);
-        let share = Duration::from_secs(3600) / self.wants.per_hour.max(1);
-        let allowed = self.budget_used_until <= now.mono + share * (MAX_BURST_MESSAGES - 1);
-        if now.mono.since(since) < BATCH_DELAY || !allowed || now.mono < self.retry_at {
+        let cost = Duration::from_secs(3600) / self.wants.per_hour.max(1);
+        let is_within_rate = self.budget_used_until <= now.mono + cost * (MAX_BURST_MESSAGES - 1);
+        if now.mono.since(since) < BATCH_DELAY || !is_within_rate || now.mono < self.retry_at {
             return None;
         }
-        self.budget_used_until = self.budget_used_until.max(now.mono) + share;
-        self.sent = Some(message.clone());
-        Some(message)
+
+        self.budget_used_until = self.budget_used_until.max(now.mono) + cost;
+        Some(self.sent.insert(changes).to_message(sender))
     }
 
     /// Records whether the last message was delivered.
     pub fn delivered(&mut self, now: Now, succeeded: bool) {
-        let Some(message) = self.sent.take() else { return };
+        let Some(changes) = self.sent.take() else { return };
         if !succeeded {
             let pause = MIN_RETRY_DELAY * 2_u32.saturating_pow(self.failures.min(10));
             self.retry_at = now.mono + pause.min(MAX_RETRY_DELAY);
             self.failures += 1;
             return;
         }
+
         self.failures = 0;
         self.since = None;
-        self.notified.extend(message.alerts.into_iter().map(|alert| (key(&alert), alert)));
-        for alert in &message.over {
-            self.notified.remove(&key(alert));
+
+        self.notified.extend(changes.raised.into_iter().map(|alert| (alert.id.clone(), alert)));
+        for alert in &changes.cleared {
+            self.notified.remove(&alert.id);
         }
-        self.happened.drain(..message.happened.len().min(self.happened.len()));
-        self.more -= message.more;
+
+        // Further happenings may have been queued during the delivery.
+        self.happened.drain(..changes.happened.len().min(self.happened.len()));
+        self.more -= changes.more;
     }
 
     fn wants_topic(&self, topic: Topic) -> bool {
         self.wants.about.contains(&topic)
     }
 
-    /// Queues the fencing events and failovers that the receiver subscribes to.
-    fn record_happenings(&mut self, now: Now, status: &Status, events: &[Event]) {
-        let mut found = Vec::new();
-        for event in events.iter().filter(|event| matches!(event.event.as_str(), "fence" | "fence_failed")) {
-            let result = if event.event == "fence" { "powered off" } else { "could not be powered off" };
-            let comment = event.comment.as_deref().unwrap_or_default();
-            let text = format!("{result}: {comment}");
-            found.push(Happening { topic: Topic::Fencing, object: event.object.clone(), text, at: event.at });
-        }
-        for group in &status.groups {
-            let Some(place) =
-                group.location.as_ref().filter(|_| group.phase == super::status::Phase::Running)
-            else {
-                continue;
+    /// Queues the results of the fencings among `events`.
+    fn queue_fencings(&mut self, events: &[Event]) {
+        for event in events {
+            let result = match event.kind() {
+                EventKind::Fence => "powered off",
+                EventKind::FenceFailed => "could not be powered off",
+                _ => continue,
             };
-            let was = self.last_hosts.insert(group.id.clone(), place.clone());
-            if let Some(was) = was.filter(|was| was != place) {
-                let text = format!("moved from {was} to {place}");
-                let object = group.id.to_string();
-                found.push(Happening { topic: Topic::Failovers, object, text, at: now.wall.0 });
-            }
+            let text = format!("{result}: {}", event.comment.as_deref().unwrap_or_default());
+            self.queue(Happening { topic: Topic::Fencing, object: event.object.clone(), text, at: event.at });
         }
-        for happening in found.into_iter().filter(|happening| self.wants.about.contains(&happening.topic)) {
-            if self.happened.len() < MAX_HAPPENINGS {
-                self.happened.push_back(happening);
-            } else {
-                self.more += 1;
+    }
+
+    /// Queues a failover for each group that is running on another host than before.
+    fn queue_failovers(&mut self, now: Now, groups: &[GroupStatus]) {
+        for group in groups.iter().filter(|group| group.phase == Phase::Running) {
+            let Some(host) = &group.location else { continue };
+            let Some(previous) = self.last_hosts.insert(group.id.clone(), host.clone()) else { continue };
+            if previous != *host {
+                let text = format!("moved from {previous} to {host}");
+                let object = group.id.to_string();
+                self.queue(Happening { topic: Topic::Failovers, object, text, at: now.wall.0 });
             }
         }
     }
 
-    fn message(&self, sender: &str, alerts: &[Alert]) -> Message {
-        let mut present: BTreeMap<Key, &Alert> = BTreeMap::new();
+    fn queue(&mut self, happening: Happening) {
+        if !self.wants_topic(happening.topic) {
+            return;
+        }
+
+        if self.happened.len() < MAX_HAPPENINGS {
+            self.happened.push_back(happening);
+        } else {
+            self.more += 1;
+        }
+    }
+
+    /// Compares the current alerts with those that the receiver has.
+    fn changes(&self, alerts: &[DetailedAlert]) -> Changes {
+        let mut current = Vec::new();
         if self.wants_topic(Topic::Alerts) {
             // `Critical` sorts before `Warning`, so `<=` means "at least as urgent".
-            let urgent = alerts.iter().filter(|alert| alert.severity <= self.wants.severity);
-            present.extend(urgent.map(|alert| (key(alert), alert)));
+            current.extend(alerts.iter().filter(|alert| alert.severity <= self.wants.severity).cloned());
         }
-        let new = present.iter().filter(|(key, _)| !self.notified.contains_key(*key));
-        let over = self.notified.iter().filter(|(key, _)| !present.contains_key(*key));
-        Message {
-            cluster: sender.to_owned(),
-            alerts: new.map(|(_, alert)| (*alert).clone()).collect(),
-            over: over.map(|(_, alert)| alert.clone()).collect(),
-            happened: self.happened.iter().cloned().collect(),
-            more: self.more,
-        }
+        DetailedAlert::make_ids_unique(&mut current);
+
+        let current_ids: BTreeSet<&AlertId> = current.iter().map(|alert| &alert.id).collect();
+        let mut cleared: Vec<DetailedAlert> =
+            self.notified.values().filter(|alert| !current_ids.contains(&alert.id)).cloned().collect();
+        DetailedAlert::sort(&mut cleared);
+
+        let mut raised: Vec<DetailedAlert> =
+            current.into_iter().filter(|alert| self.is_news(alert)).collect();
+        DetailedAlert::sort(&mut raised);
+
+        Changes { raised, cleared, happened: self.happened.iter().cloned().collect(), more: self.more }
+    }
+
+    /// Returns true if the receiver lacks an alert, or must now act differently on it. A changed text alone is
+    /// no news, because it may contain a duration or a count.
+    fn is_news(&self, alert: &DetailedAlert) -> bool {
+        self.notified
+            .get(&alert.id)
+            .is_none_or(|known| known.severity != alert.severity || known.command != alert.command)
     }
 }
 
@@ -218,7 +272,8 @@ mod tests {
     use super::*;
     use crate::config::NotifyWay;
     use crate::ids::Epoch;
-    use crate::status::{AlertKind, GroupStatus, Phase};
+    use crate::status::{AlertKind, Severity};
+    use crate::suggestion::SuggestedCommand;
 
     fn receiver(per_hour: u32) -> Notices {
         let way = NotifyWay::Program { words: vec!["/bin/true".to_owned()] };
@@ -290,6 +345,37 @@ mod tests {
         assert_eq!(notices.look(at(61), &status(&[], "oss2"), &[]), None);
         let message = notices.look(at(66), &status(&[], "oss2"), &[]).expect("end");
         assert_eq!((message.alerts.len(), message.over.len(), message.happened.len()), (0, 1, 0));
+    }
+
+    /// Polls until a message is due, and reports its delivery. Returns the numbers of new and cleared alerts.
+    fn next_delivery(notices: &mut Notices, second: u64, alerts: &[DetailedAlert]) -> Option<(usize, usize)> {
+        assert_eq!(notices.poll_alerts(at(second), "lab", alerts), None);
+        let message = notices.poll_alerts(at(second + 5), "lab", alerts)?;
+        notices.delivered(at(second + 5), true);
+        Some((message.alerts.len(), message.over.len()))
+    }
+
+    #[test]
+    fn an_alert_is_sent_again_for_a_new_command_but_not_for_a_new_text() {
+        let mut notices = receiver(3600);
+        let down = |text| DetailedAlert::new(AlertKind::GroupDown, "pool1", text, 0);
+        let stuck =
+            down("fencing failed").with_suggestion(SuggestedCommand::ConfirmOff { host: "oss1".into() });
+
+        assert_eq!(next_delivery(&mut notices, 0, &[down("oss1 is lost")]), Some((1, 0)));
+        assert_eq!(next_delivery(&mut notices, 10, &[down("oss1 is being powered off")]), None);
+        assert_eq!(next_delivery(&mut notices, 20, &[stuck]), Some((1, 0)));
+        assert_eq!(next_delivery(&mut notices, 30, &[]), Some((0, 1)));
+    }
+
+    #[test]
+    fn alerts_whose_texts_differ_only_in_digits_are_both_sent() {
+        let mut notices = receiver(3600);
+        let failing =
+            |name| DetailedAlert::new(AlertKind::FenceDeviceFailing, "oss1", name, 0).with_detail(name);
+
+        assert_eq!(next_delivery(&mut notices, 0, &[failing("pdu1"), failing("pdu2")]), Some((2, 0)));
+        assert_eq!(next_delivery(&mut notices, 10, &[failing("pdu2")]), Some((0, 1)));
     }
 
     #[test]
