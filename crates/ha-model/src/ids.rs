@@ -164,20 +164,25 @@ impl fmt::Display for OrderId {
     }
 }
 
+impl OrderId {
+    /// Parses the form that `Display` writes.
+    fn parse(text: &str) -> Option<Self> {
+        let (epoch, rest) = text.split_once('-')?;
+        let (run, number) = rest.split_once('-')?;
+        Some(Self {
+            epoch: Epoch(epoch.parse().ok()?),
+            run: ManagerRun(u64::from_str_radix(run, 16).ok()?),
+            number: number.parse().ok()?,
+        })
+    }
+}
+
 impl std::str::FromStr for OrderId {
+    /// This type is part of a release.
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("invalid operation id {text:?}: expected EPOCH-RUN-NUMBER");
-        let mut parts = text.splitn(3, '-');
-        let (Some(epoch), Some(run), Some(number)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(invalid());
-        };
-        Ok(Self {
-            epoch: Epoch(epoch.parse().map_err(|_| invalid())?),
-            run: ManagerRun(u64::from_str_radix(run, 16).map_err(|_| invalid())?),
-            number: number.parse().map_err(|_| invalid())?,
-        })
+        Self::parse(text).ok_or_else(|| format!("invalid operation id {text:?}: expected EPOCH-RUN-NUMBER"))
     }
 }
 

@@ -44,6 +44,7 @@ pub(super) fn append<T: Serialize>(lines: &mut Vec<u8>, record: &T) -> Result<()
 /// Decodes the lines written by [`line()`].
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<T> {
     let mut found = Read { records: Vec::new(), good: 0, torn: false, damaged: Vec::new() };
+
     // An invalid line may be a torn append until a valid line follows it.
     let mut doubtful = Vec::new();
     let mut start = 0;
@@ -58,6 +59,7 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<T> {
             Err(why) => doubtful.push(format!("line {}: {why}", number + 1)),
         }
     }
+
     found.torn = !doubtful.is_empty();
     // A crash tears at most one line, and that line has no newline. Anything else is damage.
     if doubtful.len() > 1 || bytes.ends_with(b"\n") {
@@ -66,18 +68,33 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<T> {
     found
 }
 
-fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
-    let text = text.strip_suffix(b"\n").ok_or("missing newline")?;
-    let (sum, rest) = text.split_at_checked(8).ok_or("line is too short")?;
-    let json = rest.strip_prefix(b" ").ok_or("missing space after the checksum")?;
-    let sum = std::str::from_utf8(sum)
-        .ok()
-        .and_then(|sum| u32::from_str_radix(sum, 16).ok())
-        .ok_or("missing checksum")?;
-    if sum != crc32fast::hash(json) {
-        return Err("checksum mismatch".to_owned());
+/// Why a line holds no record.
+#[derive(Debug, thiserror::Error)]
+enum InvalidLine {
+    #[error("missing newline")]
+    NoNewline,
+    #[error("line is too short")]
+    TooShort,
+    #[error("missing space after the checksum")]
+    NoSpace,
+    #[error("missing checksum")]
+    NoChecksum,
+    #[error("checksum mismatch")]
+    WrongChecksum,
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
+fn parse<T: DeserializeOwned>(line: &[u8]) -> Result<T, InvalidLine> {
+    let line = line.strip_suffix(b"\n").ok_or(InvalidLine::NoNewline)?;
+    let (digits, rest) = line.split_at_checked(8).ok_or(InvalidLine::TooShort)?;
+    let json = rest.strip_prefix(b" ").ok_or(InvalidLine::NoSpace)?;
+
+    let checksum = std::str::from_utf8(digits).ok().and_then(|digits| u32::from_str_radix(digits, 16).ok());
+    if checksum.ok_or(InvalidLine::NoChecksum)? != crc32fast::hash(json) {
+        return Err(InvalidLine::WrongChecksum);
     }
-    serde_json::from_slice(json).map_err(|error| error.to_string())
+    Ok(serde_json::from_slice(json)?)
 }
 
 #[cfg(test)]

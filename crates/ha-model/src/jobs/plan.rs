@@ -6,9 +6,10 @@ use coordinatool_base::config::suggest::nearest;
 
 use super::job::{Fact, Job, JobGoal, Place};
 use super::order::{JobOrder, ParameterOrder, Retirement, Setting};
-use super::task::{Change, OfflineWork};
+use super::task::{Change, OfflineWork, PluginAction};
 use crate::command::{Denied, DeniedKind};
 use crate::config::{Config, Group};
+use crate::events::EventKind;
 use crate::file_system::format::Format;
 use crate::file_system::zfs::creation::PoolChange;
 use crate::file_system::zfs::pool::NewPool;
@@ -23,7 +24,7 @@ const RANKS: u32 = 4;
 /// The jobs of a command, and its description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
-    /// The event name for the history.
+    /// The name of the [`EventKind`] for the history.
     pub event: &'static str,
     /// The file system, target or other object that the command acts on.
     pub object: String,
@@ -37,7 +38,8 @@ pub struct Planned {
 }
 
 impl Planned {
-    fn new(event: &'static str, object: &str, jobs: Vec<Job>) -> Self {
+    fn new(kind: EventKind, object: &str, jobs: Vec<Job>) -> Self {
+        let event = kind.as_str();
         let what = format!("{} {object}", event.replace('_', " "));
         Self { event, object: object.to_owned(), what, jobs, notes: Vec::new() }
     }
@@ -55,9 +57,11 @@ impl Planned {
 pub fn plan(order: &JobOrder, config: &Config, state: &State) -> Result<Planned, Denied> {
     let site = Site { config, state };
     let mut planned = match order {
-        JobOrder::Create(name) => site.create_targets("fs_create", site.system(name)?)?,
+        JobOrder::Create(name) => site.create_targets(EventKind::FsCreate, site.system(name)?)?,
         JobOrder::Extend(name) => site.extend(site.system(name)?)?,
-        JobOrder::Start(name) => Planned::new("fs_start", name, site.starts(site.created_system(name)?, 0)),
+        JobOrder::Start(name) => {
+            Planned::new(EventKind::FsStart, name, site.starts(site.created_system(name)?, 0))
+        }
         JobOrder::Stop(name) => site.stop(site.created_system(name)?),
         JobOrder::Nids { file_system, writeconf } => {
             site.nids(site.created_system(file_system)?, *writeconf)?
@@ -67,15 +71,9 @@ pub fn plan(order: &JobOrder, config: &Config, state: &State) -> Result<Planned,
         JobOrder::ShutDownSite { except } => site.shut_down(except)?,
         JobOrder::StartSite { except } => site.start(except)?,
         JobOrder::Parameter(order) => parameter(site.created_system(&order.file_system)?, order),
-        JobOrder::Plugin { host, action, .. } => {
-            site.hosts_except(std::slice::from_ref(host))?;
-            let goal =
-                JobGoal::Changed { place: Place::Host(host.clone()), change: Change::Plugin(action.clone()) };
-            let object = format!("{} of {host}", action.component);
-            let what = format!("{} {object}", action.action);
-            Planned { what, ..Planned::new("storage", host.as_str(), vec![Job::new(object, 0, goal)]) }
-        }
+        JobOrder::Plugin { host, action, .. } => site.plugin_action(host, action)?,
     };
+
     planned.jobs.sort_by_key(|job| job.stage);
     Ok(planned)
 }
@@ -106,10 +104,16 @@ pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
 /// Returns the latest `ctool fs nids` command of a file system, if it has not written the new NIDs to all
 /// targets and the MGS.
 pub fn unfinished_nid_change(system: &str, state: &State) -> Option<CommandId> {
-    let what = Planned::new("fs_nids", system, Vec::new()).what;
+    let what = Planned::new(EventKind::FsNids, system, Vec::new()).what;
     let (id, _) = state.commands.iter().rfind(|(_, command)| command.what == what)?;
-    let rewrites = |job: &&Job| matches!(job.goal, JobGoal::Changed { change: Change::Offline { .. }, .. });
-    state.jobs.get(id)?.jobs.iter().filter(rewrites).any(|job| !job.is_done()).then_some(*id)
+
+    let mut rewrites = state
+        .jobs
+        .get(id)?
+        .jobs
+        .iter()
+        .filter(|job| matches!(job.goal, JobGoal::Changed { change: Change::Offline { .. }, .. }));
+    if rewrites.any(|job| !job.is_done()) { Some(*id) } else { None }
 }
 
 /// Returns the name of the parameter that, when 0, stops all MDTs from creating objects on an OST
@@ -165,29 +169,61 @@ fn offline(target: &Target, stage: u32, work: OfflineWork) -> Result<Job, Denied
     ))
 }
 
+/// Plans a parameter change: the calls on the MGS one after the other, then those on all servers at once.
 fn parameter(system: &FileSystem, order: &ParameterOrder) -> Planned {
     let Setting { name, value, .. } = &order.setting;
-    let job = |stage, place, arguments: &Vec<String>| {
-        Job::new(name, stage, JobGoal::Changed { place, change: Change::Lctl(arguments.clone()) })
-    };
-    let on_mgs = (0..).zip(&order.on_mgs);
-    let mut jobs: Vec<Job> = on_mgs
-        .map(|(stage, arguments)| job(stage, Place::Beside(system.mgs.resource.clone()), arguments))
-        .collect();
-    let recorded = jobs.len().saturating_sub(1);
-    let stage = jobs.last().map_or(0, |last| last.stage + 1);
-    jobs.extend(
-        order.on_servers.iter().map(|(host, arguments)| job(stage, Place::Host(host.clone()), arguments)),
-    );
-    if let Some(job) = jobs.get_mut(recorded) {
+
+    let mut jobs = Vec::new();
+    let mut stage = 0;
+    for arguments in &order.on_mgs {
+        let place = Place::Beside(system.mgs.resource.clone());
+        jobs.push(Job::new(name, stage, JobGoal::Changed { place, change: Change::Lctl(arguments.clone()) }));
+        stage += 1;
+    }
+    for (host, arguments) in &order.on_servers {
+        let place = Place::Host(host.clone());
+        jobs.push(Job::new(name, stage, JobGoal::Changed { place, change: Change::Lctl(arguments.clone()) }));
+    }
+
+    // The change enters the history with the last call on the MGS, or else with the first call on a server.
+    if let Some(job) = jobs.get_mut(order.on_mgs.len().saturating_sub(1)) {
         job.then = Some(Fact::Parameter(system.name.clone(), order.setting.clone()));
     }
+
     match value {
-        Some(value) => {
-            Planned { what: format!("param set {name}={value}"), ..Planned::new("param_set", name, jobs) }
-        }
-        None => Planned::new("param_unset", name, jobs),
+        Some(value) => Planned {
+            what: format!("param set {name}={value}"),
+            ..Planned::new(EventKind::ParamSet, name, jobs)
+        },
+        None => Planned::new(EventKind::ParamUnset, name, jobs),
     }
+}
+
+/// Describes where and how a new target will be formatted.
+fn describe_format(system: &FileSystem, target: &Target) -> Option<String> {
+    let format = Format::of(system, target)?;
+    let home = target.hosts.first()?;
+    let condition = match target.zpool() {
+        Some(pool) => format!("on the host of pool {pool}, if the dataset does not exist"),
+        None => format!("on {home}, if {} is blank", format.device.serial),
+    };
+    Some(format!("{condition}: {}", Change::Format(format)))
+}
+
+/// Plans the removal of an OST from its file system, following lctl-del_ost(8).
+fn remove_ost(system: &FileSystem, ost: &Target, how: Retirement) -> Planned {
+    let name = ost.name.as_str();
+    let mut jobs = vec![
+        lctl_beside(name, 0, &system.mgs, &["conf_param", &format!("{name}.osc.active=0")]),
+        Job { then: Some(Fact::Retired), ..stopped(ost, 1) },
+    ];
+    if how == Retirement::Delete {
+        jobs.push(lctl_beside(name, 2, &system.mgs, &["--device", "MGS", "del_ost", "--target", name]));
+    }
+
+    Planned::new(EventKind::FsRemove, name, jobs)
+        .note(format!("files that still have objects on {name} will become unreadable"))
+        .note("the OST's device is not erased; remove the OST from the configuration afterwards".to_owned())
 }
 
 struct Site<'a> {
@@ -249,19 +285,37 @@ impl<'a> Site<'a> {
         all.filter(|other| other.name != system.name && other.mgs.name == system.mgs.name)
     }
 
-    fn create_targets(&self, event: &'static str, system: &FileSystem) -> Result<Planned, Denied> {
+    fn create_targets(&self, event: EventKind, system: &FileSystem) -> Result<Planned, Denied> {
         let new: Vec<&Target> = system.targets.iter().filter(|target| is_new(target, self.state)).collect();
         if new.is_empty() {
             return conflict(format!(
-                "{} has no new targets: all targets with `format: true`, if any, are already in \
-                     service.",
+                "{} has no new targets: all targets with `format: true`, if any, are already in service.",
                 system.name
             ));
         }
         for mgs in new.iter().filter(|target| target.is_mgs) {
-            if let Some((other, host)) =
-                self.targets().find_map(|(_, other)| Some((other, mgs.contested_host(other)?)))
-            {
+            self.check_is_only_mgs_of_its_hosts(mgs)?;
+        }
+
+        // All jobs are in one stage, so that the targets are formatted in parallel. The engine orders their
+        // first mounts.
+        let jobs =
+            new.iter().map(|target| Job::new(&target.name, 0, JobGoal::InService(system.name.clone())));
+        let mut planned = Planned::new(event, &system.name, jobs.collect());
+        self.add_pools(&mut planned, system, &new);
+
+        planned.notes.extend(new.iter().filter_map(|target| describe_format(system, target)));
+        if let Some(source) = system.source() {
+            planned
+                .notes
+                .push(format!("mount the file system on clients with: mount -t lustre {source} DIRECTORY"));
+        }
+        Ok(planned)
+    }
+
+    fn check_is_only_mgs_of_its_hosts(&self, mgs: &Target) -> Result<(), Denied> {
+        for (_, other) in self.targets() {
+            if let Some(host) = mgs.contested_host(other) {
                 return conflict(format!(
                     "{} and {} are each an MGS and can both run on {host}, but a server runs only one MGS. \
                      Share one MGS between the file systems (`mgs: NAME`), or give them separate hosts.",
@@ -269,22 +323,7 @@ impl<'a> Site<'a> {
                 ));
             }
         }
-        let job = |target: &&Target| Job::new(&target.name, 0, JobGoal::InService(system.name.clone()));
-        let mut planned = Planned::new(event, &system.name, new.iter().map(job).collect());
-        self.add_pools(&mut planned, system, &new);
-        for target in new {
-            let (Some(format), Some(home)) = (Format::of(system, target), target.hosts.first()) else {
-                continue;
-            };
-            let condition = match target.zpool() {
-                Some(pool) => format!("on the host of pool {pool}, if the dataset does not exist"),
-                None => format!("on {home}, if {} is blank", format.device.serial),
-            };
-            planned.notes.push(format!("{condition}: {}", Change::Format(format)));
-        }
-        Ok(planned.note(system.source().map(|source| {
-            format!("mount the file system on clients with: mount -t lustre {source} DIRECTORY")
-        })))
+        Ok(())
     }
 
     /// Adds a job for each new pool that holds one of the `targets`.
@@ -312,63 +351,60 @@ impl<'a> Site<'a> {
     }
 
     fn extend(&self, system: &FileSystem) -> Result<Planned, Denied> {
-        self.create_targets("fs_extend", self.created_system(&system.name)?)
+        self.create_targets(EventKind::FsExtend, self.created_system(&system.name)?)
     }
 
     /// Returns the jobs that start a file system's targets from stage `first` on, including an MGS that
     /// belongs to another file system.
     fn starts(&self, system: &'a FileSystem, first: u32) -> Vec<Job> {
-        let foreign = Some(&system.mgs).filter(|mgs| !system.targets.contains(mgs));
-        let start = |target: &Target| {
-            Job::new(&target.name, first + target.rank(), JobGoal::Running(target.resource.clone()))
-        };
-        foreign.into_iter().chain(self.in_use(system)).map(start).collect()
+        let foreign_mgs = Some(&system.mgs).filter(|mgs| !system.targets.contains(mgs));
+        foreign_mgs
+            .into_iter()
+            .chain(self.in_use(system))
+            .map(|target| {
+                Job::new(&target.name, first + target.rank(), JobGoal::Running(target.resource.clone()))
+            })
+            .collect()
     }
 
     fn stop(&self, system: &'a FileSystem) -> Planned {
-        let runs = |other: &&'a FileSystem| self.in_use(other).any(|target| !self.is_stopped(target));
-        let user = self.neighbours(system).find(runs).filter(|_| system.targets.contains(&system.mgs));
-        let stays = |target: &Target| user.is_some() && target.role == Role::Mgt;
-        let jobs = self
-            .in_use(system)
-            .filter(|target| !stays(target))
-            .map(|target| stopped(target, stop_stage(target)));
-        let mgs = &system.mgs.name;
-        let what = if stays(&system.mgs) { "keeps running" } else { "is stopped too" };
-        Planned::new("fs_stop", &system.name, jobs.collect())
-            .note(user.map(|other| format!("{mgs} {what}: it is also the MGS of {}", other.name)))
+        // A separate MGT keeps running for another file system that uses it. A combined MGS stops with its MDT.
+        let other_user = self.other_user_of_mgs(system);
+        let targets = self.in_use(system).filter(|target| other_user.is_none() || target.role != Role::Mgt);
+        let jobs = targets.map(|target| stopped(target, stop_stage(target)));
+        let planned = Planned::new(EventKind::FsStop, &system.name, jobs.collect());
+
+        let Some(other) = other_user else { return planned };
+        let fate = if system.mgs.role == Role::Mgt { "keeps running" } else { "is stopped too" };
+        planned.note(format!("{} {fate}: it is also the MGS of {}", system.mgs.name, other.name))
+    }
+
+    /// Returns another file system that is not stopped, and whose MGS is a target of `system`.
+    fn other_user_of_mgs(&self, system: &'a FileSystem) -> Option<&'a FileSystem> {
+        if !system.targets.contains(&system.mgs) {
+            return None;
+        }
+        self.neighbours(system).find(|other| self.in_use(other).any(|target| !self.is_stopped(target)))
     }
 
     /// Plans a NID change, following lctl-replace_nids(8) and "Regenerating Lustre Configuration Logs" in the
     /// Lustre manual.
     fn nids(&self, system: &'a FileSystem, writeconf: bool) -> Result<Planned, Denied> {
-        let is_shared = self.neighbours(system).next().is_some();
-        if is_shared && !writeconf {
-            return conflict(format!(
-                "{} is the MGS of several file systems, and replace_nids works only while no other \
-                     file system uses the MGS; use --writeconf.",
-                system.mgs.name
-            ));
-        }
-        let targets: Vec<&Target> =
-            self.in_use(system).filter(|target| !(is_shared && target.role == Role::Mgt)).collect();
-        let mut hosts = targets.iter().copied().chain([&system.mgs]).flat_map(|target| &target.hosts);
-        if let Some(host) = hosts.find(|host| !system.nids.contains_key(*host)) {
-            return conflict(format!("The configuration of {} has no `nids` for {host}.", system.name));
-        }
-        let mut pools = targets.iter().filter_map(|target| self.config.pool_resource(target));
-        if let Some(pool) = pools.find(|pool| self.is_resource_stopped(&pool.spec.id)) {
-            let pool = &pool.spec.id;
-            return conflict(format!("The pool of a target must be imported; run `ctool ha start {pool}`."));
-        }
+        let targets = self.targets_for_nid_change(system, writeconf)?;
 
+        // Stop the file system, and wait until the administrator has configured the new NIDs.
         let mut jobs: Vec<Job> = targets.iter().map(|target| stopped(target, stop_stage(target))).collect();
         for (host, nids) in &system.nids {
             jobs.push(Job::new(host, RANKS, JobGoal::HasNids(nids.clone())));
         }
+
+        // Write the NIDs to each target. With a writeconf, the targets register them when they start.
+        // Otherwise they are replaced in the logs of the MGS.
         for target in &targets {
             let mut arguments = format::new_addresses(system, target);
-            arguments.extend((writeconf && target.role != Role::Mgt).then(|| "--writeconf".to_owned()));
+            if writeconf && target.role != Role::Mgt {
+                arguments.push("--writeconf".to_owned());
+            }
             jobs.push(offline(target, RANKS + 1, OfflineWork::Tunefs(arguments))?);
         }
         if !writeconf {
@@ -377,18 +413,51 @@ impl<'a> Site<'a> {
             jobs.push(offline(&system.mgs, RANKS + 2, OfflineWork::ReplaceNids(nids.collect()))?);
         }
         jobs.extend(self.starts(system, RANKS + 3));
-        let lost = "the MGS regenerates the configuration logs, so pools and conf_param settings are lost";
-        Ok(Planned::new("fs_nids", &system.name, jobs)
-            .note(writeconf.then(|| lost.to_owned()))
-            .note(
-                "when all targets have stopped, configure the new NIDs on the servers; the command \
-                     waits for that"
-                    .to_owned(),
-            )
+
+        let mut planned = Planned::new(EventKind::FsNids, &system.name, jobs);
+        if writeconf {
+            let loss =
+                "the MGS regenerates the configuration logs, so pools and conf_param settings are lost";
+            planned.notes.push(loss.to_owned());
+        }
+        let task = "when all targets have stopped, configure the new NIDs on the servers; the command waits for that";
+        Ok(planned
+            .note(task.to_owned())
             .note(system.source().map(|source| format!("afterwards, clients must mount {source}"))))
     }
 
-    /// Plans the retirement of an OST, following lctl-del_ost(8).
+    /// Returns the targets that a NID change rewrites, if the change is possible. An MGT that other file
+    /// systems use is left out.
+    fn targets_for_nid_change(
+        &self,
+        system: &'a FileSystem,
+        writeconf: bool,
+    ) -> Result<Vec<&'a Target>, Denied> {
+        let is_mgs_shared = self.neighbours(system).next().is_some();
+        if is_mgs_shared && !writeconf {
+            return conflict(format!(
+                "{} is the MGS of several file systems, and replace_nids works only while no other file \
+                 system uses the MGS; use --writeconf.",
+                system.mgs.name
+            ));
+        }
+        let targets: Vec<&Target> =
+            self.in_use(system).filter(|target| !(is_mgs_shared && target.role == Role::Mgt)).collect();
+
+        let mut hosts = targets.iter().copied().chain([&system.mgs]).flat_map(|target| &target.hosts);
+        if let Some(host) = hosts.find(|host| !system.nids.contains_key(*host)) {
+            return conflict(format!("The configuration of {} has no `nids` for {host}.", system.name));
+        }
+
+        let mut pools = targets.iter().filter_map(|target| self.config.pool_resource(target));
+        if let Some(pool) = pools.find(|pool| self.is_resource_stopped(&pool.spec.id)) {
+            let pool = &pool.spec.id;
+            return conflict(format!("The pool of a target must be imported; run `ctool ha start {pool}`."));
+        }
+        Ok(targets)
+    }
+
+    /// Plans one of the two stages of an OST's retirement.
     fn retire(&self, name: &str, how: Retirement) -> Result<Planned, Denied> {
         let (system, ost) = self.target(name)?;
         if ost.role != Role::Ost {
@@ -397,33 +466,45 @@ impl<'a> Site<'a> {
         if !self.in_use(system).any(|other| other.role == Role::Ost && other != ost) {
             return conflict(format!("{name} is the last OST of {}.", system.name));
         }
+
         if how == Retirement::NoNewObjects {
-            if self.state.retired.contains(name) {
-                return conflict(format!("{name} is already retired; remove it from the configuration."));
-            }
-            let limit = format!("{}=0", create_limit(ost));
-            let setting = Setting { name: create_limit(ost), value: Some("0".to_owned()), before: None };
-            let then = Some(Fact::Parameter(system.name.clone(), setting));
-            let mut jobs =
-                vec![Job { then, ..lctl_beside(name, 0, &system.mgs, &["set_param", "-P", &limit]) }];
-            // Also set the value directly, because a permanent setting takes a few seconds to reach the MDTs.
-            let mdts = self.in_use(system).filter(|target| target.role == Role::Mdt);
-            jobs.extend(mdts.map(|mdt| lctl_beside(name, 1, mdt, &["set_param", &limit])));
-            return Ok(Planned::new("fs_retire", name, jobs)
-                .note(format!("no new objects will be created on {name}")));
+            self.stop_new_objects(system, ost)
+        } else {
+            Ok(remove_ost(system, ost, how))
         }
-        let mut jobs = vec![
-            lctl_beside(name, 0, &system.mgs, &["conf_param", &format!("{name}.osc.active=0")]),
-            Job { then: Some(Fact::Retired), ..stopped(ost, 1) },
-        ];
-        if how == Retirement::Delete {
-            jobs.push(lctl_beside(name, 2, &system.mgs, &["--device", "MGS", "del_ost", "--target", name]));
+    }
+
+    fn stop_new_objects(&self, system: &'a FileSystem, ost: &Target) -> Result<Planned, Denied> {
+        let name = ost.name.as_str();
+        if self.state.retired.contains(name) {
+            return conflict(format!("{name} is already retired; remove it from the configuration."));
         }
-        Ok(Planned::new("fs_remove", name, jobs)
-            .note(format!("files that still have objects on {name} will become unreadable"))
-            .note(
-                "the OST's device is not erased; remove the OST from the configuration afterwards".to_owned(),
-            ))
+
+        let limit = format!("{}=0", create_limit(ost));
+        let setting = Setting { name: create_limit(ost), value: Some("0".to_owned()), before: None };
+        let then = Some(Fact::Parameter(system.name.clone(), setting));
+        let mut jobs = vec![Job { then, ..lctl_beside(name, 0, &system.mgs, &["set_param", "-P", &limit]) }];
+
+        // Also set the value directly, because a permanent setting takes a few seconds to reach the MDTs.
+        let mdts = self.in_use(system).filter(|target| target.role == Role::Mdt);
+        jobs.extend(mdts.map(|mdt| lctl_beside(name, 1, mdt, &["set_param", &limit])));
+
+        Ok(Planned::new(EventKind::FsRetire, name, jobs)
+            .note(format!("no new objects will be created on {name}")))
+    }
+
+    fn plugin_action(&self, host: &HostId, action: &PluginAction) -> Result<Planned, Denied> {
+        // This rejects an unknown host.
+        self.hosts_except(std::slice::from_ref(host))?;
+
+        let goal =
+            JobGoal::Changed { place: Place::Host(host.clone()), change: Change::Plugin(action.clone()) };
+        let object = format!("{} of {host}", action.component);
+        let what = format!("{} {object}", action.action);
+        Ok(Planned {
+            what,
+            ..Planned::new(EventKind::Storage, host.as_str(), vec![Job::new(object, 0, goal)])
+        })
     }
 
     fn check(&self, name: &str, repair: bool) -> Result<Planned, Denied> {
@@ -440,7 +521,7 @@ impl<'a> Site<'a> {
                 target.resource
             ));
         }
-        Ok(Planned::new("fs_check", name, vec![offline(target, 0, OfflineWork::Check { repair })?]))
+        Ok(Planned::new(EventKind::FsCheck, name, vec![offline(target, 0, OfflineWork::Check { repair })?]))
     }
 
     fn hosts_except(&self, except: &[HostId]) -> Result<Vec<&'a HostId>, Denied> {
@@ -475,13 +556,20 @@ impl<'a> Site<'a> {
 
     /// Plans a site shutdown. Groups without targets stop first, because they may use a file system.
     fn shut_down(&self, except: &[HostId]) -> Result<Planned, Denied> {
-        let stop = |(group, targets): (&Group, Vec<&Target>)| {
+        let hosts = self.hosts_except(except)?;
+
+        let mut jobs = Vec::new();
+        for (group, targets) in self.groups() {
             let stage = targets.into_iter().map(stop_stage).min().map_or(0, |stage| stage + 1);
-            Job::new(&group.id, stage, JobGoal::Stopped { resource: group.root.clone(), with_site: true })
-        };
-        let off = self.hosts_except(except)?.into_iter().map(|host| Job::new(host, RANKS + 1, JobGoal::Off));
-        let mut planned =
-            Planned::new("site_shutdown", "cluster", self.groups().map(stop).chain(off).collect());
+            jobs.push(Job::new(
+                &group.id,
+                stage,
+                JobGoal::Stopped { resource: group.root.clone(), with_site: true },
+            ));
+        }
+        jobs.extend(hosts.into_iter().map(|host| Job::new(host, RANKS + 1, JobGoal::Off)));
+
+        let mut planned = Planned::new(EventKind::SiteShutdown, "cluster", jobs);
         planned.notes.extend(except.iter().map(|host| format!("{host} stays on")));
         Ok(Planned { what: "site shutdown".to_owned(), ..planned })
     }
@@ -504,7 +592,7 @@ impl<'a> Site<'a> {
                 }
             }
         }
-        let planned = Planned::new("site_start", "cluster", jobs);
+        let planned = Planned::new(EventKind::SiteStart, "cluster", jobs);
         Ok(Planned { what: "site start".to_owned(), ..planned })
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::record::{GroupFlags, HostFlags};
 use super::{Record, State};
 use crate::ids::Epoch;
 
@@ -55,40 +56,48 @@ impl DecisionStamps {
 impl State {
     /// Stamps the decisions that `record` changes. Must be called before the record is applied.
     pub(super) fn stamp_decisions(&mut self, record: &Record) {
-        let mut stamp_if = |is_changed: bool, decision, object: &str| {
-            if is_changed {
-                let stamp = self.decisions.entry(decision, object);
-                *stamp =
-                    Stamp { epoch: self.epoch.max(stamp.epoch), changes: stamp.changes.saturating_add(1) };
-            }
-        };
         match record {
-            Record::GroupFlags { group, flags } => {
-                let old = self.groups.get(group).cloned().unwrap_or_default();
-                let name = group.as_str();
-                stamp_if(old.stopped != flags.stopped, Decision::GroupStopped, name);
-                stamp_if(old.unmanaged != flags.unmanaged, Decision::GroupUnmanaged, name);
-                stamp_if(old.maintenance_until != flags.maintenance_until, Decision::GroupMaintenance, name);
+            Record::GroupFlags { group, flags } => self.stamp_group_decisions(group.as_str(), flags),
+            Record::HostFlags { host, flags } => self.stamp_host_decisions(host.as_str(), flags),
+            Record::ResourceStopped { resource, stopped } if self.stopped.contains(resource) != *stopped => {
+                self.stamp(Decision::ResourceStopped, resource.as_str());
             }
-            Record::HostFlags { host, flags } => {
-                let old = self.hosts.get(host).cloned().unwrap_or_default();
-                let name = host.as_str();
-                let is_changed = (old.deactivated, old.left) != (flags.deactivated, flags.left);
-                stamp_if(is_changed, Decision::HostDeactivated, name);
-                stamp_if(old.maintenance_until != flags.maintenance_until, Decision::HostMaintenance, name);
+            Record::Maintenance { until } if self.maintenance_until != *until => {
+                self.stamp(Decision::ClusterMaintenance, CLUSTER);
             }
-            Record::ResourceStopped { resource, stopped } => {
-                let is_changed = self.stopped.contains(resource) != *stopped;
-                stamp_if(is_changed, Decision::ResourceStopped, resource.as_str());
-            }
-            Record::Maintenance { until } => {
-                stamp_if(self.maintenance_until != *until, Decision::ClusterMaintenance, CLUSTER);
-            }
-            Record::Configuration { text } => {
-                stamp_if(self.configuration != *text, Decision::Configuration, CLUSTER);
+            Record::Configuration { text } if self.configuration != *text => {
+                self.stamp(Decision::Configuration, CLUSTER);
             }
             _ => {}
         }
+    }
+
+    fn stamp_group_decisions(&mut self, group: &str, new: &GroupFlags) {
+        let old = self.groups.get(group).cloned().unwrap_or_default();
+        if old.stopped != new.stopped {
+            self.stamp(Decision::GroupStopped, group);
+        }
+        if old.unmanaged != new.unmanaged {
+            self.stamp(Decision::GroupUnmanaged, group);
+        }
+        if old.maintenance_until != new.maintenance_until {
+            self.stamp(Decision::GroupMaintenance, group);
+        }
+    }
+
+    fn stamp_host_decisions(&mut self, host: &str, new: &HostFlags) {
+        let old = self.hosts.get(host).cloned().unwrap_or_default();
+        if old.deactivated != new.deactivated || old.left != new.left {
+            self.stamp(Decision::HostDeactivated, host);
+        }
+        if old.maintenance_until != new.maintenance_until {
+            self.stamp(Decision::HostMaintenance, host);
+        }
+    }
+
+    fn stamp(&mut self, decision: Decision, object: &str) {
+        let stamp = self.decisions.entry(decision, object);
+        *stamp = Stamp { epoch: self.epoch.max(stamp.epoch), changes: stamp.changes.saturating_add(1) };
     }
 
     /// Adopts each decision that was made later in `other` than in this state. Both states must belong to the
@@ -104,44 +113,59 @@ impl State {
         }
     }
 
+    /// Copies one decision from `other`, and leaves the other flags of the same object as they are.
     fn adopt(&mut self, decision: Decision, object: &str, other: &Self) {
-        // The two states may use different clocks. A maintenance keeps its remaining time.
-        let shift = self.clock.zip(other.clock).map_or(0, |(ours, theirs)| ours.saturating_sub(theirs));
-        let shifted = |until: Option<i64>| until.map(|until| until.saturating_add(shift));
+        let our_group = self.groups.get(object).cloned().unwrap_or_default();
+        let their_group = other.groups.get(object).cloned().unwrap_or_default();
+        let our_host = self.hosts.get(object).cloned().unwrap_or_default();
+        let their_host = other.hosts.get(object).cloned().unwrap_or_default();
+
         let record = match decision {
-            Decision::GroupStopped | Decision::GroupUnmanaged | Decision::GroupMaintenance => {
-                let mut flags = self.groups.get(object).cloned().unwrap_or_default();
-                let later = other.groups.get(object).cloned().unwrap_or_default();
-                match decision {
-                    Decision::GroupStopped => {
-                        flags.stopped = later.stopped;
-                        self.stopped_with_site.remove(object);
-                        self.stopped_with_site.extend(other.stopped_with_site.get(object).cloned());
-                    }
-                    Decision::GroupUnmanaged => flags.unmanaged = later.unmanaged,
-                    _ => flags.maintenance_until = shifted(later.maintenance_until),
-                }
+            Decision::GroupStopped => {
+                // Whether the next site start starts the group is part of this decision.
+                self.stopped_with_site.remove(object);
+                self.stopped_with_site.extend(other.stopped_with_site.get(object).cloned());
+                let flags = GroupFlags { stopped: their_group.stopped, ..our_group };
                 Record::GroupFlags { group: object.into(), flags }
             }
-            Decision::HostDeactivated | Decision::HostMaintenance => {
-                let mut flags = self.hosts.get(object).cloned().unwrap_or_default();
-                let later = other.hosts.get(object).cloned().unwrap_or_default();
-                if decision == Decision::HostDeactivated {
-                    flags.deactivated = later.deactivated;
-                    flags.left = later.left;
-                } else {
-                    flags.maintenance_until = shifted(later.maintenance_until);
+            Decision::GroupUnmanaged => {
+                let flags = GroupFlags { unmanaged: their_group.unmanaged, ..our_group };
+                Record::GroupFlags { group: object.into(), flags }
+            }
+            Decision::GroupMaintenance => {
+                let maintenance_until = self.convert_deadline(other, their_group.maintenance_until);
+                Record::GroupFlags {
+                    group: object.into(),
+                    flags: GroupFlags { maintenance_until, ..our_group },
                 }
+            }
+
+            Decision::HostDeactivated => {
+                let flags =
+                    HostFlags { deactivated: their_host.deactivated, left: their_host.left, ..our_host };
                 Record::HostFlags { host: object.into(), flags }
             }
+            Decision::HostMaintenance => {
+                let maintenance_until = self.convert_deadline(other, their_host.maintenance_until);
+                Record::HostFlags { host: object.into(), flags: HostFlags { maintenance_until, ..our_host } }
+            }
+
             Decision::ResourceStopped => {
                 Record::ResourceStopped { resource: object.into(), stopped: other.stopped.contains(object) }
             }
-            Decision::ClusterMaintenance => Record::Maintenance { until: shifted(other.maintenance_until) },
+            Decision::ClusterMaintenance => {
+                Record::Maintenance { until: self.convert_deadline(other, other.maintenance_until) }
+            }
             Decision::Configuration => Record::Configuration { text: other.configuration.clone() },
             Decision::Unknown => return,
         };
         self.apply(&record);
+    }
+
+    /// Converts a deadline from the clock of `other` to that of this state, so that it keeps its remaining time.
+    fn convert_deadline(&self, other: &Self, deadline: Option<i64>) -> Option<i64> {
+        let shift = self.clock.zip(other.clock).map_or(0, |(ours, theirs)| ours.saturating_sub(theirs));
+        deadline.map(|deadline| deadline.saturating_add(shift))
     }
 }
 
@@ -149,7 +173,6 @@ impl State {
 mod tests {
     use super::*;
     use crate::ids::ManagerId;
-    use crate::state::record::{GroupFlags, HostFlags};
 
     fn continued(state: &State, epoch: u64, records: &[Record]) -> State {
         let mut state = state.clone();

@@ -55,19 +55,11 @@ pub enum JobRecord {
 impl State {
     pub(super) fn apply_to_jobs(&mut self, record: &JobRecord) {
         match record {
+            // The progress of commands. A command that was dropped from the history has no jobs any more.
             JobRecord::Planned { command, jobs } => {
                 self.jobs.insert(*command, Jobs { jobs: jobs.clone(), ..Jobs::default() });
             }
-            JobRecord::Step { command, job, step } => {
-                let Some(all) = self.jobs.get_mut(command) else { return };
-                all.last_step = all.last_step.max(step.number);
-                let Some(Job { steps, .. }) = all.jobs.get_mut(*job) else { return };
-                match steps.iter_mut().find(|known| known.number == step.number) {
-                    Some(known) => *known = step.clone(),
-                    None => steps.push(step.clone()),
-                }
-                steps.drain(..steps.len().saturating_sub(STEPS));
-            }
+            JobRecord::Step { command, job, step } => self.set_step(*command, *job, step),
             JobRecord::Ended { command, job, failure } => {
                 if let Some(job) = self.jobs.get_mut(command).and_then(|all| all.jobs.get_mut(*job)) {
                     job.end = Some(failure.clone().map_or(Ok(()), Err));
@@ -78,12 +70,9 @@ impl State {
                     all.control = *control;
                 }
             }
-            JobRecord::Retry { command } => {
-                let Some(all) = self.jobs.get_mut(command) else { return };
-                all.control = Control::Active;
-                all.retried_after = all.last_step;
-                all.jobs.iter_mut().filter(|job| !job.is_done()).for_each(|job| job.end = None);
-            }
+            JobRecord::Retry { command } => self.reopen_jobs(*command),
+
+            // The results of jobs, which outlast their commands.
             JobRecord::InService { target, serial } => {
                 self.in_service.insert(target.clone(), serial.clone());
             }
@@ -98,15 +87,42 @@ impl State {
                 self.stopped_with_site.insert(group.clone());
             }
             JobRecord::Parameter { file_system, parameter } => {
-                let all = self.parameters.entry(file_system.clone()).or_default();
-                all.push(parameter.clone());
-                let is_same = |change: &ParameterChange| change.setting.name == parameter.setting.name;
-                if all.iter().filter(|change| is_same(change)).count() > PARAMETER_CHANGES
-                    && let Some(oldest) = all.iter().position(is_same)
-                {
-                    all.remove(oldest);
-                }
+                self.add_parameter_change(file_system, parameter)
             }
+        }
+    }
+
+    /// Adds a step to a job, or replaces the step with the same number.
+    fn set_step(&mut self, command: CommandId, job: usize, step: &Step) {
+        let Some(all) = self.jobs.get_mut(&command) else { return };
+        all.last_step = all.last_step.max(step.number);
+
+        let Some(Job { steps, .. }) = all.jobs.get_mut(job) else { return };
+        match steps.iter_mut().find(|known| known.number == step.number) {
+            Some(known) => *known = step.clone(),
+            None => steps.push(step.clone()),
+        }
+        steps.drain(..steps.len().saturating_sub(STEPS));
+    }
+
+    fn reopen_jobs(&mut self, command: CommandId) {
+        let Some(all) = self.jobs.get_mut(&command) else { return };
+        all.control = Control::Active;
+        all.retried_after = all.last_step;
+        for job in all.jobs.iter_mut().filter(|job| !job.is_done()) {
+            job.end = None;
+        }
+    }
+
+    fn add_parameter_change(&mut self, file_system: &str, change: &ParameterChange) {
+        let all = self.parameters.entry(file_system.to_owned()).or_default();
+        all.push(change.clone());
+
+        let name = &change.setting.name;
+        if all.iter().filter(|other| other.setting.name == *name).count() > PARAMETER_CHANGES
+            && let Some(oldest) = all.iter().position(|other| other.setting.name == *name)
+        {
+            all.remove(oldest);
         }
     }
 }

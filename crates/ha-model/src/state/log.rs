@@ -77,35 +77,48 @@ pub fn lines(changes: &[Record]) -> Result<Vec<u8>, serde_json::Error> {
     Ok(bytes)
 }
 
+/// The released form of [`read`].
+///
+/// # Errors
+/// Returns the text of [`UnsupportedFormat`].
+pub fn recover(bytes: &[u8]) -> Result<Recovered, String> {
+    read(bytes).map_err(|error| error.to_string())
+}
+
+/// A state file that a newer version has written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the state file has format {format}, but this version supports only formats up to {FORMAT}")]
+pub struct UnsupportedFormat {
+    pub format: u32,
+}
+
 /// Rebuilds the state from a file's content.
 ///
 /// # Errors
 /// Fails if the file has a newer format version.
-pub fn recover(bytes: &[u8]) -> Result<Recovered, String> {
-    let read = records::read::<Line>(bytes);
-    let mut damage = read.damaged;
+pub fn read(bytes: &[u8]) -> Result<Recovered, UnsupportedFormat> {
+    let lines = records::read::<Line>(bytes);
+
     let mut state = State::default();
-    let mut whole = false;
-    for line in read.records {
+    let mut has_snapshot = false;
+    for line in lines.records {
         match line {
-            Line::Header { format } if format > FORMAT => {
-                return Err(format!(
-                    "the state file has format {format}, but this version supports only formats up to \
-                     {FORMAT}"
-                ));
-            }
+            Line::Header { format } if format > FORMAT => return Err(UnsupportedFormat { format }),
             Line::Header { .. } => {}
             Line::State { state: snapshot } => {
                 state = snapshot.into_owned();
-                whole = true;
+                has_snapshot = true;
             }
             Line::Record { change, newer } => state.apply(newer.as_deref().unwrap_or(&change)),
         }
     }
-    if !whole {
+
+    // Every file is written with a snapshot, so a file without one has lost its beginning.
+    let mut damage = lines.damaged;
+    if !has_snapshot {
         damage.push("the snapshot of the earlier records is missing".to_owned());
     }
-    let damage = (!damage.is_empty()).then(|| damage.join("; "));
+    let damage = if damage.is_empty() { None } else { Some(damage.join("; ")) };
     Ok(Recovered { state, damage })
 }
 
@@ -192,6 +205,6 @@ mod tests {
     #[test]
     fn newer_formats_are_refused() {
         let bytes = records::line(&Line::Header { format: FORMAT + 1 }).unwrap();
-        assert!(recover(&bytes).unwrap_err().contains("format 2"));
+        assert_eq!(read(&bytes), Err(UnsupportedFormat { format: FORMAT + 1 }));
     }
 }
