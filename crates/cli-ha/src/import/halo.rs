@@ -1,9 +1,11 @@
 //! Imports a file that the HA configuration loader accepts, which includes all versions of HALO's format.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::{Config, FenceDevice, Loaded, Parameter};
+use coordinatool_ha_model::ids::ResourceId;
 
 use super::report::Report;
 use super::secrets::Secrets;
@@ -77,8 +79,23 @@ fn device(host: &str, device: &FenceDevice, secrets: &mut Secrets) -> Device {
 }
 
 fn groups(config: &Config) -> Vec<Group> {
-    let written = config.groups_in_file_order().into_iter().filter(|group| group.clone_of.is_none());
-    written.map(|group| self::group(config, group)).collect()
+    let (instances, written): (Vec<&config::Group>, Vec<&config::Group>) =
+        config.groups_in_file_order().into_iter().partition(|group| group.clone_of.is_some());
+    let mut groups: Vec<Group> = written.into_iter().map(|group| self::group(config, group)).collect();
+
+    // The loader has turned each resource with several parents into a clone, whose instances are the
+    // dependents of those parents. The file must have the resource once, as it was written.
+    let dependents: BTreeSet<&ResourceId> =
+        config.resources.values().flat_map(|parent| &parent.children).collect();
+    let mut shared: Vec<&config::Group> =
+        instances.into_iter().filter(|group| dependents.contains(&group.root)).collect();
+    shared.dedup_by(|next, first| next.clone_of == first.clone_of);
+
+    // A draft has resources only inside groups. Which group lists them does not matter in the file.
+    if let Some(last) = groups.last_mut() {
+        last.resources.extend(shared.into_iter().flat_map(|instance| resources(config, instance)));
+    }
+    groups
 }
 
 fn group(config: &Config, group: &config::Group) -> Group {
@@ -93,15 +110,21 @@ fn group(config: &Config, group: &config::Group) -> Group {
 
 fn resources(config: &Config, group: &config::Group) -> Vec<Resource> {
     let members = group.members.iter().filter_map(|id| config.resources.get(id));
-    members.map(|member| resource(member)).collect()
+    members.map(|member| resource(config, member)).collect()
 }
 
-fn resource(resource: &config::Resource) -> Resource {
+fn resource(config: &Config, resource: &config::Resource) -> Resource {
+    // The instances of one dependent follow each other.
+    let children = resource.children.iter().filter_map(|id| config.resources.get(id));
+    let mut dependents: Vec<String> = children.map(|child| child.spec_as_written().id.to_string()).collect();
+    dependents.dedup();
+
+    let spec = resource.spec_as_written();
     Resource {
-        name: resource.spec.id.to_string(),
-        kind: resource.spec.kind.clone(),
-        parameters: resource.spec.parameters.clone().into_iter().collect(),
-        dependents: resource.children.iter().map(ToString::to_string).collect(),
+        name: spec.id.to_string(),
+        kind: spec.kind,
+        parameters: spec.parameters.into_iter().collect(),
+        dependents,
         ..Resource::default()
     }
 }

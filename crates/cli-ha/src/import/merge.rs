@@ -161,7 +161,14 @@ fn covers(first: &Group, later: &Group) -> bool {
     let has_order = later.resources.iter().all(|resource| {
         parent(later, resource).is_none_or(|required| starts_after(first, resource, required))
     });
-    has_no_other_host && has_rules && has_resources && has_order
+    let has_shared_dependents = is_subset(&shared_dependents(later), &shared_dependents(first));
+    has_no_other_host && has_rules && has_resources && has_order && has_shared_dependents
+}
+
+/// Returns the dependents that have parents in several groups, and are listed in another group.
+fn shared_dependents(group: &Group) -> Vec<&String> {
+    let dependents = group.resources.iter().flat_map(|resource| &resource.dependents);
+    dependents.filter(|name| group.resources.iter().all(|member| member.name != **name)).collect()
 }
 
 /// Returns whether `first` is the same resource as `later`, and has all its settings.

@@ -87,3 +87,35 @@ resource_groups: [{root: r, home_host: a}]\n";
         expect_error(&[&changed], "needs no import");
     }
 }
+
+const SEVERAL_PARENTS: &str = "hosts: [{hostname: a}, {hostname: b}]
+resources:
+- {name: export, kind: x/y, parameters: {path: e}, dependents: [monitor]}
+- {name: ost0, kind: lustre/Lustre, parameters: {target: /dev/a, mountpoint: /a}, dependents: [route, export]}
+- {name: ost1, kind: lustre/Lustre, parameters: {target: /dev/b, mountpoint: /b}, dependents: [export, route]}
+- {name: route, kind: x/y, parameters: {path: r}}
+- {name: monitor, kind: x/y, parameters: {path: m}}
+resource_groups:
+- {root: ost0, home_host: a, failover_hosts: [b]}
+- {root: ost1, home_host: b, failover_hosts: [a]}
+";
+
+#[test]
+fn a_resource_of_halo_may_have_several_parents() {
+    let (draft, report) = import(&[SEVERAL_PARENTS]);
+    assert_eq!(report.errors, [""; 0]);
+
+    let imported = config::load(&crate::draft::render(&draft), "imported").unwrap();
+    assert_eq!(imported.config, config::load(SEVERAL_PARENTS, "input").unwrap().config);
+}
+
+#[test]
+fn a_shared_dependent_is_not_lost_to_an_earlier_file() {
+    expect_error(&["a b fs-OST0000 /dev/a\n", SEVERAL_PARENTS], "group ost0: an earlier file has ost0");
+}
+
+#[test]
+fn clones_are_not_mistaken_for_resources_with_several_parents() {
+    let file = SEVERAL_PARENTS.replace("resource_groups:", "- {name: net, kind: lnet}\nresource_groups:");
+    expect_error(&[&format!("{file}clones: [{{root: net}}]\n")], "needs no import");
+}
