@@ -14,4 +14,5 @@ mod multi_mount;
 mod operators;
 mod own_agents;
 mod pools;
+mod problems;
 mod resource_agents;

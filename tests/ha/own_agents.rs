@@ -8,6 +8,8 @@ use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{TestDirectory, write_program};
 use serde_json::json;
 
+use crate::problems::{AlertKind, WaitReason, has_alert, wait_problems};
+
 /// Creates an OCF root like the packaged one, with mocks of `lnetctl` and `lctl`. The files `HOST.down` and
 /// `NID.dead` in the root make the mocks report failures. Returns `None` if the test must be skipped.
 fn ocf_root() -> Option<TestDirectory> {
@@ -216,7 +218,9 @@ fn resources_with_equal_unique_parameters_are_started_once() {
     let cluster = Cluster::start(pair(&root).group(volume("a")).group(at_home_on_h1(volume("b"))));
     cluster.wait("one group runs and the other has an alert", |status| {
         let phases = ["a", "b"].map(|name| status.group(name).phase.as_str());
-        phases.contains(&"running") && phases.contains(&"frozen") && status.has_alert("b", "duplicates a")
+        phases.contains(&"running")
+            && phases.contains(&"frozen")
+            && has_alert(&cluster, "b", AlertKind::DuplicateResource)
     });
     assert_eq!(lines(&root.join("mounts")).len(), 1);
 }
@@ -228,7 +232,10 @@ fn a_renamed_resource_is_recognized_by_its_unique_parameters() {
     cluster.wait_phase(&["a"], "running");
     cluster.reshape(|shape| shape.groups = vec![at_home_on_h1(volume("b"))]);
     cluster.command("reload").unwrap();
-    cluster.wait("an alert reports that b waits for a", |status| status.has_alert("b", "a is active on h0"));
+    let active = WaitReason::Active { resource: "a".into(), host: "h0".into() };
+    wait_problems(&cluster, "an alert reports that b waits for a", |problems| {
+        problems.is_waiting("b", |reason| *reason == active)
+    });
     assert_eq!(lines(&root.join("mounts")), ["h0 a"]);
     for verb in ["stop", "start"] {
         cluster.command_with(verb, &json!({"target": "b"})).unwrap();

@@ -4,6 +4,8 @@ use harness::ha::{Cluster, Shape};
 use harness::{poll, wait_limit};
 use serde_json::json;
 
+use crate::problems::{FenceBlocker, wait_fence_blocker};
+
 /// Starts a cluster with both groups on h0.
 fn all_on_h0() -> Cluster {
     let mut cluster = Cluster::new(Shape::pair());
@@ -58,9 +60,7 @@ fn fence_reset1() {
 
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "lost");
-    cluster.wait("the status suggests a reset", |status| {
-        status.group("g1").waits_for.iter().any(|what| what.contains("reset h1"))
-    });
+    wait_fence_blocker(&cluster, "g1", "h1", &FenceBlocker::NotReset);
     cluster.settle();
     cluster.wait_phase(&["g1"], "unknown");
     assert_eq!(cluster.fenced(), ["h1 off"], "the host must not be fenced a second time");

@@ -3,7 +3,11 @@
 use harness::ha::{Cluster, Fencing, Shape};
 use harness::json;
 
-use super::{NO_HOSTS, at_home, running, wait_reasons};
+use super::{NO_HOSTS, at_home, running};
+use crate::problems::{
+    AlertKind, FenceBlocker, FenceWait, Problems, wait_alert, wait_fence_blocker, wait_fencing_retry,
+    wait_problems,
+};
 
 /// Gives h1 one fencing level for each pair of fence agent and timeout.
 fn levels(shape: Shape, directory: &str, agents: &[(&str, &str)]) -> Shape {
@@ -43,13 +47,7 @@ fn fencing_fails_until_the_device_is_repaired() {
     let mut cluster = at_home();
     cluster.behave("fence.off.h1", &["code 1", "say the plug is stuck"]);
     cluster.kill_agent("h1");
-    cluster.wait("the status reports a fencing retry", |status| {
-        status
-            .group("g1")
-            .waits_for
-            .iter()
-            .any(|what| what.contains("fencing h1 failed and will be retried: "))
-    });
+    wait_fencing_retry(&cluster, "g1", "h1");
     assert_nothing_moved(&cluster);
     cluster.behave("fence.off.h1", &[]);
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
@@ -64,9 +62,7 @@ fn fencing_fails_and_the_operator_fences_manually() {
     let mut cluster = at_home();
     cluster.behave("fence.off.h1", &["code 1"]);
     cluster.kill_agent("h1");
-    cluster.wait("an alert reports a fencing retry", |status| {
-        status.has_alert("g1", "fencing h1 failed and will be retried: ")
-    });
+    wait_fencing_retry(&cluster, "g1", "h1");
     assert_nothing_moved(&cluster);
     cluster.behave("fence.off.h1", &[]);
     cluster.command_with("hosts/h1/fence", &json!({"force": true})).unwrap();
@@ -116,9 +112,7 @@ fn the_only_fence_agent_is_not_installed() {
     let mut cluster = with_levels(&[("fence_gone", "5s")]);
     cluster.remove_fence_agent("fence_gone");
     cluster.kill_agent("h1");
-    cluster.wait("the fencing failure is reported", |status| {
-        status.group("g1").waits_for.iter().any(|what| what.contains("fencing h1 failed"))
-    });
+    wait_fencing_retry(&cluster, "g1", "h1");
     let failure = cluster.wait_event("fence_failed", "h1");
     assert!(failure.contains("fence_gone is not installed"), "{failure}");
     assert_nothing_moved(&cluster);
@@ -130,9 +124,7 @@ fn a_fence_agent_does_nothing() {
     let mut cluster = at_home();
     cluster.behave("fence.off.h1", &["idle"]);
     cluster.kill_agent("h1");
-    cluster.wait("the fencing failure is reported", |status| {
-        status.group("g1").waits_for.iter().any(|what| what.contains("fencing h1 failed"))
-    });
+    wait_fencing_retry(&cluster, "g1", "h1");
     assert_nothing_moved(&cluster);
 }
 
@@ -158,12 +150,10 @@ fn a_fence_agent_falsely_reports_off() {
 fn a_device_reports_a_live_host_as_off() {
     let mut cluster = running(Shape::pair().set("fence_monitor_interval", "1s"));
     std::fs::write(cluster.directory().join("says/h1"), "off\n").unwrap();
-    cluster.wait("an alert reports the false power status", |status| {
-        status.has_alert("h1", "reports the host as off although it is running")
-    });
+    wait_alert(&cluster, "h1", AlertKind::FenceDeviceDistrusted);
     cluster.kill_agent("h1");
-    cluster.wait("an alert reports the untrusted fence devices", |status| {
-        status.has_alert("g1", "the fence devices of h1 are not trusted")
+    wait_problems(&cluster, "an alert reports the untrusted fence devices", |problems| {
+        problems.awaits_fencing("g1", "h1", |wait| matches!(wait, FenceWait::DevicesDistrusted { .. }))
     });
     assert_nothing_moved(&cluster);
     assert_eq!(cluster.fenced(), NO_HOSTS);
@@ -227,13 +217,10 @@ fn the_wrong_plug() {
 #[test]
 fn a_host_has_no_fence_device() {
     let mut cluster = running(Shape::pair().fencing("h1", Fencing::None));
-    cluster.wait("an alert reports the missing fence device", |status| {
-        status.has_alert("h1", "the host has no fence device")
-    });
+    wait_alert(&cluster, "h1", AlertKind::NoFenceDevice);
     cluster.power_off("h1");
-    cluster.wait("an alert suggests confirm-off", |status| {
-        status.has_alert("g1", "h1 is powered off, run `ctool ha confirm-off h1`")
-    });
+    wait_fence_blocker(&cluster, "g1", "h1", &FenceBlocker::NoFenceDevice);
+    assert!(Problems::of(&cluster).suggests_confirm_off("g1", "h1"));
     cluster.settle();
     assert!(cluster.manager_ended().is_none());
     assert_eq!(cluster.count("start", "g1", "h0"), 0);
@@ -252,7 +239,7 @@ fn an_operator_fences_a_host_that_is_being_fenced() {
     let (code, why) = cluster.order("hosts/h1/fence", &json!({"force": true})).unwrap_err();
     assert_eq!(code, 409);
     assert!(why.contains("already in progress"), "{why}");
-    assert!(wait_reasons(&cluster, "g1").contains("h1 is being powered off"));
+    assert!(Problems::of(&cluster).awaits_fencing("g1", "h1", |wait| *wait == FenceWait::PoweringOff));
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
 }
@@ -266,8 +253,9 @@ fn a_server_and_its_bmc_lose_power() {
         cluster.behave(&format!("fence.{action}.h1"), &["code 1", "say Connection timed out"]);
     }
     cluster.power_off("h1");
-    let advice = "h1 is powered off, run `ctool ha confirm-off h1`";
-    cluster.wait("an alert suggests confirm-off", |status| status.has_alert("g1", advice));
+    wait_problems(&cluster, "an alert suggests confirm-off", |problems| {
+        problems.suggests_confirm_off("g1", "h1")
+    });
     cluster.settle();
     assert_eq!(cluster.count("start", "g1", "h0"), 0);
     cluster.command("hosts/h1/confirm_off").unwrap();

@@ -8,6 +8,7 @@ use harness::{Signal, poll, skip, wait_limit};
 use serde_json::json;
 
 use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
+use crate::problems::{AlertKind, FenceWait, Problems, wait_problems};
 
 /// Kills the agent of h1, crashes the manager as soon as `now` is true, and checks that the restarted manager
 /// completes the failover.
@@ -44,8 +45,10 @@ fn a_manager_is_killed_while_it_fences() {
     cluster.kill_agent("h1");
     cluster.wait_until("h1 is being fenced", |cluster| !cluster.fenced().is_empty());
     cluster.crash_manager();
-    let advice = "to expire; if you have verified that h1 is powered off, run `ctool ha confirm-off h1`";
-    cluster.wait("an alert explains the wait", |status| status.has_alert("g1", advice));
+    wait_problems(&cluster, "an alert explains the wait", |problems| {
+        problems.awaits_fencing("g1", "h1", |wait| *wait == FenceWait::AwaitingEarlierAttempt)
+            && problems.suggests_confirm_off("g1", "h1")
+    });
     cluster.settle();
     assert!(cluster.is_placed("g0", "h0") && cluster.is_placed("g1", "h1"));
     cluster.power_off("h1");
@@ -260,7 +263,7 @@ fn the_state_directory_is_full() {
             }
         }
     };
-    let full = |cluster: &Cluster| cluster.status().has_alert("cluster", "cannot store the manager state");
+    let full = |cluster: &Cluster| Problems::of(cluster).has_alert("cluster", AlertKind::StateNotStored);
     fill();
     // Fill the free space in the state file's last block.
     let reason = "x".repeat(500);

@@ -51,11 +51,6 @@ fn starts_and_stops(cluster: &Cluster) -> usize {
     cluster.history().iter().filter(|record| matches!(record.what.as_str(), "start" | "stop")).count()
 }
 
-/// Returns the status text that explains what a group is waiting for.
-fn wait_reasons(cluster: &Cluster, group: &str) -> String {
-    cluster.status().group(group).waits_for.join("; ")
-}
-
 /// Waits until a group is in `phase` and its alerts contain all of `texts`.
 fn wait_phase_with_alert(cluster: &Cluster, group: &str, phase: &str, texts: &[&str]) {
     cluster.wait(&format!("{group} is {phase} and has an alert with {texts:?}"), |status| {

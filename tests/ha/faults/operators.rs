@@ -6,6 +6,7 @@ use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{Signal, json};
 
 use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops, wait_phase_with_alert};
+use crate::problems::{WaitReason, wait_problems};
 
 /// Starts a pair, powers h1 off, and waits until both groups run on h0.
 fn without_h1() -> Cluster {
@@ -159,7 +160,10 @@ fn a_group_is_active_on_both_hosts() {
     cluster.start_group_by_hand("g1", "h1");
     cluster.start_agents();
     cluster.start_manager();
-    wait_phase_with_alert(&cluster, "g0", "frozen", &["active on more than one host"]);
+    cluster.wait_phase(&["g0"], "frozen");
+    wait_problems(&cluster, "an alert reports that g0 is active twice", |problems| {
+        problems.is_waiting("g0", |reason| matches!(reason, WaitReason::ActiveOnSeveralHosts { .. }))
+    });
     cluster.wait_placed(&[("g1", "h1")]);
     cluster.settle();
     assert_eq!(starts_and_stops(&cluster), 0);

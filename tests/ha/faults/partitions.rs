@@ -5,6 +5,7 @@ use harness::ha::{Cluster, Shape};
 use harness::skip;
 
 use super::{NO_HOSTS, starts_and_stops};
+use crate::problems::wait_fencing_retry;
 
 /// Starts a pair with both groups on their home hosts. Returns `None` and skips the test if network
 /// namespaces are not available.
@@ -46,9 +47,7 @@ fn a_host_is_cut_off_and_cannot_be_fenced() {
     let before = starts_and_stops(&cluster);
     cluster.behave("fence.off.h1", &["code 1"]);
     cluster.link("h1").cut();
-    cluster.wait("an alert reports a fencing retry", |status| {
-        status.has_alert("g1", "fencing h1 failed and will be retried")
-    });
+    wait_fencing_retry(&cluster, "g1", "h1");
     cluster.settle();
     cluster.link("h1").mend();
     cluster.wait_connected();

@@ -3,6 +3,7 @@
 use harness::ha::{Cluster, GroupShape, Shape};
 
 use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
+use crate::problems::{FenceBlocker, FenceWait, Problems, WaitReason, wait_fence_blocker, wait_problems};
 
 /// The host's kernel accepts connections but its agent does not respond, and a resource dies meanwhile.
 #[test]
@@ -34,10 +35,10 @@ fn a_host_with_an_unmanaged_group_is_left_to_the_operator() {
     let mut cluster = running(Shape::pair().group(root_only("g2", "h1", &["h0"])));
     cluster.command("groups/g2/unmanage").unwrap();
     cluster.kill_agent("h1");
-    let advice = "because g2 is unmanaged and was active there; to fence it anyway, run `ctool ha fence h1`";
-    cluster.wait("an alert explains why h1 is not fenced", |status| status.has_alert("g1", advice));
+    let blocker = FenceBlocker::UnmanagedGroup { group: "g2".into() };
+    wait_fence_blocker(&cluster, "g1", "h1", &blocker);
     cluster.settle();
-    assert!(cluster.status().has_alert("g1", advice), "the alert must persist");
+    assert!(Problems::of(&cluster).is_fencing_blocked("g1", "h1", &blocker), "the alert must persist");
     assert_eq!(cluster.fenced(), NO_HOSTS);
 
     cluster.command("hosts/h1/fence").unwrap();
@@ -56,8 +57,10 @@ fn when_both_agents_are_lost_the_first_to_return_runs_all() {
     cluster.kill_agent("h0");
     cluster.kill_agent("h1");
     cluster.wait("both hosts are lost", |status| status.hosts.iter().all(|host| host.state == "lost"));
-    cluster.wait("alerts explain why the groups cannot start", |status| {
-        ["g0", "g1"].iter().all(|group| status.has_alert(group, "no host can run the group"))
+    wait_problems(&cluster, "alerts explain why the groups cannot start", |problems| {
+        ["g0", "g1"]
+            .iter()
+            .all(|group| problems.is_waiting(group, |reason| matches!(reason, WaitReason::NoHost { .. })))
     });
     cluster.settle();
     assert_eq!(cluster.fenced(), NO_HOSTS);
@@ -104,9 +107,7 @@ fn a_host_may_be_fenced_again_without_a_reset_where_that_is_configured() {
         cluster.wait_placed(&[("g1", "h1")]);
     }
     cluster.kill_agent("h1");
-    cluster.wait("an alert reports the fencing limit", |status| {
-        status.has_alert("g1", "reached the limit of 2 automatic fencings")
-    });
+    wait_fence_blocker(&cluster, "g1", "h1", &FenceBlocker::AttemptLimit { limit: 2 });
     assert_eq!(cluster.fenced(), ["h1 off", "h1 off"]);
 }
 
@@ -132,10 +133,12 @@ fn a_cold_start_with_a_missing_host_waits_for_the_operator() {
     let mut cluster = Cluster::new(Shape::pair());
     cluster.start_agent("h0");
     cluster.start_manager();
-    cluster.wait("alerts suggest fencing h1", |status| {
-        ["g0", "g1"]
-            .iter()
-            .all(|group| status.has_alert(group, "if the host is dead, run `ctool ha fence h1`"))
+    wait_problems(&cluster, "alerts suggest fencing h1", |problems| {
+        ["g0", "g1"].iter().all(|group| {
+            problems.awaits_fencing(group, "h1", |wait| {
+                matches!(wait, FenceWait::HostUnseen { last_fence_error: None, .. })
+            })
+        })
     });
     cluster.settle();
     assert_eq!((cluster.active(), cluster.fenced()), (vec![], vec![]));

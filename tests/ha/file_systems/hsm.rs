@@ -14,6 +14,7 @@ use harness::{
 };
 
 use super::support::*;
+use crate::problems::{AlertKind, Problems, wait_alert};
 
 #[test]
 fn running_requests_finish_before_a_stop_and_queued_ones_resume_after_the_start() {
@@ -102,7 +103,7 @@ fn the_manager_drains_before_it_moves_an_mdt_and_keeps_the_operators_lock() {
     let mdt = format!("{FSNAME}-MDT0000");
     // The daemon has no source to reconcile with, which is no reason for an alert.
     let comment = cluster.wait_event("hsm_not_reconciled", FSNAME);
-    assert!(!cluster.status().has_alert(FSNAME, "reconciliation"), "{comment}");
+    assert!(!Problems::of(&cluster).has_alert(FSNAME, AlertKind::HsmNotReconciled), "{comment}");
     let begin_move = || {
         let moving = cluster.client_command(&["move", &mdt]).stdout(Stdio::piped()).spawn().unwrap();
         cluster
@@ -137,8 +138,7 @@ fn the_manager_drains_before_it_moves_an_mdt_and_keeps_the_operators_lock() {
     cluster.wait("the error is shown", |status| status.has_alert(FSNAME, "waiting for the HSM daemon"));
     cluster.run_client(&format!("fs skip-drain {FSNAME}"));
     cluster.run_client(&format!("wait {command}"));
-    cluster
-        .wait("the alert is raised", |status| status.has_alert(FSNAME, "cannot start an HSM reconciliation"));
+    wait_alert(&cluster, FSNAME, AlertKind::HsmNotReconciled);
 }
 
 #[test]

@@ -7,6 +7,8 @@ use std::process::Stdio;
 use harness::Signal;
 use harness::ha::{Cluster, Shape};
 
+use crate::problems::{AlertKind, Problems, wait_alert, wait_problems};
+
 /// Runs a manager that must fail to start, and returns its exit code and standard error.
 fn run(cluster: &Cluster, name: &str, arguments: &[&str]) -> (Option<i32>, String) {
     let mut command = cluster.manager_command(name);
@@ -158,10 +160,12 @@ fn an_agents_certificate_raises_an_alert_until_it_is_renewed() {
     cluster.start_agents();
     cluster.start_manager();
     cluster.wait_connected();
-    let status = cluster.wait("h1 has an alert", |status| status.has_alert("h1", "certificate"));
-    assert!(!status.has_alert("h0", "certificate"));
+    wait_alert(&cluster, "h1", AlertKind::Certificate);
+    assert!(!Problems::of(&cluster).has_alert("h0", AlertKind::Certificate));
 
     renew(&cluster, "365");
-    cluster.wait("the alert has cleared", |status| !status.has_alert("h1", "certificate"));
+    wait_problems(&cluster, "the alert has cleared", |problems| {
+        !problems.has_alert("h1", AlertKind::Certificate)
+    });
     assert!(cluster.fenced().is_empty());
 }

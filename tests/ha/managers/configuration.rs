@@ -7,6 +7,7 @@ use std::process::Stdio;
 use rustix::process::Signal;
 
 use super::*;
+use crate::problems::{AlertKind, wait_alert};
 
 const LEADER: &str = MANAGERS[0];
 const STANDBY: &str = MANAGERS[2];
@@ -142,7 +143,7 @@ fn outdated_files_are_refused_until_they_are_pulled_or_pushed() {
     // A change that a detached manager makes is replicated after it is attached again.
     site.etcd.members.clear();
     run_on(cluster, STANDBY, "etcd detach -y", 0);
-    cluster.wait("the standby leads alone", |status| status.has_alert("cluster", "detached from etcd"));
+    wait_alert(cluster, "cluster", AlertKind::EtcdDetached);
     edit(cluster, STANDBY, "15m", "16m");
     run_on(cluster, STANDBY, "reload -y", 0);
     site.etcd.start();

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::problems::{AlertKind, has_alert};
 
 /// After the snapshot, a group moves to a host that the old configuration did not list for it. That host is
 /// unreachable when the snapshot is restored.
@@ -20,7 +21,7 @@ fn an_old_snapshot_with_the_same_epoch_is_detected_by_the_managers() {
     cluster.link("h3").cut();
     etcd.restore();
     cluster.wait("an alert reports the etcd rollback", |status| {
-        status.has_alert("cluster", "etcd has lost data")
+        has_alert(cluster, "cluster", AlertKind::EtcdWentBack)
             && status.seen("g0", "h3") == "unknown"
             && status.is_connected("h0")
     });
@@ -64,10 +65,7 @@ fn assert_resumes_after_takeover(cluster: &Cluster) {
     // confirmation.
     cluster.stop_group_by_hand("g1");
     cluster.wait_until("g1 is restarted after the takeover is confirmed", |cluster| {
-        if cluster
-            .try_status("manager")
-            .is_some_and(|status| status.has_alert("cluster", "etcd has lost data"))
-        {
+        if has_alert(cluster, "cluster", AlertKind::EtcdWentBack) {
             cluster.client(&["takeover", "-y"]);
         }
         cluster.is_placed("g1", "h1")
@@ -133,7 +131,7 @@ fn a_standby_detaches_from_etcd_and_attaches_again() {
 
     run_ok(cluster, &["etcd", "detach", "-y"]);
     cluster.wait("the standby leads without etcd", |status| {
-        status.has_alert("cluster", "detached from etcd")
+        has_alert(cluster, "cluster", AlertKind::EtcdDetached)
             && status.runs_on("g1", "h1")
             && status.is_connected("h0")
     });
