@@ -51,7 +51,7 @@ impl Links {
 
 /// Returns whether a device name can identify the same disk on every server. Kernel names such as `sdb`,
 /// `dm-3` and `md0` cannot, because they are reassigned at each boot.
-pub fn is_stable_name(device: &str) -> bool {
+pub(super) fn is_stable_name(device: &str) -> bool {
     let Some(name) = device.strip_prefix("/dev/") else { return true };
     let is_lettered = ["sd", "hd", "vd", "xvd"]
         .iter()

@@ -15,20 +15,20 @@ pub(crate) struct Report {
 
 impl Report {
     /// Adds an error, which names the object, the cause and the fix.
-    pub fn error(&mut self, message: String) {
+    pub(crate) fn error(&mut self, message: String) {
         if self.seen.insert(message.clone()) {
             self.errors.push(message);
         }
     }
 
-    pub fn warn(&mut self, message: String) {
+    pub(crate) fn warn(&mut self, message: String) {
         if self.seen.insert(message.clone()) {
             self.warnings.push(message);
         }
     }
 
     /// Adds an error for an unrecognized part of the input, because that part may be a restriction.
-    pub fn unknown(&mut self, part: &str) {
+    pub(crate) fn unknown(&mut self, part: &str) {
         self.error(format!(
             "{part} is not supported; if it restricts the cluster, add the restriction to the result by \
              hand, otherwise remove it from the input"

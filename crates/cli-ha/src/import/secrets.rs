@@ -19,13 +19,13 @@ const DEFAULT_DIRECTORY: &str = "/etc/coordinatool/secrets";
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot store secrets in {}: {source}", path.display())]
-pub struct WriteError {
+pub(crate) struct WriteError {
     path: PathBuf,
     source: io::Error,
 }
 
 /// The secrets of the input, by the name of the file that will hold each one.
-pub struct Secrets {
+pub(crate) struct Secrets {
     directory: PathBuf,
     writes_files: bool,
     files: BTreeMap<String, String>,
@@ -33,7 +33,7 @@ pub struct Secrets {
 
 impl Secrets {
     /// Creates an empty collection. Secret files are written only if `directory` is given.
-    pub fn new(directory: Option<&Path>) -> Self {
+    pub(crate) fn new(directory: Option<&Path>) -> Self {
         Self {
             directory: directory.unwrap_or(Path::new(DEFAULT_DIRECTORY)).to_owned(),
             writes_files: directory.is_some(),
@@ -42,7 +42,7 @@ impl Secrets {
     }
 
     /// Adds a secret and returns the path of the file that will hold it.
-    pub fn add(&mut self, name: &str, value: &str) -> String {
+    pub(crate) fn add(&mut self, name: &str, value: &str) -> String {
         // The name comes from the input, and must not lead out of the directory.
         let mut name = name
             .trim_start_matches('.')
@@ -62,7 +62,7 @@ impl Secrets {
     ///
     /// # Errors
     /// Fails if a file already exists or cannot be written.
-    pub fn write(&self, report: &mut Report) -> Result<(), WriteError> {
+    pub(crate) fn write(&self, report: &mut Report) -> Result<(), WriteError> {
         self.report_manual_steps(report);
         if !self.writes_files {
             return Ok(());

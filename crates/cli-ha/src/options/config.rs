@@ -1,7 +1,6 @@
 //! The command line of `ctool ha config`.
 
 use clap::Subcommand;
-use coordinatool_ha_model::config::replication::History;
 
 use super::common::ConfirmOptions;
 

@@ -15,7 +15,6 @@ use super::import::ImportOptions;
 use super::job::CommandOptions;
 use super::param::ParamOptions;
 use super::storage::StorageOptions;
-use crate::outcome::Completion;
 
 /// Monitor and control the failover of Lustre servers
 #[derive(Debug, Parser)]

@@ -14,7 +14,7 @@ fn line(event: &Event) -> String {
     if let Some(comment) = &event.comment {
         line.push_str(&format!(": {}", one_line(comment)));
     }
-    if event.by != "manager" && !event.by.is_empty() {
+    if !event.is_by_manager() && !event.by.is_empty() {
         line.push_str(&format!(" (by {})", one_line(&event.by)));
     }
     line

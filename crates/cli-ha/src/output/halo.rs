@@ -1,5 +1,7 @@
 //! Prints messages in HALO's wording.
 
+use coordinatool_ha_model::command::DeniedOperation;
+
 use crate::outcome::Outcome;
 
 /// Prints a message to standard error without the program name, as HALO does.
@@ -14,24 +16,35 @@ pub(crate) fn fail(message: &str) -> Outcome {
     Outcome::Failed
 }
 
-/// Formats a rejection as HALO's error sentence. The manager's `reason` is either that whole sentence or its
-/// last part.
+/// Formats a rejection as HALO's error sentence.
 pub(crate) fn refusal(verb: &str, subject: &str, not_found: bool, reason: &str) -> String {
-    let could_not = match verb {
-        "manage" | "unmanage" => format!("Could not update '{subject}'"),
-        "failback" => format!("Could not perform failback onto '{subject}'"),
-        verb => format!("Could not {verb} '{subject}'"),
-    };
     if not_found && !matches!(verb, "manage" | "unmanage") {
-        return format!("{could_not}: host not found.");
+        return format!("{}: host not found.", could_not(verb, subject));
     }
+
+    // For some operations, the manager sends HALO's whole sentence. Its first words are part of HALO's
+    // interface, and are the only sign of that in the response of an earlier release.
     if reason.starts_with("Could not ") || reason.starts_with("Will not ") {
         return reason.to_owned();
     }
+
     if verb == "fence" {
-        format!("Will not fence '{subject}': {reason}")
+        fence_failure(subject, reason)
     } else {
-        format!("{could_not}: {reason}")
+        format!("{}: {reason}", could_not(verb, subject))
+    }
+}
+
+/// Formats the reason why a host was not fenced.
+pub(crate) fn fence_failure(host: &str, reason: &str) -> String {
+    format!("{}: {reason}", DeniedOperation::Fence { host: host.into() })
+}
+
+fn could_not(verb: &str, subject: &str) -> String {
+    match verb {
+        "manage" | "unmanage" => format!("Could not update '{subject}'"),
+        "failback" => format!("Could not perform failback onto '{subject}'"),
+        verb => format!("Could not {verb} '{subject}'"),
     }
 }
 

@@ -289,7 +289,7 @@ mod tests {
                     ((*host).to_owned(), On { status: (*status).to_owned(), comment: None })
                 })
                 .collect();
-            assert_eq!(resource.summary().0, *wanted, "{on:?}");
+            assert_eq!(resource.summary().to_string(), *wanted, "{on:?}");
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_cli_common::table::{Table, columns};
-use coordinatool_cli_common::text::{moment, now, one_line, span};
+use coordinatool_cli_common::text::{moment, one_line, span};
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::jobs::status::{JobsStatus, Step};
 use coordinatool_ha_model::ocf::Outcome as StepOutcome;

@@ -288,7 +288,7 @@ pub(super) struct RawGroup {
 
 impl RawGroup {
     /// Creates a group without placement rules. The first of `hosts` is the home host.
-    pub fn plain(at: Location, root: ResourceId, hosts: Vec<HostId>, auto_failback: bool) -> Self {
+    pub(super) fn plain(at: Location, root: ResourceId, hosts: Vec<HostId>, auto_failback: bool) -> Self {
         let mut hosts = hosts.into_iter();
         let home = hosts.next();
         let failover = hosts.collect();
@@ -297,7 +297,7 @@ impl RawGroup {
     }
 
     /// Sets the clones that the group prefers.
-    pub fn preferring(self, prefers: Names) -> Self {
+    pub(super) fn preferring(self, prefers: Names) -> Self {
         Self { prefers, ..self }
     }
 
@@ -473,7 +473,7 @@ impl Forest {
             .collect()
     }
     /// Returns `root` and all its descendants: each parent before its children, and children in file order.
-    pub fn subtree(&self, root: usize) -> Vec<usize> {
+    pub(super) fn subtree(&self, root: usize) -> Vec<usize> {
         let mut all = Vec::new();
         let mut open = vec![root];
         while let Some(next) = open.pop() {

@@ -58,12 +58,12 @@ pub(super) struct Hosts {
 
 impl Hosts {
     /// Returns all names that refer to a host.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.by_hostname.keys().chain(self.by_name.keys()).map(String::as_str)
     }
 
     /// Like [`Self::find`], but reports the error to `reader`.
-    pub fn resolve(&self, reader: &mut Reader, at: &Location, name: &str) -> Option<HostId> {
+    pub(super) fn resolve(&self, reader: &mut Reader, at: &Location, name: &str) -> Option<HostId> {
         match self.find(name) {
             Ok(id) => id.cloned(),
             Err(error) => {
@@ -78,7 +78,7 @@ impl Hosts {
     ///
     /// # Errors
     /// Fails if the name is unknown or ambiguous.
-    pub fn find(&self, name: &str) -> Result<Option<&HostId>, UnknownHost> {
+    pub(super) fn find(&self, name: &str) -> Result<Option<&HostId>, UnknownHost> {
         if self.invalid_names.contains(name) {
             return Ok(None);
         }

@@ -121,7 +121,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub fn new(system: &str, target: &Target, shared_mgs: Option<usize>) -> Self {
+    pub(super) fn new(system: &str, target: &Target, shared_mgs: Option<usize>) -> Self {
         let role = match target.rank() {
             0 => Role::Mgs,
             1 => Role::Mdt0000,

@@ -27,23 +27,23 @@ pub(super) struct Location {
 }
 
 impl Location {
-    pub fn new(place: Place, path: &str) -> Self {
+    pub(super) fn new(place: Place, path: &str) -> Self {
         Self { place, path: path.to_owned() }
     }
 
     /// Returns the location of a key in this mapping. It keeps the mapping's position.
-    pub fn key(&self, key: &str) -> Self {
+    pub(super) fn key(&self, key: &str) -> Self {
         let path = if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) };
         Self { place: self.place, path }
     }
 
     /// Returns the location of an element of this list. It keeps the list's position.
-    pub fn item(&self, number: usize) -> Self {
+    pub(super) fn item(&self, number: usize) -> Self {
         Self { place: self.place, path: format!("{}[{number}]", self.path) }
     }
 
     /// Returns the same key path at another position.
-    pub fn reported_at(&self, place: Place) -> Self {
+    pub(super) fn reported_at(&self, place: Place) -> Self {
         Self::new(place, &self.path)
     }
 }
@@ -56,12 +56,12 @@ pub(super) struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    pub fn new(node: &'a Node, path: String) -> Self {
+    pub(super) fn new(node: &'a Node, path: String) -> Self {
         Self { at: Location { place: node.place, path }, node: Some(node) }
     }
 
     /// Returns the value of a key in this mapping. Null counts as missing.
-    pub fn get(&self, key: &str) -> Self {
+    pub(super) fn get(&self, key: &str) -> Self {
         match self.node.and_then(|node| node.get(key)).filter(|node| !node.is_null()) {
             Some(node) => Self::new(node, self.at.key(key).path),
             None => Self { at: self.at.key(key), node: None },
@@ -69,7 +69,7 @@ impl<'a> Field<'a> {
     }
 
     /// Returns whether this mapping has a non-null value for `key`.
-    pub fn has(&self, key: &str) -> bool {
+    pub(super) fn has(&self, key: &str) -> bool {
         self.node.and_then(|node| node.get(key)).is_some_and(|node| !node.is_null())
     }
 }
@@ -90,17 +90,17 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub fn new(files: Vec<String>) -> Self {
+    pub(super) fn new(files: Vec<String>) -> Self {
         Self { files, ..Self::default() }
     }
 
     /// Returns the name of the file that contains `at`.
-    pub fn file(&self, at: &Location) -> &str {
+    pub(super) fn file(&self, at: &Location) -> &str {
         self.files.get(at.place.file).map_or("", String::as_str)
     }
 
     /// Formats `of` for a message: `line 4`, or `ha.yaml:4` if the message is reported in another file.
-    pub fn line(&self, of: &Location, reported_at: &Location) -> String {
+    pub(super) fn line(&self, of: &Location, reported_at: &Location) -> String {
         let Place { file, line, .. } = of.place;
         if file == reported_at.place.file {
             format!("line {line}")
@@ -121,11 +121,11 @@ impl Reader {
         }
     }
 
-    pub fn error(&mut self, at: &Location, message: impl Into<String>) {
+    pub(super) fn error(&mut self, at: &Location, message: impl Into<String>) {
         self.error_with_hint(at, message, None);
     }
 
-    pub fn error_with_hint(
+    pub(super) fn error_with_hint(
         &mut self,
         at: &Location,
         message: impl Into<String>,
@@ -135,13 +135,18 @@ impl Reader {
     }
 
     /// Reports an error and returns `None`, for a value that cannot be used.
-    pub fn refuse<T>(&mut self, at: &Location, message: impl Into<String>, hint: Option<&str>) -> Option<T> {
+    pub(super) fn refuse<T>(
+        &mut self,
+        at: &Location,
+        message: impl Into<String>,
+        hint: Option<&str>,
+    ) -> Option<T> {
         self.error_with_hint(at, message, hint.map(str::to_owned));
         None
     }
 
     /// Reports an unknown word, and suggests the most similar of the `known` words.
-    pub fn unknown<'a>(
+    pub(super) fn unknown<'a>(
         &mut self,
         at: &Location,
         message: String,
@@ -152,12 +157,17 @@ impl Reader {
         self.error_with_hint(at, message, hint);
     }
 
-    pub fn warn(&mut self, at: &Location, message: impl Into<String>, hint: impl Into<Option<String>>) {
+    pub(super) fn warn(
+        &mut self,
+        at: &Location,
+        message: impl Into<String>,
+        hint: impl Into<Option<String>>,
+    ) {
         self.warnings.push(self.problem(at, message.into(), hint.into()));
     }
 
     /// Parses the text of the file with this index, and reports its syntax errors.
-    pub fn parse(&mut self, text: &str, file: usize) -> Option<Node> {
+    pub(super) fn parse(&mut self, text: &str, file: usize) -> Option<Node> {
         let faults = match yaml::parse(text, file) {
             Ok(root) => return Some(root),
             Err(faults) => faults,
@@ -169,7 +179,7 @@ impl Reader {
     }
 
     /// Calls [`nearest`], but returns `None` after [`MAX_SUGGESTIONS`] calls.
-    pub fn nearest<'a>(
+    pub(super) fn nearest<'a>(
         &mut self,
         word: &str,
         candidates: impl IntoIterator<Item = &'a str>,
@@ -179,7 +189,7 @@ impl Reader {
     }
 
     /// Returns a "did you mean ...?" hint if a candidate is similar to `word`.
-    pub fn suggest<'a>(
+    pub(super) fn suggest<'a>(
         &mut self,
         word: &str,
         candidates: impl IntoIterator<Item = &'a str>,
@@ -188,7 +198,7 @@ impl Reader {
     }
 
     /// Converts a value with `read`. If that fails, reports an error that names the `expected` type.
-    pub fn value<'a, T>(
+    pub(super) fn value<'a, T>(
         &mut self,
         field: &Field<'a>,
         expected: impl Display,
@@ -201,7 +211,7 @@ impl Reader {
     }
 
     /// Checks that the value is a mapping, and reports keys that are not in `section`.
-    pub fn fields<'a>(&mut self, field: Field<'a>, section: &Section) -> Option<Field<'a>> {
+    pub(super) fn fields<'a>(&mut self, field: Field<'a>, section: &Section) -> Option<Field<'a>> {
         let valid_keys = section.keys.iter().map(|(name, _)| *name);
         for (key, _) in self.value(&field, "a mapping", Node::entries)? {
             if valid_keys.clone().any(|name| name == key.text) || key.text.starts_with("x-") {
@@ -221,13 +231,13 @@ impl Reader {
     }
 
     /// Reads the elements of a list.
-    pub fn list<'a>(&mut self, field: &Field<'a>) -> Option<Vec<Field<'a>>> {
+    pub(super) fn list<'a>(&mut self, field: &Field<'a>) -> Option<Vec<Field<'a>>> {
         let items = self.value(field, "a list", Node::items)?.iter().enumerate();
         Some(items.map(|(number, node)| Field::new(node, field.at.item(number).path)).collect())
     }
 
     /// Reads a string. Numbers and booleans are accepted as written, as in HALO.
-    pub fn text<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+    pub(super) fn text<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         if field.node?.is_null() {
             return self.refuse(
                 &field.at,
@@ -239,7 +249,7 @@ impl Reader {
     }
 
     /// Reads a string that satisfies `fits`. Otherwise reports the value followed by `complaint`.
-    pub fn text_matching<'a>(
+    pub(super) fn text_matching<'a>(
         &mut self,
         field: &Field<'a>,
         complaint: &str,
@@ -252,7 +262,7 @@ impl Reader {
     }
 
     /// Reads a required name.
-    pub fn name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+    pub(super) fn name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         if field.node.is_none() {
             self.error(&field.at, "this required key is missing");
         }
@@ -260,7 +270,7 @@ impl Reader {
     }
 
     /// Reads an optional name, which must not be empty if it is present.
-    pub fn optional_name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+    pub(super) fn optional_name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         const MAX_NAME_BYTES: usize = 255;
         self.text_matching(
             field,
@@ -274,7 +284,7 @@ impl Reader {
     }
 
     /// Reads a list of strings with their locations.
-    pub fn names(&mut self, field: &Field<'_>) -> Names {
+    pub(super) fn names(&mut self, field: &Field<'_>) -> Names {
         let mut names = Names::new();
         for item in self.list(field).unwrap_or_default() {
             if let Some(text) = self.text(&item) {
@@ -285,14 +295,14 @@ impl Reader {
     }
 
     /// Like [`Self::names`], but also accepts a single string.
-    pub fn one_or_more(&mut self, field: &Field<'_>) -> Names {
+    pub(super) fn one_or_more(&mut self, field: &Field<'_>) -> Names {
         match field.node.and_then(Node::text) {
             Some(text) => vec![(field.at.clone(), text.to_owned())],
             None => self.names(field),
         }
     }
 
-    pub fn boolean(&mut self, field: &Field<'_>) -> Option<bool> {
+    pub(super) fn boolean(&mut self, field: &Field<'_>) -> Option<bool> {
         self.value(field, "true or false", |node| match node.text()?.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => Some(true),
             "false" | "no" | "off" => Some(false),
@@ -300,7 +310,7 @@ impl Reader {
         })
     }
 
-    pub fn whole<T>(&mut self, field: &Field<'_>, range: RangeInclusive<T>) -> Option<T>
+    pub(super) fn whole<T>(&mut self, field: &Field<'_>, range: RangeInclusive<T>) -> Option<T>
     where
         T: std::str::FromStr + PartialOrd + Display,
     {
@@ -310,7 +320,7 @@ impl Reader {
     }
 
     /// Reads a duration between `min` and [`MAX_DURATION`].
-    pub fn duration(&mut self, field: &Field<'_>, min: Duration) -> Option<Duration> {
+    pub(super) fn duration(&mut self, field: &Field<'_>, min: Duration) -> Option<Duration> {
         let node = field.node?;
         let (range, hint) = match node.text().and_then(duration::parse) {
             Some(time) if (min..=MAX_DURATION).contains(&time) => return Some(time),
@@ -321,7 +331,7 @@ impl Reader {
     }
 
     /// Reads a mapping of strings, with the location of each key.
-    pub fn texts(&mut self, field: &Field<'_>) -> BTreeMap<String, (Location, String)> {
+    pub(super) fn texts(&mut self, field: &Field<'_>) -> BTreeMap<String, (Location, String)> {
         let mut texts = BTreeMap::new();
         for (key, node) in self.value(field, "a mapping", Node::entries).unwrap_or_default() {
             let value = Field::new(node, field.at.key(&sanitized(&key.text)).path);

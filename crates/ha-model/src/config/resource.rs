@@ -52,7 +52,7 @@ pub(super) struct RawResource {
 
 impl RawResource {
     /// Creates a resource with default settings.
-    pub fn new(at: Location, spec: ResourceSpec) -> Self {
+    pub(super) fn new(at: Location, spec: ResourceSpec) -> Self {
         Self {
             at,
             spec,

@@ -129,7 +129,7 @@ impl Unshareable {
 
 impl Shared {
     /// Adds the instances to the dependents of each parent.
-    pub fn attach(&self, resources: &mut Resources) {
+    pub(super) fn attach(&self, resources: &mut Resources) {
         for parent in &self.parents {
             let Some(parent) = resources.get_mut(parent) else { continue };
             let instances = self.clone.hosts.iter().map(|host| self.clone.root.on(host));

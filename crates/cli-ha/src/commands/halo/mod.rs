@@ -17,7 +17,7 @@ use crate::commands::submit::{CommandRequest, unless_interrupted, wait};
 use crate::commands::{discover, validate};
 use crate::options::halo::{Command, EventsCommand, Group, Host, Options};
 use crate::outcome::{Completion, Outcome};
-use crate::output::halo::{fail, print_unprefixed, refusal};
+use crate::output::halo::{fail, fence_failure, print_unprefixed, refusal};
 use crate::output::halo_status;
 
 /// Runs the program `halo`. `args` includes the program name.
@@ -102,7 +102,7 @@ async fn fence(api: &Api, Host { name, reason }: Host, force: bool, verbose: boo
     });
     match unless_interrupted(waiting).await {
         Some(Ok(Completion::Done(_))) => Outcome::Done,
-        Some(Ok(Completion::Failed(reason))) => fail(&refusal("fence", &name, false, &reason)),
+        Some(Ok(Completion::Failed(reason))) => fail(&fence_failure(&name, &reason)),
         Some(Err(error)) => Outcome::failed(error),
         None => {
             print_error(&format!("command {id} continues on the manager"));

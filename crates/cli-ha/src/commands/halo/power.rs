@@ -112,11 +112,7 @@ async fn is_recorded_as_on(api: &Api, host: &str) -> Result<bool> {
     let status: Status = api.get("/api/v1/ha/status").await?;
     let host = status.hosts.into_iter().find(|known| known.id.as_str() == host);
     let power = host.and_then(|host| host.power).ok_or("its fence devices reported no power state")?;
-    match power.said.as_str() {
-        "on" => Ok(true),
-        "off" => Ok(false),
-        other => Err(one_line(other).into()),
-    }
+    power.is_on().ok_or_else(|| one_line(&power.said).into())
 }
 
 /// Returns the password `given`, or the first line of standard input for `-`. Other users can see a password

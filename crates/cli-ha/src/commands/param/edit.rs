@@ -86,10 +86,9 @@ fn edit_line(
             // Ignore escape sequences, such as `ESC [ 3 ~` (Delete) and `ESC O A` (Up).
             ESCAPE => in_escape_sequence = true,
             key if in_escape_sequence => in_escape_sequence = key < b'@' || b"[O".contains(&key),
-            DELETE | BACKSPACE => {
-                if text.pop().is_some() {
-                    write!(screen, "{ERASE_CHARACTER}")?;
-                }
+            DELETE | BACKSPACE if !text.is_empty() => {
+                text.pop();
+                write!(screen, "{ERASE_CHARACTER}")?;
             }
             CTRL_U => write!(screen, "{}", ERASE_CHARACTER.repeat(text.drain(..).count()))?,
             key @ b' '..=b'~' => {

@@ -82,7 +82,7 @@ async fn only_file_system(api: &Api) -> Result<String, Outcome> {
         [] => Err(Outcome::failed(
             "the HA configuration has no file system; add a running one with `ctool fs import NAME`",
         )),
-        _ => Err(Outcome::usage(&format!(
+        _ => Err(Outcome::usage(format!(
             "several file systems are configured; select one with --fs {}",
             names.join(" or --fs ")
         ))),

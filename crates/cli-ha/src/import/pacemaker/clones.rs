@@ -27,7 +27,7 @@ pub(super) struct ImportedClone<'a> {
 
 impl<'a> Clones<'a> {
     /// Finds a clone by its own id, or by the id of a group or resource inside it.
-    pub fn find(&self, id: &str) -> Option<&ImportedClone<'a>> {
+    pub(super) fn find(&self, id: &str) -> Option<&ImportedClone<'a>> {
         self.imported
             .iter()
             .find(|clone| clone.members.iter().any(|member| member.ids().any(|own| own == id)))
@@ -35,7 +35,7 @@ impl<'a> Clones<'a> {
 }
 
 impl ImportedClone<'_> {
-    pub fn is_health_check(&self) -> bool {
+    pub(super) fn is_health_check(&self) -> bool {
         self.members.iter().all(|member| default_attribute(member).is_some())
     }
 }

@@ -116,31 +116,31 @@ pub(super) enum Target {
 
 impl Cluster {
     /// Finds a node. Pacemaker ignores case in node names.
-    pub fn node(&self, name: &str) -> Option<&Node> {
+    pub(super) fn node(&self, name: &str) -> Option<&Node> {
         self.nodes.iter().find(|node| node.name.eq_ignore_ascii_case(name))
     }
 
     /// Returns whether an id names a fence device, or a group or clone of fence devices.
-    pub fn is_fence_device(&self, id: &str) -> bool {
+    pub(super) fn is_fence_device(&self, id: &str) -> bool {
         self.fence_devices.iter().any(|device| device.ids().any(|own| own == id))
     }
 }
 
 impl Primitive {
     /// Returns the ids by which a constraint can refer to this primitive.
-    pub fn ids(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = &str> {
         self.ancestors.iter().chain([&self.id]).map(String::as_str)
     }
 
-    pub fn meta(&self, name: &str) -> Option<&str> {
+    pub(super) fn meta(&self, name: &str) -> Option<&str> {
         self.meta.get(name).map(String::as_str)
     }
 
-    pub fn parameter(&self, name: &str) -> Option<&str> {
+    pub(super) fn parameter(&self, name: &str) -> Option<&str> {
         self.parameters.get(name).map(String::as_str)
     }
 
-    pub fn is_disabled(&self) -> bool {
+    pub(super) fn is_disabled(&self) -> bool {
         self.meta("target-role").is_some_and(|role| role.eq_ignore_ascii_case("stopped"))
     }
 }

@@ -34,13 +34,13 @@ struct Attribute {
 }
 
 impl Element {
-    pub fn new(name: &str, line: usize) -> Self {
+    pub(super) fn new(name: &str, line: usize) -> Self {
         let name = name.to_owned();
         Self { name, line, attributes: Vec::new(), children: Vec::new(), is_read: Cell::new(false) }
     }
 
     /// Parses XML that begins in line `first_line` of the input.
-    pub fn from_xml(text: &str, first_line: usize) -> Result<Self, InvalidInput> {
+    pub(super) fn from_xml(text: &str, first_line: usize) -> Result<Self, InvalidInput> {
         let options = ParsingOptions { nodes_limit: MAX_XML_NODES, ..ParsingOptions::default() };
         let document = Document::parse_with_options(text, options)?;
         let line_ends: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
@@ -68,69 +68,69 @@ impl Element {
 
     /// Adds an attribute. If the name is repeated, only the first value is ever read and the others are
     /// reported.
-    pub fn set(&mut self, name: &str, value: &str) {
+    pub(super) fn set(&mut self, name: &str, value: &str) {
         let is_read = Cell::new(LABELS.contains(&name));
         self.attributes.push(Attribute { name: name.to_owned(), value: value.to_owned(), is_read });
     }
 
-    pub fn with(mut self, name: &str, value: &str) -> Self {
+    pub(super) fn with(mut self, name: &str, value: &str) -> Self {
         self.set(name, value);
         self
     }
 
-    pub fn push(&mut self, child: Self) {
+    pub(super) fn push(&mut self, child: Self) {
         self.children.push(child);
     }
 
-    pub fn with_children(mut self, children: impl IntoIterator<Item = Self>) -> Self {
+    pub(super) fn with_children(mut self, children: impl IntoIterator<Item = Self>) -> Self {
         self.children.extend(children);
         self
     }
 
     /// Returns an attribute without marking it as read.
-    pub fn peek(&self, name: &str) -> Option<&str> {
+    pub(super) fn peek(&self, name: &str) -> Option<&str> {
         self.attributes.iter().find(|attribute| attribute.name == name).map(|attribute| &*attribute.value)
     }
 
-    pub fn id(&self) -> &str {
+    pub(super) fn id(&self) -> &str {
         self.peek("id").unwrap_or_default()
     }
 
     /// Returns an attribute and marks it as read.
-    pub fn get(&self, name: &str) -> Option<&str> {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
         let attribute = self.attributes.iter().find(|attribute| attribute.name == name)?;
         attribute.is_read.set(true);
         Some(&attribute.value)
     }
 
     /// Marks an attribute as read because it is irrelevant.
-    pub fn ignore(&self, name: &str) {
+    pub(super) fn ignore(&self, name: &str) {
         self.get(name);
     }
 
     /// Returns all attributes except `id` and `description`, and marks them as read.
-    pub fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(super) fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
         let attributes = self.attributes.iter().filter(|attribute| !LABELS.contains(&&*attribute.name));
         attributes.inspect(|attribute| attribute.is_read.set(true)).map(|one| (&*one.name, &*one.value))
     }
 
     /// Returns the children that have one of these names, and marks them as read. Their content stays
     /// unmarked.
-    pub fn children(&self, names: &[&str]) -> Vec<&Self> {
+    pub(super) fn children(&self, names: &[&str]) -> Vec<&Self> {
         let children = self.children.iter().filter(|child| names.contains(&child.name.as_str()));
         children.inspect(|child| child.is_read.set(true)).collect()
     }
 
     /// Marks the element and all its content as read. Use this for an element that is irrelevant or was
     /// reported as a whole.
-    pub fn skip(&self) {
+    pub(super) fn skip(&self) {
         self.is_read.set(true);
         self.attributes.iter().for_each(|attribute| attribute.is_read.set(true));
         self.children.iter().for_each(Self::skip);
     }
 
     /// Adds this element and its descendants to an index by name and id, which is used to resolve `id-ref`.
-    pub fn index<'a>(&'a self, index: &mut BTreeMap<(&'a str, &'a str), &'a Self>) {
+    pub(super) fn index<'a>(&'a self, index: &mut BTreeMap<(&'a str, &'a str), &'a Self>) {
         if let Some(id) = self.peek("id") {
             index.entry((&self.name, id)).or_insert(self);
         }
@@ -138,13 +138,13 @@ impl Element {
     }
 
     /// Names the element for a message: `line 12: rsc_location ban-ost0`.
-    pub fn place(&self) -> String {
+    pub(super) fn place(&self) -> String {
         format!("line {}: {} {}", self.line, self.name, self.id()).trim_end().to_owned()
     }
 
     /// Describes each unread attribute and element below this one. Values are omitted, because they may be
     /// passwords.
-    pub fn unread(&self, found: &mut Vec<String>) {
+    pub(super) fn unread(&self, found: &mut Vec<String>) {
         for attribute in self.attributes.iter().filter(|attribute| !attribute.is_read.get()) {
             found.push(format!("{}: attribute {}", self.place(), attribute.name));
         }

@@ -34,7 +34,7 @@ pub(super) enum Format {
 }
 
 impl Format {
-    pub fn detect(text: &str) -> Option<Self> {
+    pub(super) fn detect(text: &str) -> Option<Self> {
         if text.trim_start().starts_with('<') {
             Some(Self::Xml)
         } else if has_line_starting_with(text, &["Pacemaker Nodes:", "Stonith Devices:", "Resources:"]) {

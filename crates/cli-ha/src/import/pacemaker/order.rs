@@ -8,7 +8,7 @@ pub(super) struct Graph(BTreeSet<(usize, usize)>);
 
 impl Graph {
     /// Adds an edge unless it would close a cycle. Returns whether the graph has the edge now.
-    pub fn add(&mut self, first: usize, then: usize) -> bool {
+    pub(super) fn add(&mut self, first: usize, then: usize) -> bool {
         let mut seen = BTreeSet::from([then]);
         let mut pending = vec![then];
         while let Some(next) = pending.pop() {
@@ -26,7 +26,7 @@ impl Graph {
     }
 
     /// Returns the edges between the sorted `members`, as positions in that list.
-    pub fn among(&self, members: &[usize]) -> BTreeSet<(usize, usize)> {
+    pub(super) fn among(&self, members: &[usize]) -> BTreeSet<(usize, usize)> {
         let edges = members.iter().enumerate().flat_map(|(position, first)| {
             self.successors(*first)
                 .filter_map(move |then| Some((position, members.binary_search(&then).ok()?)))

@@ -29,7 +29,7 @@ pub(super) struct Relations<'a> {
 }
 
 impl<'a> Relations<'a> {
-    pub fn new(cluster: &'a Cluster, clones: &Clones<'a>, report: &mut Report) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, clones: &Clones<'a>, report: &mut Report) -> Self {
         let mut relations = Self::unrelated(uncloned_primitives(cluster, report));
 
         // The members of a Pacemaker group share a host, and start one after another.
@@ -96,7 +96,7 @@ impl<'a> Relations<'a> {
     }
 
     /// Returns the resources of each group, by the index that identifies the group.
-    pub fn groups(&self) -> BTreeMap<usize, Vec<usize>> {
+    pub(super) fn groups(&self) -> BTreeMap<usize, Vec<usize>> {
         let mut groups: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for index in 0..self.primitives.len() {
             groups.entry(self.group_of(index)).or_default().push(index);

@@ -78,7 +78,7 @@ pub(super) struct Context<'a> {
 }
 
 impl Operator {
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         Some(match text {
             "eq" => Self::Equal,
             "ne" => Self::NotEqual,
@@ -90,7 +90,7 @@ impl Operator {
         })
     }
 
-    pub fn is_equality(self) -> bool {
+    pub(super) fn is_equality(self) -> bool {
         matches!(self, Self::Equal | Self::NotEqual)
     }
 
@@ -108,7 +108,7 @@ impl Operator {
 
 impl Rule {
     /// Creates the rule for a location constraint that names a node.
-    pub fn for_node(node: &str, score: i64) -> Self {
+    pub(super) fn for_node(node: &str, score: i64) -> Self {
         let condition = Condition::Compare {
             attribute: "#uname".to_owned(),
             operator: Operator::Equal,
@@ -119,17 +119,17 @@ impl Rule {
     }
 
     /// Returns whether the rule can ban a resource from a node.
-    pub fn can_ban(&self) -> bool {
+    pub(super) fn can_ban(&self) -> bool {
         !matches!(self.score, RuleScore::Fixed(0..))
     }
 
-    pub fn reads(&self, attribute: &str) -> bool {
+    pub(super) fn reads(&self, attribute: &str) -> bool {
         matches!(&self.score, RuleScore::Attribute(name) if name == attribute)
             || self.condition.reads(attribute)
     }
 
     /// Returns the score on a node, or `None` if the rule does not match the node.
-    pub fn evaluate(&self, context: &Context<'_>) -> Result<Option<i64>, Undecidable> {
+    pub(super) fn evaluate(&self, context: &Context<'_>) -> Result<Option<i64>, Undecidable> {
         if !self.condition.evaluate(context)? {
             return Ok(None);
         }

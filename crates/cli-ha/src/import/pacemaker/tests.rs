@@ -367,17 +367,16 @@ fn the_order_of_a_set_that_pcs_may_have_sorted_is_not_guessed() {
 fn incomplete_or_deeply_nested_input_is_rejected() {
     let deep_xml = format!("<cib>{}{}</cib>", "<a>".repeat(100_000), "</a>".repeat(100_000));
     let deep_pcs: String = (1..3000).map(|depth| format!("{}Group: g{depth}\n", " ".repeat(depth))).collect();
-    for (text, expected) in [
-        ("<a/>", "root element is <a>"),
-        ("<cib/>", "exactly one <configuration>"),
-        ("primitive a Dummy", "no cluster nodes"),
-        (&deep_xml, "nested more than"),
-        (&format!("Resources:\n{deep_pcs}"), "no cluster nodes"),
-    ] {
-        let result =
-            import(text, Format::detect(text).unwrap(), &mut Secrets::new(None), &mut Report::default());
-        assert!(result.as_ref().is_err_and(|error| error.contains(expected)), "{expected}: {result:?}");
-    }
+    let error = |text: &str| {
+        import(text, Format::detect(text).unwrap(), &mut Secrets::new(None), &mut Report::default())
+            .unwrap_err()
+    };
+
+    assert!(matches!(error("<a/>"), InvalidInput::WrongRoot(name) if name == "a"));
+    assert!(matches!(error("<cib/>"), InvalidInput::ConfigurationCount));
+    assert!(matches!(error("primitive a Dummy"), InvalidInput::NoNodes));
+    assert!(matches!(error(&deep_xml), InvalidInput::TooDeep { .. }));
+    assert!(matches!(error(&format!("Resources:\n{deep_pcs}")), InvalidInput::NoNodes));
 }
 
 proptest::proptest! {

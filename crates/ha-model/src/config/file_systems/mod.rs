@@ -48,7 +48,7 @@ pub(super) struct Systems(BTreeMap<String, RawSystem>);
 
 impl Systems {
     /// Parses and adds one file system. `stem` is the `NAME` of its file `NAME.yaml`.
-    pub fn read(&mut self, reader: &mut Reader, item: Field<'_>, stem: Option<&str>, hosts: &Hosts) {
+    pub(super) fn read(&mut self, reader: &mut Reader, item: Field<'_>, stem: Option<&str>, hosts: &Hosts) {
         let Some(fields) = reader.fields(item, &keys::FILE_SYSTEM) else { return };
         let Some(name) = self.read_name(reader, &fields.get("name"), stem) else { return };
 
@@ -98,7 +98,7 @@ impl Systems {
 
     /// Adds the resources generated from pools and targets, records each target's role in its resource, and
     /// returns the generated groups.
-    pub fn join(
+    pub(super) fn join(
         &mut self,
         reader: &mut Reader,
         resources: &mut Vec<RawResource>,
@@ -211,7 +211,11 @@ impl Systems {
     }
 
     /// Validates the file systems, individually and against each other, and returns them by name.
-    pub fn resolve(mut self, reader: &mut Reader, config: &Config) -> BTreeMap<String, Arc<FileSystem>> {
+    pub(super) fn resolve(
+        mut self,
+        reader: &mut Reader,
+        config: &Config,
+    ) -> BTreeMap<String, Arc<FileSystem>> {
         // A device or a resource can belong to only one target of all file systems.
         let mut serials = Definitions::default();
         let mut resources = Definitions::default();

@@ -248,7 +248,7 @@ pub(super) fn hosts(reader: &mut Reader, field: &Field<'_>, all: &Hosts) -> Vec<
 
 impl RawTarget {
     /// Fills in the hosts, device and mount point from the target's resource and group.
-    pub fn complete(&mut self, reader: &mut Reader, config: &Config) {
+    pub(super) fn complete(&mut self, reader: &mut Reader, config: &Config) {
         let id = &self.target.resource;
         let Some(resource) = config.resources.get(id) else {
             return self.report_missing_resource(reader, config);

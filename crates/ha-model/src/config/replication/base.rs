@@ -100,7 +100,7 @@ pub(super) struct Rewritten {
 impl BaseFile {
     /// Returns the record of the manager's change, if `file` is the result of that change or was edited from
     /// it.
-    pub fn rewritten_in(&self, file: &LocalFile) -> Option<&Rewritten> {
+    pub(super) fn rewritten_in(&self, file: &LocalFile) -> Option<&Rewritten> {
         self.rewritten.as_ref().filter(|rewritten| file.has_marker(rewritten.version))
     }
 }

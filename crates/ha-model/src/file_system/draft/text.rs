@@ -22,19 +22,19 @@ pub(super) struct Text(pub String);
 impl Text {
     /// Appends a line with control characters replaced. Labels and model names come from disks and must not
     /// be able to inject lines.
-    pub fn line(&mut self, line: &str) {
+    pub(super) fn line(&mut self, line: &str) {
         self.0.extend(line.chars().map(|c| if c.is_control() { ' ' } else { c }).chain(['\n']));
     }
 
-    pub fn comments(&mut self, lines: impl IntoIterator<Item: AsRef<str>>) {
+    pub(super) fn comments(&mut self, lines: impl IntoIterator<Item: AsRef<str>>) {
         lines.into_iter().for_each(|line| self.line(&format!("# {}", line.as_ref())));
     }
 
-    pub fn top(&mut self, key: &str, value: &str) {
+    pub(super) fn top(&mut self, key: &str, value: &str) {
         self.line(&format!("{key}: {}", scalar(value)));
     }
 
-    pub fn nids(&mut self, all: &[(&HostId, &[String])]) {
+    pub(super) fn nids(&mut self, all: &[(&HostId, &[String])]) {
         if !all.is_empty() {
             self.line("nids:");
         }
@@ -44,13 +44,13 @@ impl Text {
     }
 
     /// Begins an entry of `zpools`.
-    pub fn pool(&mut self, name: &str, comment: Option<&str>, hosts: &[HostId]) {
+    pub(super) fn pool(&mut self, name: &str, comment: Option<&str>, hosts: &[HostId]) {
         self.target(&scalar(name), comment, false);
         self.hosts(hosts);
     }
 
     /// Begins an entry of `targets`.
-    pub fn target(&mut self, name: &str, comment: Option<&str>, is_mgs: bool) {
+    pub(super) fn target(&mut self, name: &str, comment: Option<&str>, is_mgs: bool) {
         self.line(&format!(
             "- name: {name}{}",
             comment.map(|text| format!("   # {text}")).unwrap_or_default()
@@ -60,11 +60,11 @@ impl Text {
         }
     }
 
-    pub fn key(&mut self, key: &str, value: &str) {
+    pub(super) fn key(&mut self, key: &str, value: &str) {
         self.line(&format!("  {key}: {}", scalar(value)));
     }
 
-    pub fn hosts(&mut self, hosts: &[HostId]) {
+    pub(super) fn hosts(&mut self, hosts: &[HostId]) {
         self.line(&format!("  hosts: {}", list(hosts.iter().map(HostId::as_str))));
     }
 }

@@ -28,35 +28,35 @@ pub(super) enum Token {
 
 impl Line {
     /// Returns the text before the first colon: `Attributes` for `Attributes: a=b`.
-    pub fn head(&self) -> &str {
+    pub(super) fn head(&self) -> &str {
         self.text.split_once(':').map_or(&self.text, |(head, _)| head)
     }
 
     /// Returns the text after the first colon: `a=b` for `Attributes: a=b`.
-    pub fn rest(&self) -> &str {
+    pub(super) fn rest(&self) -> &str {
         self.text.split_once(':').map_or("", |(_, rest)| rest.trim())
     }
 
     /// Returns the line joined with all lines nested below it, because pcs wraps long lines.
-    pub fn whole(&self) -> String {
+    pub(super) fn whole(&self) -> String {
         self.below.iter().fold(self.text.clone(), |text, line| text + " " + &line.whole())
     }
 
     /// Returns [`Self::rest`] joined with all nested lines.
-    pub fn whole_rest(&self) -> String {
+    pub(super) fn whole_rest(&self) -> String {
         self.below.iter().fold(self.rest().to_owned(), |text, line| text + " " + &line.whole())
     }
 
-    pub fn unparsed(&self) -> Unparsed {
+    pub(super) fn unparsed(&self) -> Unparsed {
         Unparsed(self.number)
     }
 
-    pub fn element(&self, name: &str) -> Element {
+    pub(super) fn element(&self, name: &str) -> Element {
         Element::new(name, self.number)
     }
 
     /// Splits a part of this line into tokens.
-    pub fn tokens(&self, text: &str) -> Result<Vec<Token>, Unparsed> {
+    pub(super) fn tokens(&self, text: &str) -> Result<Vec<Token>, Unparsed> {
         let mut tokens = Vec::new();
         let mut words = words(text).ok_or(self.unparsed())?.into_iter();
         while let Some(word) = words.next() {
@@ -80,19 +80,19 @@ impl Line {
     }
 
     /// Sets the pairs and the id in `text` as attributes of an element, and returns the other words.
-    pub fn apply(&self, text: &str, element: &mut Element) -> Result<Vec<String>, Unparsed> {
+    pub(super) fn apply(&self, text: &str, element: &mut Element) -> Result<Vec<String>, Unparsed> {
         Ok(self.tokens(text)?.into_iter().filter_map(|token| token.apply(element)).collect())
     }
 
     /// Like [`Self::apply`], for a text that must have no other words.
-    pub fn apply_all(&self, text: &str, element: &mut Element) -> Result<(), Unparsed> {
+    pub(super) fn apply_all(&self, text: &str, element: &mut Element) -> Result<(), Unparsed> {
         if self.apply(text, element)?.is_empty() { Ok(()) } else { Err(self.unparsed()) }
     }
 }
 
 impl Token {
     /// Sets a pair or an id as an attribute of `element`. If the token is a plain word, returns it instead.
-    pub fn apply(self, element: &mut Element) -> Option<String> {
+    pub(super) fn apply(self, element: &mut Element) -> Option<String> {
         match self {
             Self::Word(word) => return Some(word),
             Self::Pair(name, value) => element.set(&name, &value),
