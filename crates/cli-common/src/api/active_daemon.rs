@@ -283,7 +283,7 @@ impl Round {
         });
         let parts: Vec<String> = [rejection].into_iter().chain(causes).chain(self.advice).collect();
         let error = ApiError::Refused { status, errors: vec![parts.join("; ")] };
-        Failure { error, kind: Some(ErrorKind::Standby) }
+        Failure { error, kind: Some(ErrorKind::Standby), denied_operation: None }
     }
 }
 

@@ -95,11 +95,14 @@ pub struct Failure {
     pub error: ApiError,
     /// `None` if the server did not reject the request, or the kind is unknown.
     pub kind: Option<ErrorKind>,
+    /// The member `denied_operation` of the response, with which an HA manager names an operation that it
+    /// refused.
+    pub denied_operation: Option<Value>,
 }
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
-        Self { error, kind: None }
+        Self { error, kind: None, denied_operation: None }
     }
 }
 
@@ -517,7 +520,10 @@ fn parse_rejection(status: StatusCode, body: &[u8]) -> Failure {
     if errors.is_empty() {
         errors.push(format!("the server returned HTTP status {status}"));
     }
-    Failure { error: ApiError::Refused { status, errors }, kind }
+
+    let envelope: Value = serde_json::from_slice(body).unwrap_or_default();
+    let denied_operation = envelope.get("denied_operation").filter(|value| !value.is_null()).cloned();
+    Failure { error: ApiError::Refused { status, errors }, kind, denied_operation }
 }
 
 #[cfg(test)]

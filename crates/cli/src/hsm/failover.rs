@@ -74,7 +74,7 @@ impl StandbyStatus {
 pub(crate) async fn query_status(api: &Api, takeover_timeout: Duration) -> Result<Value, ApiError> {
     let api = api.clone().with_takeover_timeout(takeover_timeout);
     match api.request(Method::GET, "/api/v1/hsm/status", None, Duration::ZERO).await {
-        Err(Failure { kind: Some(ErrorKind::Standby), error }) => {
+        Err(Failure { kind: Some(ErrorKind::Standby), error, .. }) => {
             let queue_unavailable = error.to_string();
             let Ok(failover) = api.get::<Failover>("/api/v1/hsm/failover").await else { return Err(error) };
             Ok(json!(StandbyStatus { alerts: failover.alerts(), failover, queue_unavailable }))
