@@ -1,7 +1,6 @@
 //! Confirmation prompts for dangerous commands.
 
-use std::io;
-use std::io::{BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal, Write};
 
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::print_error;
@@ -14,13 +13,13 @@ use crate::output::progress::print_notice;
 
 const YES_HINT: &str = "pass -y to proceed without confirmation";
 
-/// Returns whether standard input is a terminal. If it is not, prints an error with `hint`.
-fn can_prompt(hint: &str) -> bool {
-    let can = io::stdin().is_terminal();
-    if !can {
-        print_error(&format!("cannot prompt for confirmation: standard input is not a terminal; {hint}"));
+/// Fails, and prints an error with `hint`, unless standard input is a terminal.
+fn require_terminal(hint: &str) -> Result<(), Outcome> {
+    if io::stdin().is_terminal() {
+        return Ok(());
     }
-    can
+    print_error(&format!("cannot prompt for confirmation: standard input is not a terminal; {hint}"));
+    Err(Outcome::Usage)
 }
 
 /// Shows the consequences of a command, and submits it if `prompt` returns true. A command that the manager
@@ -48,9 +47,7 @@ async fn preview_and_prompt(
     if asking.yes || asking.acting.dry_run {
         return Ok(());
     }
-    if !can_prompt(hint) {
-        return Err(Outcome::Usage);
-    }
+    require_terminal(hint)?;
 
     let consequences = submit_dry_run(api, request, &asking.acting).await?.consequences;
     if consequences.is_empty() {
@@ -97,7 +94,7 @@ fn prompt_to_continue() -> bool {
 
 /// Prompts for confirmation. Returns false if there is no terminal.
 pub(crate) fn prompt() -> bool {
-    can_prompt(YES_HINT) && prompt_to_continue()
+    require_terminal(YES_HINT).is_ok() && prompt_to_continue()
 }
 
 /// Runs `ha confirm-off`, with which the operator vouches that a host is powered off.

@@ -1,7 +1,6 @@
 //! `ctool ha status` and `ctool ha hastat`.
 
-use std::io;
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use coordinatool_base::error::Result;

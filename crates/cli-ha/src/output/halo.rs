@@ -22,8 +22,8 @@ pub(crate) fn refusal(verb: &str, subject: &str, not_found: bool, reason: &str) 
         return format!("{}: host not found.", could_not(verb, subject));
     }
 
-    // For some operations, the manager sends HALO's whole sentence. Its first words are part of HALO's
-    // interface, and are the only sign of that in the response of an earlier release.
+    // A manager of an earlier release sends HALO's whole sentence without `denied_operation`. Its first
+    // words, which are part of HALO's interface, are then the only sign of that.
     if reason.starts_with("Could not ") || reason.starts_with("Will not ") {
         return reason.to_owned();
     }

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
-use coordinatool_cli_common::api::{Api, ApiError};
+use coordinatool_cli_common::api::{Api, ApiError, Failure};
 use coordinatool_cli_common::console::{PROGRAM, print, print_error, run_async, usage};
 use coordinatool_ha_model::command::Accepted;
 use coordinatool_ha_model::ids::CommandId;
@@ -114,11 +114,15 @@ async fn fence(api: &Api, Host { name, reason }: Host, force: bool, verbose: boo
 /// Submits a command and returns its id, if it has one. Prints a rejection in HALO's wording.
 async fn submit(api: &Api, verb: &str, request: CommandRequest) -> Result<Option<CommandId>, Outcome> {
     let subject = request.about.clone();
-    match request.post::<Accepted>(api).await.map_err(ApiError::from) {
+    match request.post::<Accepted>(api).await {
         Ok(accepted) => Ok(accepted.command),
-        Err(ApiError::Refused { status, errors }) => {
+        // A response that names the denied operation already has HALO's whole sentence.
+        Err(Failure { error: ApiError::Refused { errors, .. }, denied_operation: Some(_), .. }) => {
+            Err(fail(&errors.join("\n")))
+        }
+        Err(Failure { error: ApiError::Refused { status, errors }, .. }) => {
             Err(fail(&refusal(verb, &subject, status == StatusCode::NOT_FOUND, &errors.join("\n"))))
         }
-        Err(error) => Err(Outcome::failed(error)),
+        Err(failure) => Err(Outcome::failed(failure.error)),
     }
 }

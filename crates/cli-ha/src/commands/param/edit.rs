@@ -1,7 +1,6 @@
 //! Derives a parameter's new value from its current value.
 
-use std::io;
-use std::io::Write;
+use std::io::{self, Write};
 
 use coordinatool_base::error::Result;
 use coordinatool_cli_common::console::print_error;

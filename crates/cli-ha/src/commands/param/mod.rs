@@ -2,8 +2,7 @@
 
 mod edit;
 
-use std::io;
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal};
 
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{print, print_error, say};
