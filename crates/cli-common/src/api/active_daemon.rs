@@ -336,7 +336,7 @@ impl Round {
         let advice = self.advice.map(|advice| advice.to_string());
         let parts: Vec<String> = [rejection].into_iter().chain(causes).chain(advice).collect();
         let error = ApiError::Refused { status, errors: vec![parts.join("; ")] };
-        Failure { error, kind: Some(ErrorKind::Standby) }
+        Failure { error, kind: Some(ErrorKind::Standby), denied_operation: None }
     }
 }
 

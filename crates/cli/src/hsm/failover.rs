@@ -43,7 +43,7 @@ pub(crate) async fn switchover(api: &Api, options: SwitchoverOptions) -> Command
 pub(crate) async fn query_status(api: &Api, takeover_timeout: Duration) -> Result<Value, ApiError> {
     let api = api.clone().with_takeover_timeout(takeover_timeout);
     match api.request(Method::GET, "/api/v1/hsm/status", None, Duration::ZERO).await {
-        Err(Failure { kind: Some(ErrorKind::Standby), error }) => {
+        Err(Failure { kind: Some(ErrorKind::Standby), error, .. }) => {
             let queue_unavailable = error.to_string();
             let Ok(failover) = api.get::<Failover>("/api/v1/hsm/failover").await else { return Err(error) };
             let alerts = failover.hsm_alerts().into_iter().map(ApiAlert::from).collect();

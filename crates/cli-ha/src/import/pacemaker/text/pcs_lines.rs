@@ -28,39 +28,42 @@ pub(super) enum Token {
 
 impl Line {
     /// Returns the text before the first colon: `Attributes` for `Attributes: a=b`.
-    pub fn head(&self) -> &str {
+    pub(super) fn head(&self) -> &str {
         self.text.split_once(':').map_or(&self.text, |(head, _)| head)
     }
 
     /// Returns the text after the first colon: `a=b` for `Attributes: a=b`.
-    pub fn rest(&self) -> &str {
+    pub(super) fn rest(&self) -> &str {
         self.text.split_once(':').map_or("", |(_, rest)| rest.trim())
     }
 
     /// Returns the line joined with all lines nested below it, because pcs wraps long lines.
-    pub fn whole(&self) -> String {
+    pub(super) fn whole(&self) -> String {
         self.below.iter().fold(self.text.clone(), |text, line| text + " " + &line.whole())
     }
 
     /// Returns [`Self::rest`] joined with all nested lines.
-    pub fn whole_rest(&self) -> String {
+    pub(super) fn whole_rest(&self) -> String {
         self.below.iter().fold(self.rest().to_owned(), |text, line| text + " " + &line.whole())
     }
 
-    pub fn unparsed(&self) -> Unparsed {
+    pub(super) fn unparsed(&self) -> Unparsed {
         Unparsed(self.number)
     }
 
-    pub fn element(&self, name: &str) -> Element {
+    pub(super) fn element(&self, name: &str) -> Element {
         Element::new(name, self.number)
     }
 
     /// Splits a part of this line into tokens.
-    pub fn tokens(&self, text: &str) -> Result<Vec<Token>, Unparsed> {
+    pub(super) fn tokens(&self, text: &str) -> Result<Vec<Token>, Unparsed> {
         let mut tokens = Vec::new();
         let mut words = words(text).ok_or(self.unparsed())?.into_iter();
         while let Some(word) = words.next() {
-            if let Some(start) = word.text.strip_prefix('(').filter(|_| !word.is_quoted) {
+            if !word.is_quoted
+                && let Some(start) = word.text.strip_prefix('(')
+            {
+                // The text in parentheses may span several words.
                 let mut inner = start.to_owned();
                 while !inner.ends_with(')') {
                     inner = inner + " " + &words.next().ok_or(self.unparsed())?.text;
@@ -77,19 +80,19 @@ impl Line {
     }
 
     /// Sets the pairs and the id in `text` as attributes of an element, and returns the other words.
-    pub fn apply(&self, text: &str, element: &mut Element) -> Result<Vec<String>, Unparsed> {
+    pub(super) fn apply(&self, text: &str, element: &mut Element) -> Result<Vec<String>, Unparsed> {
         Ok(self.tokens(text)?.into_iter().filter_map(|token| token.apply(element)).collect())
     }
 
     /// Like [`Self::apply`], for a text that must have no other words.
-    pub fn apply_all(&self, text: &str, element: &mut Element) -> Result<(), Unparsed> {
+    pub(super) fn apply_all(&self, text: &str, element: &mut Element) -> Result<(), Unparsed> {
         if self.apply(text, element)?.is_empty() { Ok(()) } else { Err(self.unparsed()) }
     }
 }
 
 impl Token {
     /// Sets a pair or an id as an attribute of `element`. If the token is a plain word, returns it instead.
-    pub fn apply(self, element: &mut Element) -> Option<String> {
+    pub(super) fn apply(self, element: &mut Element) -> Option<String> {
         match self {
             Self::Word(word) => return Some(word),
             Self::Pair(name, value) => element.set(&name, &value),
@@ -99,14 +102,17 @@ impl Token {
     }
 }
 
+/// Parses the text between parentheses: options such as `a=b c=d`, one `name:value`, or an id.
 fn parenthesized(text: &str) -> Vec<Token> {
-    let pair = |name: &str, value: &str| Token::Pair(name.to_owned(), value.trim().to_owned());
     if text.contains('=') {
-        let token = |word: &str| {
-            word.split_once('=').map_or(Token::Word(word.into()), |(name, value)| pair(name, value))
-        };
-        return text.trim_start_matches("Options:").split_whitespace().map(token).collect();
+        let words = text.trim_start_matches("Options:").split_whitespace();
+        return words
+            .map(|word| {
+                word.split_once('=').map_or(Token::Word(word.into()), |(name, value)| pair(name, value))
+            })
+            .collect();
     }
+
     vec![match text.split_once(':') {
         Some(("id", id)) => Token::Id(id.trim().to_owned()),
         Some((name, value)) => pair(name, value),
@@ -115,26 +121,34 @@ fn parenthesized(text: &str) -> Vec<Token> {
     }]
 }
 
+fn pair(name: &str, value: &str) -> Token {
+    Token::Pair(name.to_owned(), value.trim().to_owned())
+}
+
 /// Nests lines by their indentation.
 pub(super) fn tree(text: &str) -> Vec<Line> {
+    let mut top_level = Vec::new();
+    // The lines that can still get lines below them, with their indentation, from the outermost.
     let mut open: Vec<(usize, Line)> = Vec::new();
-    let mut all = Vec::new();
-    let mut close = |open: &mut Vec<(usize, Line)>| {
-        let Some((_, line)) = open.pop() else { return };
-        match open.last_mut() {
-            Some((_, above)) => above.below.push(line),
-            None => all.push(line),
-        }
-    };
+
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
         let indent = line.len() - line.trim_start().len();
         while open.last().is_some_and(|(last, _)| *last >= indent) || open.len() > MAX_DEPTH {
-            close(&mut open);
+            close_innermost(&mut open, &mut top_level);
         }
         open.push((indent, Line { number, text: line.trim().to_owned(), below: Vec::new() }));
     }
+
     while !open.is_empty() {
-        close(&mut open);
+        close_innermost(&mut open, &mut top_level);
     }
-    all
+    top_level
+}
+
+fn close_innermost(open: &mut Vec<(usize, Line)>, top_level: &mut Vec<Line>) {
+    let Some((_, line)) = open.pop() else { return };
+    match open.last_mut() {
+        Some((_, above)) => above.below.push(line),
+        None => top_level.push(line),
+    }
 }

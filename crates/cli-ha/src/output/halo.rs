@@ -1,0 +1,83 @@
+//! Prints messages in HALO's wording.
+
+use coordinatool_ha_model::command::DeniedOperation;
+
+use crate::outcome::Outcome;
+
+/// Prints a message to standard error without the program name, as HALO does.
+pub(crate) fn print_unprefixed(message: &str) {
+    use std::io::Write;
+    // A failed write to standard error cannot be reported.
+    let _ = writeln!(std::io::stderr(), "{message}");
+}
+
+pub(crate) fn fail(message: &str) -> Outcome {
+    print_unprefixed(message);
+    Outcome::Failed
+}
+
+/// Formats a rejection as HALO's error sentence.
+pub(crate) fn refusal(verb: &str, subject: &str, not_found: bool, reason: &str) -> String {
+    if not_found && !matches!(verb, "manage" | "unmanage") {
+        return format!("{}: host not found.", could_not(verb, subject));
+    }
+
+    // A manager of an earlier release sends HALO's whole sentence without `denied_operation`. Its first
+    // words, which are part of HALO's interface, are then the only sign of that.
+    if reason.starts_with("Could not ") || reason.starts_with("Will not ") {
+        return reason.to_owned();
+    }
+
+    if verb == "fence" {
+        fence_failure(subject, reason)
+    } else {
+        format!("{}: {reason}", could_not(verb, subject))
+    }
+}
+
+/// Formats the reason why a host was not fenced.
+pub(crate) fn fence_failure(host: &str, reason: &str) -> String {
+    format!("{}: {reason}", DeniedOperation::Fence { host: host.into() })
+}
+
+fn could_not(verb: &str, subject: &str) -> String {
+    match verb {
+        "manage" | "unmanage" => format!("Could not update '{subject}'"),
+        "failback" => format!("Could not perform failback onto '{subject}'"),
+        verb => format!("Could not {verb} '{subject}'"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejections_use_halos_wording() {
+        for (verb, not_found, reason, wanted) in [
+            (
+                "fence",
+                false,
+                "Host has already been fenced.",
+                "Will not fence 'h1': Host has already been fenced.",
+            ),
+            (
+                "fence",
+                false,
+                "Will not fence 'h1': Partner is deactivated.",
+                "Will not fence 'h1': Partner is deactivated.",
+            ),
+            ("fence", true, "Host 'h1' not found.", "Could not fence 'h1': host not found."),
+            ("reset", false, "Host has not been fenced.", "Could not reset 'h1': Host has not been fenced."),
+            (
+                "failback",
+                false,
+                "Could not perform failback onto 'h1': Host is deactivated. Please activate it before running resources on it.",
+                "Could not perform failback onto 'h1': Host is deactivated. Please activate it before running resources on it.",
+            ),
+            ("manage", true, "Resource group not found.", "Could not update 'h1': Resource group not found."),
+        ] {
+            assert_eq!(refusal(verb, "h1", not_found, reason), wanted);
+        }
+    }
+}
