@@ -27,9 +27,9 @@ pub mod client {
     }
     pub mod complete {
         pub use coordinatool_cli::complete::{ASK, FILES, answer, client, halo, script};
-        pub mod names { pub use coordinatool_cli::complete::names::{Kind, names}; }
+        pub mod names { pub use coordinatool_cli::complete::{lookup::Kind, names::names}; }
         pub mod scripts { pub use coordinatool_cli::complete::scripts::script; }
-        pub mod words { pub use coordinatool_cli::complete::words::{Given, Next, next}; }
+        pub mod words { pub use coordinatool_cli::complete::{lookup::Given, words::{Next, next}}; }
     }
     pub mod connection {
         pub use coordinatool_cli::connection::{Connection, ConnectionError, Peer, Target, Way};
@@ -38,27 +38,37 @@ pub mod client {
         pub use coordinatool_cli_common::daemons::{ENABLED, Only, Socket, list, only, sockets};
     }
     pub mod files {
-        pub use coordinatool_cli::aliases::run_file_verb as run;
-        pub mod list { pub use coordinatool_cli::files::list::{Named, below, read}; }
-        pub mod operation { pub use coordinatool_cli::files::operation::Aim; }
+        pub use coordinatool_cli::released::run_file_verb as run;
+        pub mod list { pub use coordinatool_cli::files::list::{NamedPath as Named, below, read}; }
+        pub mod operation { pub use coordinatool_cli::options::files::FileAction as Aim; }
         pub mod options {
-            pub use coordinatool_cli::files::options::{
-                ArchiveOptions, AskOptions, Files, Patience, ReleaseOptions, WaitOptions,
+            pub use coordinatool_cli::options::files::{
+                ArchiveOptions, FileSelection as Files, ReleaseOptions, SubmitOptions as AskOptions,
+                WaitOptions, WaitTimes as Patience,
             };
         }
     }
     #[cfg(feature = "client")]
     pub mod ha {
-        pub use coordinatool_cli::ha_programs::{halo_main, main};
+        pub use coordinatool_cli::{released::ha_main as main, router::halo_main};
         pub use coordinatool_cli_ha::{Outcome, manager_socket};
-        pub mod act { pub use coordinatool_cli_ha::act::{End, Order, carry_out, wait, wait_for}; }
+        pub mod act {
+            pub use coordinatool_cli_ha::Completion as End;
+            pub use coordinatool_cli_ha::commands::submit::{
+                CommandRequest as Order, submit_and_wait as carry_out, wait, wait_for,
+            };
+        }
         pub use crate::client::api;
         pub use crate::client::ha::confirmation as asking;
-        pub mod ca { pub use coordinatool_cli_ha::ca::{CaCommand, Issue, RoleName, run}; }
+        pub mod ca {
+            pub use coordinatool_cli_ha::commands::cert::run;
+            pub use coordinatool_cli_ha::options::{CertCommand as CaCommand, Issue, RoleName};
+        }
         pub mod confirmation {
         }
         pub mod discover {
-            pub use coordinatool_cli_ha::discover::{DiscoverOptions, run};
+            pub use coordinatool_cli_ha::commands::discover::run;
+            pub use coordinatool_cli_ha::options::DiscoverOptions;
             pub mod layout { pub use coordinatool_cli_ha::discover::layout::{Group, Resource, groups}; }
             pub mod parse {
                 pub use coordinatool_cli_ha::discover::parse::{
@@ -72,64 +82,79 @@ pub mod client {
                 Cloned, Device, Draft, Group, Host, Process, ProcessGroup, Resource, render,
             };
         }
-        pub mod events { pub use coordinatool_cli_ha::events::{history, run}; }
+        pub mod events { pub use coordinatool_cli_ha::commands::events::{history, run}; }
         pub mod fs {
-            pub use coordinatool_cli_ha::fs::{FsCommand, run};
+            pub use coordinatool_cli_ha::commands::fs::run;
+            pub use coordinatool_cli_ha::options::FsCommand;
             pub mod drafts {
-                pub use coordinatool_cli_ha::fs::drafts::{Discover, ImportOptions};
+                pub use coordinatool_cli_ha::options::{
+                    FsDiscoverOptions as Discover, FsImportOptions as ImportOptions,
+                };
                 pub use crate::client::ha::discover;
             }
-            pub mod drain { pub use coordinatool_cli_ha::fs::drain::HsmOptions; }
+            pub mod drain { pub use coordinatool_cli_ha::options::HsmOptions; }
             pub mod orders {
-                pub use coordinatool_cli_ha::fs::commands::{FsOrder, Make, SiteOrder, Stopping, run, site};
+                pub use coordinatool_cli_ha::commands::fs::changes::{run, site};
+                pub use coordinatool_cli_ha::options::{
+                    CreateOptions as Make, FsChange as FsOrder, SiteCommand as SiteOrder,
+                    StopOptions as Stopping,
+                };
             }
         }
         pub mod halo {
-            pub use coordinatool_cli_ha::halo::main;
+            pub use coordinatool_cli_ha::commands::halo::main;
             pub mod options {
-                pub use coordinatool_cli_ha::halo::options::{
+                pub use coordinatool_cli_ha::options::halo::{
                     Command, EventsCommand, Group, Host, Options, Power,
                 };
             }
             pub mod status {
-                pub use coordinatool_cli_ha::halo::status::{Cluster, Event, Host, On, Resource, render};
+                pub use coordinatool_cli_ha::output::halo_status::{Cluster, Event, Host, On, Resource, render};
             }
         }
         pub mod import {
-            pub use coordinatool_cli_ha::import::{ImportOptions, run};
+            pub use coordinatool_cli_ha::commands::import::run;
+            pub use coordinatool_cli_ha::options::ImportOptions;
             pub mod openmosix { pub use coordinatool_cli_ha::import::openmosix::{Levels, cltab, hactl}; }
         }
-        pub mod jobs { pub use coordinatool_cli_ha::jobs::{CommandOptions, Verb, run}; }
+        pub mod jobs {
+            pub use coordinatool_cli_ha::commands::job::run;
+            pub use coordinatool_cli_ha::options::{CommandOptions, Verb};
+        }
         pub mod options {
             pub use coordinatool_cli_ha::options::{
-                Acting, Anything, Asking, COMMON, Command, EtcdCommand, EventsCommand, EventsOptions, Groups,
-                Hosts, Options, PowerAction, StatusOptions, Target, ValidateOptions,
+                COMMON, ChangeOptions as Acting, Command, ConfirmOptions as Asking, EtcdCommand,
+                EventsCommand, EventsOptions, Groups, Hosts, OptionalTarget as Anything, Options, PowerAction,
+                StatusOptions, Target, ValidateOptions,
             };
             pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
         }
-        pub mod overview { pub use coordinatool_cli_ha::overview::render; }
-        pub mod param { pub use coordinatool_cli_ha::param::{ParamOptions, run}; }
-        pub mod status { pub use coordinatool_cli_ha::status::run; }
-        pub mod storage { pub use coordinatool_cli_ha::storage::StorageOptions; }
+        pub mod overview { pub use coordinatool_cli_ha::output::status::render; }
+        pub mod param {
+            pub use coordinatool_cli_ha::commands::param::run;
+            pub use coordinatool_cli_ha::options::ParamOptions;
+        }
+        pub mod status { pub use coordinatool_cli_ha::commands::status::run; }
+        pub mod storage { pub use coordinatool_cli_ha::options::StorageOptions; }
         pub use crate::client::text;
-        pub mod validate { pub use coordinatool_cli_ha::validate::{file, run, usual}; }
+        pub mod validate { pub use coordinatool_cli_ha::commands::validate::{file, run, usual}; }
     }
-    pub mod help { pub use coordinatool_cli::help::{about, text}; }
+    pub mod help { pub use coordinatool_cli::options::{help::about, tree::client_help as text}; }
     pub mod hsm {
-        pub use coordinatool_cli::aliases::{
-            completion, hsm_verbs as subcommands, is_hsm_verb as is_subcommand, main,
-        };
-        pub use coordinatool_cli::hsm::{Outcome, Stop};
+        pub use coordinatool_cli::aliases::{hsm_verbs as subcommands, is_hsm_verb as is_subcommand};
+        pub use coordinatool_cli::outcome::{CommandError as Stop, Outcome};
+        pub use coordinatool_cli::released::{completion, hsm_main as main};
         pub use crate::client::hsm::orders as act;
         pub mod events { pub use coordinatool_cli::hsm::events::events; }
-        pub mod live { pub use coordinatool_cli::hsm::live::{overview, status, top}; }
+        pub mod live { pub use coordinatool_cli::{hsm::live::{status, top}, output::status::overview}; }
         pub mod options {
             pub use coordinatool_cli::aliases::{Command, Options};
-            pub use coordinatool_cli::hsm::options::{
-                CancelOptions, DrainOptions, EventsOptions, ExplainOptions, HistoryOptions,
-                LettersOptions, Limit, LimitOptions, MoverOptions, Place, Plain, ReconcileOptions,
-                RequestsOptions, ResumeOptions, RetryOptions, RoomOptions, Selection, StatusOptions,
-                TopOptions,
+            pub use coordinatool_cli::options::common::{JsonOption as Plain, LocalDaemon as Place};
+            pub use coordinatool_cli::options::hsm::{
+                CancelOptions, CapacityOptions as RoomOptions, DrainOptions, EventsOptions, ExplainOptions,
+                FailedRequestsOptions as LettersOptions, HistoryOptions, Limit, LimitOptions, MoverOptions,
+                ReconcileOptions, RequestFilters as Selection, RequestsOptions, ResumeOptions, RetryOptions,
+                StatusOptions, TopOptions,
             };
         }
         pub mod orders {
@@ -137,18 +162,23 @@ pub mod client {
         }
         pub use crate::client::hsm::which_daemon as place;
         pub mod questions {
-            pub use coordinatool_cli::hsm::queries::{dead_letters, explain, history, movers, requests};
+            pub use coordinatool_cli::hsm::queries::{
+                explain, failed_requests as dead_letters, history, movers, requests,
+            };
         }
         pub mod reconcile { pub use coordinatool_cli::hsm::reconcile::reconcile; }
-        pub mod record { pub use coordinatool_cli::hsm::record::{USUAL, history, moment}; }
+        pub mod record {
+            pub use coordinatool_cli::hsm::record::{DEFAULT_LIMIT as USUAL, history};
+            pub use coordinatool_cli::options::time::parse_time as moment;
+        }
         pub mod render {
-            pub use coordinatool_cli::hsm::render::{
-                data, errno, history, letters, movers, remembered, report, request_header, request_line,
-                requests,
+            pub use coordinatool_cli::output::tables::{
+                data, errno, failed_requests as letters, history, movers, remembered, report, request_header,
+                request_line, requests,
             };
             pub use coordinatool_cli_common::text::count;
         }
-        pub mod room { pub use coordinatool_cli::hsm::capacity::room; }
+        pub mod room { pub use coordinatool_cli::hsm::capacity::capacity as room; }
         pub mod selection { pub use coordinatool_cli::hsm::selection::{file, query, user}; }
         pub mod which_daemon {
             pub use coordinatool_cli::hsm::which_daemon::{settings, socket};
@@ -156,10 +186,10 @@ pub mod client {
         }
         pub use crate::client::hsm::render as words;
     }
-    pub mod local { pub use coordinatool_cli::local::{LocalSocket, find}; }
+    pub mod local { pub use coordinatool_cli::{local::find, settings::LocalSocket}; }
     pub mod mover { pub use coordinatool_cli::mover::{MoverError, run, show}; }
     pub mod output { pub use coordinatool_cli::output::Output; }
-    pub mod psk { pub use coordinatool_cli::psk::{command, main}; }
+    pub mod psk { pub use coordinatool_cli::released::{psk_command as command, psk_main as main}; }
     pub mod queue { pub use coordinatool_cli::queue::{ITEMS, QueueError, Queuer, Summary, TRUNCATED}; }
     pub mod remote {
         pub use coordinatool_cli_common::remote::{Remote, RemoteOptions};

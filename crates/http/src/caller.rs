@@ -14,6 +14,7 @@ use tokio::net::UnixStream;
 use super::envelope::Problem;
 use crate::access::Access;
 use crate::local_socket;
+pub use crate::local_socket::Groups;
 
 /// The timeout for looking up a user's name and groups, which may query a directory server. It also limits
 /// the time spent reading the body of a refused request.
@@ -21,15 +22,6 @@ const USER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of bytes that are read and discarded from the body of a refused request.
 const MAX_DISCARDED_BYTES: usize = 64 * 1024;
-
-/// The groups that may use a socket, in addition to root and the daemon's own user.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Groups {
-    /// Members have the role `admin`.
-    pub admin: Option<Gid>,
-    /// Members have the role `viewer`.
-    pub read_only: Option<Gid>,
-}
 
 /// The extractors of a handler that changes state: the API's context and the caller.
 pub type Operator<C> = (axum::extract::State<C>, ConnectInfo<Caller>);
@@ -53,6 +45,8 @@ impl Caller {
         if uid.is_root() {
             return Self { name: "root (uid 0)".to_owned(), access: Some(Access::Admin) };
         }
+
+        // If the directory server hangs, only the caller's primary group counts.
         let primary = Gid::from_raw(peer.gid());
         let found = tokio::task::spawn_blocking(move || local_socket::user(uid));
         let (name, mut member_of) = match tokio::time::timeout(USER_LOOKUP_TIMEOUT, found).await {
@@ -79,8 +73,10 @@ fn access(owns: bool, member_of: &[Gid], groups: Groups) -> Option<Access> {
     let is_in = |group: Option<Gid>| group.is_some_and(|group| member_of.contains(&group));
     if owns || is_in(groups.admin) {
         Some(Access::Admin)
+    } else if is_in(groups.read_only) {
+        Some(Access::ReadOnly)
     } else {
-        is_in(groups.read_only).then_some(Access::ReadOnly)
+        None
     }
 }
 

@@ -13,19 +13,20 @@ pub mod reader;
 pub mod suggest;
 pub mod value;
 
-pub use host::{THIS_HOST, instead_of};
+pub use host::{DEFAULT_HOST, THIS_HOST, instead_of};
 pub use keys::{KEYS, Key, Owner};
 pub use permission::Permission;
 pub use reader::{Line, LineKind, decode, lines};
-pub use value::{Verbosity, parse_int, parse_limit, parse_port, parse_size, parse_switch};
+pub use value::{
+    NumberError, Verbosity, parse_days, parse_int, parse_limit, parse_millis, parse_number, parse_port,
+    parse_seconds, parse_size, parse_switch,
+};
 
 /// The path that is used when neither `-c` nor `COORDINATOOL_CONF` is given. A missing file at this path is
 /// not an error.
 pub const DEFAULT_PATH: &str = "/etc/coordinatool.conf";
 /// The environment variable that names the configuration file. A file named this way must exist.
 pub const CONF_ENV: &str = "COORDINATOOL_CONF";
-/// The default host name on which the daemon listens and to which clients connect.
-pub const DEFAULT_HOST: &str = "coordinatool";
 /// The default port of the mover protocol.
 pub const DEFAULT_PORT: &str = "5123";
 

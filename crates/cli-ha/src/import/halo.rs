@@ -1,10 +1,11 @@
 //! Imports a file that the HA configuration loader accepts, which includes all versions of HALO's format.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::{Config, FenceDevice, Loaded, Parameter};
+use coordinatool_ha_model::ids::ResourceId;
 
 use super::report::Report;
 use super::secrets::Secrets;
@@ -13,25 +14,20 @@ use crate::draft::{Device, Draft, Group, Host, Resource, render};
 /// Copies the settings that HALO supports. Reports an error if the file has any other setting.
 pub(super) fn import(loaded: &Loaded, secrets: &mut Secrets, report: &mut Report) -> Draft {
     let config = &loaded.config;
-    let mut hosts: Vec<_> = config.hosts.values().collect();
-    hosts.sort_by_key(|host| host.position);
-    let hosts = hosts.into_iter().map(|host| self::host(host, secrets)).collect();
-    let mut groups: Vec<_> = config.groups.values().filter(|group| group.clone_of.is_none()).collect();
-    groups.sort_by_key(|group| group.position);
-    let groups = groups.into_iter().map(|group| self::group(config, group)).collect();
+    let hosts = config.hosts_in_file_order().into_iter().map(|host| self::host(host, secrets)).collect();
+    let groups = groups(config);
     let draft = Draft { hosts, groups, ..Draft::default() };
     for warning in &loaded.warnings {
         report.warn(format!("line {}: {}", warning.line, warning.message));
     }
+
     // Load the rendered draft and compare it with the input. This detects every lost setting, including keys
     // that future versions add.
     let copy = config::load(&render(&draft), "generated configuration");
     if !copy.is_ok_and(|copy| without_secrets(&copy.config) == without_secrets(config)) {
-        report.error(
-            "settings that HALO does not support; this file is already a coordinatool \
-                 configuration and needs no import, so use it unchanged"
-                .to_owned(),
-        );
+        let error = "settings that HALO does not support; this file is already a coordinatool configuration \
+                     and needs no import, so use it unchanged";
+        report.error(error.to_owned());
     }
     draft
 }
@@ -57,10 +53,13 @@ fn host(host: &config::Host, secrets: &mut Secrets) -> Host {
     if host.port != config::DEFAULT_PORT {
         settings.push(("port", host.port.to_string()));
     }
-    let mut level = |level: &config::FenceLevel| -> Vec<Device> {
-        level.devices.iter().map(|device| self::device(host.id.as_str(), device, secrets)).collect()
-    };
-    let fencing = host.fencing.iter().map(&mut level).collect();
+
+    let mut fencing = Vec::new();
+    for level in &host.fencing {
+        fencing.push(
+            level.devices.iter().map(|device| self::device(host.id.as_str(), device, secrets)).collect(),
+        );
+    }
     Host { name: host.id.to_string(), settings, fencing }
 }
 
@@ -79,23 +78,53 @@ fn device(host: &str, device: &FenceDevice, secrets: &mut Secrets) -> Device {
     written
 }
 
+fn groups(config: &Config) -> Vec<Group> {
+    let (instances, written): (Vec<&config::Group>, Vec<&config::Group>) =
+        config.groups_in_file_order().into_iter().partition(|group| group.clone_of.is_some());
+    let mut groups: Vec<Group> = written.into_iter().map(|group| self::group(config, group)).collect();
+
+    // The loader has turned each resource with several parents into a clone, whose instances are the
+    // dependents of those parents. The file must have the resource once, as it was written.
+    let dependents: BTreeSet<&ResourceId> =
+        config.resources.values().flat_map(|parent| &parent.children).collect();
+    let mut shared: Vec<&config::Group> =
+        instances.into_iter().filter(|group| dependents.contains(&group.root)).collect();
+    shared.dedup_by(|next, first| next.clone_of == first.clone_of);
+
+    // A draft has resources only inside groups. Which group lists them does not matter in the file.
+    if let Some(last) = groups.last_mut() {
+        last.resources.extend(shared.into_iter().flat_map(|instance| resources(config, instance)));
+    }
+    groups
+}
+
 fn group(config: &Config, group: &config::Group) -> Group {
-    let resource = |id| {
-        let resource: &config::Resource = config.resources.get(id)?;
-        let parameters: &BTreeMap<String, String> = &resource.spec.parameters;
-        Some(Resource {
-            name: resource.spec.id.to_string(),
-            kind: resource.spec.kind.clone(),
-            parameters: parameters.clone().into_iter().collect(),
-            dependents: resource.children.iter().map(ToString::to_string).collect(),
-            ..Resource::default()
-        })
-    };
     Group {
         root: group.root.to_string(),
         home: group.home.to_string(),
         failover: group.failover.iter().map(ToString::to_string).collect(),
-        resources: group.members.iter().filter_map(resource).collect(),
+        resources: resources(config, group),
         ..Group::default()
+    }
+}
+
+fn resources(config: &Config, group: &config::Group) -> Vec<Resource> {
+    let members = group.members.iter().filter_map(|id| config.resources.get(id));
+    members.map(|member| resource(config, member)).collect()
+}
+
+fn resource(config: &Config, resource: &config::Resource) -> Resource {
+    // The instances of one dependent follow each other.
+    let children = resource.children.iter().filter_map(|id| config.resources.get(id));
+    let mut dependents: Vec<String> = children.map(|child| child.spec_as_written().id.to_string()).collect();
+    dependents.dedup();
+
+    let spec = resource.spec_as_written();
+    Resource {
+        name: spec.id.to_string(),
+        kind: spec.kind,
+        parameters: spec.parameters.into_iter().collect(),
+        dependents,
+        ..Resource::default()
     }
 }

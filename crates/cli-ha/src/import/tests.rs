@@ -1,13 +1,12 @@
+use super::merge::merge;
 use super::*;
 
 /// Imports and merges texts as if each were a file.
 fn import(texts: &[&str]) -> (Draft, Report) {
-    let options =
-        ImportOptions { files: Vec::new(), secrets: None, mountpoints: "/mnt".into(), hosts: Vec::new() };
     let mut all = Draft::default();
     let mut report = Report::default();
     for text in texts {
-        let draft = read(text, "f", &options, &mut Secrets::new(None), &mut report).unwrap();
+        let draft = translate(text, "f", "/mnt", &mut Secrets::new(None), &mut report).unwrap();
         merge(&mut all, draft, &mut report);
     }
     (all, report)
@@ -89,8 +88,34 @@ resource_groups: [{root: r, home_host: a}]\n";
     }
 }
 
+const SEVERAL_PARENTS: &str = "hosts: [{hostname: a}, {hostname: b}]
+resources:
+- {name: export, kind: x/y, parameters: {path: e}, dependents: [monitor]}
+- {name: ost0, kind: lustre/Lustre, parameters: {target: /dev/a, mountpoint: /a}, dependents: [route, export]}
+- {name: ost1, kind: lustre/Lustre, parameters: {target: /dev/b, mountpoint: /b}, dependents: [export, route]}
+- {name: route, kind: x/y, parameters: {path: r}}
+- {name: monitor, kind: x/y, parameters: {path: m}}
+resource_groups:
+- {root: ost0, home_host: a, failover_hosts: [b]}
+- {root: ost1, home_host: b, failover_hosts: [a]}
+";
+
 #[test]
-fn input_beyond_the_size_limit_is_rejected() {
-    assert_eq!(read_limited("1234".as_bytes(), 4), Ok(b"1234".to_vec()));
-    assert_eq!(read_limited("12345".as_bytes(), 4), Err("the input is longer than 4 bytes".to_owned()));
+fn a_resource_of_halo_may_have_several_parents() {
+    let (draft, report) = import(&[SEVERAL_PARENTS]);
+    assert_eq!(report.errors, [""; 0]);
+
+    let imported = config::load(&crate::draft::render(&draft), "imported").unwrap();
+    assert_eq!(imported.config, config::load(SEVERAL_PARENTS, "input").unwrap().config);
+}
+
+#[test]
+fn a_shared_dependent_is_not_lost_to_an_earlier_file() {
+    expect_error(&["a b fs-OST0000 /dev/a\n", SEVERAL_PARENTS], "group ost0: an earlier file has ost0");
+}
+
+#[test]
+fn clones_are_not_mistaken_for_resources_with_several_parents() {
+    let file = SEVERAL_PARENTS.replace("resource_groups:", "- {name: net, kind: lnet}\nresource_groups:");
+    expect_error(&[&format!("{file}clones: [{{root: net}}]\n")], "needs no import");
 }

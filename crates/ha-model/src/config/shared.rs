@@ -1,8 +1,8 @@
 //! Shared resources: resources that are dependents of several groups.
 //!
-//! A shared resource runs on every host on which at least one of its parents runs. This is its meaning in HALO
-//! (`started_groups` in src/resource.rs of commit 476e01d). It becomes a clone on the hosts of those groups, and
-//! each parent lists the instances among its `children`.
+//! A shared resource runs on every host on which at least one of its parents runs. This is its meaning in
+//! HALO (`started_groups` in src/resource.rs of commit 476e01d). It becomes a clone on the hosts of those
+//! groups, and each parent lists the instances among its `children`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -116,7 +116,8 @@ impl Unshareable {
                 raw[*member].spec.id
             ),
             Self::ParentWithoutGroup(parent) => format!(
-                "each of several parents must belong to exactly one group with a `home_host`, and {} does not",
+                "each of several parents must belong to exactly one group with a `home_host`, and {} does \
+                 not",
                 raw[*parent].spec.id
             ),
             Self::ParentsInOneGroup => {
@@ -128,7 +129,7 @@ impl Unshareable {
 
 impl Shared {
     /// Adds the instances to the dependents of each parent.
-    pub fn attach(&self, resources: &mut Resources) {
+    pub(super) fn attach(&self, resources: &mut Resources) {
         for parent in &self.parents {
             let Some(parent) = resources.get_mut(parent) else { continue };
             let instances = self.clone.hosts.iter().map(|host| self.clone.root.on(host));

@@ -11,8 +11,8 @@ use crate::ids::{HostId, StorageName};
 use crate::protocol::ResourceSpec;
 use crate::storage;
 
-/// Parameters that select a part of a `target` or `device` that is a plain word: one of the addresses on `device: eth0`
-/// (`heartbeat/Route`), or one of the paths to an iSCSI target (`heartbeat/iscsi`).
+/// Parameters that select a part of a `target` or `device` that is a plain word: one of the addresses on
+/// `device: eth0` (`heartbeat/Route`), or one of the paths to an iSCSI target (`heartbeat/iscsi`).
 const SELECTORS: [&str; 5] = ["ip", "address", "destination", "portal", "lun"];
 /// Parameters that only choose where and how a device is mounted.
 const MOUNT_PARAMETERS: [&str; 3] = ["mountpoint", "directory", "options"];
@@ -42,34 +42,44 @@ impl StorageName {
         if Resource::is_instance(spec) || storage::is_remote(spec) || storage::is_used_jointly(&spec.kind) {
             return None;
         }
-        let value = |name: &str| {
-            let value = spec.parameters.get(name)?.trim().trim_end_matches('/');
-            (!value.is_empty()).then_some(value)
-        };
-        let device = |device: &str| Self::of_device(device).to_string();
-        let pool = |pool: &str| format!("pool {pool}");
-        let plain_word = || {
-            let word = value("target").or_else(|| value("device"))?;
-            let selectors = SELECTORS.iter().filter_map(|name| Some(format!(" {name}={}", value(name)?)));
-            Some(device(word) + &selectors.collect::<String>())
-        };
-        // Equal identities must give equal names, so these kinds use the parameters of `Resource::identity_of`.
-        let name = match spec.kind.as_str() {
-            "lustre/Lustre" => value("target").map(device),
-            "heartbeat/Filesystem" => value("device").map(device),
-            "heartbeat/Raid1" => value("raiddev").map(device),
-            "heartbeat/ZFS" => value("pool").map(pool),
-            "heartbeat/LVM-activate" => value("vgname").map(|group| match value("lvname") {
-                Some(volume) => format!("logical volume {group}/{volume}"),
-                None => format!("volume group {group}"),
-            }),
+
+        // Equal identities must give equal names, so these kinds use the parameters of
+        // `Resource::identity_of`.
+        match spec.kind.as_str() {
+            "lustre/Lustre" => parameter(spec, "target").map(Self::of_device),
+            "heartbeat/Filesystem" => parameter(spec, "device").map(Self::of_device),
+            "heartbeat/Raid1" => parameter(spec, "raiddev").map(Self::of_device),
+            "heartbeat/ZFS" => parameter(spec, "pool").map(Self::of_pool),
+            "heartbeat/LVM-activate" => Self::of_lvm(spec),
             "heartbeat/IPaddr2" => None,
             _ => storage::device(spec)
-                .map(device)
-                .or_else(|| storage::pool(spec).map(pool))
-                .or_else(plain_word),
-        };
-        name.map(Self::from)
+                .map(Self::of_device)
+                .or_else(|| storage::pool(spec).map(Self::of_pool))
+                .or_else(|| Self::of_plain_word(spec)),
+        }
+    }
+
+    fn of_pool(pool: &str) -> Self {
+        format!("pool {pool}").into()
+    }
+
+    fn of_lvm(spec: &ResourceSpec) -> Option<Self> {
+        let group = parameter(spec, "vgname")?;
+        Some(match parameter(spec, "lvname") {
+            Some(volume) => format!("logical volume {group}/{volume}").into(),
+            None => format!("volume group {group}").into(),
+        })
+    }
+
+    /// Names a `target` or `device` that is neither a path nor a dataset, together with its [`SELECTORS`].
+    fn of_plain_word(spec: &ResourceSpec) -> Option<Self> {
+        let mut device = parameter(spec, "target").or_else(|| parameter(spec, "device"))?.to_owned();
+        for selector in SELECTORS {
+            if let Some(value) = parameter(spec, selector) {
+                device += &format!(" {selector}={value}");
+            }
+        }
+        Some(Self::of_device(&device))
     }
 
     /// Returns the storage name of a block device or dataset.
@@ -86,29 +96,43 @@ impl StorageName {
     /// `/dev/mapper/mpatha`.
     pub(crate) fn is_host_local(&self) -> bool {
         let Some(device) = self.as_str().strip_prefix("device ") else { return true };
-        let is_wwid = |map: &str| map.bytes().take_while(u8::is_ascii_hexdigit).count() >= MIN_WWID_DIGITS;
         !GLOBAL_PREFIXES.iter().any(|prefix| device.starts_with(prefix))
             && !device.strip_prefix("/dev/mapper/").is_some_and(is_wwid)
     }
+}
+
+/// Returns a parameter without surrounding spaces and trailing slashes, unless nothing remains.
+fn parameter<'a>(spec: &'a ResourceSpec, name: &str) -> Option<&'a str> {
+    let value = spec.parameters.get(name)?.trim().trim_end_matches('/');
+    if value.is_empty() { None } else { Some(value) }
+}
+
+/// Returns whether the name of a multipath map starts with a WWID.
+fn is_wwid(map: &str) -> bool {
+    map.bytes().take_while(u8::is_ascii_hexdigit).count() >= MIN_WWID_DIGITS
+}
+
+fn imports_pool(spec: &ResourceSpec) -> bool {
+    let kind = spec.kind.to_ascii_lowercase();
+    storage::pool(spec).is_some() && (kind.contains("zfs") || kind.contains("zpool"))
+}
+
+fn parameters_without_mount(spec: &ResourceSpec) -> impl Iterator<Item = (&String, &String)> {
+    spec.parameters.iter().filter(|(name, _)| !MOUNT_PARAMETERS.contains(&name.as_str()))
 }
 
 impl Resource {
     /// Returns whether two definitions with the same [`StorageName`] activate it in the same way. A lock or a
     /// health check also names the device, but does not replace its mount.
     pub fn is_same_use(one: &ResourceSpec, other: &ResourceSpec) -> bool {
-        let mounts = |spec: &ResourceSpec| storage::mountpoint(spec).is_some();
-        let imports = |spec: &ResourceSpec| {
-            let kind = spec.kind.to_ascii_lowercase();
-            storage::pool(spec).is_some() && (kind.contains("zfs") || kind.contains("zpool"))
-        };
-        one.kind == other.kind || (mounts(one) && mounts(other)) || (imports(one) && imports(other))
+        one.kind == other.kind
+            || (storage::mountpoint(one).is_some() && storage::mountpoint(other).is_some())
+            || (imports_pool(one) && imports_pool(other))
     }
 
     /// Returns whether two definitions differ at most in their mount point and mount options.
     pub(super) fn differ_only_in_mount(one: &ResourceSpec, other: &ResourceSpec) -> bool {
-        let counts = |(name, _): &(&String, &String)| !MOUNT_PARAMETERS.contains(&name.as_str());
-        one.kind == other.kind
-            && one.parameters.iter().filter(counts).eq(other.parameters.iter().filter(counts))
+        one.kind == other.kind && parameters_without_mount(one).eq(parameters_without_mount(other))
     }
 }
 

@@ -1,0 +1,474 @@
+//! The reasons why a request is waiting, and their descriptions for users.
+
+use std::fmt;
+use std::time::Duration;
+
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
+
+use super::PausedArchive;
+
+/// A reason for the current state of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reason {
+    /// A mover is running the request.
+    Running {
+        /// The mover's id.
+        mover: String,
+        /// When the request was dispatched.
+        since: Wall,
+    },
+    /// The mover that has the request, or its batch's slot, is disconnected.
+    MoverAway {
+        /// The mover's id.
+        mover: String,
+        /// When the mover disconnected.
+        since: Wall,
+        /// The end of its grace period, after which other movers may take its requests.
+        until: Wall,
+    },
+    /// The coordinator is locked.
+    Locked {
+        /// The daemon exits when the running requests have completed.
+        quitting: bool,
+    },
+    /// No connected mover serves the archive.
+    NoMover {
+        /// The archive id, or 0 for any archive.
+        archive_id: u32,
+    },
+    /// A copytool that would serve the archive was refused because its id is in use.
+    Refused {
+        /// The duplicate id.
+        mover: String,
+        /// The address from which it connected, as `host:port`.
+        peer: String,
+    },
+    /// Only one mover may run the request, for example because of `archive_on_hosts`, and it is not
+    /// connected.
+    HostAbsent {
+        /// The mover's id.
+        mover: String,
+        /// When the mover disconnected, if that is known.
+        since: Option<Wall>,
+    },
+    /// `archive_on_hosts` restricts the request to several movers, and none of them is connected.
+    HostsAbsent {
+        /// The movers' ids.
+        movers: Vec<String>,
+    },
+    /// The mover does not serve the archive.
+    NotServed {
+        /// The mover's id.
+        mover: String,
+        /// The archive id.
+        archive_id: u32,
+    },
+    /// Another request for the same file is running.
+    FileBusy {
+        /// The other request.
+        key: RequestKey,
+        /// The other request's action.
+        action: Action,
+        /// The mover that runs the other request.
+        mover: String,
+    },
+    /// Another request for the same file must run first.
+    FileTurn {
+        /// The other request.
+        key: RequestKey,
+    },
+    /// The request was recovered without an assigned mover, and a mover may still claim it.
+    Settling {
+        /// The end of the period for claims.
+        until: Wall,
+    },
+    /// Remove requests are held, because another failover peer may have dispatched them.
+    RemovesHeld,
+    /// The MDT may have forgotten the request, and this is being investigated.
+    Doubtful,
+    /// The request is waiting for its pre-dispatch check with the MDT.
+    Asking,
+    /// The restore is bound to a mover that is gone, so it is being failed at the MDT and resubmitted.
+    Bound,
+    /// A configured hint or user limit is reached.
+    Limit {
+        /// The limit as in the configuration, such as `limit_hint project=a`.
+        name: String,
+        /// The number of requests running under the limit.
+        running: u32,
+        /// For a rate limit, when the next request may start.
+        until: Option<Wall>,
+    },
+    /// The request does not fit into the receive buffer of an eligible mover.
+    TooLarge {
+        /// The buffer space that the request needs, in bytes.
+        bytes: u64,
+        /// The size of the largest buffer, in bytes.
+        largest: u64,
+    },
+    /// An operator has drained the mover.
+    Draining {
+        /// The mover's id.
+        mover: String,
+    },
+    /// The mover is in quarantine because it failed too often.
+    Quarantined {
+        /// The mover's id.
+        mover: String,
+        /// When the mover gets a trial request.
+        until: Wall,
+    },
+    /// The mover is running its trial request after a quarantine.
+    OnTrial {
+        /// The mover's id.
+        mover: String,
+    },
+    /// Movers cannot write to the archive.
+    ArchivePaused(PausedArchive),
+    /// The mover has reached its own limit for this kind of request.
+    MoverFull {
+        /// The mover's id.
+        mover: String,
+        /// The number of running requests of this kind.
+        running: u32,
+        /// The mover's limit for this kind.
+        most: u32,
+    },
+    /// The mover has reached a limit set by the configuration or by an operator.
+    MoverLimit {
+        /// The mover's id.
+        mover: String,
+        /// The number of running requests of all kinds.
+        running: u32,
+        /// For a rate limit, when the next request may start.
+        until: Option<Wall>,
+    },
+    /// The mover is connected but is not currently requesting work.
+    MoverNotAsking {
+        /// The mover's id.
+        mover: String,
+    },
+    /// The request's batch needs a slot, and another batch holds this one.
+    SlotHeld {
+        /// The mover.
+        mover: String,
+        /// The tag that holds the slot.
+        tag: Box<[u8]>,
+        /// The earliest time at which that tag may lose the slot.
+        until: Option<Wall>,
+    },
+    /// The request's batch needs a slot, and the eligible movers have no slots.
+    NoSlot,
+    /// The request's batch has reached its concurrency limit on the mover.
+    BatchFull {
+        /// The mover.
+        mover: String,
+        /// The number of the batch's requests that are running on the mover.
+        running: u32,
+        /// The limit for one batch.
+        most: u32,
+    },
+    /// The locator has not reported the request's tape yet.
+    Locating,
+    /// The request's tape is not mounted yet, because more requests are being collected for it.
+    TapeGathers {
+        /// The tape's name.
+        tape: String,
+        /// The latest time at which collecting ends.
+        until: Option<Wall>,
+    },
+    /// A mover holds the request's tape.
+    TapeMounted {
+        /// The tape's name.
+        tape: String,
+        /// The mover.
+        mover: String,
+        /// The mover is about to release the tape, because other tapes are waiting.
+        leaving: bool,
+    },
+    /// The mover already holds its maximum number of tapes (`tapes_per_mover`).
+    TapesBusy {
+        /// The mover's id.
+        mover: String,
+    },
+    /// Other requests are ahead in the queue.
+    Behind {
+        /// The number of requests ahead in the same queue.
+        ahead: u64,
+    },
+    /// The request is not blocked and will be dispatched in the coordinator's next step.
+    NextStep,
+}
+
+impl Reason {
+    /// Returns the stable identifier that the API uses.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Running { .. } => "running",
+            Self::MoverAway { .. } => "mover_away",
+            Self::Locked { .. } => "locked",
+            Self::NoMover { .. } => "no_mover",
+            Self::Refused { .. } => "refused",
+            Self::HostAbsent { .. } => "host_absent",
+            Self::HostsAbsent { .. } => "hosts_absent",
+            Self::NotServed { .. } => "not_served",
+            Self::FileBusy { .. } => "file_busy",
+            Self::FileTurn { .. } => "file_turn",
+            Self::Settling { .. } => "settling",
+            Self::RemovesHeld => "removes_held",
+            Self::Doubtful => "doubtful",
+            Self::Asking => "asking",
+            Self::Bound => "bound",
+            Self::Limit { .. } => "limit",
+            Self::TooLarge { .. } => "too_large",
+            Self::Draining { .. } => "draining",
+            Self::Quarantined { .. } => "quarantined",
+            Self::OnTrial { .. } => "on_trial",
+            Self::ArchivePaused(_) => "archive_paused",
+            Self::MoverFull { .. } => "mover_full",
+            Self::MoverLimit { .. } => "mover_limit",
+            Self::MoverNotAsking { .. } => "mover_not_asking",
+            Self::SlotHeld { .. } => "slot_held",
+            Self::NoSlot => "no_slot",
+            Self::BatchFull { .. } => "batch_full",
+            Self::Locating => "locating",
+            Self::TapeGathers { .. } => "tape_gathers",
+            Self::TapeMounted { .. } => "tape_mounted",
+            Self::TapesBusy { .. } => "tapes_busy",
+            Self::Behind { .. } => "behind",
+            Self::NextStep => "next_step",
+        }
+    }
+
+    /// Returns the mover that the reason refers to.
+    pub fn mover(&self) -> Option<&str> {
+        match self {
+            Self::Running { mover, .. }
+            | Self::MoverAway { mover, .. }
+            | Self::HostAbsent { mover, .. }
+            | Self::OnTrial { mover }
+            | Self::NotServed { mover, .. }
+            | Self::FileBusy { mover, .. }
+            | Self::Draining { mover }
+            | Self::Quarantined { mover, .. }
+            | Self::MoverFull { mover, .. }
+            | Self::MoverLimit { mover, .. }
+            | Self::MoverNotAsking { mover }
+            | Self::SlotHeld { mover, .. }
+            | Self::TapeMounted { mover, .. }
+            | Self::TapesBusy { mover }
+            | Self::BatchFull { mover, .. } => Some(mover),
+            _ => None,
+        }
+    }
+
+    /// Returns when the reason expires, if that is known.
+    pub fn until(&self) -> Option<Wall> {
+        match self {
+            Self::MoverAway { until, .. } | Self::Settling { until } | Self::Quarantined { until, .. } => {
+                Some(*until)
+            }
+            Self::ArchivePaused(paused) => paused.until,
+            Self::Limit { until, .. } | Self::MoverLimit { until, .. } | Self::SlotHeld { until, .. } => {
+                *until
+            }
+            _ => None,
+        }
+    }
+
+    /// Describes the reason, with times relative to `now`.
+    pub fn text(&self, now: Wall) -> String {
+        Text { reason: self, now }.to_string()
+    }
+}
+
+struct Text<'a> {
+    reason: &'a Reason,
+    now: Wall,
+}
+
+/// Formats a duration in a single unit, such as `42 s`, `5 min`, `3 h` or `2 d`.
+fn format_duration(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..=119 => format!("{seconds} s"),
+        seconds @ 120..=7199 => format!("{} min", seconds / 60),
+        seconds @ 7200..=172_799 => format!("{} h", seconds / 3600),
+        seconds => format!("{} d", seconds / 86_400),
+    }
+}
+
+impl Text<'_> {
+    fn ago(&self, then: Wall) -> String {
+        format_duration(Duration::from_nanos(self.now.0.saturating_sub(then.0).max(0) as u64))
+    }
+
+    fn left(&self, then: Wall) -> String {
+        format_duration(Duration::from_nanos(then.0.saturating_sub(self.now.0).max(0) as u64))
+    }
+
+    fn paused(&self, paused: &PausedArchive, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PausedArchive { archive_id, errno, since, until, movers, .. } = paused;
+        let error = std::io::Error::from_raw_os_error(*errno).to_string();
+        let error = error.split(" (os error").next().unwrap_or_default();
+        let movers = movers.join(", ");
+        let time = self.ago(*since);
+        write!(
+            f,
+            "archive {archive_id} has been paused for {time} because {movers} cannot write to it: {error}"
+        )?;
+        match until {
+            Some(until) => write!(f, "; retrying with one request in {}", self.left(*until)),
+            None => f.write_str("; retrying with the next request"),
+        }
+    }
+}
+
+impl fmt::Display for Text<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.reason {
+            Reason::Running { mover, since } => {
+                write!(f, "mover {mover} has been running the request for {}", self.ago(*since))
+            }
+            Reason::MoverAway { mover, since, until } => write!(
+                f,
+                "mover {mover} has been disconnected for {}; it keeps its requests for another {}",
+                self.ago(*since),
+                self.left(*until)
+            ),
+            Reason::Locked { quitting: false } => {
+                f.write_str("the coordinator is locked and dispatches no requests")
+            }
+            Reason::Locked { quitting: true } => f.write_str(
+                "the coordinator is locked and will exit when the running requests have completed",
+            ),
+            Reason::Refused { mover, peer } => write!(
+                f,
+                "the copytool at {peer} was refused because another copytool already uses the id \
+                     {mover}; give each copytool on a host its own COORDINATOOL_CLIENT_ID"
+            ),
+            Reason::NoMover { archive_id: 0 } => f.write_str("no mover is connected"),
+            Reason::NoMover { archive_id } => write!(f, "no connected mover serves archive {archive_id}"),
+            Reason::HostAbsent { mover, since } => {
+                write!(
+                    f,
+                    "only mover {mover} may run the request (because of archive_on_hosts, the locator or \
+                     the search for a missing copy), and it is not connected"
+                )?;
+                since.map_or(Ok(()), |since| write!(f, " (absent for {})", self.ago(since)))
+            }
+            Reason::HostsAbsent { movers } => write!(
+                f,
+                "only movers {} may run the request (archive_on_hosts), and none of them is connected",
+                movers.join(", ")
+            ),
+            Reason::NotServed { mover, archive_id } => {
+                write!(f, "mover {mover} does not serve archive {archive_id}")
+            }
+            Reason::FileBusy { key, action, mover } => {
+                write!(f, "the file is busy: {action} request {:#x} is running on mover {mover}", key.cookie)
+            }
+            Reason::FileTurn { key } => {
+                write!(f, "request {:#x} for the same file must run first", key.cookie)
+            }
+            Reason::Settling { until } => write!(
+                f,
+                "the request was recovered after a daemon restart and is held for another {}, in \
+                     case a mover is already running it",
+                self.left(*until)
+            ),
+            Reason::RemovesHeld => f.write_str(
+                "remove requests are held until no other daemon can have dispatched them: for about \
+                 lease_ms after a start or after redis may have lost writes, and while MDT 0 is unreachable",
+            ),
+            Reason::Doubtful => f.write_str(
+                "the MDT may have lost the request (after a restart, purge or timeout); the \
+                     coordinator is checking and will resubmit it if necessary",
+            ),
+            Reason::Asking => f.write_str(
+                "checking with the MDT that the request is still valid, so that the copy of a \
+                     released file is not removed and an archived file is not archived again",
+            ),
+            Reason::Bound => f.write_str(
+                "the mover that began this restore is gone, and Lustre lets no other mover finish it; \
+                     the daemon fails it at the MDT and submits a new restore",
+            ),
+            Reason::Limit { name, running, until } => {
+                write!(f, "the limit `{name}` is reached ({running} running)")?;
+                until
+                    .map_or(Ok(()), |until| write!(f, "; the next request can start in {}", self.left(until)))
+            }
+            Reason::TooLarge { bytes, largest } => {
+                write!(
+                    f,
+                    "the request needs {bytes} bytes, but the largest mover receive buffer has \
+                     {largest} bytes; raise hal_size on a mover"
+                )
+            }
+            Reason::Draining { mover } => write!(f, "mover {mover} is drained and gets no new requests"),
+            Reason::Quarantined { mover, until } => {
+                write!(
+                    f,
+                    "mover {mover} failed too often and is in quarantine for another {}",
+                    self.left(*until)
+                )
+            }
+            Reason::OnTrial { mover } => {
+                write!(
+                    f,
+                    "mover {mover} was in quarantine and gets no more requests until its trial request \
+                     succeeds"
+                )
+            }
+            Reason::ArchivePaused(paused) => self.paused(paused, f),
+            Reason::MoverFull { mover, running, most } => {
+                write!(
+                    f,
+                    "mover {mover} is at its own limit for this action ({running} running, maximum \
+                     {most})"
+                )
+            }
+            Reason::MoverLimit { mover, running, until } => {
+                write!(
+                    f,
+                    "mover {mover} is at the limit set by limit_mover or `ctool mover limit` \
+                     ({running} running)"
+                )?;
+                until
+                    .map_or(Ok(()), |until| write!(f, "; the next request can start in {}", self.left(until)))
+            }
+            Reason::MoverNotAsking { mover } => {
+                write!(f, "mover {mover} is connected but has not requested more work yet")
+            }
+            Reason::SlotHeld { mover, tag, until } => {
+                let tag = String::from_utf8_lossy(tag);
+                write!(f, "a batch slot on mover {mover} is held by tag `{tag}`")?;
+                until.map_or(Ok(()), |until| write!(f, " for at least another {}", self.left(until)))
+            }
+            Reason::NoSlot => f.write_str("the request's batch is waiting for a slot on a mover"),
+            Reason::BatchFull { mover, running, most } => {
+                write!(f, "mover {mover} is at its limit for this batch ({running} running, maximum {most})")
+            }
+            Reason::Locating => f.write_str("waiting for the locator to report which tape holds the file"),
+            Reason::TapeGathers { tape, until } => {
+                write!(f, "collecting more requests for tape {tape} before it is mounted")?;
+                until.map_or(Ok(()), |until| write!(f, ", for at most another {}", self.left(until)))
+            }
+            Reason::TapeMounted { tape, mover, leaving: false } => {
+                write!(f, "tape {tape} is assigned to mover {mover}")
+            }
+            Reason::TapeMounted { tape, mover, leaving: true } => {
+                write!(
+                    f,
+                    "tape {tape} is assigned to mover {mover}, which is finishing its running requests \
+                     before it releases the tape"
+                )
+            }
+            Reason::TapesBusy { mover } => {
+                write!(f, "mover {mover} already holds its maximum number of tapes (tapes_per_mover)")
+            }
+            Reason::Behind { ahead } => write!(f, "earlier requests go first ({ahead} ahead in the queue)"),
+            Reason::NextStep => f.write_str("the request is about to be dispatched"),
+        }
+    }
+}
