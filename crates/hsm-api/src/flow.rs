@@ -273,8 +273,8 @@ impl Top {
     #[must_use]
     pub fn with_paused(mut self, paused: &[views::PausedArchive]) -> Self {
         for class in self.classes.iter_mut().filter(|class| class.action == "ARCHIVE") {
-            let of = paused.iter().find(|paused| paused.whole && paused.archive_id == class.archive_id);
-            class.paused = of.map(|paused| paused.errno);
+            let pause = paused.iter().find(|pause| pause.whole && pause.archive_id == class.archive_id);
+            class.paused = pause.map(|pause| pause.errno);
         }
         self
     }
@@ -302,15 +302,15 @@ pub struct CancelReport {
 
 impl CancelReport {
     /// Converts the core's report, computing the ages of requests relative to `now`.
-    pub fn new(of: &views::CancelReport, now: Wall) -> Self {
+    pub fn new(view: &views::CancelReport, now: Wall) -> Self {
         Self {
-            preview: of.preview,
-            selected: of.selected,
-            waiting: of.waiting,
-            running: of.running,
-            cancelling: of.cancelling,
-            progress: of.progress,
-            examples: of.examples.iter().map(|request| Request::new(request, now)).collect(),
+            preview: view.preview,
+            selected: view.selected,
+            waiting: view.waiting,
+            running: view.running,
+            cancelling: view.cancelling,
+            progress: view.progress,
+            examples: view.examples.iter().map(|request| Request::new(request, now)).collect(),
         }
     }
 }
@@ -350,14 +350,14 @@ pub struct PausedArchive {
 }
 
 impl From<&views::PausedArchive> for PausedArchive {
-    fn from(of: &views::PausedArchive) -> Self {
+    fn from(view: &views::PausedArchive) -> Self {
         Self {
-            archive_id: of.archive_id,
-            errno: of.errno,
-            since: of.since.0,
-            until: of.until.map(|until| until.0),
-            movers: of.movers.clone(),
-            whole: of.whole,
+            archive_id: view.archive_id,
+            errno: view.errno,
+            since: view.since.0,
+            until: view.until.map(|until| until.0),
+            movers: view.movers.clone(),
+            whole: view.whole,
         }
     }
 }

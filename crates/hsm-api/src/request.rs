@@ -42,18 +42,18 @@ pub struct Request {
 impl Request {
     /// Converts the core's view. The age is computed from `now`, because the core knows only the time of its
     /// last event.
-    pub fn new(of: &views::RequestView, now: Wall) -> Self {
+    pub fn new(view: &views::RequestView, now: Wall) -> Self {
         Self {
-            fid: FidText(of.key.fid),
-            cookie: Cookie(of.key.cookie),
-            action: of.action.name().to_owned(),
-            archive_id: of.archive_id,
-            flags: of.flags,
-            data: Data::from(&*of.data),
-            queued: of.queued.0,
-            age_ms: now.0.saturating_sub(of.queued.0).max(0).unsigned_abs() / 1_000_000,
-            state: of.state.name().to_owned(),
-            mover: of.mover.clone(),
+            fid: FidText(view.key.fid),
+            cookie: Cookie(view.key.cookie),
+            action: view.action.name().to_owned(),
+            archive_id: view.archive_id,
+            flags: view.flags,
+            data: Data::from(&*view.data),
+            queued: view.queued.0,
+            age_ms: now.0.saturating_sub(view.queued.0).max(0).unsigned_abs() / 1_000_000,
+            state: view.state.name().to_owned(),
+            mover: view.mover.clone(),
         }
     }
 }
@@ -73,12 +73,12 @@ pub struct Reason {
 }
 
 impl Reason {
-    fn new(of: &views::Reason, now: Wall) -> Self {
+    fn new(view: &views::Reason, now: Wall) -> Self {
         Self {
-            kind: of.name().to_owned(),
-            text: of.text(now),
-            mover: of.mover().map(str::to_owned),
-            until: of.until().map(|until| until.0),
+            kind: view.name().to_owned(),
+            text: view.text(now),
+            mover: view.mover().map(str::to_owned),
+            until: view.until().map(|until| until.0),
         }
     }
 }
@@ -100,13 +100,13 @@ pub struct Attempt {
 }
 
 impl From<&views::Attempt> for Attempt {
-    fn from(of: &views::Attempt) -> Self {
+    fn from(view: &views::Attempt) -> Self {
         Self {
-            cookie: Cookie(of.cookie),
-            mover: of.mover.clone(),
-            errno: of.errno,
-            sent: of.sent.0,
-            failed: of.failed.0,
+            cookie: Cookie(view.cookie),
+            mover: view.mover.clone(),
+            errno: view.errno,
+            sent: view.sent.0,
+            failed: view.failed.0,
         }
     }
 }
@@ -135,21 +135,21 @@ pub struct Explanation {
 
 impl Explanation {
     /// Converts the core's explanation, computing durations relative to `now`.
-    pub fn new(of: &views::Explanation, now: Wall) -> Self {
+    pub fn new(view: &views::Explanation, now: Wall) -> Self {
         Self {
-            request: Request::new(&of.request, now),
-            position: of.position,
-            tag: of.tag.as_deref().map(Data::from),
-            reasons: of.reasons.iter().map(|reason| Reason::new(reason, now)).collect(),
-            cancel: match of.cancel {
+            request: Request::new(&view.request, now),
+            position: view.position,
+            tag: view.tag.as_deref().map(Data::from),
+            reasons: view.reasons.iter().map(|reason| Reason::new(reason, now)).collect(),
+            cancel: match view.cancel {
                 None => "none",
                 Some(false) => "waiting",
                 Some(true) => "sent",
             }
             .to_owned(),
-            durable: of.durable,
-            redelivered: of.redelivered,
-            attempts: of.attempts.iter().map(Attempt::from).collect(),
+            durable: view.durable,
+            redelivered: view.redelivered,
+            attempts: view.attempts.iter().map(Attempt::from).collect(),
         }
     }
 }

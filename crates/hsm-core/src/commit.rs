@@ -30,6 +30,8 @@ impl<P: Peers> Route<P> for Effect {
             Effect::Reply { conn, reply: reply @ Reply::Queue { .. } } => {
                 peers.post(conn, gate.last(), |outbox| outbox.push_queue(gate.last(), reply));
             }
+
+            // Other output for a peer waits for the commit of its own step.
             Effect::Reply { conn, reply } => {
                 peers.post(conn, commit, |outbox| outbox.push(commit, |out| write_reply(&reply, out)));
             }
@@ -44,6 +46,7 @@ impl<P: Peers> Route<P> for Effect {
             Effect::Close { conn, reason } => {
                 peers.post(conn, commit, |outbox| outbox.push_close(commit, reason));
             }
+
             Effect::Probe { conn } => peers.probe(conn),
             other => gate.hold(commit, other),
         }

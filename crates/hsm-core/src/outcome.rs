@@ -46,3 +46,12 @@ pub(super) enum Blame {
     /// The archive is the cause, not the request.
     Yes,
 }
+
+/// The origin of a cancel. It determines the errno with which the request is completed at the MDT.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CancelledBy {
+    /// A user has cancelled the request at the MDT, which has a record of the cancel.
+    User,
+    /// An operator or the coordinator itself has cancelled it, so the MDT has no record of the cancel.
+    Operator,
+}

@@ -49,8 +49,10 @@ pub fn is_read(item: &ActionItem) -> bool {
 
 /// Returns the value of the hint `prefix` (`NAME=`) if `item` is an ARCHIVE that carries it.
 pub fn archived_with<'a>(item: &'a ActionItem, prefix: &str) -> Option<&'a [u8]> {
-    let data = (item.action == Action::Archive).then(|| without_nuls(&item.data))?;
-    hint_value(data, prefix.as_bytes()).filter(|value| !value.is_empty())
+    if item.action != Action::Archive {
+        return None;
+    }
+    hint_value(without_nuls(&item.data), prefix.as_bytes()).filter(|value| !value.is_empty())
 }
 
 #[derive(Debug)]
@@ -113,8 +115,10 @@ impl Plan {
     /// Returns the next file to check, unless too many requests are outstanding. The caller then calls
     /// [`Self::looked`].
     pub fn candidate(&self) -> Option<Fid> {
-        let set = self.sets.front().filter(|_| self.under_way.len() < self.pace.requests)?;
-        set.files.front().copied()
+        if self.under_way.len() >= self.pace.requests {
+            return None;
+        }
+        self.sets.front()?.files.front().copied()
     }
 
     /// Consumes the candidate. `released` is its size in bytes, or `None` if it needs no restore. Returns
@@ -136,7 +140,10 @@ impl Plan {
     /// Drops all sets if `percent`, the used space of the file system, has reached the limit. Returns whether
     /// any were dropped.
     pub fn space_used(&mut self, percent: u8) -> bool {
-        percent >= self.pace.full && !std::mem::take(&mut self.sets).is_empty()
+        if percent < self.pace.full {
+            return false;
+        }
+        !std::mem::take(&mut self.sets).is_empty()
     }
 
     /// Returns the files whose restores were submitted and are not known to have completed.

@@ -3,6 +3,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 use std::time::Duration;
 
 use coordinatool_base::duration::{ago, span};
@@ -66,14 +68,17 @@ pub fn report(report: &FileReport, name: &str, moment: fn(i64) -> String) -> Str
     let mut out = String::new();
     let fid = report.fid.to_string();
     let title = if name.parse() == Ok(report.fid) { fid } else { format!("{} {fid}", one_line(name)) };
-    if let (true, Some(at_mdt)) = (report.requests.is_empty(), &report.at_mdt) {
-        waits_at_mdt(at_mdt, &title, &mut out);
-    } else if report.requests.is_empty() {
-        out.push_str(&format!("{title}: the coordinator has no request for this file\n"));
+
+    if report.requests.is_empty() {
+        match &report.at_mdt {
+            Some(at_mdt) => waits_at_mdt(at_mdt, &title, &mut out),
+            None => out.push_str(&format!("{title}: the coordinator has no request for this file\n")),
+        }
     }
     for explanation in &report.requests {
         explain(explanation, &title, report.now, moment, &mut out);
     }
+
     if !report.history.is_empty() {
         out.push_str("  completed requests:\n");
         for ended in &report.history {
@@ -91,6 +96,7 @@ fn waits_at_mdt(at: &AtMdt, title: &str, out: &mut String) {
              to find missing requests";
         return out.push_str(&format!("{title}: {action} {text}\n"));
     }
+
     out.push_str(&format!(
         "{title}: {action} is waiting at its MDT and has not been delivered to the coordinator\n"
     ));
@@ -106,8 +112,9 @@ fn waits_at_mdt(at: &AtMdt, title: &str, out: &mut String) {
     }
 }
 
-fn explain(of: &Explanation, title: &str, now: i64, moment: fn(i64) -> String, out: &mut String) {
-    let request = &of.request;
+/// Describes one request: its state, the reasons for it, and its details.
+fn explain(explanation: &Explanation, title: &str, now: i64, moment: fn(i64) -> String, out: &mut String) {
+    let request = &explanation.request;
     out.push_str(&format!(
         "{title}: {} for archive {}, cookie {}, {} for {}\n",
         one_line(&request.action),
@@ -116,44 +123,50 @@ fn explain(of: &Explanation, title: &str, now: i64, moment: fn(i64) -> String, o
         one_line(&request.state),
         milliseconds(request.age_ms)
     ));
-    for (index, reason) in of.reasons.iter().enumerate() {
-        let what = if index > 0 {
-            "also"
-        } else if request.state == "running" {
-            "now"
-        } else {
-            "waiting"
+
+    // The first reason is the most important one.
+    let mut label = if request.state == "running" { "now" } else { "waiting" };
+    for reason in &explanation.reasons {
+        let until = match reason.until {
+            Some(until) if until > now => format!(" (until {})", moment(until)),
+            _ => String::new(),
         };
-        let until = reason.until.filter(|until| *until > now);
-        let until = until.map(|until| format!(" (until {})", moment(until))).unwrap_or_default();
-        out.push_str(&format!("  {what}: {}{until}\n", one_line(&reason.text)));
+        out.push_str(&format!("  {label}: {}{until}\n", one_line(&reason.text)));
+        label = "also";
     }
-    if let Some(at) = of.position {
-        let about = if at.exact { "" } else { "about " };
-        out.push_str(&format!("  position: {about}{} ahead in a queue of {}\n", at.ahead, at.of));
+
+    if let Some(position) = explanation.position {
+        let about = if position.exact { "" } else { "about " };
+        out.push_str(&format!("  position: {about}{} ahead in a queue of {}\n", position.ahead, position.of));
     }
-    if let Some(tag) = &of.tag {
+    if let Some(tag) = &explanation.tag {
         out.push_str(&format!("  batch: {}\n", data(tag)));
     }
     if !request.data.text.is_empty() {
         out.push_str(&format!("  data: {}\n", one_line(&request.data.text)));
     }
-    match of.cancel.as_str() {
+
+    add_notes(explanation, out);
+    for attempt in &explanation.attempts {
+        out.push_str(&format!("  failed attempt: {}\n", attempt_line(attempt, now)));
+    }
+}
+
+/// Adds a line for each unusual condition of a request.
+fn add_notes(explanation: &Explanation, out: &mut String) {
+    match explanation.cancel.as_str() {
         "waiting" => out.push_str("  a cancel will be sent when the mover next requests work\n"),
         "sent" => out.push_str("  a cancel was sent to the mover\n"),
         _ => {}
     }
-    if of.redelivered {
+    if explanation.redelivered {
         out.push_str(
             "  the MDT delivered the request again while it was running; it will be rerun if the mover \
              fails\n",
         );
     }
-    if !of.durable {
+    if !explanation.durable {
         out.push_str("  the request is not in the store and would be lost if the daemon crashed\n");
-    }
-    for attempt in &of.attempts {
-        out.push_str(&format!("  failed attempt: {}\n", attempt_line(attempt, now)));
     }
 }
 

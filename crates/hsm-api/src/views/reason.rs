@@ -205,22 +205,33 @@ impl Reason {
     /// Returns the stable identifier that the API uses.
     pub fn name(&self) -> &'static str {
         match self {
+            // The request is on a mover.
             Self::Running { .. } => "running",
             Self::MoverAway { .. } => "mover_away",
+
+            // The coordinator holds the request back.
             Self::Locked { .. } => "locked",
+            Self::Settling { .. } => "settling",
+            Self::RemovesHeld => "removes_held",
+            Self::Limit { .. } => "limit",
+
+            // The request waits for its MDT.
+            Self::Doubtful => "doubtful",
+            Self::Asking => "asking",
+            Self::Bound => "bound",
+
+            // Another request for the same file goes first.
+            Self::FileBusy { .. } => "file_busy",
+            Self::FileTurn { .. } => "file_turn",
+
+            // No eligible mover is connected.
             Self::NoMover { .. } => "no_mover",
             Self::Refused { .. } => "refused",
             Self::HostAbsent { .. } => "host_absent",
             Self::HostsAbsent { .. } => "hosts_absent",
             Self::NotServed { .. } => "not_served",
-            Self::FileBusy { .. } => "file_busy",
-            Self::FileTurn { .. } => "file_turn",
-            Self::Settling { .. } => "settling",
-            Self::RemovesHeld => "removes_held",
-            Self::Doubtful => "doubtful",
-            Self::Asking => "asking",
-            Self::Bound => "bound",
-            Self::Limit { .. } => "limit",
+
+            // An eligible mover cannot take the request now.
             Self::TooLarge { .. } => "too_large",
             Self::Draining { .. } => "draining",
             Self::Quarantined { .. } => "quarantined",
@@ -229,13 +240,19 @@ impl Reason {
             Self::MoverFull { .. } => "mover_full",
             Self::MoverLimit { .. } => "mover_limit",
             Self::MoverNotAsking { .. } => "mover_not_asking",
+
+            // Batches.
             Self::SlotHeld { .. } => "slot_held",
             Self::NoSlot => "no_slot",
             Self::BatchFull { .. } => "batch_full",
+
+            // Tapes.
             Self::Locating => "locating",
             Self::TapeGathers { .. } => "tape_gathers",
             Self::TapeMounted { .. } => "tape_mounted",
             Self::TapesBusy { .. } => "tapes_busy",
+
+            // Nothing blocks the request.
             Self::Behind { .. } => "behind",
             Self::NextStep => "next_step",
         }
@@ -283,6 +300,7 @@ impl Reason {
     }
 }
 
+/// The description of a reason for users.
 struct Text<'a> {
     reason: &'a Reason,
     now: Wall,
@@ -307,6 +325,14 @@ impl Text<'_> {
         format_duration(Duration::from_nanos(then.0.saturating_sub(self.now.0).max(0) as u64))
     }
 
+    /// Appends when a rate limit allows the next request, if a rate limit applies.
+    fn next_start(&self, until: Option<Wall>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match until {
+            Some(until) => write!(f, "; the next request can start in {}", self.left(until)),
+            None => Ok(()),
+        }
+    }
+
     fn paused(&self, paused: &PausedArchive, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PausedArchive { archive_id, errno, since, until, movers, .. } = paused;
         let error = std::io::Error::from_raw_os_error(*errno).to_string();
@@ -327,6 +353,7 @@ impl Text<'_> {
 impl fmt::Display for Text<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.reason {
+            // The request is on a mover.
             Reason::Running { mover, since } => {
                 write!(f, "mover {mover} has been running the request for {}", self.ago(*since))
             }
@@ -336,41 +363,14 @@ impl fmt::Display for Text<'_> {
                 self.ago(*since),
                 self.left(*until)
             ),
+
+            // The coordinator holds the request back.
             Reason::Locked { quitting: false } => {
                 f.write_str("the coordinator is locked and dispatches no requests")
             }
             Reason::Locked { quitting: true } => f.write_str(
                 "the coordinator is locked and will exit when the running requests have completed",
             ),
-            Reason::Refused { mover, peer } => write!(
-                f,
-                "the copytool at {peer} was refused because another copytool already uses the id \
-                     {mover}; give each copytool on a host its own COORDINATOOL_CLIENT_ID"
-            ),
-            Reason::NoMover { archive_id: 0 } => f.write_str("no mover is connected"),
-            Reason::NoMover { archive_id } => write!(f, "no connected mover serves archive {archive_id}"),
-            Reason::HostAbsent { mover, since } => {
-                write!(
-                    f,
-                    "only mover {mover} may run the request (because of archive_on_hosts, the locator or \
-                     the search for a missing copy), and it is not connected"
-                )?;
-                since.map_or(Ok(()), |since| write!(f, " (absent for {})", self.ago(since)))
-            }
-            Reason::HostsAbsent { movers } => write!(
-                f,
-                "only movers {} may run the request (archive_on_hosts), and none of them is connected",
-                movers.join(", ")
-            ),
-            Reason::NotServed { mover, archive_id } => {
-                write!(f, "mover {mover} does not serve archive {archive_id}")
-            }
-            Reason::FileBusy { key, action, mover } => {
-                write!(f, "the file is busy: {action} request {:#x} is running on mover {mover}", key.cookie)
-            }
-            Reason::FileTurn { key } => {
-                write!(f, "request {:#x} for the same file must run first", key.cookie)
-            }
             Reason::Settling { until } => write!(
                 f,
                 "the request was recovered after a daemon restart and is held for another {}, in \
@@ -381,6 +381,12 @@ impl fmt::Display for Text<'_> {
                 "remove requests are held until no other daemon can have dispatched them: for about \
                  lease_ms after a start or after redis may have lost writes, and while MDT 0 is unreachable",
             ),
+            Reason::Limit { name, running, until } => {
+                write!(f, "the limit `{name}` is reached ({running} running)")?;
+                self.next_start(*until, f)
+            }
+
+            // The request waits for its MDT.
             Reason::Doubtful => f.write_str(
                 "the MDT may have lost the request (after a restart, purge or timeout); the \
                      coordinator is checking and will resubmit it if necessary",
@@ -393,11 +399,44 @@ impl fmt::Display for Text<'_> {
                 "the mover that began this restore is gone, and Lustre lets no other mover finish it; \
                      the daemon fails it at the MDT and submits a new restore",
             ),
-            Reason::Limit { name, running, until } => {
-                write!(f, "the limit `{name}` is reached ({running} running)")?;
-                until
-                    .map_or(Ok(()), |until| write!(f, "; the next request can start in {}", self.left(until)))
+
+            // Another request for the same file goes first.
+            Reason::FileBusy { key, action, mover } => {
+                write!(f, "the file is busy: {action} request {:#x} is running on mover {mover}", key.cookie)
             }
+            Reason::FileTurn { key } => {
+                write!(f, "request {:#x} for the same file must run first", key.cookie)
+            }
+
+            // No eligible mover is connected.
+            Reason::NoMover { archive_id: 0 } => f.write_str("no mover is connected"),
+            Reason::NoMover { archive_id } => write!(f, "no connected mover serves archive {archive_id}"),
+            Reason::Refused { mover, peer } => write!(
+                f,
+                "the copytool at {peer} was refused because another copytool already uses the id \
+                     {mover}; give each copytool on a host its own COORDINATOOL_CLIENT_ID"
+            ),
+            Reason::HostAbsent { mover, since } => {
+                write!(
+                    f,
+                    "only mover {mover} may run the request (because of archive_on_hosts, the locator or \
+                     the search for a missing copy), and it is not connected"
+                )?;
+                if let Some(since) = *since {
+                    write!(f, " (absent for {})", self.ago(since))?;
+                }
+                Ok(())
+            }
+            Reason::HostsAbsent { movers } => write!(
+                f,
+                "only movers {} may run the request (archive_on_hosts), and none of them is connected",
+                movers.join(", ")
+            ),
+            Reason::NotServed { mover, archive_id } => {
+                write!(f, "mover {mover} does not serve archive {archive_id}")
+            }
+
+            // An eligible mover cannot take the request now.
             Reason::TooLarge { bytes, largest } => {
                 write!(
                     f,
@@ -434,25 +473,34 @@ impl fmt::Display for Text<'_> {
                     "mover {mover} is at the limit set by limit_mover or `ctool mover limit` \
                      ({running} running)"
                 )?;
-                until
-                    .map_or(Ok(()), |until| write!(f, "; the next request can start in {}", self.left(until)))
+                self.next_start(*until, f)
             }
             Reason::MoverNotAsking { mover } => {
                 write!(f, "mover {mover} is connected but has not requested more work yet")
             }
+
+            // Batches.
             Reason::SlotHeld { mover, tag, until } => {
                 let tag = String::from_utf8_lossy(tag);
                 write!(f, "a batch slot on mover {mover} is held by tag `{tag}`")?;
-                until.map_or(Ok(()), |until| write!(f, " for at least another {}", self.left(until)))
+                if let Some(until) = *until {
+                    write!(f, " for at least another {}", self.left(until))?;
+                }
+                Ok(())
             }
             Reason::NoSlot => f.write_str("the request's batch is waiting for a slot on a mover"),
             Reason::BatchFull { mover, running, most } => {
                 write!(f, "mover {mover} is at its limit for this batch ({running} running, maximum {most})")
             }
+
+            // Tapes.
             Reason::Locating => f.write_str("waiting for the locator to report which tape holds the file"),
             Reason::TapeGathers { tape, until } => {
                 write!(f, "collecting more requests for tape {tape} before it is mounted")?;
-                until.map_or(Ok(()), |until| write!(f, ", for at most another {}", self.left(until)))
+                if let Some(until) = *until {
+                    write!(f, ", for at most another {}", self.left(until))?;
+                }
+                Ok(())
             }
             Reason::TapeMounted { tape, mover, leaving: false } => {
                 write!(f, "tape {tape} is assigned to mover {mover}")
@@ -467,6 +515,8 @@ impl fmt::Display for Text<'_> {
             Reason::TapesBusy { mover } => {
                 write!(f, "mover {mover} already holds its maximum number of tapes (tapes_per_mover)")
             }
+
+            // Nothing blocks the request.
             Reason::Behind { ahead } => write!(f, "earlier requests go first ({ahead} ahead in the queue)"),
             Reason::NextStep => f.write_str("the request is about to be dispatched"),
         }

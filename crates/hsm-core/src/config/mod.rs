@@ -145,37 +145,46 @@ pub struct BatchConfig {
 impl Default for HsmConfig {
     fn default() -> Self {
         Self {
+            // Lustre.
             fsname: String::new(),
             archive_ids: Vec::new(),
-            client_grace: Duration::from_secs(600),
-            lease: Duration::from_secs(60),
-            host_mappings: Vec::new(),
-            batch: None,
-            reporting_hint: None,
-            reporting_interval: Duration::from_secs(60),
-            ageing: Ageing::default(),
-            settle: Duration::ZERO,
-            priorities: None,
-            fair_share: None,
-            share_weights: BTreeMap::new(),
-            locating: None,
-            archives_first_when_full: None,
             ask_lustre: false,
             store_used_archives: false,
             request_timeout: Duration::from_secs(3600),
             keepalive_running_max: Duration::from_secs(7 * 86_400),
             keepalive_rate: 2000,
-            stranded_max: 100_000,
-            // Three days, so that requests survive a mover outage over a weekend.
-            stranded_timeout: Duration::from_secs(3 * 86_400),
-            history_size: 10_000,
-            count_bytes: false,
+
+            // Movers.
+            client_grace: Duration::from_secs(600),
+            lease: Duration::from_secs(60),
+            settle: Duration::ZERO,
+            quarantine: QuarantineConfig::default(),
+            archive_pause: Duration::from_secs(60),
+
+            // Scheduling.
+            host_mappings: Vec::new(),
+            batch: None,
+            ageing: Ageing::default(),
+            priorities: None,
+            fair_share: None,
+            share_weights: BTreeMap::new(),
+            locating: None,
+            archives_first_when_full: None,
+            limits: Limits::default(),
+
+            // Requests that fail, or have no eligible mover.
             dead_letters: 10_000,
             retry_limit: 0,
             retry_backoff: Duration::from_secs(60),
-            archive_pause: Duration::from_secs(60),
-            quarantine: QuarantineConfig::default(),
-            limits: Limits::default(),
+            stranded_max: 100_000,
+            // Three days, so that requests survive a mover outage over a weekend.
+            stranded_timeout: Duration::from_secs(3 * 86_400),
+
+            // Reports and statistics.
+            reporting_hint: None,
+            reporting_interval: Duration::from_secs(60),
+            history_size: 10_000,
+            count_bytes: false,
         }
     }
 }

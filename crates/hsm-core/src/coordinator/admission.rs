@@ -26,6 +26,11 @@ fn is_truncated(item: &ActionItem) -> bool {
     item.extra[at + MARK.len()..].trim_start_matches([':', ' ']).starts_with("true")
 }
 
+/// Returns the reply to a `queue` message of which no item is admitted.
+fn refusal(status: i32, error: &'static str) -> Reply {
+    Reply::Queue { enqueued: 0, skipped: 0, status, error }
+}
+
 impl Coordinator {
     /// Handles a list from Lustre's kernel pipe (KUC). Its requests are accepted even when the store is full,
     /// because the MDT has no other coordinator to send them to.
@@ -42,39 +47,41 @@ impl Coordinator {
 
     /// Handles a `queue` message. Valid items are admitted even if other items are invalid.
     pub(super) fn queue(&mut self, conn: ConnId, queue: Queue, effects: &mut Effects) {
-        let mut reply = |enqueued, skipped, status, error| {
-            let reply = Reply::Queue { enqueued, skipped, status, error };
-            effects.reply(conn, reply);
-        };
         let Some(items) = queue.items else {
-            return reply(0, 0, EINVAL, "No hsm_action_items set");
+            return effects.reply(conn, refusal(EINVAL, "No hsm_action_items set"));
         };
         if queue.fsname.is_some_and(|name| name != self.cx.config.fsname) {
-            return reply(0, 0, EINVAL, "Bad fsname");
+            return effects.reply(conn, refusal(EINVAL, "Bad fsname"));
         }
         if self.cx.store_full {
-            return reply(0, 0, -ENOSPC, "No space left on device");
+            return effects.reply(conn, refusal(-ENOSPC, "No space left on device"));
         }
-        let mut bad = queue.bad_items;
+
+        // Without Lustre, queued requests stand in for the MDT's deliveries, so they are not marked as coming
+        // from a list.
+        let marks = if self.cx.config.ask_lustre { RECOVERED | LISTED } else { RECOVERED };
+        let mut invalid = queue.bad_items;
         let mut enqueued = 0;
         let mut skipped = 0;
         for mut item in items {
             // Only the MDT may send cancels, and only a remove may lack an archive id.
             if item.action == Action::Cancel || (item.archive_id == 0 && item.action != Action::Remove) {
-                bad += 1;
+                invalid += 1;
                 continue;
             }
+
+            // Ignore the client's timestamp: `admit` then assigns the present time.
             item.timestamp = 0;
-            // Without Lustre, queued requests stand in for the MDT's deliveries, so they are not marked as
-            // coming from a list.
-            let marks = if self.cx.config.ask_lustre { RECOVERED | LISTED } else { RECOVERED };
-            let new = self.admit_and_queue(item, marks, effects);
-            *(if new { &mut enqueued } else { &mut skipped }) += 1;
+            if self.admit_and_queue(item, marks, effects) {
+                enqueued += 1;
+            } else {
+                skipped += 1;
+            }
         }
+
         let (status, error) =
-            if bad > 0 { (-EINVAL, "Error while parsing hsm action items") } else { (0, "") };
-        let reply = Reply::Queue { enqueued, skipped, status, error };
-        effects.reply(conn, reply);
+            if invalid > 0 { (-EINVAL, "Error while parsing hsm action items") } else { (0, "") };
+        effects.reply(conn, Reply::Queue { enqueued, skipped, status, error });
     }
 
     /// Admits and queues a request, or handles it as a duplicate. Returns whether it was new.
@@ -91,6 +98,7 @@ impl Coordinator {
             self.enqueue_admitted(new, effects);
             return true;
         };
+
         self.cx.counts.duplicates += 1;
         self.cx.table.add_alias(known, item.dfid);
         if marks & LISTED == 0 {
@@ -107,10 +115,12 @@ impl Coordinator {
         if self.mdt.hold_if_bound(&mut self.cx, handle) {
             return;
         }
+
         // After a takeover, a request from an MDT's listing may be one whose record and assignment were lost.
         if self.cx.leadership.is_some() && self.cx.config.ask_lustre && self.must_hold_for_claims(handle) {
             return self.cx.table.hold_for_claims(handle);
         }
+
         // Set a blocked request aside now, so that movers do not have to skip it at the head of the queue.
         if !self.set_aside_for_file(handle, effects) && !self.dispatch.joins_limited(&mut self.cx, handle) {
             self.dispatch.enqueue(&mut self.cx, handle, At::Back);
@@ -146,12 +156,15 @@ impl Coordinator {
             tracing::error!(%key, "refusing a request with an invalid FID: no MDT uses this sequence");
             return None;
         }
+
         if item.timestamp <= 0 {
             item.timestamp = self.cx.next_timestamp();
         }
         let handle = self.insert(&item, kind);
         self.cx.table.set(handle, marks, true);
         self.mdt.order_after_resubmission(&self.cx, handle, effects);
+
+        // A full store does not reject the request. `persist_slice` stores it once there is space.
         if self.cx.store_full {
             self.cx.table.persist_later(handle);
             // Only `info`: the shell has already logged that the store is full, and the status counts these
@@ -160,6 +173,7 @@ impl Coordinator {
         } else {
             self.store(handle, item, effects);
         }
+
         self.views.request_changed(&self.cx, handle, None, RequestChange::Admitted);
         self.report(handle, Line::New, effects);
         Some(handle)
@@ -170,12 +184,14 @@ impl Coordinator {
         let handle = self.dispatch.admit(&mut self.cx, item, kind, is_truncated(item));
         self.mdt.admitted(&mut self.cx, handle);
         self.avoid_tried_movers(handle);
+
         if kind == Kind::Restore {
             self.dispatch.exempt_blocked_archives(&mut self.cx, item.fid);
         }
         if kind != Kind::Archive {
             self.archive_usage.mark_used(item.archive_id);
         }
+
         self.views.admitted(&mut self.cx, handle);
         self.cx.counts.admitted += 1;
         self.cx.counts.pending[kind.at()] += 1;

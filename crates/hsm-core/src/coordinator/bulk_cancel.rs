@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
 use crate::operator::{AskId, CancelReport, OperatorReply, OrderError};
+use crate::outcome::CancelledBy;
 use crate::table::{CANCELLING, Cursor, State};
 use crate::views::Line;
 
@@ -15,6 +16,9 @@ use crate::views::Line;
 const MAX_BULK_CANCELS: usize = 16;
 /// The maximum number of example requests in one report.
 const MAX_EXAMPLES: usize = 1000;
+
+/// [`CancelReport::progress`] is in thousandths.
+const PROGRESS_COMPLETE: u32 = 1000;
 
 /// Scanning is cheaper than the other sliced work: this many scanned requests use one unit of a slice's
 /// budget.
@@ -27,7 +31,7 @@ pub(super) struct BulkCancel {
     examples: usize,
     /// The timestamp of the newest request when the command arrived. Later requests are not cancelled.
     up_to: i64,
-    at: Cursor,
+    cursor: Cursor,
     report: CancelReport,
 }
 
@@ -52,7 +56,7 @@ impl BulkCancel {
             select,
             examples: examples.min(MAX_EXAMPLES),
             up_to: cx.last_timestamp(),
-            at: Cursor::default(),
+            cursor: Cursor::default(),
             report: CancelReport { preview, ..CancelReport::default() },
         })
     }
@@ -69,11 +73,14 @@ impl Coordinator {
         if self.bulk_cancels.len() >= MAX_BULK_CANCELS {
             return Err(OrderError::TooManyCancels(MAX_BULK_CANCELS));
         }
+
+        // A scan of all requests is too long for one step, so `bulk_cancel_slice` runs it and replies.
         if cancel.select.fids.is_empty() {
             self.bulk_cancels.insert(ask, cancel);
             self.cx.slice_later();
             return Ok(None);
         }
+
         // Requests selected by FID are found through the index, without a scan.
         let mut fids = cancel.select.fids.clone();
         fids.sort_unstable();
@@ -83,7 +90,8 @@ impl Coordinator {
                 self.cancel_if_selected(handle, &mut cancel, effects);
             }
         }
-        cancel.report.progress = 1000;
+
+        cancel.report.progress = PROGRESS_COMPLETE;
         Ok(Some(OperatorReply::Cancel(cancel.report)))
     }
 
@@ -93,18 +101,22 @@ impl Coordinator {
             let Some((ask, mut cancel)) = self.bulk_cancels.pop_first() else {
                 return;
             };
+
             let mut scan_budget = *left * SCANS_PER_SLICE_UNIT;
-            while let Some(handle) = cancel.at.next(&self.cx.table, &mut scan_budget) {
+            while let Some(handle) = cancel.cursor.next(&self.cx.table, &mut scan_budget) {
                 self.cancel_if_selected(handle, &mut cancel, effects);
             }
             *left = scan_budget / SCANS_PER_SLICE_UNIT;
-            if cancel.at.rest(&self.cx.table).is_some() {
-                cancel.report.progress =
-                    (u64::from(cancel.at.0) * 1000 / u64::from(self.cx.table.capacity())) as u32;
+
+            // The budget ran out before the end of the table, so the next slice continues the scan.
+            if cancel.cursor.rest(&self.cx.table).is_some() {
+                let scanned = u64::from(cancel.cursor.0) * u64::from(PROGRESS_COMPLETE);
+                cancel.report.progress = (scanned / u64::from(self.cx.table.capacity())) as u32;
                 self.bulk_cancels.insert(ask, cancel);
                 continue;
             }
-            cancel.report.progress = 1000;
+
+            cancel.report.progress = PROGRESS_COMPLETE;
             let report = &cancel.report;
             tracing::info!(
                 selected = report.selected,
@@ -122,22 +134,24 @@ impl Coordinator {
         if request.timestamp > cancel.up_to || !self.inspect().selected(handle, &cancel.select) {
             return;
         }
-        let running = request.state == State::Running;
+
+        let is_running = request.state == State::Running;
         let report = &mut cancel.report;
         report.selected += 1;
         if report.examples.len() < cancel.examples {
             report.examples.push(self.inspect().request_view(handle));
         }
-        if running {
+        if is_running {
             report.running += 1;
             report.cancelling += u64::from(self.cx.table.at(handle).has(CANCELLING));
         } else {
             report.waiting += 1;
         }
+
         if report.preview {
             return;
         }
-        if running {
+        if is_running {
             self.cancel_running(handle);
         } else {
             self.cancel_waiting(handle, effects);
@@ -154,22 +168,22 @@ impl Coordinator {
             action: Action::Cancel,
             data: Box::default(),
             extra: Box::default(),
-            ..self.cx.table.item(handle, true)
+            ..self.cx.table.item(handle)
         };
         let owner = self.cx.table.at(handle).owner;
         tracing::info!(
             key = %item.key(), mover = %self.dispatch.movers.at(owner).id,
             "sending an operator's cancel to the mover"
         );
-        self.dispatch.cancel(&mut self.cx, handle, item, true);
+        self.dispatch.cancel(&mut self.cx, handle, item, CancelledBy::Operator);
     }
 
     /// Cancels a waiting request for an operator and completes it at the MDT immediately.
     fn cancel_waiting(&mut self, handle: Handle, effects: &mut Effects) {
-        let item = self.cx.table.item(handle, true);
+        let item = self.cx.table.item(handle);
         tracing::info!(key = %item.key(), "operator cancelled a waiting request");
         self.report(handle, Line::Cancel, effects);
-        self.end_waiting(handle, item, true, effects);
+        self.end_waiting(handle, item, CancelledBy::Operator, effects);
     }
 
     /// Returns the cancel commands in progress, with their results so far.

@@ -10,8 +10,8 @@ use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED};
 use super::Coordinator;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::outcome::Outcome;
-use crate::table::{CANCELLING, State};
+use crate::outcome::{CancelledBy, Outcome};
+use crate::table::{CANCELLING, Request, State};
 use crate::views::Line;
 
 impl Coordinator {
@@ -29,21 +29,23 @@ impl Coordinator {
             self.mdt.end(&self.cx, item, errno, effects);
             return;
         };
+
         if self.cx.table.at(handle).has(CANCELLING) {
             tracing::info!(%key, "ignoring a duplicate cancel");
             return;
         }
         self.report(handle, Line::Cancel, effects);
-        let request = self.cx.table.at(handle);
-        let state = request.state;
-        let owner = request.owner;
+
+        // Only its mover can stop a running request, so the request stays until that mover sends `done`.
+        let Request { state, owner, .. } = *self.cx.table.at(handle);
         if state == State::Running {
             tracing::info!(%key, mover = %self.dispatch.movers.at(owner).id, "sending a cancel to the mover");
-            self.dispatch.cancel(&mut self.cx, handle, item, false);
+            self.dispatch.cancel(&mut self.cx, handle, item, CancelledBy::User);
             return;
         }
+
         tracing::info!(%key, "cancelled a waiting request");
-        self.end_waiting(handle, item, false, effects);
+        self.end_waiting(handle, item, CancelledBy::User, effects);
     }
 
     /// Cancels a waiting request for a user or an operator. It is completed at the MDT immediately, using the
@@ -52,9 +54,10 @@ impl Coordinator {
         &mut self,
         handle: Handle,
         item: ActionItem,
-        by_operator: bool,
+        cancelled_by: CancelledBy,
         effects: &mut Effects,
     ) {
+        // The MDT must still learn of the removal. Otherwise the file could be released without a copy.
         if self.mdt.is_copy_gone(&self.cx, handle) {
             tracing::info!(
                 key = %item.key(),
@@ -62,7 +65,8 @@ impl Coordinator {
             );
             return;
         }
-        let errno = self.mdt.cancel_error(&self.cx, handle, by_operator);
+
+        let errno = self.mdt.cancel_error(&self.cx, handle, cancelled_by);
         self.withdraw(handle);
         self.complete_cancelled(handle, item, errno, effects);
     }
@@ -83,9 +87,9 @@ impl Coordinator {
             return self.requeue(handle, effects);
         }
 
-        let by_operator = cancel.as_ref().is_some_and(|cancel| cancel.by_operator);
-        let item = cancel.map_or_else(|| self.cx.table.item(handle, true), |cancel| cancel.item);
-        let errno = self.mdt.cancel_error(&self.cx, handle, by_operator);
+        let cancelled_by = cancel.as_ref().map_or(CancelledBy::User, |cancel| cancel.cancelled_by);
+        let item = cancel.map_or_else(|| self.cx.table.item(handle), |cancel| cancel.item);
+        let errno = self.mdt.cancel_error(&self.cx, handle, cancelled_by);
         self.stop(handle);
         self.complete_cancelled(handle, item, errno, effects);
     }
@@ -96,7 +100,8 @@ impl Coordinator {
             return;
         }
         self.cx.counts.found_cancelled += 1;
-        let item = self.cx.table.item(handle, true);
+
+        let item = self.cx.table.item(handle);
         let cancel = ActionItem {
             action: Action::Cancel,
             dfid: item.fid,

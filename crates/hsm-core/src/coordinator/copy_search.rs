@@ -5,6 +5,7 @@ use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
 use coordinatool_hsm_protocol::message::{Done, Reply};
 
 use super::Coordinator;
+use super::done::CompletionAtMdt;
 use crate::config::{HostRule, HsmConfig};
 use crate::dispatch::movers::{Movers, Peer};
 use crate::effect::Effects;
@@ -52,13 +53,10 @@ impl Coordinator {
     /// Handles a restore for which the mover found no copy and withheld the error from the MDT. The request
     /// goes to another mover, or the coordinator reports the error to the MDT.
     pub(super) fn withheld(&mut self, peer: Peer, done: Done, effects: &mut Effects) {
-        let is_active_restore = |handle: &Handle| {
-            self.cx.table.at(*handle).kind == Kind::Restore && self.mdt.taken_cookie(*handle).is_none()
+        let Some(handle) = self.restore_without_copy(peer.mover, done) else {
+            return self.done(peer, done, CompletionAtMdt::NoRejection, effects);
         };
-        let handle = self.cx.table.find_running(done.cookie, done.dfid, peer.mover).filter(is_active_restore);
-        let Some(handle) = handle.filter(|_| NO_COPY.contains(&done.status)) else {
-            return self.done(peer, done, false, effects);
-        };
+
         if self.dispatch.movers.cancel_of(handle).is_some() {
             self.end_cancelled(handle, effects);
         } else {
@@ -67,11 +65,21 @@ impl Coordinator {
         effects.reply(peer.conn, Reply::Done);
     }
 
+    /// Returns the request of `done` if it is a restore that found no copy, and that still has its cookie.
+    fn restore_without_copy(&self, mover: MoverId, done: Done) -> Option<Handle> {
+        let handle = self.cx.table.find_running(done.cookie, done.dfid, mover)?;
+        let is_restore = self.cx.table.at(handle).kind == Kind::Restore;
+        let has_its_cookie = self.mdt.taken_cookie(handle).is_none();
+        (is_restore && has_its_cookie && NO_COPY.contains(&done.status)).then_some(handle)
+    }
+
     fn restore_found_no_copy(&mut self, handle: Handle, mover: MoverId, done: Done, effects: &mut Effects) {
         let key = self.cx.table.at(handle).key();
         let tried = self.tried_movers(handle);
         self.dispatch.movers.record_done(&mut self.cx, handle, false);
         self.update_mover_health(handle, done.status, Blame::No);
+
+        // One miss proves nothing: the archive may only be unmounted on this mover.
         let search = CopySearch { handle, tried: &tried, status: done.status };
         if self.can_try_another(handle, &tried) {
             tracing::info!(
@@ -83,8 +91,10 @@ impl Coordinator {
             self.cx.table.set(handle, REDELIVERED, false);
             return self.requeue(handle, effects);
         }
+
+        // No other mover can try now. The mover has not completed the restore at the MDT, so do that here.
         self.report(handle, Line::Done(done.dfid, done.status), effects);
-        self.mdt.end(&self.cx, self.cx.table.item(handle, true), done.status, effects);
+        self.mdt.end(&self.cx, self.cx.table.item(handle), done.status, effects);
         self.stop(handle);
         self.views.set_outcome(handle, Outcome::Done, done.status);
         self.dispatch.movers.count_done(&mut self.cx, mover, Kind::Restore);
@@ -103,6 +113,7 @@ impl Coordinator {
         if self.cx.table.at(handle).kind != Kind::Remove || status != ENOENT || !self.cx.config.ask_lustre {
             return None;
         }
+
         let tried = self.tried_movers(handle);
         // A request that arrived while no untried mover was available was not redirected, so `tried` alone can lack the
         // movers of earlier attempts. The search would then never end.

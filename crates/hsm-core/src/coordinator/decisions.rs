@@ -1,5 +1,6 @@
 //! Handles replies from the MDTs and carries out the resulting decisions.
 
+use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::errno::ECANCELED;
 use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
 
@@ -8,7 +9,7 @@ use crate::context::SLICE_SIZE;
 use crate::dispatch::At;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::mdt::{CHECK_AHEAD_COUNT, Decision, MdtTimer};
+use crate::mdt::{CHECK_AHEAD_COUNT, Decision, LostRequest, MdtTimer};
 use crate::outcome::Outcome;
 use crate::table::{RECOVERED, State};
 use crate::views::Line;
@@ -19,6 +20,7 @@ impl Coordinator {
     pub(super) fn answered(&mut self, answer: LustreAnswer, effects: &mut Effects) {
         tracing::debug!(?answer, "received a reply from the MDT");
         let Some(answer) = self.mdt.verify_cookie(&self.cx, answer, effects) else { return };
+
         if let Some(checked) = self.mdt.check_answered(&mut self.cx, &answer) {
             let class = self.cx.table.at(checked.handle).class;
             self.carry_out(checked.decision, effects);
@@ -28,47 +30,36 @@ impl Coordinator {
                 self.dispatch.wake_everyone();
             }
         }
+
         let decision = self.mdt.lustre_answered(&mut self.cx, answer, effects);
         self.carry_out(decision, effects);
     }
 
+    /// Applies a decision of the `mdt` part, which cannot move or complete requests itself.
     pub(super) fn carry_out(&mut self, decision: Decision, effects: &mut Effects) {
         match decision {
             Decision::Wait => {}
+            Decision::NoCopy(file) => self.copy_is_missing(file, effects),
+            Decision::Adopt { item, cancelled } => self.adopt(*item, cancelled, effects),
+
+            // The request returns to its queue.
             Decision::Send(handle) => self.back_from_check(handle),
-            Decision::Lost(handle) => {
-                self.back_from_check(handle);
-                let decision = self.mdt.lost_before_dispatch(&mut self.cx, handle, effects);
-                self.carry_out(decision, effects);
-            }
             Decision::Requeue(handle) => {
                 self.unqueue(handle);
                 self.queue_again(handle, At::Front, effects);
                 self.mdt.arm_lost(&self.cx);
             }
-            Decision::RunAgain(handle) => {
-                self.unqueue(handle);
-                self.dispatch.renew_class(&mut self.cx, handle);
-                self.cx.counts.requeued += 1;
-                self.unassign(handle, effects);
-                self.queue_again(handle, At::Back, effects);
+            Decision::RunAgain(handle) => self.requeue_unbound_restore(handle, effects),
+
+            // The MDT may have forgotten the request.
+            Decision::Lost(handle) => {
+                self.back_from_check(handle);
+                let decision = self.mdt.lost_before_dispatch(&mut self.cx, handle, effects);
+                self.carry_out(decision, effects);
             }
-            Decision::Investigate(handle, lost) => {
-                let fid = self.cx.table.at(handle).fid;
-                self.withdraw(handle);
-                self.mdt.investigate(&mut self.cx, handle, lost);
-                if self.cx.table.clear_released(handle) {
-                    self.dispatch.release_file(&mut self.cx, fid);
-                }
-            }
-            Decision::Cancel(handle) => self.cancelled_at_mdt(handle, effects),
-            Decision::Adopt { item, cancelled } => {
-                let key = item.key();
-                self.admit_and_queue(*item, RECOVERED, effects);
-                if let Some(handle) = self.cx.table.find(key).filter(|_| cancelled) {
-                    self.cancelled_at_mdt(handle, effects);
-                }
-            }
+            Decision::Investigate(handle, lost) => self.investigate_waiting(handle, lost),
+
+            // The request leaves the table, and the MDT needs no completion.
             Decision::Drop(handle) => self.drop_waiting(handle, effects),
             Decision::Ended(handle, outcome, status) => {
                 self.views.set_outcome(handle, outcome, status);
@@ -80,12 +71,42 @@ impl Coordinator {
                 self.drop_waiting(handle, effects);
                 self.mdt.retry_was_not_started(&self.cx, target, effects);
             }
+
+            // The request must not run, and the MDT is waiting for its completion.
+            Decision::Cancel(handle) => self.cancelled_at_mdt(handle, effects),
             Decision::Supersede(handle) => self.supersede(handle, effects),
-            Decision::NoCopy(file) => self.copy_is_missing(file, effects),
             Decision::End(handle, errno) => {
                 self.report(handle, Line::Done(self.cx.table.dfid(handle), errno), effects);
                 self.fail_waiting(handle, errno, effects);
             }
+        }
+    }
+
+    /// Admits a request that only the MDT had, and cancels it if a user has done so at the MDT.
+    fn adopt(&mut self, item: ActionItem, is_cancelled: bool, effects: &mut Effects) {
+        let key = item.key();
+        self.admit_and_queue(item, RECOVERED, effects);
+        if is_cancelled && let Some(handle) = self.cx.table.find(key) {
+            self.cancelled_at_mdt(handle, effects);
+        }
+    }
+
+    fn requeue_unbound_restore(&mut self, handle: Handle, effects: &mut Effects) {
+        self.unqueue(handle);
+        self.dispatch.renew_class(&mut self.cx, handle);
+        self.cx.counts.requeued += 1;
+        self.unassign(handle, effects);
+        self.queue_again(handle, At::Back, effects);
+    }
+
+    fn investigate_waiting(&mut self, handle: Handle, lost: LostRequest) {
+        let fid = self.cx.table.at(handle).fid;
+        self.withdraw(handle);
+        self.mdt.investigate(&mut self.cx, handle, lost);
+
+        // If it was this request's turn at its file, the turn passes to the next request.
+        if self.cx.table.clear_released(handle) {
+            self.dispatch.release_file(&mut self.cx, fid);
         }
     }
 

@@ -10,33 +10,53 @@ use crate::effect::Effects;
 use crate::errno::ESTALE;
 use crate::ids::Handle;
 use crate::mdt::{Acknowledgement, AfterEnd, Completion, CopySearch, LostRequest};
-use crate::outcome::{Blame, Outcome};
+use crate::outcome::{Blame, CancelledBy, Outcome};
 use crate::table::REDELIVERED;
 use crate::views::Line;
 
+/// What a mover reports about the MDT's reply to its completion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CompletionAtMdt {
+    /// The MDT rejected the completion of a copytool that succeeded, or of a restore that seemed to have no
+    /// copy.
+    Rejected,
+    /// The mover reports no rejection. Only a mover with our library would.
+    NoRejection,
+}
+
+/// How far the cancel of a running request has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CancelState {
+    NotCancelled,
+    /// The mover has not received the cancel, so its result is not a reaction to it.
+    Unsent,
+    Sent,
+}
+
 impl Coordinator {
-    /// Handles a `done` message. `unacknowledged` means that the MDT rejected the completion of a copytool that
-    /// succeeded, or of a restore that seemed to have no copy.
+    /// Handles a `done` message. The mover gets a reply even if it is not running that request.
     pub(super) fn done(
         &mut self,
         Peer { conn, mover }: Peer,
         done: Done,
-        unacknowledged: bool,
+        at_mdt: CompletionAtMdt,
         effects: &mut Effects,
     ) {
         match self.cx.table.find_running(done.cookie, done.dfid, mover) {
-            Some(handle) if unacknowledged && self.must_remember_success(handle) => {
+            Some(handle) if at_mdt == CompletionAtMdt::Rejected && self.must_remember_success(handle) => {
                 self.removed_unacknowledged(handle, done, effects);
             }
-            Some(handle) => self.finished(handle, done, unacknowledged, effects),
+            Some(handle) => self.finished(handle, done, at_mdt, effects),
             None => {
                 self.cx.counts.foreign_dones += 1;
                 tracing::info!(
-                    mover = %self.dispatch.movers.at(mover).id, fid = %done.dfid, cookie = done.cookie, status = done.status,
+                    mover = %self.dispatch.movers.at(mover).id, fid = %done.dfid, cookie = done.cookie,
+                    status = done.status,
                     "ignoring `done` for a request that this mover is not running"
                 );
             }
         }
+
         effects.reply(conn, Reply::Done);
     }
 
@@ -56,10 +76,14 @@ impl Coordinator {
             %key, status = done.status, mover = %self.dispatch.movers.at(mover).id,
             "copy was removed, but the MDT rejected the completion"
         );
+
         self.report(handle, Line::Done(done.dfid, done.status), effects);
         self.dispatch.movers.record_done(&mut self.cx, handle, true);
         self.update_mover_health(handle, 0, Blame::No);
         self.cx.table.set(handle, REDELIVERED, false);
+
+        // If a newer ARCHIVE has run, it is unknown whether the file has a copy, so the removal cannot be
+        // reported.
         if self.mdt.was_overtaken(&self.cx, handle) {
             return self.fail_overtaken_remove(handle, done.status, effects);
         }
@@ -74,12 +98,14 @@ impl Coordinator {
     /// request, which raises an alert and keeps the policy engine from releasing the file. `rejection` is the MDT's
     /// reply to the mover.
     fn fail_overtaken_remove(&mut self, handle: Handle, rejection: i32, effects: &mut Effects) {
-        let item = self.cx.table.item(handle, true);
+        let item = self.cx.table.item(handle);
         tracing::error!(
             key = %item.key(),
             "the file was archived again while a mover was removing its copy; check that the new copy exists"
         );
         self.mdt.given_up(&mut self.cx, handle, ESTALE, effects);
+
+        // After ENOENT, the MDT no longer has the request, so there is nothing to complete.
         if rejection != ENOENT {
             self.mdt.end(&self.cx, item, ESTALE, effects);
         }
@@ -89,19 +115,24 @@ impl Coordinator {
         self.forget(handle, effects);
     }
 
-    fn finished(&mut self, handle: Handle, done: Done, unacknowledged: bool, effects: &mut Effects) {
+    /// Handles the result of a request that the sender is running. The request either completes, or stays in
+    /// the table because it must run again or the MDT may still be waiting for it.
+    fn finished(&mut self, handle: Handle, done: Done, at_mdt: CompletionAtMdt, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
         let mover = request.owner;
-        let cancelled = self.dispatch.movers.cancel_of(handle).map(|cancel| cancel.sent);
-        if cancelled == Some(true) && done.status == ENOSYS {
+
+        // Read this first: `record_done` drops the cancel.
+        let cancel = self.cancel_state(handle);
+        if cancel == CancelState::Sent && done.status == ENOSYS {
             tracing::info!(
                 %key, mover = %self.dispatch.movers.at(mover).id,
                 "mover cannot cancel the request; the request keeps running"
             );
             return;
         }
+
         tracing::debug!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "done");
         self.report(handle, Line::Done(done.dfid, done.status), effects);
         self.dispatch.movers.record_done(&mut self.cx, handle, done.status == 0);
@@ -111,6 +142,8 @@ impl Coordinator {
             self.mdt.forget_removed(key.fid, effects);
         }
 
+        // A restarted MDT has given the request's cookie to the restore of another file, and may have applied
+        // this completion to that restore.
         if let Some(taken) = self.mdt.taken_cookie(handle) {
             if done.status == 0 {
                 return self.fail_as_maybe_swapped(handle, taken, effects);
@@ -124,81 +157,127 @@ impl Coordinator {
         if done.status == 0 {
             self.archive_usage.mark_used(self.cx.table.archive_id(handle));
         }
-        if cancelled.is_some() {
+
+        // A cancelled request is never retried, and its error does not count against the mover.
+        if cancel != CancelState::NotCancelled {
             if is_archive_error(done.status) {
                 self.update_archive_health(handle, done.status, effects);
             }
             self.mdt.clear_failure(self.cx.table.target(handle), effects);
-        } else if !self.is_final(handle, done.status, unacknowledged, effects) {
-            return;
+            return self.complete_running(handle, done.status, cancel, at_mdt, effects);
         }
-        let tried = if done.status == 0 { Vec::new() } else { self.tried_movers(handle) };
+
+        match self.record_result(handle, done.status, at_mdt, effects) {
+            AfterEnd::Final => self.complete_running(handle, done.status, cancel, at_mdt, effects),
+            AfterEnd::Investigate(lost) => self.investigate_completion(handle, lost, effects),
+            AfterEnd::Requeue => self.requeue(handle, effects),
+            AfterEnd::Unbind => self.unbind(handle, effects),
+        }
+    }
+
+    fn cancel_state(&self, handle: Handle) -> CancelState {
+        match self.dispatch.movers.cancel_of(handle) {
+            None => CancelState::NotCancelled,
+            Some(cancel) if cancel.sent => CancelState::Sent,
+            Some(_) => CancelState::Unsent,
+        }
+    }
+
+    /// Takes a request whose result is final from its mover, and removes it.
+    fn complete_running(
+        &mut self,
+        handle: Handle,
+        status: i32,
+        cancel: CancelState,
+        at_mdt: CompletionAtMdt,
+        effects: &mut Effects,
+    ) {
+        let request = self.cx.table.at(handle);
+        let key = request.key();
+        let kind = request.kind;
+        let mover = request.owner;
+
+        // The list includes the request's present mover, which `stop` clears.
+        let tried = if status == 0 { Vec::new() } else { self.tried_movers(handle) };
         self.stop(handle);
-        if cancelled == Some(true) && done.status != 0 {
-            self.views.set_outcome(handle, Outcome::Cancelled, done.status);
+
+        if cancel == CancelState::Sent && status != 0 {
+            self.views.set_outcome(handle, Outcome::Cancelled, status);
             self.cx.counts.done_cancel += 1;
         } else {
-            self.views.set_outcome(handle, Outcome::Done, done.status);
+            self.views.set_outcome(handle, Outcome::Done, status);
             self.dispatch.movers.count_done(&mut self.cx, mover, kind);
         }
-        // The MDT rejected the completion of a request that was being cancelled, so it may still be waiting
-        // for one.
-        if unacknowledged && cancelled.is_some() && self.cx.config.ask_lustre {
-            let errno = self.mdt.cancel_error(&self.cx, handle, true);
-            self.mdt.end(&self.cx, self.cx.table.item(handle, true), errno, effects);
+
+        match (cancel, at_mdt) {
+            (CancelState::NotCancelled, CompletionAtMdt::NoRejection) => {
+                let search = CopySearch { handle, tried: &tried, status };
+                self.mdt.check_missing_copy(&mut self.cx, search, effects);
+            }
+            // The MDT rejected the completion of a request that was being cancelled, so it may still be
+            // waiting for one.
+            (CancelState::Unsent | CancelState::Sent, CompletionAtMdt::Rejected)
+                if self.cx.config.ask_lustre =>
+            {
+                let errno = self.mdt.cancel_error(&self.cx, handle, CancelledBy::Operator);
+                self.mdt.end(&self.cx, self.cx.table.item(handle), errno, effects);
+            }
+            _ => {}
         }
-        if cancelled.is_none() && !unacknowledged {
-            let search = CopySearch { handle, tried: &tried, status: done.status };
-            self.mdt.check_missing_copy(&mut self.cx, search, effects);
-        }
+
         self.forget(handle, effects);
-        if kind == Kind::Remove && done.status == 0 {
+        if kind == Kind::Remove && status == 0 {
             self.mdt.copy_removed(&mut self.cx, key);
         }
     }
 
-    /// Evaluates the result of a request that was not cancelled. Returns `false` if the request needs further
-    /// handling; in that case it has already been taken from its mover.
-    fn is_final(&mut self, handle: Handle, status: i32, unacknowledged: bool, effects: &mut Effects) -> bool {
+    /// Records the result of a request that was not cancelled in the health of its mover and its archive, and
+    /// in the list of failed requests. Returns the next step for the request, which is still on its mover.
+    fn record_result(
+        &mut self,
+        handle: Handle,
+        status: i32,
+        at_mdt: CompletionAtMdt,
+        effects: &mut Effects,
+    ) -> AfterEnd {
         let mover = self.cx.table.at(handle).owner;
-        let acknowledgement = if unacknowledged {
+        let was_rejected = at_mdt == CompletionAtMdt::Rejected;
+        let acknowledgement = if was_rejected {
             Acknowledgement::Refused
         } else if self.dispatch.movers.at(mover).features.lease {
             Acknowledgement::NotRefused
         } else {
             Acknowledgement::Unknown
         };
+
         // Check this before the redelivery flag: a restarted MDT has forgotten a request even if it delivered
         // it twice before the restart.
-        let lost = self.mdt.unacknowledged_end(&self.cx, handle, status, acknowledgement);
-        if let Some(lost) = self.remove_elsewhere(handle, status, effects).or(lost) {
+        let maybe_lost = self.mdt.unacknowledged_end(&self.cx, handle, status, acknowledgement);
+        if let Some(lost) = self.remove_elsewhere(handle, status, effects).or(maybe_lost) {
             // A success that the MDT rejected does not count as an error of the mover.
-            if !unacknowledged {
+            if !was_rejected {
                 if is_archive_error(status) {
                     self.update_archive_health(handle, status, effects);
                 }
                 self.update_mover_health(handle, status, Blame::No);
             }
-            self.investigate_completion(handle, lost, effects);
-            return false;
+            return AfterEnd::Investigate(lost);
         }
+
+        // An error that the archive has caused counts neither against the mover nor against `retry_limit`.
         let blame =
-            if unacknowledged { Blame::No } else { self.update_archive_health(handle, status, effects) };
+            if was_rejected { Blame::No } else { self.update_archive_health(handle, status, effects) };
         self.update_mover_health(handle, status, blame);
         if status == 0 {
             self.blame_for_missed_copy(handle, mover);
         }
+
         let completion = Completion { handle, mover: &self.dispatch.movers.at(mover).id, status };
-        match self.mdt.ended_by_mover(&mut self.cx, completion, blame, effects) {
-            AfterEnd::Final => return true,
-            AfterEnd::Investigate(mut lost) => {
-                lost.was_refused = unacknowledged && NO_COPY.contains(&status);
-                self.investigate_completion(handle, lost, effects);
-            }
-            AfterEnd::Requeue => self.requeue(handle, effects),
-            AfterEnd::Unbind => self.unbind(handle, effects),
+        let mut next = self.mdt.ended_by_mover(&mut self.cx, completion, blame, effects);
+        if let AfterEnd::Investigate(lost) = &mut next {
+            lost.was_refused = was_rejected && NO_COPY.contains(&status);
         }
-        false
+        next
     }
 
     /// Takes a finished request from its mover and starts to investigate its state at the MDT.
@@ -207,11 +286,13 @@ impl Coordinator {
         let fid = request.fid;
         let kind = request.kind;
         let mover = request.owner;
+
         self.cx.table.set(handle, REDELIVERED, false);
         self.stop(handle);
         self.dispatch.renew_class(&mut self.cx, handle);
         self.unassign(handle, effects);
         self.dispatch.movers.count_done(&mut self.cx, mover, kind);
+
         self.mdt.investigate(&mut self.cx, handle, lost);
         self.dispatch.release_file(&mut self.cx, fid);
     }

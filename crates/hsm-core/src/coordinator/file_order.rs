@@ -45,7 +45,7 @@ impl Coordinator {
 
     /// Cancels a waiting REMOVE in favor of a newer ARCHIVE.
     pub(super) fn supersede(&mut self, handle: Handle, effects: &mut Effects) {
-        let item = self.cx.table.item(handle, true);
+        let item = self.cx.table.item(handle);
         tracing::info!(key = %item.key(), "cancelling the REMOVE: a newer ARCHIVE of its file supersedes it");
 
         // ECANCELED would show as a success in `hsm/actions`; see `cancel_error`.

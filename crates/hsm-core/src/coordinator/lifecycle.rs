@@ -42,14 +42,15 @@ impl Coordinator {
         let request = self.cx.table.at(handle);
         let fid = request.fid;
         let lost_at_mdt = request.has(LOST_AT_MDT);
-        let mover = request.owner;
-        let mover = self.dispatch.movers.at(mover).id.clone();
+        let mover = self.dispatch.movers.at(request.owner).id.clone();
+
         self.cx.table.set(handle, MOVED, true);
         self.stop(handle);
         self.dispatch.renew_class(&mut self.cx, handle);
         self.cx.counts.requeued += 1;
         self.unassign(handle, effects);
         self.views.request_changed(&self.cx, handle, Some(&mover), RequestChange::Requeued);
+
         if self.must_hold_for_claims(handle) {
             self.cx.table.hold_for_claims(handle);
         } else {
@@ -59,6 +60,7 @@ impl Coordinator {
                 self.dispatch.enqueue(&mut self.cx, handle, At::Back);
             }
         }
+
         self.report(handle, Line::Assign, effects);
         self.dispatch.release_file(&mut self.cx, fid);
     }
@@ -68,6 +70,7 @@ impl Coordinator {
     pub(super) fn forget(&mut self, handle: Handle, effects: &mut Effects) {
         self.cx.table.clear_released(handle);
         self.views.ended(&self.cx, &self.dispatch, self.mdt.view(), handle);
+
         let request = self.cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
@@ -75,11 +78,13 @@ impl Coordinator {
         if request.has(STORED) {
             effects.store.push(StoreOp::Remove { key });
         }
+
         self.cx.table.remove(handle);
         self.dispatch.removed(&mut self.cx, handle, class);
         self.mdt.removed(&mut self.cx, handle, key);
         self.cx.counts.pending[kind.at()] -= 1;
         self.cx.counts.ended += 1;
+
         if kind == Kind::Remove {
             self.mdt.remove_ended(&self.cx, key, effects);
         }

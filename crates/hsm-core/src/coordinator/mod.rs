@@ -31,6 +31,7 @@ use archive_usage::ArchiveUsage;
 use bulk_cancel::BulkCancel;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_hsm_protocol::message::{Message, Reply};
+use done::CompletionAtMdt;
 use startup::StoreRecovery;
 use takeover::ListedMovers;
 use timers::CoordinatorTimer;
@@ -96,56 +97,76 @@ impl Coordinator {
             let Some(event) = self.handle_during_recovery(event, effects) else { return };
             event
         };
+
+        // Timers go first, so that the event sees the state that a punctual tick would have left.
         if self.first_deadline().is_some_and(|due| due <= now.mono) {
             self.expire(effects);
         }
+
+        let is_from_store = matches!(event, Event::Recovered { .. } | Event::RecoveredNotes(_));
+        self.route(event, effects);
+        if std::mem::take(&mut self.availability_changed) {
+            self.review_copy_searches(false, effects);
+        }
+        self.work_slice(effects);
+
+        // Dispatching can leave a tape without work, which frees its mover for another tape. It can also
+        // start the trial request of a paused archive. Both need another review.
+        self.dispatch.review(&mut self.cx);
+        self.dispatch(effects);
+        if self.dispatch.review(&mut self.cx) {
+            self.dispatch(effects);
+        }
+
         // The shell does not carry out lookups while it reads the store, so they are postponed.
-        let may_ask = !matches!(event, Event::Recovered { .. } | Event::RecoveredNotes(_));
+        if self.dispatch.has_lookups() {
+            if is_from_store {
+                self.cx.slice_later();
+            } else {
+                self.look_up(effects);
+            }
+        }
+        if self.dispatch.has_reviews() {
+            self.cx.slice_later();
+        }
+
+        self.dispatch.movers.persist(&self.cx, effects);
+        self.archive_usage.persist(&self.cx, effects);
+        self.quit_if_idle(effects);
+    }
+
+    /// Passes an event to its handler.
+    fn route(&mut self, event: Event, effects: &mut Effects) {
         match event {
+            // Peers.
             Event::Connected { conn, peer } => self.dispatch.connect(&mut self.cx, conn, peer),
             Event::PeerNamed { conn, peer } => self.dispatch.movers.peer_named(conn, peer),
             Event::Disconnected { conn } => self.disconnected(conn, effects),
             Event::Message { conn, message } => self.message(conn, message, effects),
+
+            // Lustre.
             Event::Lustre { items } => self.lustre(items, effects),
             Event::LustreEnded { key, errno } => {
                 let decision = self.mdt.lustre_ended(&mut self.cx, key, errno, effects);
                 self.carry_out(decision, effects);
             }
-            Event::Recovered { requests, suspect } => self.recovered(requests, suspect, effects),
-            Event::RecoveredNotes(records) => self.recovered_records(records),
-            Event::RecoveryEnded => {}
             Event::LustreAnswered(answer) => self.answered(answer, effects),
-            Event::Operator { ask, who, order } => self.operator(ask, &who, order, effects),
             Event::Reconcile { ask, step } => self.mdt.reconcile(&self.cx, ask, step, effects),
             Event::RequestTimeout(timeout) => self.mdt.set_lustre_timeout(&mut self.cx, timeout),
-            Event::StoreFull(full) => self.set_store_full(full),
-            Event::AllowRemoves(allowed) => self.allow_removes(allowed),
             Event::LookedUp(found) => self.looked_up(found, effects),
-            Event::Located(found) => self.located(found, effects),
             Event::SpaceUsed(percent) => self.dispatch.space_used(&self.cx, percent),
+
+            // The store.
+            Event::Recovered { requests, suspect } => self.recovered(requests, suspect, effects),
+            Event::RecoveredNotes(records) => self.recovered_records(records),
+            Event::StoreFull(full) => self.set_store_full(full),
+
+            Event::Operator { ask, who, order } => self.operator(ask, &who, order, effects),
+            Event::AllowRemoves(allowed) => self.allow_removes(allowed),
+            Event::Located(found) => self.located(found, effects),
             Event::Reconfigured(config) => self.reconfigure(*config),
-            Event::Tick => {}
+            Event::RecoveryEnded | Event::Tick => {}
         }
-        if std::mem::take(&mut self.availability_changed) {
-            self.review_copy_searches(false, effects);
-        }
-        self.work_slice(effects);
-        self.dispatch.review(&mut self.cx);
-        self.dispatch(effects);
-        // Dispatching can leave a tape without work, which frees its mover for another tape. It can also
-        // start the trial request of a paused archive. Both need another review.
-        if self.dispatch.review(&mut self.cx) {
-            self.dispatch(effects);
-        }
-        if self.dispatch.has_lookups() {
-            if may_ask { self.look_up(effects) } else { self.cx.slice_later() }
-        }
-        if self.dispatch.has_reviews() {
-            self.cx.slice_later();
-        }
-        self.dispatch.movers.persist(&self.cx, effects);
-        self.archive_usage.persist(&self.cx, effects);
-        self.quit_if_idle(effects);
     }
 
     /// Returns the latest time at which [`Event::Tick`] must be sent, or `None` if no timer is set.
@@ -154,6 +175,7 @@ impl Coordinator {
         if self.store_recovery.is_some() { None } else { self.first_deadline() }
     }
 
+    /// Handles a message of the mover protocol.
     fn message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
         let Some(peer) = self.dispatch.movers.peer(conn) else {
             tracing::debug!(conn = conn.0, "ignoring a message from a closed connection");
@@ -162,6 +184,7 @@ impl Coordinator {
         if self.dispatch.movers.close_if_evicted(peer, effects) {
             return;
         }
+
         match message {
             Message::Ehlo(ehlo) => {
                 if let Some(hello) = self.dispatch.movers.ehlo(&self.cx, peer, ehlo, effects) {
@@ -170,13 +193,16 @@ impl Coordinator {
             }
             Message::EhloBadArchiveId => self.dispatch.movers.ehlo_bad_archive_id(peer, effects),
             Message::Recv(recv) => {
-                if self.dispatch.recv(&mut self.cx, peer, recv, effects) {
+                let is_first_recv = self.dispatch.recv(&mut self.cx, peer, recv, effects);
+                if is_first_recv {
                     self.availability_changed = true;
                     self.list_mover(peer.mover, effects);
                 }
             }
-            Message::Done(done) => self.done(peer, done, false, effects),
-            Message::Unheard(done) => self.done(peer, done, true, effects),
+
+            // The results of requests and of cancels.
+            Message::Done(done) => self.done(peer, done, CompletionAtMdt::NoRejection, effects),
+            Message::Unheard(done) => self.done(peer, done, CompletionAtMdt::Rejected, effects),
             Message::Withheld(done) => self.withheld(peer, done, effects),
             Message::GoesOn => {
                 tracing::info!(
@@ -189,9 +215,13 @@ impl Coordinator {
                 let error = "cookie or fid not set -- old client?";
                 effects.refuse(conn, "done", EINVAL, error);
             }
+
+            // Commands of clients.
             Message::Queue(queue) => self.queue(conn, queue, effects),
             Message::Lock(lock) => self.set_lock(conn, lock, effects),
             Message::Status { verbose } => self.views.start_status(&self.cx, conn, verbose, effects),
+
+            // Only movers with our library send these.
             Message::Lease { serial } => {
                 self.dispatch.movers.renew_lease(&self.cx, peer, serial, effects);
                 if self.dispatch.movers.end_silence(peer.mover) {

@@ -35,13 +35,18 @@ impl Coordinator {
     ) -> Result<Option<OperatorReply>, OrderError> {
         let mut reply = OperatorReply::Done;
         match order {
+            // The lock and the holds.
             Order::Lock(lock) => self.set_lock_to(lock, effects),
             Order::Hold { name, reason, duration } => self.hold(name, reason, duration, effects)?,
             Order::EndHold { name } => self.end_holds(|other| other == name, effects),
+
+            // Requests.
             Order::Cancel { select, preview, examples } => {
                 let cancel = BulkCancel::new(&self.cx, select, preview, examples)?;
                 return self.start_bulk_cancel(ask, cancel, effects);
             }
+
+            // Failed requests. They are neither waiting nor running, and their owners are not recorded.
             Order::Retry { select } | Order::Forget { select } if select.running.is_some() => {
                 return Err(OrderError::FailedByState);
             }
@@ -54,6 +59,8 @@ impl Coordinator {
             Order::Forget { select } => {
                 reply = OperatorReply::Letters(self.mdt.forget_failed(&self.cx, &select, effects))
             }
+
+            // Movers and archives.
             Order::Drain { mover, on } => self.order_mover(&mover, MoverChange::Drained(on), effects)?,
             Order::Limit { mover, most } => self.order_mover(&mover, MoverChange::Limited(most), effects)?,
             Order::Release { mover } => self.order_mover(&mover, MoverChange::Released, effects)?,
@@ -92,11 +99,12 @@ impl Coordinator {
     /// Changes the lock. A plain lock is stored and survives restarts. A lock-and-quit is not stored, because
     /// it is fulfilled when the daemon exits. Unlocking also ends all holds.
     fn set_lock_to(&mut self, lock: Lock, effects: &mut Effects) {
-        let was = self.cx.lock == Lock::Locked;
-        let is = lock == Lock::Locked;
-        if was != is {
-            effects.record(LOCKED.to_owned(), is.then(|| "1".to_owned()));
+        let was_locked = self.cx.lock == Lock::Locked;
+        let is_locked = lock == Lock::Locked;
+        if was_locked != is_locked {
+            effects.record(LOCKED.to_owned(), is_locked.then(|| "1".to_owned()));
         }
+
         self.cx.lock = lock;
         if lock != Lock::LockedQuit {
             self.terminated = false;

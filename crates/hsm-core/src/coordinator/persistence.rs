@@ -56,7 +56,7 @@ impl Coordinator {
             MoverId::NONE => self.mdt.mover_of_bound(handle),
             owner => Some(self.dispatch.movers.at(owner).id.to_string()),
         };
-        out.push((self.cx.table.item(handle, true), mover));
+        out.push((self.cx.table.item(handle), mover));
     }
 
     /// Writes a request to the store.
@@ -92,7 +92,7 @@ impl Coordinator {
             && let Some(handle) = self.cx.table.take_unpersisted()
         {
             *left -= 1;
-            self.store(handle, self.cx.table.item(handle, true), effects);
+            self.store(handle, self.cx.table.item(handle), effects);
             self.assign(handle, effects);
         }
     }

@@ -13,15 +13,20 @@ use crate::views::Line;
 impl Coordinator {
     /// Moves a request into the class that matches `rank`.
     pub(super) fn reclassify(&mut self, handle: Handle, rank: Rank, effects: &mut Effects) {
-        let Some(new) = self.dispatch.other_class(&mut self.cx, handle, rank) else { return };
+        let Some(new_class) = self.dispatch.other_class(&mut self.cx, handle, rank) else { return };
         let Request { state, fid, .. } = *self.cx.table.at(handle);
+
+        // These requests are in no queue, so only their class changes.
         if matches!(state, State::Lost | State::Bound) {
-            return self.dispatch.set_class(&mut self.cx, handle, new);
+            return self.dispatch.set_class(&mut self.cx, handle, new_class);
         }
-        let place = self.dispatch.key_of(&self.cx, handle).place;
+
+        let old_place = self.dispatch.key_of(&self.cx, handle).place;
         self.withdraw(handle);
         let was_next_for_file = self.cx.table.clear_released(handle);
-        self.dispatch.set_class(&mut self.cx, handle, new);
+        self.dispatch.set_class(&mut self.cx, handle, new_class);
+
+        // Return the request to the kind of wait in which it was.
         match state {
             State::WaitsForFile => {
                 self.wait_for_file(handle);
@@ -33,11 +38,13 @@ impl Coordinator {
             State::Limited if self.dispatch.set_aside_if_limited(&mut self.cx, handle) => {}
             _ => {
                 self.dispatch.enqueue(&mut self.cx, handle, At::ByAge);
-                if self.dispatch.key_of(&self.cx, handle).place != place {
+                if self.dispatch.key_of(&self.cx, handle).place != old_place {
                     self.report(handle, Line::Assign, effects);
                 }
             }
         }
+
+        // The request has given up its turn at its file, so pass the turn on.
         if was_next_for_file {
             self.dispatch.release_file(&mut self.cx, fid);
         }

@@ -19,47 +19,63 @@ impl Coordinator {
     pub(super) fn recovered(
         &mut self,
         requests: Vec<(ActionItem, Option<String>)>,
-        suspect: bool,
+        may_be_outdated: bool,
         effects: &mut Effects,
     ) {
         // The requests got no keepalives while the daemon was down.
         self.mdt.keep_alive_soon(&self.cx);
-        let may_be_outdated = suspect;
-        let suspect = suspect && !self.cx.config.settle.is_zero();
-        if suspect && !requests.is_empty() {
+
+        // An outdated store can lack assignments. A request that it lists as unassigned would run twice if it
+        // were dispatched before its mover has had time to claim it.
+        let must_await_claims = may_be_outdated && !self.cx.config.settle.is_zero();
+        if must_await_claims && !requests.is_empty() {
             self.start_settling(effects);
         }
-        for (mut item, mover) in requests {
-            let key = item.key();
-            let Some(kind) = Kind::of(item.action) else {
-                tracing::error!(%key, "dropping a cancel found in the store: only requests belong there");
-                effects.store.push(StoreOp::Remove { key });
-                continue;
-            };
-            if self.cx.table.find(key).is_some() {
-                tracing::warn!(%key, "store contains this request twice; ignoring the duplicate");
-                self.cx.counts.duplicates += 1;
-                continue;
-            }
-            if item.timestamp <= 0 {
-                item.timestamp = self.cx.next_timestamp();
-            }
-            self.cx.recovered_timestamp(item.timestamp);
-            let listed = take_from_list(&mut item);
-            let earlier = self.cx.table.find_by_cookie(key);
-            let handle = self.insert(&item, kind);
-            self.cx.table.set(handle, STORED | RECOVERED, true);
-            self.cx.table.set(handle, LISTED, listed);
-            self.claim_cookie(handle, earlier, effects);
+
+        for (item, mover) in requests {
+            let Some(handle) = self.insert_recovered(item, effects) else { continue };
+
+            // The request may have completed long ago, and a restarted MDT may have reused its cookie.
             if may_be_outdated {
                 self.mdt.distrust_cookie(&self.cx, handle);
             }
-            match mover.filter(|mover| !mover.is_empty()) {
-                Some(mover) => self.recovered_running(handle, &mover),
-                None if suspect => self.cx.table.hold_for_claims(handle),
-                None => self.queue_again(handle, At::Back, effects),
+
+            match mover {
+                Some(mover) if !mover.is_empty() => self.recovered_running(handle, &mover),
+                _ if must_await_claims => self.cx.table.hold_for_claims(handle),
+                _ => self.queue_again(handle, At::Back, effects),
             }
         }
+    }
+
+    /// Adds a request from the store to the table and leaves it detached. Returns `None` for a cancel or a
+    /// duplicate.
+    fn insert_recovered(&mut self, mut item: ActionItem, effects: &mut Effects) -> Option<Handle> {
+        let key = item.key();
+        let Some(kind) = Kind::of(item.action) else {
+            tracing::error!(%key, "dropping a cancel found in the store: only requests belong there");
+            effects.store.push(StoreOp::Remove { key });
+            return None;
+        };
+        if self.cx.table.find(key).is_some() {
+            tracing::warn!(%key, "store contains this request twice; ignoring the duplicate");
+            self.cx.counts.duplicates += 1;
+            return None;
+        }
+
+        if item.timestamp <= 0 {
+            item.timestamp = self.cx.next_timestamp();
+        }
+        self.cx.recovered_timestamp(item.timestamp);
+        let is_from_list = take_from_list(&mut item);
+
+        // Look for another request with this cookie now, because `insert` makes the new one the latest.
+        let earlier = self.cx.table.find_by_cookie(key);
+        let handle = self.insert(&item, kind);
+        self.cx.table.set(handle, STORED | RECOVERED, true);
+        self.cx.table.set(handle, LISTED, is_from_list);
+        self.claim_cookie(handle, earlier, effects);
+        Some(handle)
     }
 
     /// Starts the period in which movers can claim recovered requests, unless it is running or disabled.
@@ -73,8 +89,7 @@ impl Coordinator {
     fn recovered_running(&mut self, handle: Handle, name: &str) {
         let mover = self.dispatch.await_named(&mut self.cx, name);
         // Discard the effects: the store already has this assignment.
-        let mut known = Effects::default();
-        self.start(handle, mover, &mut known);
+        self.start(handle, mover, &mut Effects::default());
         self.cx.table.set(handle, ASSIGNED, true);
         // The previous run dispatched the request, so exempt it from the check of the dispatch rules.
         self.cx.table.set(handle, CLAIMED, true);

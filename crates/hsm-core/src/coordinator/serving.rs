@@ -40,26 +40,23 @@ impl Coordinator {
         let Some(answer) = self.dispatch.movers.stop_waiting(&mut self.cx, mover) else { return false };
         let Answer { conn, max_bytes, since, cancels: mut items } = answer;
         self.mdt.allow_checks();
+
         // Cancels are sent even while dispatch is locked, because they stop work. They get a list of their
         // own, so that the mover does not process new requests before them.
         if items.is_empty() && self.cx.effective_lock() == Lock::Unlocked {
             items = self.draft_work(mover, max_bytes, effects);
         }
+
+        // All items have the same archive id and flags. Without an item, the mover keeps waiting.
         let Some(&ActionItem { archive_id, flags, .. }) = items.first() else {
             self.dispatch.movers.keep_waiting(mover, since);
             self.dispatch.refresh_mover(&mut self.cx, mover);
             return false;
         };
+
         let binary_data = self.dispatch.movers.at(mover).features.binary_data;
         if !binary_data {
-            for item in items.iter().filter(|item| std::str::from_utf8(&item.data).is_err()) {
-                tracing::warn!(
-                    key = %item.key(),
-                    mover = %self.dispatch.movers.at(mover).id,
-                    "request data is not valid UTF-8 and the mover's library does not support \
-                         binary data; sending replacement characters"
-                );
-            }
+            self.warn_about_binary_data(mover, &items);
         }
         self.dispatch.refresh_mover(&mut self.cx, mover);
         let list = WorkList { archive_id, flags, items, binary_data };
@@ -67,43 +64,69 @@ impl Coordinator {
         true
     }
 
+    fn warn_about_binary_data(&self, mover: MoverId, items: &[ActionItem]) {
+        for item in items.iter().filter(|item| std::str::from_utf8(&item.data).is_err()) {
+            tracing::warn!(
+                key = %item.key(),
+                mover = %self.dispatch.movers.at(mover).id,
+                "request data is not valid UTF-8 and the mover's library does not support binary data; \
+                 sending replacement characters"
+            );
+        }
+    }
+
     /// Builds a work list whose requests share one archive id and the same flags. The kind that is due first
     /// leads, followed by restores, removes and archives.
     fn draft_work(&mut self, mover: MoverId, max_bytes: u64, effects: &mut Effects) -> Vec<ActionItem> {
         let mut draft = Draft::new(mover, max_bytes);
         let mut items = Vec::new();
+
+        // If all candidates for one archive id and flags are set aside, try those that are due next.
         while items.is_empty() {
-            let before = draft.progress();
-            let Some((first, oversized)) =
-                self.dispatch.first_for(&mut self.cx, &mut draft, &blocked(&self.mdt))
-            else {
-                break;
-            };
+            let progress_before = draft.progress();
+            let first = self.dispatch.first_for(&mut self.cx, &mut draft, &blocked(&self.mdt));
+            let Some((first_kind, oversized)) = first else { break };
+
             if let Some(handle) = oversized {
                 self.take(handle, &mut draft, &mut items, effects);
             }
-            for kind in std::iter::once(first).chain(KINDS.into_iter().filter(|&kind| kind != first)) {
+            let other_kinds = KINDS.into_iter().filter(|&kind| kind != first_kind);
+            for kind in std::iter::once(first_kind).chain(other_kinds) {
                 if !self.dispatch.begin_kind(&self.cx, &mut draft, kind) {
                     break;
                 }
-                loop {
-                    let next = self.dispatch.next_for(&mut self.cx, &mut draft, kind, &blocked(&self.mdt));
-                    let Some(handle) = next else { break };
-                    self.take(handle, &mut draft, &mut items, effects);
-                }
-                for head in self.dispatch.end_kind(&self.cx, &mut draft, kind) {
-                    self.mdt.look_ahead(&mut self.cx, head, effects);
-                }
+                self.take_all_of_kind(kind, &mut draft, &mut items, effects);
             }
+
+            // Without progress, this loop would never end.
             debug_assert!(
-                draft.progress() > before,
+                draft.progress() > progress_before,
                 "the first picked request must be dispatched or set aside"
             );
-            if draft.progress() == before {
+            if draft.progress() == progress_before {
                 break;
             }
         }
         items
+    }
+
+    /// Adds as many requests of one kind to the work list as the mover can take.
+    fn take_all_of_kind(
+        &mut self,
+        kind: Kind,
+        draft: &mut Draft,
+        items: &mut Vec<ActionItem>,
+        effects: &mut Effects,
+    ) {
+        loop {
+            let next = self.dispatch.next_for(&mut self.cx, draft, kind, &blocked(&self.mdt));
+            let Some(handle) = next else { break };
+            self.take(handle, draft, items, effects);
+        }
+
+        for head in self.dispatch.end_kind(&self.cx, draft, kind) {
+            self.mdt.look_ahead(&mut self.cx, head, effects);
+        }
     }
 
     /// Adds a detached request to the work list, or sets it aside if it must wait for its file, a limit or
@@ -116,6 +139,8 @@ impl Coordinator {
         effects: &mut Effects,
     ) {
         let Request { fid, kind, .. } = *self.cx.table.at(handle);
+
+        // Requests for one file must keep their order, and most must not run at the same time.
         if self.cx.table.must_wait_for_file(handle) {
             let was_next_for_file = self.cx.table.clear_released(handle);
             self.wait_for_file(handle);
@@ -125,25 +150,30 @@ impl Coordinator {
             }
             return draft.set_aside();
         }
+
         if self.dispatch.set_aside_if_limited(&mut self.cx, handle) {
             return draft.set_aside();
         }
+
+        // The request may have become harmful while it waited; see `mdt/dispatch_rules.rs`.
         if !self.mdt.may_send(&self.cx, handle) {
             self.mdt.check_first(&mut self.cx, handle, effects);
             return draft.set_aside();
         }
+
         let mover = draft.mover();
         self.dispatch.give(&self.cx, draft, handle);
         self.report(handle, Line::Sent(mover), effects);
         self.start(handle, mover, effects);
         self.dispatch.movers.try_archive(&self.cx, handle, mover);
-        let item = self.cx.table.item(handle, false);
+        let item = self.cx.table.item_for_mover(handle);
         self.views.request_changed(
             &self.cx,
             handle,
             Some(&self.dispatch.movers.at(mover).id),
             RequestChange::Sent,
         );
+
         if items.is_empty() {
             // Reserve capacity for a typical list.
             items.reserve_exact(1 + self.dispatch.movers.at(mover).room(kind.at()).min(15) as usize);

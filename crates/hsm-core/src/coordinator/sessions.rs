@@ -11,6 +11,22 @@ use crate::ids::{Handle, MoverId};
 use crate::table::{CANCELLING, CLAIMED, LISTED, RECOVERED, Request, State};
 use crate::views::feed::RequestChange;
 
+/// Why a mover may not continue a known request.
+#[derive(Debug, thiserror::Error)]
+enum ClaimRejection {
+    #[error("rejecting a mover's claim to a request: the known request has a different action")]
+    OtherAction,
+    #[error("rejecting a mover's claim to a request: the MDT has given its cookie to a restore")]
+    CookieTaken,
+    #[error(
+        "rejecting a mover's claim to a restore: the mover reconnected too late and the restore is being \
+         resubmitted"
+    )]
+    BeingResubmitted,
+    #[error("rejecting a mover's claim to a request: another mover is running it")]
+    OtherMover,
+}
+
 impl Coordinator {
     /// Completes a mover's `ehlo`. It keeps the requests that it claims to be running, and its other requests
     /// are requeued.
@@ -20,10 +36,14 @@ impl Coordinator {
             !self.dispatch.view().capacities.at(mover).is_available(),
             "a mover must not be available before its ehlo is processed"
         );
-        let named = self.dispatch.movers.at(mover).host.is_some();
-        if named {
+
+        let is_named = self.dispatch.movers.at(mover).host.is_some();
+        if is_named {
             self.views.mover_changed(&self.cx, &self.dispatch.movers.at(mover).id, MoverChange::Connected);
         }
+
+        // Each claimed request gets a later sequence number than this one. The mover's other requests are
+        // requeued.
         let before = self.cx.table.sequence();
         for item in std::mem::take(&mut hello.running) {
             let key = item.key();
@@ -31,8 +51,9 @@ impl Coordinator {
                 hello.refused.push(key);
             }
         }
+
         self.dispatch.movers.welcome(&self.cx, hello, before, effects);
-        if named {
+        if is_named {
             self.dispatch.place_mover(&mut self.cx, mover);
             self.mover_has_claimed(mover, effects);
         }
@@ -40,55 +61,67 @@ impl Coordinator {
 
     /// Handles one request that a mover claims to be running. Returns whether the mover may continue it.
     fn claim_one(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
+        let table = &self.cx.table;
+        let known = table.find_any(item.cookie, item.fid).or_else(|| table.find_any(item.cookie, item.dfid));
+        match known {
+            Some(handle) => self.claim_known(mover, handle, &item, effects),
+            None => self.claim_unknown(mover, item, effects),
+        }
+    }
+
+    /// Handles the claim to a request that is in the table. Returns whether the mover may continue it.
+    fn claim_known(
+        &mut self,
+        mover: MoverId,
+        handle: Handle,
+        item: &ActionItem,
+        effects: &mut Effects,
+    ) -> bool {
         let key = item.key();
-        let dfid = item.dfid;
-        let known =
-            self.cx.table.find_any(key.cookie, key.fid).or_else(|| self.cx.table.find_any(key.cookie, dfid));
-        if let Some(handle) = known {
-            let Request { state, owner, kind, .. } = *self.cx.table.at(handle);
-            if Kind::of(item.action) != Some(kind) {
-                tracing::warn!(
-                    %key, mover = %self.dispatch.movers.at(mover).id,
-                    "rejecting a mover's claim to a request: the known request has a different action"
-                );
-                return false;
-            }
-            if self.mdt.taken_cookie(handle).is_some() && self.dispatch.movers.at(mover).features.lease {
-                tracing::warn!(
-                    %key, mover = %self.dispatch.movers.at(mover).id,
-                    "rejecting a mover's claim to a request: the MDT has given its cookie to a restore"
-                );
-                return false;
-            }
-            if state == State::Bound && !self.mdt.may_be_claimed(handle) {
-                tracing::warn!(
-                    %key, mover = %self.dispatch.movers.at(mover).id,
-                    "rejecting a mover's claim to a restore: the mover reconnected too late and the restore \
-                     is being resubmitted"
-                );
-                return false;
-            }
-            if state == State::Running {
-                if owner != mover {
-                    tracing::warn!(
-                        %key, mover = %self.dispatch.movers.at(mover).id,
-                        "rejecting a mover's claim to a request: another mover is running it"
-                    );
-                    return false;
-                }
-                // The mover's `done` will use this data FID.
-                self.cx.table.add_alias(handle, dfid);
-                self.dispatch.movers.relink_active(&mut self.cx, handle, mover);
-                return true;
-            }
-            if self.must_wait_for_file(mover, key, kind) {
-                return false;
-            }
-            self.cx.table.add_alias(handle, dfid);
+        if let Err(rejection) = self.check_claim(mover, handle, item.action) {
+            tracing::warn!(%key, mover = %self.dispatch.movers.at(mover).id, "{rejection}");
+            return false;
+        }
+
+        let Request { state, kind, .. } = *self.cx.table.at(handle);
+        if state != State::Running && self.reject_if_file_is_busy(mover, key, kind) {
+            return false;
+        }
+
+        // The mover's `done` will use this data FID.
+        self.cx.table.add_alias(handle, item.dfid);
+        if state == State::Running {
+            self.dispatch.movers.relink_active(&mut self.cx, handle, mover);
+        } else {
             self.withdraw(handle);
             self.start_claimed(handle, mover, effects);
-            return true;
         }
+        true
+    }
+
+    fn check_claim(&self, mover: MoverId, handle: Handle, action: Action) -> Result<(), ClaimRejection> {
+        let Request { state, owner, kind, .. } = *self.cx.table.at(handle);
+        if Kind::of(action) != Some(kind) {
+            return Err(ClaimRejection::OtherAction);
+        }
+
+        // A mover without lease support does not learn of a rejection. It gets a cancel instead.
+        if self.mdt.taken_cookie(handle).is_some() && self.dispatch.movers.at(mover).features.lease {
+            return Err(ClaimRejection::CookieTaken);
+        }
+        if state == State::Bound && !self.mdt.may_be_claimed(handle) {
+            return Err(ClaimRejection::BeingResubmitted);
+        }
+        if state == State::Running && owner != mover {
+            return Err(ClaimRejection::OtherMover);
+        }
+        Ok(())
+    }
+
+    /// Handles the claim to a request that is not in the table, because it has completed or the store has lost
+    /// it. Returns whether the mover may continue it.
+    fn claim_unknown(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
+        let key = item.key();
         if self.mdt.has_ended(key) {
             tracing::info!(
                 %key, mover = %self.dispatch.movers.at(mover).id,
@@ -104,13 +137,16 @@ impl Coordinator {
             return true;
         }
 
-        // A mover that was frozen can claim a REMOVE that another mover completed long ago. A resubmission would then
-        // delete a newer copy, so the MDT must confirm the request first.
+        // A mover that was frozen can claim a REMOVE that another mover completed long ago. A resubmission
+        // would then delete a newer copy, so the MDT must confirm the request first.
         let marks = if item.action == Action::Remove && self.cx.config.ask_lustre { LISTED } else { 0 };
-        if Kind::of(item.action).is_some_and(|kind| self.must_wait_for_file(mover, key, kind)) {
+
+        // The mover abandons the request, but the MDT may still be waiting for it, so it is queued.
+        if Kind::of(item.action).is_some_and(|kind| self.reject_if_file_is_busy(mover, key, kind)) {
             self.admit_and_queue(item, marks | RECOVERED, effects);
             return false;
         }
+
         if let Some(handle) = self.admit(item, marks, effects) {
             self.start_claimed(handle, mover, effects);
         }
@@ -133,30 +169,33 @@ impl Coordinator {
         );
     }
 
-    /// Returns whether a mover must abandon a claimed request because another request for the file was
-    /// dispatched after its lease expired. A mover without lease support cannot be stopped.
-    fn must_wait_for_file(&self, mover: MoverId, key: RequestKey, kind: Kind) -> bool {
-        let waits =
+    /// Logs the rejection of a claim if another request for the file was dispatched after the mover's lease
+    /// expired. Returns whether it did. A mover without lease support cannot be stopped.
+    fn reject_if_file_is_busy(&self, mover: MoverId, key: RequestKey, kind: Kind) -> bool {
+        let is_rejected =
             self.dispatch.movers.at(mover).features.lease && self.cx.table.is_blocked_by_file(key.fid, kind);
-        if waits {
+        if is_rejected {
             tracing::warn!(
                 %key, mover = %self.dispatch.movers.at(mover).id,
                 "rejecting a mover's claim to a request: another request for the same file is running"
             );
         }
-        waits
+        is_rejected
     }
 
     pub(super) fn disconnected(&mut self, conn: ConnId, effects: &mut Effects) {
         let Some(mover) = self.dispatch.disconnect(&mut self.cx, conn) else { return };
         self.availability_changed |= self.dispatch.movers.at(mover).recv.is_some();
         self.review_quarantines();
+
         if !self.dispatch.movers.begin_grace(&self.cx, mover) {
             return self.grace_ended(mover, effects);
         }
         if self.dispatch.movers.at(mover).host.is_some() {
             self.views.mover_changed(&self.cx, &self.dispatch.movers.at(mover).id, MoverChange::Away);
         }
+
+        // Another connection may have been waiting to use this mover's id.
         if let Some(hello) = self.dispatch.movers.successor(&self.cx, mover, effects) {
             self.welcome(hello, effects);
         }
@@ -184,11 +223,13 @@ impl Coordinator {
         if self.dispatch.mover_expired(&mut self.cx, mover) {
             return self.dispatch.movers.renew_grace(&self.cx, mover);
         }
+
         let host = self.dispatch.movers.at(mover).host;
         if host.is_some() {
             self.views.mover_changed(&self.cx, &self.dispatch.movers.at(mover).id, MoverChange::Gone);
             self.listed_movers.forget(&self.dispatch.movers.at(mover).id, effects);
         }
+
         let has_worked = self.dispatch.movers.at(mover).last_recv.is_some();
         self.dispatch.forget_mover(mover, effects);
         if has_worked {

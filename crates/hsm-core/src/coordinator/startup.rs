@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use coordinatool_hsm_protocol::message::{Ehlo, Message, Reply};
 
 use super::Coordinator;
+use crate::dispatch::movers::EHLO_TWICE;
 use crate::effect::{Effect, Effects};
 use crate::errno::EINVAL;
 use crate::event::{ConnId, Event};
@@ -46,6 +47,11 @@ impl StoreRecovery {
         self.deferred.push_back(deferred);
     }
 
+    /// Returns whether a deferred `ehlo` has the same mover id as this one.
+    fn is_id_claimed(&self, ehlo: &Ehlo) -> bool {
+        ehlo.id.as_ref().and_then(|id| self.claimed.get(id)).is_some_and(|&count| count > 0)
+    }
+
     fn forget(&mut self, conn: ConnId) {
         if let Some(deferred) = self.deferred.iter().find(|deferred| deferred.conn == conn)
             && let Message::Ehlo(Ehlo { id: Some(id), .. }) = &deferred.message
@@ -62,6 +68,10 @@ impl StoreRecovery {
 /// lease support that claims requests, because the reply lists the requests that it must abandon.
 fn can_be_answered(ehlo: &Ehlo) -> bool {
     !ehlo.features.lease || ehlo.hai_list.as_ref().is_none_or(Vec::is_empty)
+}
+
+fn is_ehlo_reply(effect: &Effect, to: ConnId) -> bool {
+    matches!(effect, Effect::Reply { conn, reply: Reply::Ehlo(_) } if *conn == to)
 }
 
 impl Coordinator {
@@ -93,13 +103,15 @@ impl Coordinator {
                 if let Some(store_recovery) = &mut self.store_recovery {
                     store_recovery.requests += requests.len() as u64;
                 }
-                let seen = effects.visible.len();
+                let effects_before = effects.visible.len();
                 self.recovered(requests, suspect, effects);
                 // Discard the visible effects: timers repeat the calls to the MDTs, and the previous run
                 // already wrote the report lines.
-                effects.visible.truncate(seen);
+                effects.visible.truncate(effects_before);
             }
             Event::RecoveredNotes(records) => self.recovered_records(records),
+
+            // Peers can connect, but most of their messages are deferred.
             Event::Connected { conn, peer } => self.dispatch.connect(&mut self.cx, conn, peer),
             Event::PeerNamed { conn, peer } => self.dispatch.movers.peer_named(conn, peer),
             Event::Disconnected { conn } => {
@@ -109,16 +121,20 @@ impl Coordinator {
                 self.disconnected(conn, effects);
             }
             Event::Message { conn, message } => self.early_message(conn, message, effects),
+
+            // These events dispatch no request.
             Event::StoreFull(full) => self.set_store_full(full),
             Event::AllowRemoves(allowed) => self.allow_removes(allowed),
             Event::RequestTimeout(timeout) => self.mdt.set_lustre_timeout(&mut self.cx, timeout),
             Event::Reconfigured(config) => self.reconfigure(*config),
             Event::Tick => {}
+
             Event::RecoveryEnded => {
                 self.await_listed_movers(effects);
                 self.process_deferred_messages(effects);
                 return Some(Event::RecoveryEnded);
             }
+
             other => {
                 tracing::error!(
                     "internal error: received an event that is not expected before the store has been \
@@ -130,38 +146,29 @@ impl Coordinator {
         None
     }
 
+    /// Handles a message that arrives while the store is being read. A message that depends on the stored
+    /// requests is deferred.
     fn early_message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
         let (Some(peer), Some(store_recovery)) = (self.dispatch.movers.peer(conn), &mut self.store_recovery)
         else {
             return;
         };
-        let mut answered = false;
+
         match &message {
-            Message::Status { verbose } => return self.views.start_status(&self.cx, conn, *verbose, effects),
-            Message::Lease { serial } => {
-                return self.dispatch.movers.renew_lease(&self.cx, peer, *serial, effects);
-            }
-            Message::EhloBadArchiveId => return self.dispatch.movers.ehlo_bad_archive_id(peer, effects),
+            Message::Status { verbose } => self.views.start_status(&self.cx, conn, *verbose, effects),
+            Message::Lease { serial } => self.dispatch.movers.renew_lease(&self.cx, peer, *serial, effects),
+            Message::EhloBadArchiveId => self.dispatch.movers.ehlo_bad_archive_id(peer, effects),
             Message::Ehlo(_) if store_recovery.introduced.contains(&conn) => {
-                effects.refuse(conn, "ehlo", EINVAL, "Client cannot send EHLO twice");
-                return;
+                effects.refuse(conn, "ehlo", EINVAL, EHLO_TWICE);
             }
-            Message::Ehlo(ehlo) => {
-                // If two connections claim the same id, the second waits, because the first may turn out to
-                // be dead.
-                let unique = ehlo
-                    .id
-                    .as_ref()
-                    .is_none_or(|id| store_recovery.claimed.get(id).is_none_or(|&count| count == 0));
-                if unique && can_be_answered(ehlo) {
-                    answered = true;
-                    self.dispatch.movers.answer_early(&self.cx, peer, ehlo, effects);
-                }
+
+            // If two connections claim the same id, the second waits, because the first may turn out to be
+            // dead.
+            Message::Ehlo(ehlo) if !store_recovery.is_id_claimed(ehlo) && can_be_answered(ehlo) => {
+                self.dispatch.movers.answer_early(&self.cx, peer, ehlo, effects);
+                store_recovery.push(DeferredMessage { conn, message, answered: true });
             }
-            _ => {}
-        }
-        if let Some(store_recovery) = &mut self.store_recovery {
-            store_recovery.push(DeferredMessage { conn, message, answered });
+            _ => store_recovery.push(DeferredMessage { conn, message, answered: false }),
         }
     }
 
@@ -169,14 +176,15 @@ impl Coordinator {
     fn process_deferred_messages(&mut self, effects: &mut Effects) {
         let Some(store_recovery) = self.store_recovery.take() else { return };
         for DeferredMessage { conn, message, answered } in store_recovery.deferred {
-            let seen = effects.visible.len();
+            let effects_before = effects.visible.len();
             self.message(conn, message, effects);
             // Requeue the requests that this mover did not claim, so that the next mover can claim them.
             self.work_slice(effects);
+
+            // The mover must not get a second reply to its `ehlo`.
             if answered {
-                let is_answer = |effect: &Effect| matches!(effect, Effect::Reply { conn: to, reply: Reply::Ehlo(_) } if *to == conn);
-                let new = effects.visible.split_off(seen);
-                effects.visible.extend(new.into_iter().filter(|effect| !is_answer(effect)));
+                let new = effects.visible.split_off(effects_before);
+                effects.visible.extend(new.into_iter().filter(|effect| !is_ehlo_reply(effect, conn)));
             }
         }
     }

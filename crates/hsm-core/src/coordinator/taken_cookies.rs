@@ -10,7 +10,7 @@ use crate::effect::{Effect, Effects};
 use crate::errno::ESTALE;
 use crate::ids::Handle;
 use crate::mdt::TakenCookie;
-use crate::outcome::Outcome;
+use crate::outcome::{CancelledBy, Outcome};
 use crate::table::{CANCELLING, LISTED, State};
 
 impl Coordinator {
@@ -61,9 +61,9 @@ impl Coordinator {
             action: Action::Cancel,
             data: Box::default(),
             extra: Box::default(),
-            ..self.cx.table.item(handle, true)
+            ..self.cx.table.item(handle)
         };
-        self.dispatch.cancel(&mut self.cx, handle, cancel, true);
+        self.dispatch.cancel(&mut self.cx, handle, cancel, CancelledBy::Operator);
     }
 
     /// Returns whether the request is still wanted although its mover has a cancel for it.

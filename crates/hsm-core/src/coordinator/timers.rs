@@ -99,17 +99,11 @@ impl Coordinator {
     pub(super) fn expire(&mut self, effects: &mut Effects) {
         for _ in 0..MAX_TIMERS_PER_EVENT {
             let Some(timer) = self.first_expired() else { return };
+
+            // A timer is disarmed before its handler runs, because the handler may set it again.
             match timer {
                 Timer::Slice => self.cx.begin_slice(),
-                Timer::Coordinator(timer @ CoordinatorTimer::Settle) => {
-                    self.timers.clear(&timer);
-                    self.settle(effects);
-                }
-                Timer::Coordinator(timer @ CoordinatorTimer::ListedMovers) => {
-                    self.timers.clear(&timer);
-                    self.listed_movers.forget_awaited(effects);
-                }
-                Timer::Coordinator(CoordinatorTimer::Holds) => self.expire_holds(effects),
+                Timer::Coordinator(timer) => self.own_timer_expired(timer, effects),
                 Timer::Movers(timer) => {
                     self.dispatch.movers.disarm(timer);
                     self.movers_due(timer, effects);
@@ -127,6 +121,15 @@ impl Coordinator {
                     self.views.due(&self.cx, &self.dispatch, timer, effects);
                 }
             }
+        }
+    }
+
+    fn own_timer_expired(&mut self, timer: CoordinatorTimer, effects: &mut Effects) {
+        self.timers.clear(&timer);
+        match timer {
+            CoordinatorTimer::Settle => self.settle(effects),
+            CoordinatorTimer::ListedMovers => self.listed_movers.forget_awaited(effects),
+            CoordinatorTimer::Holds => self.expire_holds(effects),
         }
     }
 }

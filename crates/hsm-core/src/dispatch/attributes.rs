@@ -54,29 +54,35 @@ impl Dispatch {
         if self.lookups.waiting.is_empty() {
             return None;
         }
+
         let mut keys = Vec::new();
         let mut left = SLICE_SIZE;
         while self.lookups.in_progress + keys.len() < MAX_LOOKUPS_IN_PROGRESS && left > 0 {
             left -= 1;
             self.lookups.turn += 1;
-            let newest = self.lookups.turn.is_multiple_of(NEWEST_EVERY);
+            let takes_newest = self.lookups.turn.is_multiple_of(NEWEST_EVERY);
             let waiting = &mut self.lookups.waiting;
-            let next = if newest { waiting.pop_back() } else { waiting.pop_front() };
+            let next = if takes_newest { waiting.pop_back() } else { waiting.pop_front() };
             let Some((handle, generation)) = next else {
                 break;
             };
+
+            // The request may have completed, and its handle may have been reused.
             let request = cx.table.at(handle);
-            let same = request.generation == generation && request.state != State::Free;
-            if same && self.lacks_owner(cx, handle) {
+            let is_same_request = request.generation == generation && request.state != State::Free;
+            if is_same_request && self.lacks_owner(cx, handle) {
                 keys.push(request.key());
             }
         }
+
         if left == 0 {
             cx.slice_later();
         }
         self.lookups.in_progress += keys.len();
-        let by = cx.config.fair_share.as_ref();
-        let wanted = Wanted { project: by == Some(&ShareBy::Project), job: by == Some(&ShareBy::Job) };
+
+        let share_by = cx.config.fair_share.as_ref();
+        let wanted =
+            Wanted { project: share_by == Some(&ShareBy::Project), job: share_by == Some(&ShareBy::Job) };
         (!keys.is_empty()).then_some((keys, wanted))
     }
 
@@ -90,9 +96,12 @@ impl Dispatch {
         self.lookups.in_progress = self.lookups.in_progress.saturating_sub(1);
         let handle = cx.table.find(key)?;
         let attributes = attributes?;
+
         if cx.config.limits_want_files() {
             self.lookups.files.insert(handle, FileInfo { user: attributes.uid, size: attributes.size });
         }
+
+        // The request has been in the share `unknown` so far.
         if !self.lacks_share(cx, handle) {
             return None;
         }
@@ -103,6 +112,7 @@ impl Dispatch {
             );
             return None;
         };
+
         let request = cx.table.at(handle);
         let class = *self.key_of(cx, handle);
         if request.state == State::Running {
@@ -111,6 +121,8 @@ impl Dispatch {
             self.shares.rest(share);
             return None;
         }
+
+        // The share can change the priority: many restores of one owner count as bulk.
         let priority = self.priority_of(cx, class.list_key(), request.data, share);
         let (tape, place) = self.recompute_location(cx, &class, handle);
         Some((handle, Rank { priority, share, tape, place }))

@@ -208,49 +208,55 @@ impl Dispatch {
     /// Returns the mover with the fewest slots in use among those with a free slot for the tag. Ties go to
     /// the most recently connected mover, as in the C coordinatool.
     fn mover_for_tag(&self, tag: TagId) -> Option<MoverId> {
-        let entry = self.tags.at(tag);
-        match entry.key.place {
+        let Tag { key, slots, .. } = self.tags.at(tag);
+        match key.place {
+            // The indexes are already in the wanted order, so take the first suitable mover of each.
             Place::Any => {
-                let available = self.available.for_archive(entry.key.archive_id);
-                let free = available.into_iter().flatten().filter_map(|set| {
-                    let free = set.free.iter().take(MAX_SEARCH_CANDIDATES);
-                    free.copied().find(|&(_, _, mover)| {
-                        !entry.slots.contains_key(&mover)
-                            && !self.movers.should_yield_batches(mover, entry.key.archive_id)
+                let sets = self.available.for_archive(key.archive_id).into_iter().flatten();
+                let firsts = sets.filter_map(|set| {
+                    set.free.iter().take(MAX_SEARCH_CANDIDATES).find(|&&(_, _, mover)| {
+                        !slots.contains_key(&mover)
+                            && !self.movers.should_yield_batches(mover, key.archive_id)
                     })
                 });
-                free.min().map(|(_, _, mover)| mover)
+                firsts.min().map(|&(_, _, mover)| mover)
             }
+
+            // No other mover may take the batch, so it gets a slot even while this one is disconnected.
             Place::Host(host) => {
                 let mover = self.movers.host(host).mover;
-                let fits = mover.is_some()
-                    && !entry.slots.contains_key(&mover)
+                let is_suitable = mover.is_some()
+                    && !slots.contains_key(&mover)
                     && self.has_free_slot(mover)
-                    && (!self.movers.at(mover).is_connected()
-                        || self.batches_for(mover, entry.key.archive_id));
-                fits.then_some(mover)
+                    && (!self.movers.at(mover).is_connected() || self.batches_for(mover, key.archive_id));
+                is_suitable.then_some(mover)
             }
+
             Place::Set(set) => {
-                let free = self.movers.connected_of(&self.sets[set.index()].hosts).filter(|&mover| {
-                    !entry.slots.contains_key(&mover)
+                let suitable = self.movers.connected_of(&self.sets[set.index()].hosts).filter(|&mover| {
+                    !slots.contains_key(&mover)
                         && self.has_free_slot(mover)
-                        && self.batches_for(mover, entry.key.archive_id)
+                        && self.batches_for(mover, key.archive_id)
                 });
-                free.min_by_key(|&mover| self.free_key(mover))
+                suitable.min_by_key(|&mover| self.free_key(mover))
             }
         }
     }
 
+    /// Assigns a free slot of the mover to a tag.
     fn give_slot(&mut self, cx: &mut Context, mover: MoverId, tag: TagId) {
         let Some(batch) = cx.config.batching() else {
             return;
         };
+
+        // Prefer an empty slot, because a lapsed one still serves its tag if more requests arrive.
         let slots = &self.capacities.at(mover).slots;
         let empty = slots.iter().position(|slot| slot.tag.is_none());
         let Some(slot) = empty.or_else(|| slots.iter().position(|slot| slot.lapsed)) else {
             return;
         };
         self.take_slot(cx, mover, slot);
+
         let now = cx.now.mono;
         self.capacities.at_mut(mover).slots[slot] =
             Slot { tag, lapsed: false, idle_at: now + batch.idle, max_at: batch.max.map(|max| now + max) };
@@ -259,6 +265,7 @@ impl Dispatch {
         entry.slots.insert(mover, slot as u32);
         entry.moved = moved;
         let classes = entry.classes.clone();
+
         // Oversized requests are in no class's queue, so no class wakes the mover for them.
         if !entry.run_queue.oversized[Kind::Archive.at()].by_cost.is_empty() {
             self.changed_movers.insert(mover);
@@ -267,6 +274,7 @@ impl Dispatch {
         self.arm_slot(cx, mover, slot);
         self.refresh_mover(cx, mover);
         self.changed_classes.extend(classes);
+
         let label =
             String::from_utf8_lossy(&cx.table.data.at(self.tags.at(tag).key.label).bytes).into_owned();
         tracing::info!(
@@ -323,14 +331,18 @@ impl Dispatch {
         if entry.is_free() {
             return;
         }
-        let running = self.capacities.at(mover).tag_running.contains_key(&entry.tag);
-        if !running && self.tags.at(entry.tag).queued == 0 && entry.idle_at <= now {
+
+        // An idle tag loses its right to the slot, but stays in it until another tag needs it.
+        let is_running = self.capacities.at(mover).tag_running.contains_key(&entry.tag);
+        if !is_running && self.tags.at(entry.tag).queued == 0 && entry.idle_at <= now {
             self.capacities.at_mut(mover).slots[slot].lapsed = true;
             self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
             self.refresh_mover(cx, mover);
             self.fill_slots(cx, mover);
             return;
         }
+
+        // A busy tag yields after its maximum time, but only if another tag is waiting.
         if entry.max_at.is_some_and(|max| max <= now) {
             let connected = self.movers.at(mover).is_connected();
             if connected && let Some(rival) = self.tag_for_mover(mover) {
@@ -372,28 +384,31 @@ impl Dispatch {
     /// Frees the slots of tags that the mover cannot serve. A disconnected mover loses all its slots, except
     /// that with `keep_own` it keeps those of tags that are mapped to its host.
     pub(super) fn give_up_slots(&mut self, cx: &mut Context, mover: MoverId, keep_own: bool) {
-        let host = self.movers.at(mover).host;
-        let connected = self.movers.at(mover).is_connected();
         let mut evicted = Vec::new();
         for slot in 0..self.capacities.at(mover).slots.len() {
             let tag = self.capacities.at(mover).slots[slot].tag;
-            if tag.is_none() {
-                continue;
-            }
-            let key = self.tags.at(tag).key;
-            let own = host.is_some() && key.place == Place::Host(host);
-            let keep = match connected {
-                true if self.movers.is_out_of_service(mover) => own,
-                true => self.batches_for(mover, key.archive_id),
-                false => keep_own && own,
-            };
-            if !keep {
+            if tag.is_some() && !self.may_keep_slot(mover, tag, keep_own) {
                 self.take_slot(cx, mover, slot);
                 evicted.push(tag);
             }
         }
+
         for tag in evicted {
             self.place_tag_if_used(cx, tag);
+        }
+    }
+
+    fn may_keep_slot(&self, mover: MoverId, tag: TagId, keep_own: bool) -> bool {
+        let entry = self.movers.at(mover);
+        let key = self.tags.at(tag).key;
+        let is_only_mover = entry.host.is_some() && key.place == Place::Host(entry.host);
+
+        if !entry.is_connected() {
+            keep_own && is_only_mover
+        } else if self.movers.is_out_of_service(mover) {
+            is_only_mover
+        } else {
+            self.batches_for(mover, key.archive_id)
         }
     }
 

@@ -53,6 +53,16 @@ pub struct MoverSet {
 }
 
 impl MoverSet {
+    fn update(&mut self, mover: MoverId, old: &Availability, new: &Availability) {
+        if old.connected != new.connected {
+            self.connected = if new.connected { self.connected + 1 } else { self.connected - 1 };
+        }
+        for kind in 0..KINDS.len() {
+            move_mover(&mut self.waiting[kind], mover, old.waiting[kind], new.waiting[kind]);
+        }
+        move_mover(&mut self.free, mover, old.free, new.free);
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.connected == 0 && self.waiting.iter().all(BTreeSet::is_empty) && self.free.is_empty()
     }
@@ -70,6 +80,22 @@ pub struct AvailableMovers {
 }
 
 impl AvailableMovers {
+    /// Moves a mover that serves `archive_ids` from the keys `old` to `new`, in each set that it belongs to.
+    fn update(&mut self, mover: MoverId, archive_ids: &[u32], old: &Availability, new: &Availability) {
+        self.everyone.update(mover, old, new);
+        if archive_ids.is_empty() {
+            self.all.update(mover, old, new);
+        }
+
+        for &id in archive_ids {
+            let set = self.by_id.entry(id).or_default();
+            set.update(mover, old, new);
+            if set.is_empty() {
+                self.by_id.remove(&id);
+            }
+        }
+    }
+
     /// Returns how many connected movers serve this archive. Archive id 0 means that the MDT did not specify
     /// one. It is served by the movers that serve all archives, or by every mover if there are none of those.
     pub(super) fn serving(&self, archive_id: u32) -> u32 {
@@ -168,15 +194,18 @@ impl Dispatch {
     /// are still queued for it. Otherwise, all scheduling references to it have been removed.
     pub fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
         let host = self.movers.at(mover).host;
-        let stays = self.shows_requests(host);
-        self.give_up_slots(cx, mover, stays);
-        if stays {
+        let has_queued_requests = self.shows_requests(host);
+        self.give_up_slots(cx, mover, has_queued_requests);
+
+        if has_queued_requests {
             if cx.config.locating.is_some() {
                 // Locate its requests again, because other movers may be able to run them now.
                 self.reclassify_all(cx);
             }
             return true;
         }
+
+        // The mover's id will be reused, so nothing may refer to it afterwards.
         for slot in 0..self.capacities.at(mover).slots.len() {
             self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
         }
@@ -184,6 +213,7 @@ impl Dispatch {
         self.changed_movers.remove(&mover);
         self.deferred_movers.remove(&mover);
         *self.capacities.at_mut(mover) = Capacity::default();
+
         for &set in &self.hosts.at(host).sets {
             let set = &mut self.sets[set.index()];
             if set.shown_at == host {
@@ -201,56 +231,45 @@ impl Dispatch {
 
     /// Updates the mover's entries in the availability indexes.
     pub fn refresh_mover(&mut self, cx: &mut Context, mover: MoverId) {
-        let entry = self.movers.at(mover);
-        let active = entry.is_present();
-        let mut new = Availability { connected: active, ..Availability::default() };
-        if active {
-            if let Some(since) = entry.waiting {
-                for kind in KINDS {
-                    let kind = kind.at();
-                    new.waiting[kind] = (entry.room(kind) > 0).then_some((entry.load(), since));
-                }
-            }
-            if self.has_free_slot(mover) {
-                new.free = Some(self.free_key(mover));
-            }
-        }
         let old = self.capacities.at(mover).listed;
+        let new = self.availability(mover);
         if old == new {
             return;
         }
-        let ids = &entry.archive_ids;
-        let change = |set: &mut MoverSet| {
-            if old.connected != new.connected {
-                set.connected = if new.connected { set.connected + 1 } else { set.connected - 1 };
-            }
-            for kind in 0..3 {
-                move_mover(&mut set.waiting[kind], mover, old.waiting[kind], new.waiting[kind]);
-            }
-            move_mover(&mut set.free, mover, old.free, new.free);
-        };
-        change(&mut self.available.everyone);
-        let served_all = self.available.all.connected > 0;
-        if ids.is_empty() {
-            change(&mut self.available.all);
-        }
-        for &id in ids {
-            let set = self.available.by_id.entry(id).or_default();
-            change(set);
-            if set.is_empty() {
-                self.available.by_id.remove(&id);
-            }
-        }
+
+        let had_mover_for_all = self.available.all.connected > 0;
+        self.available.update(mover, &self.movers.at(mover).archive_ids, &old, &new);
         self.capacities.at_mut(mover).listed = new;
-        if served_all && self.available.all.connected == 0 && self.global.by_id.contains_key(&0) {
-            // The last mover for all archives is gone, so every mover may now take requests with archive id
-            // 0.
+
+        // If the last mover for all archives is gone, every mover may now take requests with archive id 0.
+        if had_mover_for_all && self.available.all.connected == 0 && self.global.by_id.contains_key(&0) {
             self.wake_everyone();
         }
         if old.connected != new.connected {
             self.movers.review_pauses_later();
             self.count_in_sets(cx, mover, new.connected);
         }
+    }
+
+    /// Returns the keys under which the mover should be indexed now.
+    fn availability(&self, mover: MoverId) -> Availability {
+        let entry = self.movers.at(mover);
+        if !entry.is_present() {
+            return Availability::default();
+        }
+
+        let mut availability = Availability { connected: true, ..Availability::default() };
+        if let Some(since) = entry.waiting {
+            for kind in KINDS {
+                if entry.room(kind.at()) > 0 {
+                    availability.waiting[kind.at()] = Some((entry.load(), since));
+                }
+            }
+        }
+        if self.has_free_slot(mover) {
+            availability.free = Some(self.free_key(mover));
+        }
+        availability
     }
 
     fn count_in_sets(&mut self, cx: &mut Context, mover: MoverId, connected: bool) {

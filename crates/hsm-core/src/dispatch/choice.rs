@@ -53,20 +53,20 @@ impl Dispatch {
     /// `without`.
     pub(super) fn run_queues_except(&self, mover: MoverId, without: &[u32]) -> Vec<&RunQueue> {
         let entry = self.movers.at(mover);
-        let served = |queues, ids, include_zero| served(queues, ids, include_zero, without);
-        let connected = entry.is_connected();
-        let mut run_queues = Vec::with_capacity(4);
+        let ids = &entry.archive_ids;
         let include_zero = self.available.all.connected == 0;
-        if connected {
-            run_queues.extend(served(&self.global, &entry.archive_ids, include_zero));
+        let mut run_queues = Vec::with_capacity(4);
+        if entry.is_connected() {
+            run_queues.extend(served(&self.global, ids, include_zero, without));
         }
+
+        // A disconnected mover keeps only the requests that no other mover may take.
         if entry.host.is_some() {
             let host = self.hosts.at(entry.host);
-            run_queues.extend(served(&host.queues, &entry.archive_ids, include_zero));
-            if connected {
+            run_queues.extend(served(&host.queues, ids, include_zero, without));
+            if entry.is_connected() {
                 for &set in &host.sets {
-                    let queues = &self.sets[set.index()].queues;
-                    run_queues.extend(served(queues, &entry.archive_ids, include_zero));
+                    run_queues.extend(served(&self.sets[set.index()].queues, ids, include_zero, without));
                 }
             }
         }
@@ -91,58 +91,83 @@ impl Dispatch {
     ) -> (Option<Pick>, [bool; PRIORITIES]) {
         let entry = self.movers.at(mover);
         let max_bytes = entry.recv.map_or(0, |recv| recv.max_bytes);
-        let mut run_queues = self.run_queues_except(mover, &[]);
         let tags = self.open_tags(mover);
-        run_queues.extend(tags.iter().map(|&tag| &self.tags.at(tag).run_queue));
-        let held = self.capacities.at(mover).tapes.iter().map(|&tape| self.tapes.at(tape));
-        let served = held.filter(|tape| self.serves_archive(mover, tape.archive_id));
-        let mut tapes: Vec<&ByPriority> = served.map(|tape| &tape.by_priority).collect();
-        if self.has_room_for_tape(cx, mover) {
-            tapes.extend(run_queues.iter().map(|run_queue| &run_queue.tapes));
-        }
+        let mut run_queues = self.run_queues_with_tags(mover, &tags, &[]);
+        let tapes = self.tape_queues(cx, mover, &run_queues);
+        let paused_archives = self.movers.paused_archives_for(mover);
+
         let mut candidates = Candidates::new();
-        let kept = self.movers.paused_archives_for(mover);
         for kind in KINDS {
             if entry.room(kind.at()) == 0 {
                 continue;
             }
-            if kind == Kind::Archive && !kept.is_empty() {
-                run_queues = self.run_queues_except(mover, &kept);
-                let tags = tags.iter().map(|&tag| self.tags.at(tag));
-                run_queues
-                    .extend(tags.filter(|tag| !kept.contains(&tag.key.archive_id)).map(|tag| &tag.run_queue));
+            // A pause affects only ARCHIVEs, which are the last kind.
+            if kind == Kind::Archive && !paused_archives.is_empty() {
+                run_queues = self.run_queues_with_tags(mover, &tags, &paused_archives);
             }
-            for by_priority in
-                run_queues.iter().map(|run_queue| &run_queue.by_priority).chain(tapes.iter().copied())
-            {
+
+            // Each queue offers its first class of each priority.
+            let queues =
+                run_queues.iter().map(|run_queue| &run_queue.by_priority).chain(tapes.iter().copied());
+            for by_priority in queues {
                 for priority in Priority::all_of(kind) {
                     let queue = &by_priority[priority.at()];
-                    if let (Some((sort_key, class)), Some(due)) =
-                        (self.first_open(cx, queue, blocked), queue.due())
+                    if let Some((sort_key, class)) = self.first_open(cx, queue, blocked)
+                        && let Some(due) = queue.due()
                     {
                         candidates.add(priority, due, (sort_key.turn, sort_key.due, 0), Pick::Class(class));
                     }
                 }
             }
+
+            // Requests that were too large for another mover may fit into this one's buffer. They get turn 0,
+            // because they have already reached the head of their queue once.
             for run_queue in &run_queues {
-                let oversized = &run_queue.oversized[kind.at()];
-                let all_fit = oversized.by_cost.last().is_some_and(|&(cost, _, _)| cost <= max_bytes);
-                let oversized = if all_fit {
-                    oversized.by_time.first().map(|&(_, _, handle)| handle)
-                } else {
-                    let small = oversized.by_cost.first().filter(|&&(cost, _, _)| cost <= max_bytes);
-                    small.map(|&(_, _, handle)| handle)
-                };
-                if let Some(handle) = oversized.filter(|&handle| !blocked(cx, handle)) {
-                    let priority = self.key_of(cx, handle).priority;
+                if let Some(handle) = run_queue.oversized[kind.at()].first_within(max_bytes)
+                    && !blocked(cx, handle)
+                {
                     let due = cx.table.due(handle);
-                    // Use turn 0: an oversized request has already reached the head of its queue once.
-                    candidates.add(priority, due, (0, due, 0), Pick::Oversized(handle));
+                    candidates.add(
+                        self.key_of(cx, handle).priority,
+                        due,
+                        (0, due, 0),
+                        Pick::Oversized(handle),
+                    );
                 }
             }
         }
+
         let waiting = candidates.waiting();
         (candidates.best(cx, self), waiting)
+    }
+
+    /// Returns the mover's run queues and those of `tags`, excluding the archive ids in `without`.
+    fn run_queues_with_tags(&self, mover: MoverId, tags: &[TagId], without: &[u32]) -> Vec<&RunQueue> {
+        let mut run_queues = self.run_queues_except(mover, without);
+        for &tag in tags {
+            let tag = self.tags.at(tag);
+            if !without.contains(&tag.key.archive_id) {
+                run_queues.push(&tag.run_queue);
+            }
+        }
+        run_queues
+    }
+
+    /// Returns the queues of the tapes that the mover holds, and of those in `run_queues` if it may mount one.
+    fn tape_queues<'a>(
+        &'a self,
+        cx: &Context,
+        mover: MoverId,
+        run_queues: &[&'a RunQueue],
+    ) -> Vec<&'a ByPriority> {
+        let held = self.capacities.at(mover).tapes.iter().map(|&tape| self.tapes.at(tape));
+        let served = held.filter(|tape| self.serves_archive(mover, tape.archive_id));
+        let mut queues: Vec<&ByPriority> = served.map(|tape| &tape.by_priority).collect();
+
+        if self.has_room_for_tape(cx, mover) {
+            queues.extend(run_queues.iter().map(|run_queue| &run_queue.tapes));
+        }
+        queues
     }
 
     /// Returns the first class in `queue` whose next request is not blocked.
@@ -182,45 +207,64 @@ impl Dispatch {
         kind: Kind,
         (archive_id, flags): (u32, u64),
     ) -> Vec<Source> {
-        let entry = self.movers.at(mover);
+        let list_key = (kind, archive_id, flags);
         let mut sources = Vec::with_capacity(4);
-        let mut add = |place, tag| {
-            let key = ClassKey::new((kind, archive_id, flags), place, tag);
-            let takers = self.takers(&key);
-            let class = self.classes.find(&key).filter(|&class| !self.classes.at(class).list.is_empty());
-            if let Some(class) = class {
-                let left = self.classes.at(class).list.len.div_ceil(takers);
-                sources.push(Source { key, what: SourceKind::Plain(class), left });
-            }
-            let Some(group) = self.groups.get(&key) else {
-                return;
-            };
-            if group.queued > 0 {
-                sources.push(Source { key, what: SourceKind::Group, left: group.queued.div_ceil(takers) });
-            }
-            if self.has_room_for_tape(cx, mover) {
-                sources.push(Source { key, what: SourceKind::Ready, left: u32::MAX });
-            }
-        };
-        add(Place::Any, TagId::NONE);
-        if entry.host.is_some() {
-            add(Place::Host(entry.host), TagId::NONE);
-            for &set in &self.hosts.at(entry.host).sets {
-                add(Place::Set(set), TagId::NONE);
+        self.add_sources(cx, mover, ClassKey::new(list_key, Place::Any, TagId::NONE), &mut sources);
+
+        // Requests that are restricted to the mover's host, or to a set of hosts that includes it.
+        let host = self.movers.at(mover).host;
+        if host.is_some() {
+            self.add_sources(
+                cx,
+                mover,
+                ClassKey::new(list_key, Place::Host(host), TagId::NONE),
+                &mut sources,
+            );
+            for &set in &self.hosts.at(host).sets {
+                self.add_sources(
+                    cx,
+                    mover,
+                    ClassKey::new(list_key, Place::Set(set), TagId::NONE),
+                    &mut sources,
+                );
             }
         }
+
+        // The batches that hold its slots.
         if kind == Kind::Archive {
             for tag in self.open_tags(mover) {
                 let place = self.tags.at(tag).key.place;
-                add(place, tag);
+                self.add_sources(cx, mover, ClassKey::new(list_key, place, tag), &mut sources);
             }
         }
+
+        // The tapes that it holds and is not about to release.
         for &tape in &self.capacities.at(mover).tapes {
             if matches!(self.tapes.at(tape).state, TapeState::Mounted { .. }) {
                 sources.push(tape_source(tape, kind, archive_id, flags));
             }
         }
         sources
+    }
+
+    /// Adds the sources of the plain class `key` and of its group. A mover may take only its part of their
+    /// requests, so that a short queue is spread over all movers.
+    fn add_sources(&self, cx: &Context, mover: MoverId, key: ClassKey, sources: &mut Vec<Source>) {
+        let takers = self.takers(&key);
+        if let Some(class) = self.classes.find(&key)
+            && !self.classes.at(class).list.is_empty()
+        {
+            let left = self.classes.at(class).list.len.div_ceil(takers);
+            sources.push(Source { key, what: SourceKind::Plain(class), left });
+        }
+
+        let Some(group) = self.groups.get(&key) else { return };
+        if group.queued > 0 {
+            sources.push(Source { key, what: SourceKind::Group, left: group.queued.div_ceil(takers) });
+        }
+        if self.has_room_for_tape(cx, mover) {
+            sources.push(Source { key, what: SourceKind::Ready, left: u32::MAX });
+        }
     }
 
     /// Returns the class that goes next, and the index of its source in `sources`.
@@ -231,58 +275,72 @@ impl Dispatch {
         sources: &[Source],
         blocked: &impl Blocked,
     ) -> Option<(usize, ClassId)> {
-        let limit = self.slot_limit(mover);
+        let slot_limit = self.slot_limit(mover);
         let mut candidates = Candidates::new();
-        for (at, source) in sources.iter().enumerate() {
-            let ClassKey { kind, tag, .. } = source.key;
-            let running = self.capacities.at(mover).running_of(tag);
-            if source.left == 0 || (tag.is_some() && running >= limit) {
-                continue;
-            }
-            let group = self.groups.get(&source.key);
-            let by_priority = match source.what {
-                SourceKind::Plain(class) => {
-                    let head = self.classes.at(class).list.head;
-                    if head.is_some() && !blocked(cx, head) {
-                        let due = cx.table.due(head);
-                        let order = (0, due, cx.table.at(head).timestamp);
-                        candidates.add(source.key.priority, due, order, (at, class));
-                    }
-                    continue;
-                }
-                SourceKind::Tape(tape) => {
-                    let list_key = (kind, source.key.archive_id, source.key.flags);
-                    let next = self.tapes.next(tape, list_key);
-                    if let Some(next) = next.filter(|&next| !blocked(cx, next)) {
-                        let class = cx.table.at(next).class;
-                        let key = self.classes.at(class).key;
-                        let due = cx.table.due(next).max(self.tapes.at(tape).floor);
-                        let turn = self.shares.turn(key.share, key.priority);
-                        let order = (turn, due, cx.table.at(next).timestamp);
-                        candidates.add(key.priority, due, order, (at, class));
-                    }
-                    continue;
-                }
-                SourceKind::Group => group.map(|group| &group.by_priority),
-                SourceKind::Ready => group.map(|group| &group.tapes),
-            };
-            let Some(by_priority) = by_priority else {
-                continue;
-            };
-            for priority in Priority::all_of(kind) {
-                let queue = &by_priority[priority.at()];
-                if let (Some((sort_key, class)), Some(due)) =
-                    (self.first_open(cx, queue, blocked), queue.due())
-                {
-                    let head = self.classes.at(class).list.head;
-                    let order = (sort_key.turn, sort_key.due, cx.table.at(head).timestamp);
-                    candidates.add(priority, due, order, (at, class));
-                }
+
+        for (index, source) in sources.iter().enumerate() {
+            let tag = source.key.tag;
+            let is_batch_full = tag.is_some() && self.capacities.at(mover).running_of(tag) >= slot_limit;
+            if source.left > 0 && !is_batch_full {
+                self.add_candidates(cx, index, source, blocked, &mut candidates);
             }
         }
         candidates.best(cx, self)
     }
 
+    /// Adds the classes whose requests are next in one source, each together with the source's `index`.
+    fn add_candidates(
+        &self,
+        cx: &Context,
+        index: usize,
+        source: &Source,
+        blocked: &impl Blocked,
+        candidates: &mut Candidates<(usize, ClassId)>,
+    ) {
+        match source.what {
+            // A plain class has no share, so its turn is 0.
+            SourceKind::Plain(class) => {
+                let head = self.classes.at(class).list.head;
+                if head.is_some() && !blocked(cx, head) {
+                    let due = cx.table.due(head);
+                    let order = (0, due, cx.table.at(head).timestamp);
+                    candidates.add(source.key.priority, due, order, (index, class));
+                }
+            }
+
+            // A mounted tape offers only the request at its next position, whatever its class.
+            SourceKind::Tape(tape) => {
+                if let Some(next) = self.tapes.next(tape, source.key.list_key())
+                    && !blocked(cx, next)
+                {
+                    let class = cx.table.at(next).class;
+                    let key = self.classes.at(class).key;
+                    let due = cx.table.due(next).max(self.tapes.at(tape).floor);
+                    let order = (self.shares.turn(key.share, key.priority), due, cx.table.at(next).timestamp);
+                    candidates.add(key.priority, due, order, (index, class));
+                }
+            }
+
+            // A group offers its first class of each priority.
+            SourceKind::Group | SourceKind::Ready => {
+                let Some(group) = self.groups.get(&source.key) else { return };
+                let by_priority =
+                    if source.what == SourceKind::Group { &group.by_priority } else { &group.tapes };
+                for priority in Priority::all_of(source.key.kind) {
+                    let queue = &by_priority[priority.at()];
+                    if let Some((sort_key, class)) = self.first_open(cx, queue, blocked)
+                        && let Some(due) = queue.due()
+                    {
+                        let head = self.classes.at(class).list.head;
+                        let order = (sort_key.turn, sort_key.due, cx.table.at(head).timestamp);
+                        candidates.add(priority, due, order, (index, class));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the index of the source that offers `class`, which is not plain, together with that class.
     pub(super) fn source_of(&self, class: ClassId, sources: &[Source]) -> Option<(usize, ClassId)> {
         let key = self.classes.at(class).key;
         let what = if key.tape.is_none() { SourceKind::Group } else { SourceKind::Tape(key.tape) };

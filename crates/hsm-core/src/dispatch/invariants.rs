@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_hsm_protocol::action::{KINDS, Kind};
 
 use super::Dispatch;
-use super::queues::{ClassKey, RunQueue, RunQueues};
+use super::queues::{Class, ClassKey, RunQueue, RunQueues};
 use crate::context::Context;
 use crate::ids::{ClassId, MoverId, ShareId, TagId, TapeId};
 use crate::table::{Place, State};
@@ -16,13 +16,17 @@ impl Dispatch {
     pub fn check(&self, cx: &Context) {
         self.movers.check(cx);
         self.check_classes(cx);
-        self.check_slots(cx);
+        self.check_tags(cx);
+        for mover in self.movers.everyone() {
+            self.check_slots(cx, mover);
+        }
         self.check_run_queues(cx);
         self.check_shares(cx);
         self.check_tapes(cx);
     }
 
     fn check_shares(&self, cx: &Context) {
+        // Count the requests of each share and each group from scratch.
         let mut queued: BTreeMap<(ShareId, usize), u32> = BTreeMap::new();
         let mut restores: BTreeMap<ShareId, u32> = BTreeMap::new();
         let mut groups: BTreeMap<ClassKey, u32> = BTreeMap::new();
@@ -42,6 +46,8 @@ impl Dispatch {
             }
             *groups.entry(key.plain()).or_insert(0) += u32::from(waits);
         }
+
+        // Compare these counts with those that the scheduler has kept.
         groups.retain(|_, waiting| *waiting > 0);
         for (key, waiting) in &groups {
             assert_eq!(
@@ -53,6 +59,7 @@ impl Dispatch {
         let filled = self.groups.values().filter(|group| group.queued > 0).count();
         assert_eq!(groups.len(), filled, "number of groups with queued requests");
         assert!(self.groups.values().all(|group| !group.is_empty()), "empty groups must be removed");
+
         self.shares.check(&queued, &restores);
     }
 
@@ -76,8 +83,8 @@ impl Dispatch {
         self.tapes.check(&queued, &running, &mounted);
     }
 
+    /// Checks that the classes and the requests in the table agree with each other.
     fn check_classes(&self, cx: &Context) {
-        let mut queued = BTreeSet::new();
         let mut counted: BTreeMap<ClassId, (u32, u32)> = BTreeMap::new();
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
@@ -85,43 +92,23 @@ impl Dispatch {
             *refs += 1;
             *running += u32::from(request.state == State::Running);
         }
+
+        // Each class has these counts, and only its own queued requests in its list.
+        let mut queued = BTreeSet::new();
         for id in self.classes.ids() {
             let class = self.classes.at(id);
             assert_eq!(self.classes.find(&class.key), Some(id));
             let references = counted.get(&id).copied().unwrap_or_default();
             assert_eq!((class.refs, class.running), references, "reference and running counts of a class");
-            let due = class.sort_key.map(|sort_key| sort_key.due);
-            let head = class.list.head.is_some().then(|| cx.table.due(class.list.head));
-            if class.key.tape.is_none() {
-                assert_eq!(due, head, "a class must be sorted by the due time of its first request");
-            } else {
-                assert!(
-                    due.is_none() || due >= head,
-                    "a tape's class must not be due before its first request"
-                );
-                let offered = head.is_some() && self.tapes.is_offered(class.key.tape);
-                assert_eq!(
-                    due.is_some(),
-                    offered,
-                    "a class must be in the run queues exactly while its tape is available"
-                );
-            }
-            assert_eq!(
-                class.listed,
-                head.is_some(),
-                "a class must be listed exactly while it has queued requests"
-            );
-            let turn = self.shares.turn(class.key.share, class.key.priority);
-            assert!(
-                class.sort_key.is_none_or(|sort_key| sort_key.turn <= turn),
-                "a share's turn must never decrease"
-            );
+            self.check_sort_key(cx, class);
             cx.table.walk(class.list, |handle| {
                 let request = cx.table.at(handle);
                 assert_eq!((request.state, request.class), (State::Queued, id));
                 queued.insert(handle);
             });
         }
+
+        // Each queued request is in one of those lists.
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
             assert_eq!(request.state == State::Queued, queued.contains(&handle));
@@ -133,7 +120,40 @@ impl Dispatch {
         }
     }
 
-    fn check_slots(&self, cx: &Context) {
+    /// Checks that the position of a class in the run queues matches its first request.
+    fn check_sort_key(&self, cx: &Context, class: &Class) {
+        let sorted_due = class.sort_key.map(|sort_key| sort_key.due);
+        let head_due = class.list.head.is_some().then(|| cx.table.due(class.list.head));
+        if class.key.tape.is_none() {
+            assert_eq!(sorted_due, head_due, "a class must be sorted by the due time of its first request");
+        } else {
+            assert!(
+                sorted_due.is_none() || sorted_due >= head_due,
+                "a tape's class must not be due before its first request"
+            );
+            let is_offered = head_due.is_some() && self.tapes.is_offered(class.key.tape);
+            assert_eq!(
+                sorted_due.is_some(),
+                is_offered,
+                "a class must be in the run queues exactly while its tape is available"
+            );
+        }
+        assert_eq!(
+            class.listed,
+            head_due.is_some(),
+            "a class must be listed exactly while it has queued requests"
+        );
+
+        // The turn in a sort key may be outdated, because a class is re-sorted only when it is picked.
+        let turn = self.shares.turn(class.key.share, class.key.priority);
+        assert!(
+            class.sort_key.is_none_or(|sort_key| sort_key.turn <= turn),
+            "a share's turn must never decrease"
+        );
+    }
+
+    /// Checks the counts and the slots of each tag.
+    fn check_tags(&self, cx: &Context) {
         let mut counted: BTreeMap<TagId, (u64, u64)> = BTreeMap::new();
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
@@ -144,6 +164,7 @@ impl Dispatch {
                 _ => {}
             }
         }
+
         for tag in self.tags.ids() {
             let entry = self.tags.at(tag);
             let work = counted.get(&tag).copied().unwrap_or_default();
@@ -158,89 +179,95 @@ impl Dispatch {
                 assert_eq!(self.capacities.at(mover).slots[slot as usize].tag, tag);
             }
         }
-        for mover in self.movers.everyone() {
-            let entry = self.movers.at(mover);
-            let mut tags: BTreeMap<TagId, u32> = BTreeMap::new();
-            for handle in cx.table.list_from(entry.active.head) {
-                *tags.entry(self.key_of(cx, handle).tag).or_insert(0) += 1;
+    }
+
+    /// Checks the batch slots of one mover, and its counts of running requests by tag.
+    fn check_slots(&self, cx: &Context, mover: MoverId) {
+        let entry = self.movers.at(mover);
+        let capacity = self.capacities.at(mover);
+        let mut running: BTreeMap<TagId, u32> = BTreeMap::new();
+        for handle in cx.table.list_from(entry.active.head) {
+            *running.entry(self.key_of(cx, handle).tag).or_insert(0) += 1;
+        }
+        running.remove(&TagId::NONE);
+        assert_eq!(running, capacity.tag_running, "running counts by tag on mover {}", entry.id);
+
+        for (number, slot) in capacity.slots.iter().enumerate() {
+            if slot.tag.is_some() {
+                assert_eq!(self.tags.at(slot.tag).slots.get(&mover), Some(&(number as u32)));
             }
-            tags.remove(&TagId::NONE);
-            assert_eq!(
-                tags,
-                self.capacities.at(mover).tag_running,
-                "running counts by tag on mover {}",
-                entry.id
-            );
-            for (number, slot) in self.capacities.at(mover).slots.iter().enumerate() {
-                if slot.tag.is_some() {
-                    assert_eq!(self.tags.at(slot.tag).slots.get(&mover), Some(&(number as u32)));
-                }
-                let active = entry.is_present() && !self.movers.is_out_of_service(mover);
-                let free = slot.is_free() && active;
-                if free && self.available.everyone.connected < 32 {
-                    let idle = self.tags.ids().find(|&tag| {
-                        let tag = self.tags.at(tag);
-                        let serves = self.batches_for(mover, tag.key.archive_id);
-                        let fits = tag.key.place == Place::Any
-                            || self.hosts_at(&tag.key.place).contains(&entry.host);
-                        tag.waiting.is_some() && serves && fits && !tag.slots.contains_key(&mover)
-                    });
-                    assert_eq!(
-                        idle, None,
-                        "mover {} has a free slot while a tag is waiting for it",
-                        entry.id
-                    );
-                }
-            }
+        }
+
+        // The search for a free slot examines a limited number of movers, so it can miss one among many.
+        if entry.is_present() && self.has_free_slot(mover) && self.available.everyone.connected < 32 {
+            let waiting = self.tags.ids().find(|&tag| self.is_waiting_for(tag, mover));
+            assert_eq!(waiting, None, "mover {} has a free slot while a tag is waiting for it", entry.id);
         }
     }
 
+    /// Returns whether the tag is waiting for a slot and could use one on this mover.
+    fn is_waiting_for(&self, tag: TagId, mover: MoverId) -> bool {
+        let tag = self.tags.at(tag);
+        let is_eligible = tag.key.place == Place::Any
+            || self.hosts_at(&tag.key.place).contains(&self.movers.at(mover).host);
+        tag.waiting.is_some()
+            && is_eligible
+            && self.batches_for(mover, tag.key.archive_id)
+            && !tag.slots.contains_key(&mover)
+    }
+
     fn check_run_queues(&self, cx: &Context) {
-        let run_queue = |run_queue: &RunQueue| {
-            for priority in run_queue.by_priority.iter().chain(&run_queue.tapes) {
-                for &(sort_key, class) in &priority.by_turn {
-                    assert_eq!(
-                        self.classes.at(class).sort_key,
-                        Some(sort_key),
-                        "a run queue must hold a class under its current sort key"
-                    );
-                }
-            }
-            for kind in KINDS {
-                let oversized = &run_queue.oversized[kind.at()];
-                assert_eq!(oversized.by_cost.len(), oversized.by_time.len());
-                for &(_, _, handle) in &oversized.by_cost {
-                    assert_eq!(cx.table.at(handle).state, State::Oversized);
-                }
-            }
-        };
-        let queues = |queues: &RunQueues| {
-            run_queue(&queues.all);
-            for other in queues.by_id.values() {
-                assert!(!other.is_empty(), "empty run queues must be removed");
-                run_queue(other);
-            }
-            let by_priority = |run_queue: &RunQueue, at: usize| {
-                run_queue.by_priority[at].by_turn.len() + run_queue.tapes[at].by_turn.len()
-            };
-            for at in 0..queues.all.by_priority.len() {
-                let some: usize = queues.by_id.values().map(|other| by_priority(other, at)).sum();
-                assert_eq!(
-                    some,
-                    by_priority(&queues.all, at),
-                    "every class must be in both the shared and the per-archive run queue"
-                );
-            }
-        };
-        queues(&self.global);
+        self.check_place(cx, &self.global);
         for set in &self.sets {
-            queues(&set.queues);
+            self.check_place(cx, &set.queues);
         }
         for mover in self.movers.everyone() {
             let host = self.movers.at(mover).host;
             if host.is_some() {
-                queues(&self.hosts.at(host).queues);
+                self.check_place(cx, &self.hosts.at(host).queues);
             }
         }
     }
+
+    /// Checks the run queues of one place.
+    fn check_place(&self, cx: &Context, queues: &RunQueues) {
+        self.check_run_queue(cx, &queues.all);
+        for of_archive in queues.by_id.values() {
+            assert!(!of_archive.is_empty(), "empty run queues must be removed");
+            self.check_run_queue(cx, of_archive);
+        }
+
+        for priority in 0..queues.all.by_priority.len() {
+            let in_archives: usize = queues.by_id.values().map(|queue| count_classes(queue, priority)).sum();
+            assert_eq!(
+                in_archives,
+                count_classes(&queues.all, priority),
+                "every class must be in both the shared and the per-archive run queue"
+            );
+        }
+    }
+
+    fn check_run_queue(&self, cx: &Context, run_queue: &RunQueue) {
+        for priority in run_queue.by_priority.iter().chain(&run_queue.tapes) {
+            for &(sort_key, class) in &priority.by_turn {
+                assert_eq!(
+                    self.classes.at(class).sort_key,
+                    Some(sort_key),
+                    "a run queue must hold a class under its current sort key"
+                );
+            }
+        }
+
+        for kind in KINDS {
+            let oversized = &run_queue.oversized[kind.at()];
+            assert_eq!(oversized.by_cost.len(), oversized.by_time.len());
+            for &(_, _, handle) in &oversized.by_cost {
+                assert_eq!(cx.table.at(handle).state, State::Oversized);
+            }
+        }
+    }
+}
+
+fn count_classes(run_queue: &RunQueue, priority: usize) -> usize {
+    run_queue.by_priority[priority].by_turn.len() + run_queue.tapes[priority].by_turn.len()
 }

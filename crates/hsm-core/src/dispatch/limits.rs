@@ -73,6 +73,25 @@ pub struct Reached {
     pub until: Option<Mono>,
 }
 
+/// Why a group may not start another request now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Obstacle {
+    /// It runs the maximum number of requests or bytes, so one of them must complete first.
+    RunningRequests,
+    Rate {
+        until: Mono,
+    },
+}
+
+impl Obstacle {
+    fn until(self) -> Option<Mono> {
+        match self {
+            Self::RunningRequests => None,
+            Self::Rate { until } => Some(until),
+        }
+    }
+}
+
 impl Group {
     /// Returns the start of the configuration line that defines the limit.
     pub fn name(&self) -> String {
@@ -120,20 +139,25 @@ impl Dispatch {
         groups
     }
 
-    /// Returns `None` if the group may start another request. Otherwise returns `Some(until)`, where `until`
-    /// is set if a rate limit is the cause.
-    fn is_full(&self, cx: &Context, group: &Group) -> Option<Option<Mono>> {
+    /// Returns what keeps the group from starting another request, if anything does.
+    fn obstacle(&self, cx: &Context, group: &Group) -> Option<Obstacle> {
         let limit = limit_of(cx, group)?;
         let usage = self.limited.usage.get(group);
+
+        // A single request may exceed the byte limit. Otherwise it could never run.
         let (running, bytes) = usage.map_or((0, 0), |usage| (usage.running, usage.bytes));
         if limit.max.is_some_and(|max| running >= max)
             || (running > 0 && limit.bytes.is_some_and(|max_bytes| bytes >= max_bytes))
         {
-            return Some(None);
+            return Some(Obstacle::RunningRequests);
         }
+
         let rate = limit.rate?;
         let bucket = usage.map_or_else(Bucket::default, |usage| usage.bucket);
-        (bucket.room(rate, cx.now.mono) == 0).then(|| Some(bucket.next_allowed_at(rate)))
+        if bucket.room(rate, cx.now.mono) > 0 {
+            return None;
+        }
+        Some(Obstacle::Rate { until: bucket.next_allowed_at(rate) })
     }
 
     /// Returns the limit that blocks a request now. For a rate limit, also returns when it allows the next
@@ -143,7 +167,7 @@ impl Dispatch {
             return None;
         }
         self.groups_of(cx, handle).into_iter().find_map(|group| {
-            let until = self.is_full(cx, &group)?;
+            let until = self.obstacle(cx, &group)?.until();
             Some((group, until))
         })
     }
@@ -165,12 +189,12 @@ impl Dispatch {
         }
         let waits = |group: &Group| {
             self.limited.usage.get(group).is_some_and(|usage| !usage.waiting.is_empty())
-                && self.is_full(cx, group).is_some()
+                && self.obstacle(cx, group).is_some()
         };
         let Some(group) = self.groups_of(cx, handle).into_iter().find(waits) else {
             return false;
         };
-        let until = self.is_full(cx, &group).flatten();
+        let until = self.obstacle(cx, &group).and_then(Obstacle::until);
         self.set_aside(cx, handle, group, until);
         true
     }
@@ -184,7 +208,7 @@ impl Dispatch {
         match until {
             Some(until) => self.wake_limit_at(until, group),
             // The limit has capacity again, so no completion may come to wake the group. Use a timer.
-            None if self.is_full(cx, &group).is_none() && !self.limited.wakes.is_set(&group) => {
+            None if self.obstacle(cx, &group).is_none() && !self.limited.wakes.is_set(&group) => {
                 self.wake_limit_at(cx.now.mono + RECHECK_INTERVAL, group);
             }
             None => {}
@@ -293,16 +317,18 @@ impl Dispatch {
         if self.limited.usage.get(group).is_none_or(|usage| usage.waiting.is_empty()) {
             return;
         }
+
+        // The limit was removed from the configuration. `limits_slice` requeues all its requests.
         let Some(limit) = limit_of(cx, group) else {
             self.limited.opening.insert(group.clone());
             return cx.slice_later();
         };
-        if let Some(until) = self.is_full(cx, group) {
-            if let Some(until) = until {
-                self.wake_limit_at(until, group.clone());
-            }
-            return;
+        match self.obstacle(cx, group) {
+            Some(Obstacle::RunningRequests) => return,
+            Some(Obstacle::Rate { until }) => return self.wake_limit_at(until, group.clone()),
+            None => {}
         }
+
         let Some(usage) = self.limited.usage.get(group) else {
             return;
         };
@@ -312,12 +338,14 @@ impl Dispatch {
         // time.
         let by_bytes = if limit.bytes.is_some() { 1 } else { u32::MAX };
         let room = by_max.min(by_rate).min(by_bytes).min(SLICE_SIZE as u32) as usize;
-        let oldest: Vec<Handle> = usage.waiting.iter().take(room).map(|&(_, handle)| handle).collect();
+
         // Iterate newest first: each request goes to the front, so the oldest ends up first.
+        let oldest: Vec<Handle> = usage.waiting.iter().take(room).map(|&(_, handle)| handle).collect();
         for handle in oldest.into_iter().rev() {
             self.take_out(cx, handle);
             self.enqueue(cx, handle, At::Front);
         }
+
         // The requeued requests may find no mover or be cancelled. Check again later, so that the capacity is
         // not left unused.
         if self.limited.usage.get(group).is_some_and(|usage| !usage.waiting.is_empty()) {
@@ -333,14 +361,18 @@ impl Dispatch {
                 return;
             };
             let newest = self.limited.usage.get(&group).and_then(|usage| usage.waiting.last().copied());
-            let Some((_, handle)) = newest.filter(|_| limit_of(cx, &group).is_none()) else {
+
+            // Another reload may have brought the limit back.
+            if let Some((_, handle)) = newest
+                && limit_of(cx, &group).is_none()
+            {
+                *left -= 1;
+                self.take_out(cx, handle);
+                self.enqueue(cx, handle, At::Front);
+            } else {
                 self.limited.opening.remove(&group);
                 self.admit_waiting(cx, &group);
-                continue;
-            };
-            *left -= 1;
-            self.take_out(cx, handle);
-            self.enqueue(cx, handle, At::Front);
+            }
         }
     }
 
@@ -362,17 +394,19 @@ impl Dispatch {
             "request {} must be in a limit's waiting list exactly while it is limited",
             cx.table.at(handle).key()
         );
+
         if let Some(group) = group {
             let usage = &self.limited.usage[group];
             assert!(usage.waiting.contains(&(cx.table.at(handle).timestamp, handle)));
-            let full = self.is_full(cx, group).is_some_and(|until| until.is_none());
+            let awaits_completion = self.obstacle(cx, group) == Some(Obstacle::RunningRequests);
             let will_be_woken = self.limited.wakes.is_set(group) || self.limited.opening.contains(group);
             assert!(
-                full || will_be_woken,
+                awaits_completion || will_be_woken,
                 "request {} waits for a limit, but no completion or timer will wake it",
                 cx.table.at(handle).key()
             );
         }
+
         if self.limited.charges.contains_key(&handle) {
             assert_eq!(
                 cx.table.at(handle).state,
@@ -395,7 +429,7 @@ impl QueuesView<'_> {
     /// Returns the limit for which a request is set aside, or would be if it reached the head of its queue.
     pub fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<Reached> {
         let (group, until) = match self.dispatch.limited.waiting.get(&handle) {
-            Some(group) => (group.clone(), self.dispatch.is_full(cx, group).flatten()),
+            Some(group) => (group.clone(), self.dispatch.obstacle(cx, group).and_then(Obstacle::until)),
             None => self.dispatch.limit_reached(cx, handle)?,
         };
         let running = self.dispatch.limited.usage.get(&group).map_or(0, |usage| usage.running);

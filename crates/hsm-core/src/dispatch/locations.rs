@@ -16,7 +16,7 @@ use super::queues::ClassKey;
 use super::{Dispatch, Overdue};
 use crate::config::HostRule;
 use crate::context::{Context, SLICE_SIZE};
-use crate::ids::{Handle, MoverId, TapeId};
+use crate::ids::{Handle, HostId, MoverId, TapeId};
 use crate::lookup::{Located, Location, Sought};
 use crate::table::{Place, State};
 
@@ -91,6 +91,7 @@ impl Dispatch {
         key: &ClassKey,
         handle: Handle,
     ) -> (TapeId, Option<Place>) {
+        // The search for a missing copy overrides the locator.
         let redirected = self.redirected_to(handle);
         if redirected.is_some() || !cx.config.locates(key.kind) {
             if let Some(known) = self.locations.known.get_mut(&handle) {
@@ -100,10 +101,14 @@ impl Dispatch {
             }
             return (TapeId::NONE, redirected);
         }
-        let away =
+
+        // If the located host has disconnected, the locator may now name another one.
+        let is_host_away =
             matches!(key.place, Place::Host(host) if self.movers.connected_of(&[host]).next().is_none());
         match self.locations.known.get(&handle) {
-            Some(known) if known.tape == TapeId::PENDING || (known.tape != TapeId::LAPSED && !away) => {
+            Some(known)
+                if known.tape == TapeId::PENDING || (known.tape != TapeId::LAPSED && !is_host_away) =>
+            {
                 (known.tape, known.place)
             }
             _ => {
@@ -123,6 +128,8 @@ impl Dispatch {
                 break;
             };
             let request = cx.table.at(handle);
+
+            // The request may have completed, or stopped waiting for the locator.
             if request.generation != generation || !self.locations.is_pending(handle) {
                 continue;
             }
@@ -134,6 +141,7 @@ impl Dispatch {
                 data: cx.table.data.at(request.data).bytes[..].into(),
             });
         }
+
         focus(cx, &self.movers, &mut sought);
         if left == 0 {
             cx.slice_later();
@@ -166,53 +174,63 @@ impl Dispatch {
         handle: Handle,
         location: &Location,
     ) -> Option<(Handle, Rank)> {
-        let good = |name: &&String| !name.is_empty() && name.len() <= MAX_NAME_BYTES;
         let request = cx.table.at(handle);
         if request.state == State::Running {
             // If the request is requeued, it will be located again.
-            self.locations
-                .known
-                .insert(handle, KnownLocation { tape: TapeId::NONE, place: None, position: u64::MAX });
+            let nowhere = KnownLocation { tape: TapeId::NONE, place: None, position: u64::MAX };
+            self.locations.known.insert(handle, nowhere);
             return None;
         }
+
         let key = self.classes.at(request.class).key;
-        let rule = cx.config.locating.as_ref().map_or(HostRule::Ignore, |locating| locating.host);
-        let host = location.host.as_ref().filter(good).and_then(|host| match rule {
-            HostRule::Ignore => None,
-            HostRule::Strict => self.movers.pin_located(host),
-            HostRule::Soft => {
-                let mover = self.movers.at(self.movers.mover_named(host)?);
-                (mover.is_connected() && mover.serves(key.archive_id))
-                    .then(|| self.movers.pin_located(host))?
-            }
-        });
-        let mut tape = TapeId::NONE;
+        let host = valid_name(&location.host).and_then(|name| self.required_host(cx, name, key.archive_id));
         let mut place = host.map(Place::Host);
-        if let Some(name) = location.tape.as_ref().filter(good) {
-            // All requests for one tape use the same place, which the first request determined.
+
+        // All requests for one tape use the same place, which the first request determined.
+        let mut tape = TapeId::NONE;
+        if let Some(name) = valid_name(&location.tape) {
             tape = self.tapes.intern(key.archive_id, name, place.unwrap_or(Place::Any));
             place = Some(self.tapes.at(tape).place);
         }
+
         let position = location.position.unwrap_or(u64::MAX);
         self.locations.known.insert(handle, KnownLocation { tape, place, position });
         Some((handle, Rank { priority: key.priority, share: key.share, tape, place }))
     }
 
+    /// Applies `locator_host` to the host that the locator has named. Returns the host to which the request is
+    /// restricted, and pins its name.
+    fn required_host(&mut self, cx: &Context, name: &str, archive_id: u32) -> Option<HostId> {
+        let is_required = match cx.config.locating.as_ref()?.host {
+            HostRule::Ignore => false,
+            HostRule::Strict => true,
+            HostRule::Soft => {
+                let mover = self.movers.at(self.movers.mover_named(name)?);
+                mover.is_connected() && mover.serves(archive_id)
+            }
+        };
+        if is_required { self.movers.pin_located(name) } else { None }
+    }
+
     /// Handles expired locator deadlines. Returns the next request that must be queued without a location.
     pub(super) fn locations_due(&mut self, cx: &Context, scanned: &mut usize) -> Option<Overdue> {
         let now = cx.now.mono;
+
+        // Repeat the queries that have failed.
         while *scanned < SLICE_SIZE && self.locations.again.front().is_some_and(|&(at, _, _)| at <= now) {
             *scanned += 1;
             if let Some((_, handle, generation)) = self.locations.again.pop_front() {
                 self.locations.waiting.push_back((handle, generation));
             }
         }
+
+        // Stop waiting for queries that take too long, unless the configuration requires a location.
         let retry = cx.config.locating.as_ref().is_some_and(|locating| locating.retry);
         while *scanned < SLICE_SIZE && self.locations.overdue.front().is_some_and(|&(at, _, _)| at <= now) {
             *scanned += 1;
             let Some((_, handle, generation)) = self.locations.overdue.pop_front() else { break };
-            let same = cx.table.at(handle).generation == generation;
-            if !retry && same && self.locations.is_pending(handle) {
+            let is_same_request = cx.table.at(handle).generation == generation;
+            if !retry && is_same_request && self.locations.is_pending(handle) {
                 let key = cx.table.at(handle).key();
                 tracing::warn!(
                     %key,
@@ -223,6 +241,7 @@ impl Dispatch {
                 }
             }
         }
+
         self.arm_locations(cx);
         None
     }
@@ -232,6 +251,10 @@ impl Dispatch {
         let first = fronts.into_iter().flatten().map(|&(at, _, _)| at.max(cx.now.mono)).min();
         self.timers.arm(DispatchTimer::Locations, first);
     }
+}
+
+fn valid_name(name: &Option<String>) -> Option<&str> {
+    name.as_deref().filter(|name| !name.is_empty() && name.len() <= MAX_NAME_BYTES)
 }
 
 /// Sets the preferred host of each query to a random one of the least loaded movers.

@@ -156,9 +156,11 @@ impl Dispatch {
         let tape = if cx.config.locates(kind) { TapeId::PENDING } else { TapeId::NONE };
         let rank = Rank { priority, share, tape, place: None };
         let class = self.class_for(cx, list_key, data, rank);
+
         // Convert the admission time from the wall clock to the monotonic clock.
         let age = cx.now.wall.0.saturating_sub(item.timestamp).max(0) as u64;
         let handle = cx.table.add(item, kind, Mono(cx.now.mono.0.saturating_sub(age)), class, data);
+
         if tape == TapeId::PENDING {
             self.locate_later(cx, handle);
         }

@@ -137,9 +137,13 @@ impl Dispatch {
     /// Returns the next request that must fail, with its errno, or `None` at the end of this step.
     pub(super) fn next_without_mover(&mut self, cx: &mut Context, scan: &mut Scan) -> Option<Overdue> {
         while scan.class < scan.until {
-            scan.since = scan.since.or_else(|| self.scan_class(cx, scan.class));
-            if let Some((handle, errno)) =
-                scan.since.and_then(|since| self.next_to_fail(cx, scan.class, since))
+            if scan.since.is_none() {
+                scan.since = self.scan_class(cx, scan.class);
+            }
+
+            // Stay at this class for as long as it has requests that must fail.
+            if let Some(since) = scan.since
+                && let Some((handle, errno)) = self.next_to_fail(cx, scan.class, since)
             {
                 if scan.ended >= MAX_FAILED_PER_STEP {
                     break;
@@ -153,22 +157,29 @@ impl Dispatch {
                 cx.counts.stranded_ended += 1;
                 return Some(Overdue::NoEligibleMover(handle, errno));
             }
+
             if scan.since.take().is_some() {
                 self.no_mover.counting += self.queued_in(scan.class);
             }
             scan.class = scan.class.advanced(1);
         }
+
+        self.end_scan_step(cx, scan);
+        None
+    }
+
+    /// Schedules the next step of the scan, or publishes its result and schedules the next scan.
+    fn end_scan_step(&mut self, cx: &Context, scan: &Scan) {
         if scan.class < scan.end {
             self.no_mover.at = Some(scan.class);
-            self.timers.set(DispatchTimer::NoEligibleMover, Mono(cx.now.mono.0 + 1));
-            return None;
+            return self.timers.set(DispatchTimer::NoEligibleMover, Mono(cx.now.mono.0 + 1));
         }
+
         self.no_mover.counted = std::mem::take(&mut self.no_mover.counting);
         self.no_mover.armed = false;
         if cx.table.len() > 0 {
             self.arm_no_mover_scan(cx);
         }
-        None
     }
 
     /// Updates the state of a class and logs a warning if one is due. Returns since when the class has had no
@@ -179,11 +190,14 @@ impl Dispatch {
             self.no_mover.of.remove(&id);
             return None;
         }
+
+        // Compare the key, because the id of a removed class may have been reused.
         let now = cx.now.mono;
         let entry = self.no_mover.of.entry(id).or_insert(Entry { key, since: now, last_warning: None });
         if entry.key != key {
             *entry = Entry { key, since: now, last_warning: None };
         }
+
         let since = entry.since;
         let warned_recently = entry.last_warning.is_some_and(|at| now.since(at) < WARNING_INTERVAL);
         if now.since(since) >= WARNING_DELAY && !warned_recently {
@@ -206,6 +220,7 @@ impl Dispatch {
         // Without keepalives, never fail requests: there may be no MDT to notify, and no other copy of the
         // requests.
         cx.keepalive_interval()?;
+
         if !self.classes.in_use(id) {
             return None;
         }
@@ -215,10 +230,12 @@ impl Dispatch {
         if list.is_empty() {
             return None;
         }
+
         let queued = cx.table.at(list.head).queued;
         if !timeout.is_zero() && cx.now.mono.since(since.max(queued)) >= timeout {
             return Some((list.head, ETIMEDOUT));
         }
+
         let waited = cx.now.mono.since(since) >= WARNING_DELAY;
         (max_queued > 0 && list.len > max_queued && waited).then_some((list.tail, ENODEV))
     }

@@ -69,18 +69,20 @@ impl Dispatch {
         data: DataId,
         share: ShareId,
     ) -> Priority {
-        let Some(priorities) = cx.config.priorities.as_ref().filter(|_| kind == Kind::Restore) else {
+        let (Kind::Restore, Some(priorities)) = (kind, &cx.config.priorities) else {
             return Priority::of(kind);
         };
+
         let bytes = &cx.table.data.at(data).bytes;
         if flags & HSM_REQ_BLOCKING != 0 || (priorities.blocked_without_data && bytes.is_empty()) {
             return Priority::Blocked;
         }
+
         let hinted = priorities.bulk_hint.as_deref().is_some_and(|hint| is_hinted(bytes, hint));
-        let many = priorities.bulk_restores > 0
+        let has_many_restores = priorities.bulk_restores > 0
             && share.is_some()
             && self.shares.at(share).restores >= priorities.bulk_restores;
-        if hinted || many || is_hinted(bytes, crate::restore_ahead::HINT) {
+        if hinted || has_many_restores || is_hinted(bytes, crate::restore_ahead::HINT) {
             Priority::Bulk
         } else {
             Priority::Restore
@@ -95,10 +97,10 @@ impl Dispatch {
         let share = self.recompute_share(cx, &key, handle, data);
         let priority = self.priority_of(cx, key.list_key(), data, share);
         // A bulk restore stays bulk even if its share has fewer restores by now.
-        let many =
+        let stays_bulk =
             key.priority == Priority::Bulk && priority == Priority::Restore && cx.config.priorities.is_some();
         let (tape, place) = self.recompute_location(cx, &key, handle);
-        Rank { priority: if many { Priority::Bulk } else { priority }, share, tape, place }
+        Rank { priority: if stays_bulk { Priority::Bulk } else { priority }, share, tape, place }
     }
 
     /// Returns whether the priority class is at least one request behind its guaranteed percentage.

@@ -97,6 +97,19 @@ pub struct Oversized {
     pub by_time: BTreeSet<(u64, u64, Handle)>,
 }
 
+impl Oversized {
+    /// Returns a request of at most `max_bytes`: the one that is due first if all fit, otherwise the smallest.
+    pub(super) fn first_within(&self, max_bytes: u64) -> Option<Handle> {
+        let &(largest, _, _) = self.by_cost.last()?;
+        if largest <= max_bytes {
+            return self.by_time.first().map(|&(_, _, handle)| handle);
+        }
+
+        let &(smallest, _, handle) = self.by_cost.first()?;
+        (smallest <= max_bytes).then_some(handle)
+    }
+}
+
 /// The classes that have one priority.
 #[derive(Debug, Default)]
 pub struct PriorityQueue {

@@ -23,12 +23,15 @@ impl Dispatch {
         let tag = self.tag_for(cx, list_key, place, data);
         let Rank { priority, share, tape, .. } = rank;
         let key = ClassKey { kind, archive_id, flags, place, tag, priority, share, tape };
-        let known = self.classes.find(&key);
-        self.join_share(&key, known.is_none());
-        if let Some(class) = known {
+
+        let existing = self.classes.find(&key);
+        self.join_share(&key, existing.is_none());
+        if let Some(class) = existing {
             self.classes.at_mut(class).refs += 1;
             return class;
         }
+
+        // A new class keeps its tag and its tape from being removed.
         if tag.is_some() {
             self.tags.at_mut(tag).refs += 1;
         }

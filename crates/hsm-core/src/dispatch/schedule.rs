@@ -54,6 +54,13 @@ impl Draft {
         self.set_aside + self.given.iter().sum::<u32>()
     }
 
+    /// Returns whether the reply must be sent although the mover could take more requests.
+    fn must_end(&self) -> bool {
+        // Like the C coordinatool, stop when less than the minimum buffer size is left.
+        let is_buffer_full = self.bytes > 0 && self.bytes + MIN_BUFFER_BYTES > self.max_bytes;
+        is_buffer_full || self.set_aside >= MAX_SET_ASIDE
+    }
+
     /// Records that the latest candidate was set aside instead of dispatched.
     pub fn set_aside(&mut self) {
         self.set_aside += 1;
@@ -69,15 +76,19 @@ impl Dispatch {
         draft: &mut Draft,
         blocked: &impl Blocked,
     ) -> Option<(Kind, Option<Handle>)> {
+        // Keep the step short: the mover is served again in the next one.
         if draft.set_aside >= MAX_SET_ASIDE {
             self.deferred_movers.insert(draft.mover);
             cx.slice_later();
             return None;
         }
+
         let (key, oversized) = loop {
             let (pick, waiting) = self.first_pick(cx, draft.mover, blocked);
             draft.waiting = waiting;
             match pick? {
+                // The share of this class has had a turn since the class was sorted, so re-sort it and pick
+                // again.
                 Pick::Class(class) if self.is_stale(class) => self.refresh_class(cx, class),
                 Pick::Class(class) => {
                     let key = self.classes.at(class).key;
@@ -89,6 +100,7 @@ impl Dispatch {
                     draft.chosen = (!key.is_plain()).then_some(class);
                     break (key, None);
                 }
+
                 Pick::Oversized(handle) => {
                     self.keep_slot(cx, draft.mover, handle);
                     self.take_out(cx, handle);
@@ -96,6 +108,7 @@ impl Dispatch {
                 }
             }
         };
+
         draft.list_key = (key.archive_id, key.flags);
         Some((key.kind, oversized))
     }
@@ -125,13 +138,13 @@ impl Dispatch {
     /// take from next, so that they can be checked in advance.
     pub fn end_kind(&mut self, cx: &Context, draft: &mut Draft, kind: Kind) -> Vec<Handle> {
         draft.chosen = None;
-        let comes_back = kind == Kind::Remove
+        let will_take_more_removes = kind == Kind::Remove
             && (draft.given[kind.at()] > 0 || self.movers.at(draft.mover).room(kind.at()) > 0);
         let mut heads = Vec::new();
         for source in &draft.sources {
             if let SourceKind::Plain(class) = source.what {
                 self.refresh_class(cx, class);
-                if comes_back {
+                if will_take_more_removes {
                     heads.push(self.classes.at(class).list.head);
                 }
             }
@@ -148,71 +161,84 @@ impl Dispatch {
         kind: Kind,
         blocked: &impl Blocked,
     ) -> Option<Handle> {
+        // The class of the previous request has a new head.
         if let Some((_, class)) = draft.last.take() {
             self.refresh_unless_plain(cx, class);
         }
+
         let mover = draft.mover;
         let (archive_id, flags) = draft.list_key;
-        let sources = &mut draft.sources;
         // Check the pause in every iteration, because a paused archive may allow just one trial request.
         while draft.given[kind.at()] < MAX_ITEMS_PER_KIND
             && self.movers.at(mover).room(kind.at()) > 0
             && !self.movers.is_paused_for(mover, kind, archive_id)
         {
-            // Like the C coordinatool, stop when less than the minimum buffer size is left.
-            if (draft.bytes + MIN_BUFFER_BYTES > draft.max_bytes && draft.bytes > 0)
-                || draft.set_aside >= MAX_SET_ASIDE
-            {
+            if draft.must_end() {
                 draft.full = true;
                 break;
             }
-            let wanted = draft.chosen.take().and_then(|chosen| self.source_of(chosen, sources));
-            let (mut at, class) = wanted.or_else(|| self.next_of(cx, mover, sources, blocked))?;
+
+            // Choose the class. One whose share has had a turn since it was sorted may not be first any more.
+            let chosen = draft.chosen.take().and_then(|chosen| self.source_of(chosen, &draft.sources));
+            let (mut source, class) = chosen.or_else(|| self.next_of(cx, mover, &draft.sources, blocked))?;
             if self.is_stale(class) {
                 self.refresh_class(cx, class);
                 continue;
             }
-            if sources[at].what == SourceKind::Ready {
-                let tape = self.classes.at(class).key.tape;
-                self.mount(cx, tape, mover);
-                sources.push(tape_source(tape, kind, archive_id, flags));
-                at = sources.len() - 1;
-                if !self.has_room_for_tape(cx, mover) {
-                    let ready = sources.iter_mut().filter(|source| source.what == SourceKind::Ready);
-                    ready.for_each(|source| source.left = 0);
-                }
+            if draft.sources[source].what == SourceKind::Ready {
+                source = self.mount_as_source(cx, draft, kind, class);
             }
-            let head = match sources[at].what {
+
+            // Choose the request. On a tape, the positions of the copies decide, not the order of arrival.
+            let next = match draft.sources[source].what {
                 SourceKind::Tape(tape) => self.tapes.next(tape, (kind, archive_id, flags)),
                 _ => Some(self.classes.at(class).list.head),
             };
-            let Some(head) = head else {
-                sources[at].left = 0;
+            let Some(handle) = next else {
+                draft.sources[source].left = 0;
                 continue;
             };
-            let class = cx.table.at(head).class;
-            let cost = cx.table.cost(head);
+            let class = cx.table.at(handle).class;
+
+            // A request that would not even fit into an empty reply must not block its queue.
+            let cost = cx.table.cost(handle);
             if cost > draft.max_bytes {
-                self.take_out(cx, head);
+                self.take_out(cx, handle);
                 self.refresh_unless_plain(cx, class);
-                self.leave_tape(cx, head);
-                self.set_oversized(cx, head);
-                draft.set_aside += 1;
+                self.leave_tape(cx, handle);
+                self.set_oversized(cx, handle);
+                draft.set_aside();
                 continue;
             }
             if draft.bytes + cost > draft.max_bytes {
                 draft.full = true;
                 break;
             }
-            self.keep_slot(cx, mover, head);
-            if let SourceKind::Tape(tape) = sources[at].what {
-                self.wind_to(cx, tape, head);
+
+            self.keep_slot(cx, mover, handle);
+            if let SourceKind::Tape(tape) = draft.sources[source].what {
+                self.wind_to(cx, tape, handle);
             }
-            self.take_out(cx, head);
-            draft.last = Some((at, class));
-            return Some(head);
+            self.take_out(cx, handle);
+            draft.last = Some((source, class));
+            return Some(handle);
         }
         None
+    }
+
+    /// Mounts the tape of `class` on the draft's mover. Returns the index of the new source for that tape.
+    fn mount_as_source(&mut self, cx: &Context, draft: &mut Draft, kind: Kind, class: ClassId) -> usize {
+        let (archive_id, flags) = draft.list_key;
+        let tape = self.classes.at(class).key.tape;
+        self.mount(cx, tape, draft.mover);
+        draft.sources.push(tape_source(tape, kind, archive_id, flags));
+
+        if !self.has_room_for_tape(cx, draft.mover) {
+            for source in draft.sources.iter_mut().filter(|source| source.what == SourceKind::Ready) {
+                source.left = 0;
+            }
+        }
+        draft.sources.len() - 1
     }
 
     /// Re-sorts a class unless it is plain. Plain classes are re-sorted only once, when their kind is

@@ -146,6 +146,7 @@ impl Tapes {
                 "running count of tape {}",
                 tape.name
             );
+
             ready += u32::from(tape.state == TapeState::Ready);
             match tape.state {
                 TapeState::Mounted { mover, .. } | TapeState::Draining { mover } => {
@@ -163,6 +164,7 @@ impl Tapes {
                 TapeState::Gathering | TapeState::Ready => {}
             }
         }
+
         assert_eq!((ready, held), (self.ready, mounted.len()), "numbers of ready and mounted tapes");
     }
 
@@ -346,14 +348,19 @@ impl Dispatch {
         if !self.tapes.entries.in_use(tape) {
             return;
         }
-        let queued = !entry.order.is_empty();
-        let running = entry.running > 0;
+
+        let has_queued = !entry.order.is_empty();
+        let has_running = entry.running > 0;
         match entry.state {
-            TapeState::Draining { mover } if !running => self.unmount(cx, tape, mover),
-            TapeState::Mounted { mover, .. } if !running && !self.can_use(mover, entry.archive_id) => {
+            // A tape is never taken from a mover that is still running requests for it.
+            TapeState::Draining { mover } if !has_running => self.unmount(cx, tape, mover),
+            TapeState::Mounted { mover, .. } if !has_running && !self.can_use(mover, entry.archive_id) => {
                 self.unmount(cx, tape, mover);
             }
-            TapeState::Mounted { mover, .. } if !running && !queued => {
+
+            // Unless another tape is waiting, keep this one mounted for a while, because more requests may
+            // arrive.
+            TapeState::Mounted { mover, .. } if !has_running && !has_queued => {
                 let wait = cx.config.tape_rules().wait;
                 if self.tapes.ready > 0 || wait.is_zero() {
                     self.unmount(cx, tape, mover);
@@ -361,12 +368,15 @@ impl Dispatch {
                     self.timers.set(DispatchTimer::Tape(tape), cx.now.mono + wait);
                 }
             }
-            TapeState::Gathering | TapeState::Ready if !queued => {
+
+            TapeState::Gathering | TapeState::Ready if !has_queued => {
                 self.timers.clear(&DispatchTimer::Tape(tape));
                 self.set_tape(cx, tape, TapeState::Idle);
             }
             _ => {}
         }
+
+        // Remove a tape that no class refers to.
         let entry = self.tapes.at(tape);
         if entry.refs == 0 && entry.state == TapeState::Idle {
             let name = std::mem::take(&mut self.tapes.at_mut(tape).name);

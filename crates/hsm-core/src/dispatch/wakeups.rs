@@ -25,6 +25,16 @@ impl Round {
     }
 }
 
+/// A request for which a mover is sought.
+struct Offer<'a> {
+    key: &'a ClassKey,
+    /// The space that the request needs in a mover's buffer.
+    bytes: u64,
+    /// The movers that have already declined the class in this round.
+    passed: &'a [MoverId],
+    has_binary_data: bool,
+}
+
 impl Dispatch {
     /// Schedules a mover to be served at the end of this step.
     pub(super) fn wake_mover(&mut self, mover: MoverId) {
@@ -52,11 +62,13 @@ impl Dispatch {
             {
                 return Some(mover);
             }
+
             round.class = None;
             round.passed.clear();
             if let Some(mover) = self.changed_movers.pop_first() {
                 return Some(mover);
             }
+
             if cx.effective_lock() != Lock::Unlocked {
                 // The classes can be dropped, because unlocking wakes all movers.
                 self.changed_classes.clear();
@@ -79,55 +91,82 @@ impl Dispatch {
         if self.movers.is_closed(key.kind, key.archive_id) {
             return None;
         }
-        let kind = key.kind.at();
-        let tape = key.tape.is_some().then(|| self.tapes.at(key.tape).state);
-        let fits = |mover: MoverId| {
-            let has_tape = match tape {
-                None => true,
-                Some(TapeState::Ready) => self.has_room_for_tape(cx, mover),
-                Some(TapeState::Mounted { mover: other, .. }) => other == mover,
-                Some(_) => false,
-            };
-            has_tape
-                && !passed.contains(&mover)
-                && !self.movers.is_paused_for(mover, key.kind, key.archive_id)
-                && self.movers.at(mover).recv.is_some_and(|recv| recv.max_bytes >= bytes)
-        };
-        let waits = |mover: &MoverId| {
-            let entry = self.movers.at(*mover);
-            let serves = self.serves_archive(*mover, key.archive_id);
-            entry.is_connected() && entry.waiting.is_some() && entry.room(kind) > 0 && serves && fits(*mover)
-        };
-        // Only movers with our library receive non-UTF-8 data intact, so prefer them for such requests.
-        let head = self.classes.find(key).map_or(Handle::NONE, |class| self.classes.at(class).list.head);
-        let plain =
-            head.is_none() || std::str::from_utf8(&cx.table.data.at(cx.table.at(head).data).bytes).is_ok();
-        let exact = |mover: MoverId| plain || self.movers.at(mover).features.binary_data;
-        let order = |mover: &MoverId| {
-            let entry = self.movers.at(*mover);
-            (!exact(*mover), entry.load(), entry.waiting)
-        };
+        let offer = Offer { key, bytes, passed, has_binary_data: self.head_has_binary_data(cx, key) };
+
+        // A batch goes only to the movers on which it holds a slot.
         if key.tag.is_some() {
-            let limit = |mover: &MoverId| {
-                let running = self.capacities.at(*mover).running_of(key.tag);
-                running < self.slot_limit(*mover)
+            let holders = self.tags.at(key.tag).slots.keys().copied();
+            let below_limit = holders
+                .filter(|&mover| self.capacities.at(mover).running_of(key.tag) < self.slot_limit(mover));
+            return self.least_loaded(cx, &offer, below_limit);
+        }
+        if key.place != Place::Any {
+            return self.least_loaded(cx, &offer, self.movers.connected_of(self.hosts_at(&key.place)));
+        }
+
+        // Any mover may take the request, so use the index of waiting movers instead of examining them all.
+        self.first_waiting(key, |mover| {
+            self.accepts(cx, mover, &offer) && self.gets_data_intact(mover, &offer)
+        })
+        .or_else(|| self.first_waiting(key, |mover| self.accepts(cx, mover, &offer)))
+    }
+
+    /// Returns whether the data of the class's first request is not valid UTF-8.
+    fn head_has_binary_data(&self, cx: &Context, key: &ClassKey) -> bool {
+        let head = self.classes.find(key).map_or(Handle::NONE, |class| self.classes.at(class).list.head);
+        head.is_some() && std::str::from_utf8(&cx.table.data.at(cx.table.at(head).data).bytes).is_err()
+    }
+
+    /// Only movers with our library receive non-UTF-8 data intact, so they are preferred for such requests.
+    fn gets_data_intact(&self, mover: MoverId, offer: &Offer<'_>) -> bool {
+        !offer.has_binary_data || self.movers.at(mover).features.binary_data
+    }
+
+    /// Returns whether a mover that is waiting for such requests can take this one.
+    fn accepts(&self, cx: &Context, mover: MoverId, offer: &Offer<'_>) -> bool {
+        let key = offer.key;
+        let can_read_tape = key.tape.is_none()
+            || match self.tapes.at(key.tape).state {
+                TapeState::Ready => self.has_room_for_tape(cx, mover),
+                TapeState::Mounted { mover: holder, .. } => holder == mover,
+                TapeState::Idle | TapeState::Gathering | TapeState::Draining { .. } => false,
             };
-            return self.tags.at(key.tag).slots.keys().copied().filter(waits).filter(limit).min_by_key(order);
-        }
-        match key.place {
-            Place::Host(_) | Place::Set(_) => {
-                self.movers.connected_of(self.hosts_at(&key.place)).filter(waits).min_by_key(order)
-            }
-            Place::Any => {
-                let available = self.available.for_archive(key.archive_id);
-                let first = |may: &dyn Fn(MoverId) -> bool| {
-                    let waiting = available.iter().flatten().map(|set| set.waiting[kind].iter().copied());
-                    let first = waiting.filter_map(|mut all| all.find(|&(_, _, mover)| may(mover)));
-                    first.min().map(|(_, _, mover)| mover)
-                };
-                first(&|mover| fits(mover) && exact(mover)).or_else(|| first(&fits))
-            }
-        }
+
+        can_read_tape
+            && !offer.passed.contains(&mover)
+            && !self.movers.is_paused_for(mover, key.kind, key.archive_id)
+            && self.movers.at(mover).recv.is_some_and(|recv| recv.max_bytes >= offer.bytes)
+    }
+
+    /// Returns the least loaded of `movers` that is waiting and can take the request. On a tie, the mover that
+    /// has waited longest wins.
+    fn least_loaded(
+        &self,
+        cx: &Context,
+        offer: &Offer<'_>,
+        movers: impl Iterator<Item = MoverId>,
+    ) -> Option<MoverId> {
+        let able = movers.filter(|&mover| {
+            let entry = self.movers.at(mover);
+            entry.is_connected()
+                && entry.waiting.is_some()
+                && entry.room(offer.key.kind.at()) > 0
+                && self.serves_archive(mover, offer.key.archive_id)
+                && self.accepts(cx, mover, offer)
+        });
+
+        able.min_by_key(|&mover| {
+            let entry = self.movers.at(mover);
+            (!self.gets_data_intact(mover, offer), entry.load(), entry.waiting)
+        })
+    }
+
+    /// Returns the least loaded suitable mover among those that wait for requests of this kind and archive.
+    fn first_waiting(&self, key: &ClassKey, is_suitable: impl Fn(MoverId) -> bool) -> Option<MoverId> {
+        let sets = self.available.for_archive(key.archive_id).into_iter().flatten();
+        let firsts = sets
+            .filter_map(|set| set.waiting[key.kind.at()].iter().find(|&&(_, _, mover)| is_suitable(mover)));
+        firsts.min().map(|&(_, _, mover)| mover)
     }
 
     /// Wakes a waiting mover whose buffer is large enough for a request that was set aside as oversized.

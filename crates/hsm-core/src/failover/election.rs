@@ -139,6 +139,7 @@ impl Election {
         if matches!(&self.role, Role::Active(term) if term.valid_until <= now.mono) {
             self.interrupt(Interruption::Expired, effects);
         }
+
         match event {
             Event::Tick => {}
             Event::Exchanged(result) => self.exchanged(now.mono, result, effects),
@@ -152,6 +153,7 @@ impl Election {
                 self.next_exchange = now.mono;
             }
         }
+
         self.review_term(now.mono, effects);
         self.check_witness(now.mono, effects);
         self.exchange(now, effects);
@@ -227,21 +229,32 @@ impl Election {
         let lease = match std::mem::replace(&mut self.role, Role::Standby) {
             Role::Active(term) => term.lease,
             Role::Stopping(lease) => Lease { removes_allowed: false, ..lease },
-            other => return self.role = other,
+            other => {
+                self.role = other;
+                return;
+            }
         };
+
         let released = Lease { released: true, serving: false, ..lease };
         let released = match finish {
-            Finish::Interrupted => return self.hold_off_until = now + self.config.write_interval(),
+            // Only this daemon's disk has all requests, so it does not release the lease, and soon takes it again.
+            Finish::Interrupted => {
+                self.hold_off_until = now + self.config.write_interval();
+                return;
+            }
             Finish::NotStored(cause) => {
                 self.failure = Some((cause, now + self.config.timeout * FAILURE_TIMEOUTS));
-                return self.hold_off_until = now + self.config.write_interval();
+                self.hold_off_until = now + self.config.write_interval();
+                return;
             }
+
             Finish::Clean { successor } => Lease { clean: true, successor, ..released },
             Finish::Failed(cause) => {
                 self.failure = Some((cause, now + self.config.timeout * FAILURE_TIMEOUTS));
                 released
             }
         };
+
         self.hold_off_until = now + self.config.timeout;
         self.role = Role::Releasing(released, now + self.config.timeout);
         self.next_exchange = now;
@@ -250,8 +263,8 @@ impl Election {
     /// Updates the permission to dispatch removes, and decides whether to hand over.
     fn review_term(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let timeout = self.config.timeout;
-        let long = timeout * HAND_OVER_TIMEOUTS;
-        let is_cut_off = self.config.has_witness && now.since(self.witness.last_success) >= long;
+        let hand_over_delay = timeout * HAND_OVER_TIMEOUTS;
+        let is_cut_off = self.config.has_witness && now.since(self.witness.last_success) >= hand_over_delay;
         let Role::Active(term) = &mut self.role else { return };
         let allowed = term.lease.serving && term.permit.allows(now);
         if std::mem::replace(&mut term.lease.removes_allowed, allowed) != allowed {
@@ -259,7 +272,7 @@ impl Election {
         }
         if is_cut_off
             && !term.hand_over_requested
-            && let Some(standby) = self.members.first_healthy(now, timeout, long)
+            && let Some(standby) = self.members.first_healthy(now, timeout, hand_over_delay)
         {
             term.hand_over_requested = true;
             effects.push(Effect::HandOver(standby.clone()));
@@ -283,10 +296,14 @@ impl Election {
         let Some((sent, locked)) = self.witness.pending.take() else { return };
         let highest_other = match result {
             Ok(highest_other) => highest_other,
-            Err(error) => return self.witness.error = Some(error),
+            Err(error) => {
+                self.witness.error = Some(error);
+                return;
+            }
         };
         self.witness.last_success = now;
         self.witness.error = None;
+
         if let Some(other) = highest_other {
             self.learn(now, other, effects);
             // Two daemons have chosen the same epoch. Both stop, and choose higher ones.
@@ -294,6 +311,8 @@ impl Election {
                 self.interrupt(Interruption::Superseded(other), effects);
             }
         }
+
+        // The check counts for remove requests only if it has locked the epoch of the present term.
         let timing = self.timing();
         if let Role::Active(term) = &mut self.role
             && locked == Some(term.lease.epoch)
@@ -311,26 +330,20 @@ impl Election {
         if !self.may_exchange() || self.next_exchange > now.mono {
             return;
         }
+        let is_active = matches!(self.role, Role::Active(_));
         let mut exchange = Exchange::default();
-        let mut interval = self.config.poll_interval();
-        let (record, mut purpose) = match &mut self.role {
-            Role::Active(term) => {
-                interval = self.config.write_interval();
-                exchange.forget = self.members.abandoned(now.mono);
-                term.lease.serial += 1;
-                term.lease.mover_lease_ms = milliseconds(self.config.mover_lease);
-                (Some(term.lease.clone()), Purpose::Renew(term.lease.epoch))
-            }
-            Role::Releasing(lease, _) => (Some(lease.clone()), Purpose::Read),
-            Role::Stopping(_) => (None, Purpose::Read),
-            Role::Standby => match self.acquisition(now) {
-                Some(new) => (Some(new.1.lease.clone()), Purpose::Acquire(Box::new(new))),
-                None => (None, Purpose::Read),
-            },
-        };
-        if let (Some(record), Some(seen)) = (record, &self.seen) {
-            let new = records::to_text(&record);
+
+        // The swap succeeds only if the same redis process still has the record that was last read. Of several
+        // daemons that have read the same lease, only one can therefore replace it.
+        let (new_lease, mut purpose) = self.prepare_lease(now);
+        if let (Some(lease), Some(seen)) = (new_lease, &self.seen) {
+            let new = records::to_text(&lease);
             exchange.swap = Some(Swap { process: seen.process.clone(), expected: seen.text.clone(), new });
+        }
+
+        // The same exchange maintains the member records. A daemon that exits deletes its own.
+        if is_active {
+            exchange.forget = self.members.abandoned(now.mono);
         }
         if self.leaving == Leaving::Requested && matches!(self.role, Role::Standby) {
             exchange.forget = vec![self.config.name.clone()];
@@ -338,12 +351,36 @@ impl Election {
         } else if self.next_member_update <= now.mono {
             exchange.member = Some(self.member_record(now.mono));
         }
-        if self.redis_error.is_some() {
-            interval = self.config.write_interval() / 2;
-        }
+
+        let interval = if self.redis_error.is_some() {
+            self.config.write_interval() / 2
+        } else if is_active {
+            self.config.write_interval()
+        } else {
+            self.config.poll_interval()
+        };
         self.in_flight = Some(InFlight { sent: now.mono, purpose });
         self.next_exchange = now.mono + interval;
         effects.push(Effect::Exchange(exchange));
+    }
+
+    /// Returns the lease record that the next exchange should write, if any, and the purpose of that exchange.
+    fn prepare_lease(&mut self, now: Now) -> (Option<Lease>, Purpose) {
+        match &mut self.role {
+            Role::Active(term) => {
+                term.lease.serial += 1;
+                term.lease.mover_lease_ms = milliseconds(self.config.mover_lease);
+                (Some(term.lease.clone()), Purpose::Renew(term.lease.epoch))
+            }
+            Role::Releasing(lease, _) => (Some(lease.clone()), Purpose::Read),
+            Role::Stopping(_) => (None, Purpose::Read),
+            Role::Standby => match self.acquisition(now) {
+                Some((term, active)) => {
+                    (Some(active.lease.clone()), Purpose::Acquire(Box::new((term, active))))
+                }
+                None => (None, Purpose::Read),
+            },
+        }
     }
 
     fn member_record(&mut self, now: Mono) -> (String, String) {
@@ -368,11 +405,15 @@ impl Election {
         let is_offered = seen.reliable().is_some_and(|lease| {
             lease.released && lease.successor.as_ref().is_none_or(|name| *name == self.config.name)
         });
+
         // A daemon goes first after its own interrupted term, because its disk has changes that redis lacks.
         let mut at = if is_own || is_offered { seen.first_seen } else { seen.expiry(self.config.timeout) };
+
+        // Let healthy standbys go first.
         if !is_own && self.problem(now).is_some() {
             at += self.config.timeout;
         }
+
         // The hold-off applies to this daemon's own record, not to a later handover back to it.
         if !is_offered || seen.lease.as_ref().is_some_and(|lease| lease.run == self.config.run) {
             at = at.max(self.hold_off_until);
@@ -382,19 +423,29 @@ impl Election {
 
     /// Prepares a new term if this daemon may take the lease now.
     fn acquisition(&self, now: Now) -> Option<(Term, ActiveTerm)> {
-        let seen =
-            self.seen.as_ref().filter(|_| self.leaving == Leaving::No && self.redis_error.is_none())?;
-        if now.mono < self.may_acquire_at(seen, now.mono) {
+        let seen = self.seen.as_ref()?;
+        if self.leaving != Leaving::No
+            || self.redis_error.is_some()
+            || now.mono < self.may_acquire_at(seen, now.mono)
+        {
             return None;
         }
-        let clock = u64::try_from(now.wall.0 / 1000).unwrap_or(0);
-        let epoch = Epoch(self.highest.0.max(clock).saturating_add(1 + self.config.run % EPOCH_SPREAD));
+
+        // The epoch must exceed all earlier ones. The clock ensures that even if redis has lost them, and the
+        // known epochs ensure it even if the clock is behind.
+        let clock_micros = u64::try_from(now.wall.0 / 1000).unwrap_or(0);
+        let epoch =
+            Epoch(self.highest.0.max(clock_micros).saturating_add(1 + self.config.run % EPOCH_SPREAD));
+
+        // The store has every assignment only if the latest term has written its lease to this very redis
+        // process, and has marked it as complete.
         let previous = seen.reliable().filter(|lease| lease.complete && lease.epoch >= self.highest);
         let permit = match previous.filter(|lease| lease.removes_allowed).zip(seen.written_after) {
             // The predecessor's last witness check can be one timeout older than its record.
             Some((lease, at)) => RemovePermit::inherited(lease.epoch, at - self.config.timeout),
             None => RemovePermit::default(),
         };
+
         let lease = Lease {
             epoch,
             holder: self.config.name.clone(),
@@ -406,6 +457,9 @@ impl Election {
             complete: previous.is_some(),
             ..Lease::default()
         };
+
+        // The term is counted from now, before the exchange is sent, so it ends before a standby can take
+        // over.
         let valid_until = now.mono + self.config.validity();
         let term = Term {
             epoch,
@@ -422,12 +476,14 @@ impl Election {
         let last = self.last_lease.as_ref();
         let crashed = last.filter(|lease| !lease.clean && lease.run != self.config.run);
         let crashed = crashed.map(|lease| (&lease.holder, &lease.lustre_client));
+
         // A daemon that hangs stays registered while any number of later terms come and go.
         let hung = self
             .members
             .iter()
             .filter(|(name, peer)| peer.record.in_term && last.is_none_or(|lease| lease.holder != **name));
         let hung = hung.map(|(name, peer)| (name, &peer.record.identity.lustre_client));
+
         let address = |name| {
             let identity = &self.members.get(name)?.record.identity;
             identity.mover_address.clone().or_else(|| identity.tls_address.clone())
@@ -443,6 +499,7 @@ impl Election {
 
     fn exchanged(&mut self, now: Mono, result: Result<Observation, String>, effects: &mut Vec<Effect>) {
         let Some(InFlight { sent, purpose }) = self.in_flight.take() else { return };
+
         let swapped = result.as_ref().is_ok_and(|observation| observation.swapped);
         match result {
             Ok(observation) => self.observe(now, sent, observation),
@@ -451,12 +508,15 @@ impl Election {
                 self.next_exchange = self.next_exchange.min(now + self.config.poll_interval());
             }
         }
+
         match purpose {
             Purpose::Acquire(new) if swapped => self.acquired(now, sent, *new, effects),
             Purpose::Renew(epoch) => self.renewed(now, sent, epoch, swapped, effects),
             Purpose::Leave => self.leaving = Leaving::Done,
             Purpose::Acquire(_) | Purpose::Read => {}
         }
+
+        // A release is repeated until redis shows it, or until the lease has timed out anyway.
         if let Role::Releasing(lease, until) = &self.role {
             let current = self.seen.as_ref().and_then(SeenLease::reliable);
             let is_held = current.is_some_and(|current| current.epoch == lease.epoch && !current.released);
@@ -470,9 +530,13 @@ impl Election {
     fn observe(&mut self, now: Mono, sent: Mono, observation: Observation) {
         let Observation { process, lease, members, generation, .. } = observation;
         self.redis_error = None;
+
+        // This daemon has been yielding because its redis seemed to be a replaced master. Now it reaches
+        // another one.
         if self.seen.as_ref().is_some_and(|seen| seen.process != process) {
             self.yield_until = None;
         }
+
         let seen = SeenLease::update(self.seen.take(), process, lease, sent, now);
         if let Some(lease) = &seen.lease {
             if lease.epoch >= self.highest {
@@ -486,8 +550,11 @@ impl Election {
                 self.other_mover_lease = recorded_time(lease.mover_lease_ms);
             }
         }
+
         self.highest = self.highest.max(Epoch::checked(generation).unwrap_or_default());
         self.members.update(now, self.config.timeout, &self.config.name, members);
+
+        // Do not let the polling interval delay a takeover.
         if matches!(self.role, Role::Standby) && self.leaving == Leaving::No {
             self.next_exchange = self.next_exchange.min(self.may_acquire_at(&seen, now));
         }
@@ -516,11 +583,13 @@ impl Election {
         if term.lease.epoch != epoch {
             return;
         }
+
         if seen.process != term.lease.redis_process {
             self.interrupt(Interruption::RedisChanged, effects);
         } else if seen.lease.as_ref().is_none_or(|lease| lease.epoch != epoch) || self.highest > epoch {
             self.interrupt(Interruption::LeaseLost, effects);
         } else if swapped {
+            // Count from when the renewal was sent. Standbys count from when they see it, which is later.
             term.valid_until = sent + timing.validity;
             if !self.config.has_witness {
                 term.permit.confirm(now, sent, None, timing);

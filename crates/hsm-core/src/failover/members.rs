@@ -27,7 +27,10 @@ impl Peer {
 
     /// Returns for how long the daemon has been able to take over, or `None` if it is not known to be.
     pub fn healthy_for(&self, now: Mono, timeout: Duration) -> Option<Duration> {
-        self.healthy_since.filter(|_| !self.is_silent(now, timeout)).map(|since| now.since(since))
+        if self.is_silent(now, timeout) {
+            return None;
+        }
+        self.healthy_since.map(|since| now.since(since))
     }
 }
 

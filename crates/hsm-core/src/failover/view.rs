@@ -79,25 +79,12 @@ impl Election {
             (None, Some(other)) => (Some(other.name), Some(other.epoch), other.serving),
             (None, None) => (None, None, false),
         };
-        let daemon = |name: &String, identity: &Identity, problem: Option<String>| Daemon {
-            name: name.clone(),
-            role: if active.as_ref() == Some(name) { DaemonRole::Active } else { DaemonRole::Standby },
-            healthy: problem.is_none(),
-            problem,
-            version: identity.version.clone(),
-            api_address: identity.api_address.clone(),
-        };
-        let own_problem = self.redis_error.clone().or_else(|| self.problem(now));
-        let mut daemons = vec![daemon(&self.config.name, &self.config.identity, own_problem)];
-        for (name, peer) in self.members.iter() {
-            // Its lease shows that the active daemon is running, even before its member record has changed.
-            let is_running = active.as_ref() == Some(name) && self.redis_error.is_none();
-            let problem = if is_running { peer.record.problem.clone() } else { self.problem_of(peer, now) };
-            daemons.push(daemon(name, &peer.record.identity, problem));
-        }
-        daemons.sort_by(|one, other| one.name.cmp(&other.name));
+        let daemons = self.daemons(now, active.as_deref());
+
+        // A new daemon needs some time to see its peers. It already knows enough once it has replaced a silent one.
         let has_taken_over =
             term.is_some() && self.members.iter().any(|(_, peer)| peer.is_silent(now, self.config.timeout));
+
         Failover {
             name: self.config.name.clone(),
             role: if term.is_some() { DaemonRole::Active } else { DaemonRole::Standby },
@@ -112,6 +99,21 @@ impl Election {
         }
     }
 
+    /// Returns this daemon and its peers, sorted by name.
+    fn daemons(&self, now: Mono, active: Option<&str>) -> Vec<Daemon> {
+        let own_problem = self.redis_error.clone().or_else(|| self.problem(now));
+        let mut daemons = vec![describe(&self.config.name, &self.config.identity, own_problem, active)];
+
+        for (name, peer) in self.members.iter() {
+            // Its lease shows that the active daemon is running, even before its member record has changed.
+            let is_running = active == Some(name) && self.redis_error.is_none();
+            let problem = if is_running { peer.record.problem.clone() } else { self.problem_of(peer, now) };
+            daemons.push(describe(name, &peer.record.identity, problem, active));
+        }
+        daemons.sort_by(|one, other| one.name.cmp(&other.name));
+        daemons
+    }
+
     fn problem_of(&self, peer: &Peer, now: Mono) -> Option<String> {
         let timeout = self.config.timeout;
         if self.redis_error.is_some() {
@@ -123,5 +125,16 @@ impl Election {
         } else {
             peer.record.problem.clone()
         }
+    }
+}
+
+fn describe(name: &str, identity: &Identity, problem: Option<String>, active: Option<&str>) -> Daemon {
+    Daemon {
+        name: name.to_owned(),
+        role: if active == Some(name) { DaemonRole::Active } else { DaemonRole::Standby },
+        healthy: problem.is_none(),
+        problem,
+        version: identity.version.clone(),
+        api_address: identity.api_address.clone(),
     }
 }

@@ -124,7 +124,7 @@ impl Mdt {
 
     fn end_bound(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         cx.counts.unbound += 1;
-        let item = cx.table.item(handle, true);
+        let item = cx.table.item(handle);
         self.end_at_lustre(item, ETIMEDOUT, false, effects);
     }
 
@@ -155,14 +155,17 @@ impl Mdt {
         dfid: Fid,
         effects: &mut Effects,
     ) -> Decision {
-        let free = dfid == cx.table.at(handle).fid;
+        // The data FID of a bound restore is that of its mover's volatile file.
+        let is_unbound = dfid == cx.table.at(handle).fid;
         let Some(bound) = self.bound.of.get_mut(&handle) else { return Decision::Wait };
+
         match bound.stage {
-            Stage::Waiting if free => return Decision::RunAgain(handle),
+            Stage::Waiting if is_unbound => return Decision::RunAgain(handle),
             Stage::Waiting => {}
+
             // The MDT did not know the restore when it was failed, but now has it again, still bound. Fail it
             // once more.
-            Stage::Requesting if !free && bound.lost_at_mdt => {
+            Stage::Requesting if !is_unbound && bound.lost_at_mdt => {
                 bound.stage = Stage::Ending;
                 self.bound.asked.withdraw(&handle);
                 if self.bound.due.clear(&handle) {
@@ -170,7 +173,9 @@ impl Mdt {
                 }
                 self.end_bound(cx, handle, effects);
             }
-            _ => bound.redelivered |= free,
+
+            // A call to the MDT is in progress. Its reply decides whether this delivery is still valid.
+            _ => bound.redelivered |= is_unbound,
         }
         Decision::Wait
     }
@@ -200,7 +205,7 @@ impl Mdt {
     }
 
     fn request_again(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
-        let mut item = cx.table.item(handle, true);
+        let mut item = cx.table.item(handle);
         // The blocked reader has already been woken with an error.
         item.flags &= !HSM_REQ_BLOCKING;
         let number = self.bound.asked.ask(&mut cx.table, handle, ());
@@ -214,11 +219,13 @@ impl Mdt {
         let handle = cx.table.find(key)?;
         self.bound.asked.take(&handle, number)?;
         let bound = self.bound.of.get_mut(&handle)?;
+
         if bound.redelivered && bound.lost_at_mdt {
             // The MDT dropped the resubmission as a duplicate of the request that it had delivered again, so
             // run that one.
             return Some(Decision::RunAgain(handle));
         }
+
         match errno {
             0 => tracing::info!(%key, "resubmitted the restore that was bound to a lost mover"),
             ENOENT => tracing::info!(%key, "not resubmitting the restore: its file no longer exists"),

@@ -114,9 +114,19 @@ impl Checks {
         self.again.is_set(&handle)
     }
 
+    /// Schedules the repetition of a check, with exponential backoff.
+    fn repeat_later(&mut self, handle: Handle, now: Mono) {
+        let Some(check) = self.of.get_mut(&handle) else { return };
+        let pause = Duration::from_secs(1 << check.tries.min(5)).min(MAX_RETRY_DELAY);
+        check.tries += 1;
+        self.again.set(handle, now + pause);
+    }
+
+    /// # Panics
+    /// If an invariant is violated.
     pub(super) fn check(&self, table: &Table) {
-        let mut known = 0;
-        let mut asking = 0;
+        let mut checks = 0;
+        let mut in_progress = 0;
         for handle in table.handles() {
             let Some(check) = self.of.get(&handle) else { continue };
             assert!(
@@ -130,10 +140,12 @@ impl Checks {
                 self.is_asking(handle) || check.is_answered(),
                 "an unanswered check must have a retry timer"
             );
-            known += 1;
-            asking += usize::from(self.is_asking(handle));
+            checks += 1;
+            in_progress += usize::from(self.is_asking(handle));
         }
-        assert_eq!((known, asking), (self.of.len(), self.again.len()));
+
+        // No check or timer may belong to a request that has left the table.
+        assert_eq!((checks, in_progress), (self.of.len(), self.again.len()));
         for &handle in &self.aside {
             assert_eq!(table.at(handle).state, State::Checking);
             assert!(
@@ -153,29 +165,42 @@ pub struct Checked {
 }
 
 impl Mdt {
+    /// Collects the properties of a request that determine its check.
     fn request_facts(&self, cx: &Context, handle: Handle) -> RequestFacts {
         let request = cx.table.at(handle);
+        let is_archive = request.kind == Kind::Archive;
+        let is_copy_gone = self.is_copy_gone(cx, handle);
+
+        // One request in an MDT's log rules out a purge for its whole FID sequence. The removal of a copy must
+        // be reported even after a purge.
+        let may_be_purged = request.has(RECOVERED)
+            && !is_copy_gone
+            && self.checks.unpurged.len() < MAX_SEQUENCES
+            && !self.checks.unpurged.contains(&request.fid.seq);
+
+        // Only a keepalive reveals that an MDT has restarted and forgotten its ARCHIVEs.
+        let may_be_forgotten = is_archive
+            && cx.keepalive_interval().is_some()
+            && !self.restart_checks.is_confirmed(request, cx.now.mono);
+
+        // Changes to a file from before the daemon's start are unknown.
+        let may_be_archived = is_archive
+            && (request.has(RECOVERED) || self.recent_changes.may_have_changed(request.fid, request.queued));
+
         RequestFacts {
             kind: request.kind,
             archive_id: cx.table.archive_id(handle),
             flags: cx.table.flags(handle),
             ended_before: request.has(ENDED_BEFORE),
             listed: request.has(LISTED),
-            may_be_purged: request.has(RECOVERED)
-                && !self.is_copy_gone(cx, handle)
-                && self.checks.unpurged.len() < MAX_SEQUENCES
-                && !self.checks.unpurged.contains(&request.fid.seq),
-            may_be_forgotten: request.kind == Kind::Archive
-                && cx.keepalive_interval().is_some()
-                && !self.restart_checks.is_confirmed(request, cx.now.mono),
-            may_be_archived: request.kind == Kind::Archive
-                && (request.has(RECOVERED)
-                    || self.recent_changes.may_have_changed(request.fid, request.queued)),
+            may_be_purged,
+            may_be_forgotten,
+            may_be_archived,
             cookie_is_unverified: self.reused_cookies.is_in_doubt(handle),
-            removed: self.is_copy_gone(cx, handle),
-            lacks_copy: request.kind == Kind::Archive && self.removed.contains(request.fid),
+            removed: is_copy_gone,
+            lacks_copy: is_archive && self.removed.contains(request.fid),
             superseded: self.is_superseded(cx, handle),
-            must_wait: request.kind == Kind::Archive && self.pending_ends.would_harm(request.fid),
+            must_wait: is_archive && self.pending_ends.would_harm(request.fid),
         }
     }
 
@@ -199,11 +224,13 @@ impl Mdt {
     }
 
     fn is_fresh(&self, cx: &Context, handle: Handle, check: &Check) -> bool {
-        // The replies are stale if an ARCHIVE or a REMOVE of the file has ended since the queries were sent.
-        let changed = self.recent_changes.changed_at(cx.table.at(handle).fid);
+        // While removes were held, a mover of another term may have completed this one.
         if cx.table.at(handle).kind == Kind::Remove && check.asked < cx.hold_changed_at {
             return false;
         }
+
+        // The replies are stale if an ARCHIVE or a REMOVE of the file has ended since the queries were sent.
+        let changed = self.recent_changes.changed_at(cx.table.at(handle).fid);
         check.asked + CHECK_LIFETIME >= cx.now.mono && changed.is_none_or(|changed| check.asked >= changed)
     }
 
@@ -289,6 +316,7 @@ impl Mdt {
         };
         let key = cx.table.at(handle).key();
         let number = self.checks.of.ask(&mut cx.table, handle, check);
+
         if alive {
             effects.ask(self.reused_cookies.keepalive(cx, key, number));
         }
@@ -298,6 +326,7 @@ impl Mdt {
         if logged {
             effects.ask(LustreCall::Logged { key, number });
         }
+
         self.checks.again.set(handle, cx.now.mono + REPLY_TIMEOUT);
         self.timers.arm(MdtTimer::Checks, self.checks.again.next());
     }
@@ -320,46 +349,66 @@ impl Mdt {
 
     /// Applies a reply to its check. Returns the result if this was the last reply that the check needed.
     pub fn check_answered(&mut self, cx: &mut Context, answer: &LustreAnswer) -> Option<Checked> {
+        let handle = self.store_reply(cx, answer)?;
+        let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
+        let result = self.result(cx, handle, check);
+
+        let was_full = self.checks.is_full();
+        self.checks.again.clear(&handle);
+        let decision = self.decide_after_check(cx, handle, result);
+        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
+        Some(Checked { handle, decision, has_room_again: was_full && !self.checks.is_full() })
+    }
+
+    /// Stores a reply in the check that is waiting for it, and returns that check's request.
+    fn store_reply(&mut self, cx: &mut Context, answer: &LustreAnswer) -> Option<Handle> {
         let (LustreAnswer::KeptAlive { key, number, .. }
         | LustreAnswer::State { key, number, .. }
         | LustreAnswer::Logged { key, number, .. }) = *answer
         else {
             return None;
         };
+
+        // A purge removes all requests, so one logged request proves that its whole sequence was not purged.
         if let LustreAnswer::Logged { logged: Ok(Some(_)), .. } = answer {
-            // A purge removes all requests, so one logged request proves that its whole sequence was not
-            // purged.
             self.checks.unpurged.insert(key.fid.seq);
         }
+
         let handle = cx.table.find(key)?;
         let check = self.checks.of.answered_by(&handle, number)?;
-        match *answer {
-            LustreAnswer::KeptAlive { errno: 0, .. } if check.alive.set_answer(0) => {
-                cx.table.set(handle, LISTED, false);
-                // Only an ARCHIVE proves that the MDT has not restarted, because a restarted MDT knows its
-                // restores again.
-                if cx.table.at(handle).kind == Kind::Archive {
-                    self.restart_checks.confirm(cx.table.at(handle), check.asked);
-                }
-            }
-            LustreAnswer::KeptAlive { errno, .. } if check.alive.set_answer(errno) => {}
-            LustreAnswer::State { state, .. } if check.state.set_answer(state) => {}
-            LustreAnswer::Logged { logged, .. } if check.logged.set_answer(logged) => {}
-            _ => return None,
+        let was_awaited = match *answer {
+            LustreAnswer::KeptAlive { errno, .. } => check.alive.set_answer(errno),
+            LustreAnswer::State { state, .. } => check.state.set_answer(state),
+            LustreAnswer::Logged { logged, .. } => check.logged.set_answer(logged),
+            LustreAnswer::Released { .. } | LustreAnswer::Requested { .. } => false,
+        };
+        if !was_awaited {
+            return None;
         }
-        let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
-        let result = self.result(cx, handle, check);
-        let was_full = self.checks.is_full();
-        self.checks.again.clear(&handle);
-        let decision = match result {
+
+        // The MDT has confirmed the request. Only an ARCHIVE proves that the MDT has not restarted, because a
+        // restarted MDT knows its restores again.
+        if let LustreAnswer::KeptAlive { errno: 0, .. } = answer {
+            cx.table.set(handle, LISTED, false);
+            if cx.table.at(handle).kind == Kind::Archive {
+                self.restart_checks.confirm(cx.table.at(handle), check.asked);
+            }
+        }
+        Some(handle)
+    }
+
+    fn decide_after_check(&mut self, cx: &mut Context, handle: Handle, result: CheckResult) -> Decision {
+        let key = cx.table.at(handle).key();
+        match result {
             CheckResult::Send => Decision::Send(handle),
             CheckResult::Lost => Decision::Lost(handle),
+            CheckResult::Superseded => Decision::Supersede(handle),
+            CheckResult::End(errno) => refuse(cx, handle, errno),
+            CheckResult::Ended => self.drop_late(cx, handle),
+
             CheckResult::Later => {
-                let check = self.checks.of.answered_by(&handle, number)?;
-                let pause = Duration::from_secs(1 << check.tries.min(5)).min(MAX_RETRY_DELAY);
-                check.tries += 1;
                 tracing::debug!(%key, "pre-dispatch check is inconclusive; repeating it later");
-                self.checks.again.set(handle, cx.now.mono + pause);
+                self.checks.repeat_later(handle, cx.now.mono);
                 Decision::Wait
             }
             CheckResult::Removed => {
@@ -369,17 +418,14 @@ impl Mdt {
                 );
                 Decision::Investigate(handle, LostRequest::new(Stage::End))
             }
-            CheckResult::Superseded => Decision::Supersede(handle),
+
+            // A resubmission gets a new cookie, which would put the ARCHIVE behind a newer REMOVE.
             CheckResult::Renew if has_newer_remove(cx, key) => Decision::End(handle, EALREADY),
             CheckResult::Renew => {
                 tracing::info!(%key, "a REMOVE has completed since the ARCHIVE arrived; resubmitting the ARCHIVE");
                 Decision::Investigate(handle, LostRequest::new(Stage::Renew))
             }
-            CheckResult::End(errno) => refuse(cx, handle, errno),
-            CheckResult::Ended => self.drop_late(cx, handle),
-        };
-        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
-        Some(Checked { handle, decision, has_room_again: was_full && !self.checks.is_full() })
+        }
     }
 
     /// Handles a request that its check found to be unknown to the MDT. Call it after [`Decision::Lost`].
@@ -437,6 +483,7 @@ fn refuse(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
     let request = cx.table.at(handle);
     let key = request.key();
     let kind = request.kind;
+
     match (kind, errno) {
         (_, ECANCELED) => {
             tracing::info!(
@@ -444,6 +491,9 @@ fn refuse(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
                 "not dispatching the request: it was cancelled, or its MDT's requests were purged"
             )
         }
+
+        // The check fails a request for only two other reasons: a REMOVE of a released file, and an ARCHIVE
+        // that is not needed.
         (Kind::Remove, _) => {
             cx.counts.refused_removes += 1;
             tracing::error!(

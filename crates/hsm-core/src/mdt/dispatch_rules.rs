@@ -86,44 +86,63 @@ impl RequestFacts {
     /// Returns the result of the check. `alive` is the errno of the keepalive and `state` is the file's
     /// state; each is `None` if it was not queried.
     pub(super) fn evaluate(&self, alive: Option<i32>, state: Option<Result<FileState, i32>>) -> CheckResult {
+        // First, the MDT must still be waiting for the request.
         match alive {
             // ENOSYS means that there is no MDT to query.
             None | Some(0 | ENOSYS) => {}
             // The cancel is too late: the copy is gone, and the MDT must be informed.
             Some(ECANCELED) if self.removed => {}
             Some(ECANCELED) => return CheckResult::End(ECANCELED),
-            Some(ENOENT) if !self.ended_before => return CheckResult::Lost,
-            Some(ENOENT) => {
-                return match state {
-                    // A restarting MDT does not yet know the restores that it will deliver again.
-                    Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => CheckResult::Lost,
-                    Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => CheckResult::Later,
-                    _ => CheckResult::Ended,
-                };
-            }
+            Some(ENOENT) => return self.evaluate_unknown_request(state),
             Some(_) => return CheckResult::Later,
         }
+
+        // Second, no other request for the file may be in the way.
         if self.must_wait {
             return CheckResult::Later;
         }
         if self.superseded {
             return CheckResult::Superseded;
         }
-        match (self.kind, state) {
-            (_, None | Some(Err(ENOSYS))) => CheckResult::Send,
-            // ENOENT means that the file was deleted. Unless its copy is known to be gone too, dispatch the
-            // request and let the mover decide.
-            (Kind::Remove, Some(Ok(state))) if self.removed && !state.is_released() => CheckResult::Removed,
-            (Kind::Remove, Some(Err(ENOENT))) if self.removed => CheckResult::Removed,
-            (_, Some(Err(ENOENT))) => CheckResult::Send,
-            (Kind::Remove, Some(Ok(state))) if state.is_released() => CheckResult::End(EBUSY),
-            (Kind::Archive, Some(Ok(state))) if self.is_archived(state) => CheckResult::End(EALREADY),
-            (Kind::Archive, Some(Ok(state))) if state.states & (HS_EXISTS | HS_ARCHIVED) == 0 => {
-                CheckResult::Renew
-            }
-            (_, Some(Ok(_))) => CheckResult::Send,
-            (Kind::Restore, Some(Err(_))) => CheckResult::Send,
-            (_, Some(Err(_))) => CheckResult::Later,
+
+        // Third, the action must suit the file's present state.
+        match state {
+            None | Some(Err(ENOSYS)) => CheckResult::Send,
+            Some(Ok(state)) => self.evaluate_file_state(state),
+            // The file was deleted. Unless its copy is known to be gone too, let the mover decide.
+            Some(Err(ENOENT)) if self.kind == Kind::Remove && self.removed => CheckResult::Removed,
+            Some(Err(ENOENT)) => CheckResult::Send,
+            // A restore needs the state only if the MDT does not know the request.
+            Some(Err(_)) if self.kind == Kind::Restore => CheckResult::Send,
+            Some(Err(_)) => CheckResult::Later,
+        }
+    }
+
+    /// Returns the result for a request that the MDT does not know.
+    fn evaluate_unknown_request(&self, state: Option<Result<FileState, i32>>) -> CheckResult {
+        if !self.ended_before {
+            return CheckResult::Lost;
+        }
+        match state {
+            // A restarting MDT does not yet know the restores that it will deliver again.
+            Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => CheckResult::Lost,
+            Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => CheckResult::Later,
+            _ => CheckResult::Ended,
+        }
+    }
+
+    /// Applies the rules in the module's documentation to the state of the request's file.
+    fn evaluate_file_state(&self, state: FileState) -> CheckResult {
+        match self.kind {
+            // The copy of a released file is its only data.
+            Kind::Remove if state.is_released() => CheckResult::End(EBUSY),
+            Kind::Remove if self.removed => CheckResult::Removed,
+
+            Kind::Archive if self.is_archived(state) => CheckResult::End(EALREADY),
+            // A REMOVE has cleared the flag `exists` since the MDT sent this ARCHIVE.
+            Kind::Archive if state.states & (HS_EXISTS | HS_ARCHIVED) == 0 => CheckResult::Renew,
+
+            Kind::Remove | Kind::Archive | Kind::Restore => CheckResult::Send,
         }
     }
 

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_hsm_api::views::Select;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey, Target};
+use lustreapi_sys::Fid;
 use serde::{Deserialize, Serialize};
 
 use super::retries::MAX_ATTEMPTS_KEPT;
@@ -15,6 +16,7 @@ use crate::table::has_hint;
 
 /// The name prefix of the store records for failed requests.
 pub(super) const RECORD: &str = "letter";
+const RECORD_VERSION: u32 = 1;
 
 /// The retry state of a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +82,7 @@ struct Record {
     stage: String,
     /// In the stage `waiting`, the time of the resubmission in nanoseconds since the epoch.
     due: i64,
-    attempts: Vec<(u64, String, i32, i64, i64)>,
+    attempts: Vec<AttemptRecord>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     missing: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -89,11 +91,58 @@ struct Record {
     without_copy: Vec<String>,
 }
 
+impl Record {
+    fn item(&self, kind: Kind) -> Result<ActionItem, RecordError> {
+        let data = BASE64.decode(&self.data).map_err(RecordError::Data)?;
+        Ok(ActionItem {
+            action: kind.action(),
+            fid: parse_fid(&self.fid)?,
+            dfid: parse_fid(&self.dfid)?,
+            extent_offset: self.offset,
+            extent_length: self.length,
+            cookie: self.cookie,
+            gid: self.gid,
+            archive_id: self.archive_id,
+            flags: self.flags,
+            data: data.into(),
+            timestamp: self.timestamp,
+            extra: self.extra.as_str().into(),
+        })
+    }
+
+    fn stage(&self, now: Now) -> Result<Stage, RecordError> {
+        match self.stage.as_str() {
+            "waiting" => {
+                let left_ns = u64::try_from(self.due.saturating_sub(now.wall.0)).unwrap_or(0);
+                Ok(Stage::Waiting(Mono(now.mono.0.saturating_add(left_ns))))
+            }
+            "alive" => Ok(Stage::Alive),
+            "dead" => Ok(Stage::Dead),
+            other => Err(RecordError::Stage(other.to_owned())),
+        }
+    }
+}
+
+fn parse_fid(text: &str) -> Result<Fid, RecordError> {
+    text.parse().map_err(|_| RecordError::Fid(text.to_owned()))
+}
+
+/// The stored form of an [`Attempt`], with its fields in their order.
+type AttemptRecord = (u64, String, i32, i64, i64);
+
+fn attempt_to_record(attempt: &Attempt) -> AttemptRecord {
+    (attempt.cookie, attempt.mover.clone(), attempt.errno, attempt.sent.0, attempt.failed.0)
+}
+
+fn attempt_from_record((cookie, mover, errno, sent, failed): AttemptRecord) -> Attempt {
+    Attempt { cookie, mover, errno, sent: Wall(sent), failed: Wall(failed) }
+}
+
 /// Why the stored record of a failed request cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RecordError {
     #[error("{0}")]
-    Json(serde_json::Error),
+    Json(#[source] serde_json::Error),
     #[error("unsupported record version {0}")]
     Version(u32),
     #[error("invalid action {0}")]
@@ -101,7 +150,7 @@ pub(super) enum RecordError {
     #[error("invalid FID `{0}`")]
     Fid(String),
     #[error("invalid base64 in the request data: {0}")]
-    Data(base64::DecodeError),
+    Data(#[source] base64::DecodeError),
     #[error("invalid stage `{0}`")]
     Stage(String),
 }
@@ -184,12 +233,9 @@ impl Failure {
             Stage::Alive => ("alive", 0),
             Stage::Dead => ("dead", 0),
         };
-        let attempt = |attempt: &Attempt| {
-            let mover = attempt.mover.clone();
-            (attempt.cookie, mover, attempt.errno, attempt.sent.0, attempt.failed.0)
-        };
+
         let record = Record {
-            version: 1,
+            version: RECORD_VERSION,
             action: item.action.hsma(),
             fid: item.fid.to_string(),
             dfid: item.dfid.to_string(),
@@ -208,66 +254,41 @@ impl Failure {
             refused: self.refused,
             stage: stage.to_owned(),
             due,
-            attempts: self.attempts.iter().map(attempt).collect(),
+            attempts: self.attempts.iter().map(attempt_to_record).collect(),
             missing: self.missing.clone(),
             unconfirmed: self.unconfirmed.clone(),
             without_copy: self.without_copy.clone(),
         };
+
         // Serializing this plain struct cannot fail.
         serde_json::to_string(&record).unwrap_or_default()
     }
 
     pub(super) fn from_record(value: &str, now: Now) -> Result<(Target, Self), RecordError> {
         let record: Record = serde_json::from_str(value).map_err(RecordError::Json)?;
-        if record.version != 1 {
+        if record.version != RECORD_VERSION {
             return Err(RecordError::Version(record.version));
         }
-        let action = Action::from_hsma(record.action);
-        let (Some(action), Some(kind)) = (action, action.and_then(Kind::of)) else {
-            return Err(RecordError::Action(record.action));
-        };
-        let fid = |text: &str| text.parse().map_err(|_| RecordError::Fid(text.to_owned()));
-        let data = BASE64.decode(&record.data).map_err(RecordError::Data)?;
-        let item = ActionItem {
-            action,
-            fid: fid(&record.fid)?,
-            dfid: fid(&record.dfid)?,
-            extent_offset: record.offset,
-            extent_length: record.length,
-            cookie: record.cookie,
-            gid: record.gid,
-            archive_id: record.archive_id,
-            flags: record.flags,
-            data: data.into(),
-            timestamp: record.timestamp,
-            extra: record.extra.into(),
-        };
-        let left = u64::try_from(record.due.saturating_sub(now.wall.0)).unwrap_or(0);
-        let stage = match record.stage.as_str() {
-            "waiting" => Stage::Waiting(Mono(now.mono.0.saturating_add(left))),
-            "alive" => Stage::Alive,
-            "dead" => Stage::Dead,
-            other => return Err(RecordError::Stage(other.to_owned())),
-        };
-        let attempts = record.attempts.into_iter().map(|(cookie, mover, errno, sent, failed)| Attempt {
-            cookie,
-            mover,
-            errno,
-            sent: Wall(sent),
-            failed: Wall(failed),
-        });
+
+        let kind =
+            Action::from_hsma(record.action).and_then(Kind::of).ok_or(RecordError::Action(record.action))?;
+        let item = record.item(kind)?;
+        let stage = record.stage(now)?;
+        let target = (item.fid, kind, item.archive_id);
+
+        // The limits keep a damaged record from breaking the assumptions of the retry code.
         let failure = Self {
+            attempts: record.attempts.into_iter().take(MAX_ATTEMPTS_KEPT).map(attempt_from_record).collect(),
+            spared: record.spared.min(record.failures),
+            failures: record.failures,
             missing: record.missing,
             unconfirmed: record.unconfirmed,
             without_copy: record.without_copy,
-            attempts: attempts.take(MAX_ATTEMPTS_KEPT).collect(),
-            failures: record.failures,
-            spared: record.spared.min(record.failures),
             refused: record.refused,
             stage,
             ..Self::new(item, record.truncated)
         };
-        Ok(((failure.item.fid, kind, failure.item.archive_id), failure))
+        Ok((target, failure))
     }
 }
 

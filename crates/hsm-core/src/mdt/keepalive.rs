@@ -72,6 +72,23 @@ impl KeepAlive {
     }
 }
 
+/// Why one step of the sweep has stopped.
+enum Sweep {
+    ReachedTarget,
+    /// It has scanned as many entries as one step may.
+    Unfinished,
+    /// The rate limit is reached, or too many keepalives are unanswered.
+    Throttled,
+}
+
+/// Returns the time between two steps of a round. A step covers about 128 table entries, and a round has at
+/// least 64 steps.
+fn step_interval(round: Duration, capacity: u32) -> Duration {
+    let nanos = round.as_nanos() * 128 / u128::from(capacity.max(1));
+    let interval = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+    interval.clamp(Duration::from_millis(1).min(round / 64), round / 64)
+}
+
 impl Mdt {
     pub fn set_lustre_timeout(&mut self, cx: &mut Context, timeout: Duration) {
         if timeout.is_zero() || cx.lustre_timeout == Some(timeout) {
@@ -110,6 +127,9 @@ impl Mdt {
     fn begin_round(&mut self, cx: &Context, at: Mono) {
         self.keepalive.began = at;
         self.keepalive.cursor = 0;
+
+        // Sample the sequence number about 1024 times within `keepalive_running_max`. The samples show which
+        // requests have been running for longer than that.
         let oldest = cx.now.mono - cx.config.keepalive_running_max;
         let sequence = cx.table.sequence();
         let apart = cx.config.keepalive_running_max / 1024;
@@ -139,58 +159,85 @@ impl Mdt {
         effects: &mut Effects,
     ) {
         self.keepalive.armed = false;
-        let Some(interval) = cx.keepalive_interval().filter(|_| cx.table.len() > 0) else {
-            self.keepalive.hurry = false;
-            return;
+        let interval = match cx.keepalive_interval() {
+            Some(interval) if cx.table.len() > 0 => interval,
+            _ => {
+                self.keepalive.hurry = false;
+                return;
+            }
         };
+
+        // At an even pace, the cursor is as far through the table as the round is through its interval.
         let now = cx.now.mono;
         let capacity = cx.table.capacity();
-        let cost = 1_000_000_000u64.checked_div(u64::from(cx.config.keepalive_rate)).unwrap_or(0);
-        let gained =
-            now.since(self.keepalive.stepped).min(Duration::from_nanos(MAX_BURST_NS)).as_nanos() as u64;
-        // Allow at least one keepalive, however little time has passed.
-        let mut spare = (self.keepalive.spare + gained).min(MAX_BURST_NS).max(cost);
-        self.keepalive.stepped = now;
-
-        let passed = now.since(self.keepalive.began);
+        let elapsed = now.since(self.keepalive.began);
         let target = if self.keepalive.hurry {
             capacity
         } else {
-            let share = u128::from(capacity) * passed.as_nanos() / interval.as_nanos();
-            share.min(u128::from(capacity)) as u32
+            let due = u128::from(capacity) * elapsed.as_nanos() / interval.as_nanos();
+            due.min(u128::from(capacity)) as u32
         };
-        let mut scanned = 0;
-        let mut full = false;
-        while self.keepalive.cursor < target && scanned < MAX_SCANNED_PER_STEP {
-            full = spare < cost || self.keepalive.asked.len() >= MAX_UNANSWERED;
-            if full {
-                break;
+
+        let next_step = match self.sweep(cx, target, mover_lives, effects) {
+            Sweep::Throttled => {
+                self.log_slow_round(cx, elapsed, interval);
+                now + THROTTLE_DELAY
             }
-            scanned += 1;
-            if self.keep_one_alive(cx, Handle::new(self.keepalive.cursor), &mover_lives, effects) {
-                spare -= cost;
+            Sweep::Unfinished => Mono(now.0 + 1),
+            Sweep::ReachedTarget => {
+                if target == capacity {
+                    self.finish_round(cx, interval);
+                }
+                now + step_interval(interval, capacity)
             }
-            self.keepalive.cursor += 1;
-        }
-        self.keepalive.spare = spare;
-        let next = if full {
-            self.log_slow_round(cx, passed, interval);
-            now + THROTTLE_DELAY
-        } else if self.keepalive.cursor < target {
-            Mono(now.0 + 1)
-        } else {
-            if target == capacity {
-                let due = self.keepalive.began + interval;
-                let late = self.keepalive.hurry || due + interval < now;
-                self.keepalive.hurry = false;
-                self.begin_round(cx, if late { now } else { due.min(now) });
-            }
-            let share = interval.as_nanos() * 128 / u128::from(capacity.max(1));
-            let share = Duration::from_nanos(u64::try_from(share).unwrap_or(u64::MAX));
-            now + share.clamp(Duration::from_millis(1).min(interval / 64), interval / 64)
         };
         self.keepalive.armed = true;
-        self.timers.set(MdtTimer::KeepAlive, next);
+        self.timers.set(MdtTimer::KeepAlive, next_step);
+    }
+
+    /// Advances the cursor toward the table entry `target`, and sends keepalives for the entries that it passes.
+    fn sweep(
+        &mut self,
+        cx: &mut Context,
+        target: u32,
+        mover_lives: impl Fn(MoverId) -> bool,
+        effects: &mut Effects,
+    ) -> Sweep {
+        // The rate limit is a budget of time, of which each keepalive costs a fixed amount. Allow at least one
+        // keepalive, however little time has passed.
+        let now = cx.now.mono;
+        let cost_ns = 1_000_000_000u64.checked_div(u64::from(cx.config.keepalive_rate)).unwrap_or(0);
+        let gained_ns =
+            now.since(self.keepalive.stepped).min(Duration::from_nanos(MAX_BURST_NS)).as_nanos() as u64;
+        self.keepalive.spare = (self.keepalive.spare + gained_ns).min(MAX_BURST_NS).max(cost_ns);
+        self.keepalive.stepped = now;
+
+        let mut scanned = 0;
+        while self.keepalive.cursor < target {
+            if scanned == MAX_SCANNED_PER_STEP {
+                return Sweep::Unfinished;
+            }
+            if self.keepalive.spare < cost_ns || self.keepalive.asked.len() >= MAX_UNANSWERED {
+                return Sweep::Throttled;
+            }
+
+            if self.keep_one_alive(cx, Handle::new(self.keepalive.cursor), &mover_lives, effects) {
+                self.keepalive.spare -= cost_ns;
+            }
+            self.keepalive.cursor += 1;
+            scanned += 1;
+        }
+        Sweep::ReachedTarget
+    }
+
+    /// Starts the next round. It keeps the rhythm of the earlier rounds, unless this one was hurried or is a
+    /// whole interval late.
+    fn finish_round(&mut self, cx: &Context, interval: Duration) {
+        let now = cx.now.mono;
+        let due = self.keepalive.began + interval;
+        let is_out_of_rhythm = self.keepalive.hurry || due + interval < now;
+        self.keepalive.hurry = false;
+        self.begin_round(cx, if is_out_of_rhythm { now } else { due.min(now) });
     }
 
     /// Sends a keepalive for a table entry if it needs one. Returns whether it did.
@@ -205,11 +252,14 @@ impl Mdt {
         match request.state {
             // Lost and bound requests are queried on their own schedules.
             State::Free | State::Detached | State::Lost | State::Bound => return false,
+
+            // Let the MDT time out a request that has run for too long, or whose mover no longer responds.
             State::Running => {
                 if request.linked <= self.keepalive.too_old || !mover_lives(request.owner) {
                     return false;
                 }
             }
+
             State::Queued
             | State::Oversized
             | State::WaitsForFile
@@ -217,15 +267,18 @@ impl Mdt {
             | State::Limited
             | State::Checking => {}
         }
+
+        // An unresponsive MDT must not use up the unanswered keepalives that all MDTs share.
         let key = request.key();
         if self.keepalive.asked.contains(&key) {
             return false;
         }
-        let of_sequence = self.keepalive.by_sequence.entry(key.fid.seq).or_insert(0);
-        if *of_sequence >= MAX_UNANSWERED_PER_SEQUENCE {
+        let unanswered = self.keepalive.by_sequence.entry(key.fid.seq).or_insert(0);
+        if *unanswered >= MAX_UNANSWERED_PER_SEQUENCE {
             return false;
         }
-        *of_sequence += 1;
+
+        *unanswered += 1;
         self.keepalive.asked.insert(key);
         cx.counts.keepalives += 1;
         let number = cx.table.next_sequence();
@@ -245,6 +298,7 @@ impl Mdt {
         if let Some(decision) = self.reconcile_answered(cx, answer) {
             return decision;
         }
+
         let Some(handle) = cx.table.find(key) else {
             return Decision::Wait;
         };
@@ -253,13 +307,16 @@ impl Mdt {
         if number < cx.table.at(handle).linked && errno != ECANCELED {
             return Decision::Wait;
         }
+
         match errno {
             0 => self.alive_at_mdt(cx, handle, number, effects),
             ECANCELED => Decision::Cancel(handle),
             ENOENT => self.unknown_at_mdt(cx, handle, number, effects),
+
+            // The MDT could not answer, which says nothing about the request.
             _ => {
                 cx.counts.unanswered += 1;
-                if self.may_log(cx) {
+                if self.take_warning_turn(cx) {
                     tracing::warn!(
                         %key, errno,
                         "keepalive to an MDT failed; the MDT may time out its requests"
@@ -272,7 +329,7 @@ impl Mdt {
     }
 
     fn log_slow_round(&mut self, cx: &Context, passed: Duration, interval: Duration) {
-        if passed > interval * 3 / 2 && self.may_log(cx) {
+        if passed > interval * 3 / 2 && self.take_warning_turn(cx) {
             tracing::warn!(
                 requests = cx.table.len(),
                 seconds = passed.as_secs(),
@@ -282,12 +339,13 @@ impl Mdt {
         }
     }
 
-    fn may_log(&mut self, cx: &Context) -> bool {
+    /// Uses up the one warning that is allowed per [`WARNING_INTERVAL`]. Returns `false` if it is already used.
+    fn take_warning_turn(&mut self, cx: &Context) -> bool {
         let now = cx.now.mono;
-        let may = self.keepalive.logged.is_none_or(|at| now.since(at) >= WARNING_INTERVAL);
-        if may {
+        let is_due = self.keepalive.logged.is_none_or(|at| now.since(at) >= WARNING_INTERVAL);
+        if is_due {
             self.keepalive.logged = Some(now);
         }
-        may
+        is_due
     }
 }

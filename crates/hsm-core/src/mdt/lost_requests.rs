@@ -49,22 +49,26 @@ pub enum Stage {
 /// The stages whose query is a keepalive.
 pub(super) const KEEPALIVE_STAGES: [Stage; 3] = [Stage::Confirm, Stage::Redelivery, Stage::Acknowledged];
 
+/// The stages whose query is for the file's HSM state.
+pub(super) const FILE_STATE_STAGES: [Stage; 3] = [Stage::First, Stage::Wanted, Stage::CheckFile];
+
 /// The investigation of one request.
 #[derive(Debug)]
 pub struct LostRequest {
     pub(super) stage: Stage,
     pub(super) since: Mono,
     pub(super) tries: u32,
-    /// The MDT delivered the request again during a resubmission or a state query. In the stage
-    /// `Acknowledged`, it means instead that the MDT has once reported the request as unknown.
-    pub(super) back: bool,
+    /// The MDT delivered the request again during a resubmission or a state query.
+    pub(super) was_redelivered: bool,
+    /// In the stage `Acknowledged`, the MDT has already reported the request as unknown once.
+    pub(super) was_unknown_once: bool,
     /// The errno that the mover reported.
     pub(super) status: i32,
     /// The mover that reported that error.
     pub(super) mover: String,
     /// The MDT has rejected a completion of this request before. If the MDT still has the request, the
     /// coordinator fails it there.
-    pub(super) last: bool,
+    pub(super) is_last_attempt: bool,
     /// The MDT did not know the restore when its mover completed it, so `status` says nothing about its copy.
     pub was_refused: bool,
 }
@@ -80,10 +84,11 @@ impl LostRequest {
             stage,
             since: Mono(0),
             tries: 0,
-            back: false,
+            was_redelivered: false,
+            was_unknown_once: false,
             status: 0,
             mover: String::new(),
-            last: false,
+            is_last_attempt: false,
             was_refused: false,
         }
     }
@@ -109,14 +114,14 @@ type InvestigatedError = (Fid, Kind, bool);
 pub struct RecentInvestigations(Recent<InvestigatedError, Mono>);
 
 impl RecentInvestigations {
-    /// Returns whether the same error was investigated within the last day. If not, records it.
-    pub(super) fn again(&mut self, error: InvestigatedError, now: Mono) -> bool {
+    /// Records an error unless it was investigated within the last day. Returns whether it is new.
+    pub(super) fn insert(&mut self, error: InvestigatedError, now: Mono) -> bool {
         const RETENTION: Duration = Duration::from_secs(86_400);
-        let again = self.0.get(&error).is_some_and(|at| now.since(at) < RETENTION);
-        if !again {
+        let is_new = self.0.get(&error).is_none_or(|at| now.since(at) >= RETENTION);
+        if is_new {
             self.0.add(error, now);
         }
-        again
+        is_new
     }
 }
 
@@ -130,9 +135,20 @@ pub struct SecondCopytoolDetector {
 }
 
 impl SecondCopytoolDetector {
+    /// Counts one such request, and logs an error if there are many.
+    pub(super) fn count_request_done_elsewhere(&mut self, now: Mono) {
+        if self.add(now) {
+            tracing::error!(
+                "several requests were already done when movers reached them; check whether another copytool \
+                 is registered on the same mount. Lustre sends every request to both copytools, and \
+                 unregisters both when one exits"
+            );
+        }
+    }
+
     /// Counts one such request. Returns whether to log a warning, which needs several of them, because an MDT
     /// restart also causes a few.
-    pub(super) fn is_suspicious(&mut self, now: Mono) -> bool {
+    fn add(&mut self, now: Mono) -> bool {
         const COUNT_WINDOW: Duration = Duration::from_secs(600);
         const WARNING_THRESHOLD: u32 = 10;
         const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
@@ -186,7 +202,7 @@ mod tests {
     #[test]
     fn a_second_copytool_is_detected_and_reported_once_per_hour() {
         let mut second_copytool = SecondCopytoolDetector::default();
-        let mut at = |second: u64| second_copytool.is_suspicious(Mono(second * 1_000_000_000));
+        let mut at = |second: u64| second_copytool.add(Mono(second * 1_000_000_000));
         assert!((0..9).all(|second| !at(second)));
         assert!(!at(700), "the earlier requests have left the window");
         let warnings: Vec<u64> = (701..720).filter(|second| at(*second)).collect();

@@ -53,8 +53,8 @@ impl Failure {
     /// Returns the path of the released file if the search for its copy has stopped without finding one.
     fn stopped_search(&self) -> Option<&String> {
         let no_copy = self.attempts.back().is_some_and(|attempt| NO_COPY.contains(&attempt.errno));
-        let stopped = self.stage == Stage::Dead && no_copy && !self.without_copy.is_empty();
-        self.unconfirmed.as_ref().or(self.missing.as_ref()).filter(|_| stopped)
+        let has_stopped = self.stage == Stage::Dead && no_copy && !self.without_copy.is_empty();
+        if has_stopped { self.unconfirmed.as_ref().or(self.missing.as_ref()) } else { None }
     }
 }
 
@@ -203,11 +203,15 @@ impl Mdt {
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         let fid = target.0;
         let tried = failure.without_copy.join(", ");
+
         match untried(target, &failure.without_copy) {
             UntriedMover::Available if can_resubmit && !failure.truncated => {
                 tracing::info!(%fid, tried, "restore found no copy; resubmitting it for another mover");
                 self.retry_now(cx, target, effects);
             }
+
+            // This is no proof of a loss. `review_missing_copies` continues the search when a mover becomes
+            // available.
             UntriedMover::Available | UntriedMover::Unavailable => {
                 tracing::warn!(
                     %fid, path, tried,
@@ -216,6 +220,7 @@ impl Mdt {
                 failure.unconfirmed = Some(path);
                 self.store_failure(cx, &target, effects);
             }
+
             UntriedMover::NoneLeft => {
                 tracing::error!(
                     %fid, path, tried,
@@ -223,6 +228,8 @@ impl Mdt {
                          archive. Check that the archive is mounted, then search for the copy \
                          elsewhere; `lfs hsm_set --lost` makes reads fail immediately"
                 );
+
+                // Other failures must not displace the report of a lost copy from the list.
                 failure.unconfirmed = None;
                 failure.missing = Some(path);
                 self.failed.expendable.remove(&failure.order);
@@ -241,17 +248,20 @@ impl Mdt {
         effects: &mut Effects,
     ) {
         let can_resubmit = self.can_resubmit(cx);
-        let has_changed = |target: &Target, failure: &Failure| match untried(*target, &failure.without_copy) {
-            UntriedMover::Available => can_resubmit && !failure.truncated,
-            UntriedMover::Unavailable => false,
-            UntriedMover::NoneLeft => mover_forgotten && failure.unconfirmed.is_some(),
-        };
-        let changed = |(target, failure): (&Target, &Failure)| {
-            let path = failure.stopped_search()?;
-            has_changed(target, failure).then(|| ReleasedFile { target: *target, path: path.clone() })
-        };
-        let searches: Vec<ReleasedFile> = self.failed.all.iter().filter_map(changed).collect();
-        for file in searches {
+        let mut changed = Vec::new();
+        for (&target, failure) in &self.failed.all {
+            let Some(path) = failure.stopped_search() else { continue };
+            let has_changed = match untried(target, &failure.without_copy) {
+                UntriedMover::Available => can_resubmit && !failure.truncated,
+                UntriedMover::Unavailable => false,
+                UntriedMover::NoneLeft => mover_forgotten && failure.unconfirmed.is_some(),
+            };
+            if has_changed {
+                changed.push(ReleasedFile { target, path: path.clone() });
+            }
+        }
+
+        for file in changed {
             self.decide_missing_copy(cx, file, &untried, effects);
         }
     }

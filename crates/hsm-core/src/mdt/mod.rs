@@ -256,15 +256,28 @@ impl Mdt {
             LustreAnswer::Released { key, number, released } => {
                 self.missing_copy_answered(Answer { key, number, value: released }, effects)
             }
+
+            // Unlike the queries above, a resubmission creates a request at the MDT.
             LustreAnswer::Requested { key, number, errno } => {
-                let answer = Answer { key, number, value: errno };
-                match self.bound_requested(cx, answer) {
-                    Some(decision) => decision,
-                    None if self.retry_answered(cx, answer, effects) => Decision::Wait,
-                    None => self.request_answered(cx, answer, effects),
-                }
+                self.resubmission_answered(cx, Answer { key, number, value: errno }, effects)
             }
         }
+    }
+
+    /// Routes the reply to a resubmission, which was for a bound restore, a failed request or a lost request.
+    fn resubmission_answered(
+        &mut self,
+        cx: &mut Context,
+        answer: Answer<i32>,
+        effects: &mut Effects,
+    ) -> Decision {
+        if let Some(decision) = self.bound_requested(cx, answer) {
+            return decision;
+        }
+        if self.retry_answered(cx, answer, effects) {
+            return Decision::Wait;
+        }
+        self.request_answered(cx, answer, effects)
     }
 
     /// # Panics

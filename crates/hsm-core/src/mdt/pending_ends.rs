@@ -26,6 +26,7 @@ use super::{Decision, Mdt};
 use crate::context::{Context, SLICE_SIZE};
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
+use crate::outcome::CancelledBy;
 
 /// The delay before a completion that the MDT could not accept is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -154,7 +155,7 @@ impl Mdt {
 
     /// Fails a waiting request at its MDT with `errno`, or with EALREADY if `errno` could damage its file.
     pub fn fail_waiting(&mut self, cx: &Context, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.end(cx, cx.table.item(handle, true), self.harmless_error(cx, handle, errno), effects);
+        self.end(cx, cx.table.item(handle), self.harmless_error(cx, handle, errno), effects);
     }
 
     /// Completes a cancelled request at its MDT. `errno` comes from [`Self::cancel_error`].
@@ -172,13 +173,11 @@ impl Mdt {
     /// cancel has no such record, so ECANCELED would make the request a success in `hsm/actions` although
     /// nothing was done. ENOSYS makes it FAILED there, and ECANCELED in the changelog. An ARCHIVE gets
     /// EALREADY instead, the only error that never marks a file dirty (Lustre `hsm_cdt_request_completed`).
-    pub fn cancel_error(&self, cx: &Context, handle: Handle, by_operator: bool) -> i32 {
-        if !by_operator {
-            self.harmless_error(cx, handle, ECANCELED)
-        } else if cx.table.at(handle).kind == Kind::Archive {
-            EALREADY
-        } else {
-            ENOSYS
+    pub fn cancel_error(&self, cx: &Context, handle: Handle, cancelled_by: CancelledBy) -> i32 {
+        match cancelled_by {
+            CancelledBy::User => self.harmless_error(cx, handle, ECANCELED),
+            CancelledBy::Operator if cx.table.at(handle).kind == Kind::Archive => EALREADY,
+            CancelledBy::Operator => ENOSYS,
         }
     }
 
@@ -232,9 +231,11 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
+        // The only other completion is the success of a REMOVE whose copy was already gone.
         let Some(end) = self.pending_ends.of.get(&key) else {
             return self.removal_ended(cx, key, errno, effects);
         };
+
         if TRANSIENT_ERRNOS.contains(&errno) && end.tries < MAX_ATTEMPTS {
             self.pending_ends.again.insert(key);
             if !self.timers.is_set(&MdtTimer::PendingEnd) {
@@ -242,6 +243,7 @@ impl Mdt {
             }
             return Decision::Wait;
         }
+
         let cancelled = end.cancelled || end.item.action == Action::Cancel;
         self.remove_end(key, effects);
         match errno {
@@ -249,6 +251,8 @@ impl Mdt {
             ENOENT => tracing::info!(%key, "MDT no longer knew the request when its completion was reported"),
             _ => tracing::error!(%key, errno, "MDT did not accept the completion of the request; giving up"),
         }
+
+        // If this was the failure of a bound restore, its resubmission follows.
         self.bound_ended(cx, key, errno, effects)
     }
 
@@ -276,8 +280,7 @@ impl Mdt {
 
     /// Loads the store record of a pending completion. It is sent as soon as the store has been read.
     pub(super) fn recovered_end(&mut self, cx: &Context, name: &str, value: &str) {
-        let Some((key, (item, errno))) = key_of(name).and_then(|key| Some((key, from_record(key, value)?)))
-        else {
+        let Some((item, errno)) = key_of(name).and_then(|key| from_record(key, value)) else {
             tracing::error!(
                 name,
                 value,
@@ -285,17 +288,21 @@ impl Mdt {
             );
             return;
         };
+        let key = item.key();
         self.timers.set(MdtTimer::PendingEnd, cx.now.mono);
+
         if cx.table.find(key).is_some() {
             // The daemon crashed before the request's removal was durable, so the completion was never sent
             // and the request is still valid.
             self.pending_ends.obsolete_records.push(key);
             return;
         }
+
         // The file may have been archived in the meantime, and a cancel may refer to an ARCHIVE. Only
         // EALREADY leaves an archived file intact.
-        let harmless = matches!(item.action, Action::Archive | Action::Cancel) && cx.config.ask_lustre;
-        let errno = if harmless { EALREADY } else { errno };
+        let may_be_archive = matches!(item.action, Action::Archive | Action::Cancel) && cx.config.ask_lustre;
+        let errno = if may_be_archive { EALREADY } else { errno };
+
         // Reject the claim of a mover that reconnects with this request.
         self.tombstones.add(key, ());
         let cancelled = errno == ECANCELED;

@@ -50,8 +50,8 @@ impl<K: Ord, V> Questions<K, V> {
 
     /// Closes a query only if the reply has exactly its number.
     pub(super) fn take_own(&mut self, key: &K, number: u64) -> Option<V> {
-        self.0.get(key).filter(|(asked, _)| number == *asked)?;
-        self.withdraw(key)
+        let (asked, _) = self.0.get(key)?;
+        if number == *asked { self.withdraw(key) } else { None }
     }
 
     /// Closes a query without a reply, so that a later reply is ignored.
@@ -65,6 +65,10 @@ impl<K: Ord, V> Questions<K, V> {
 
     pub(super) fn get(&self, key: &K) -> Option<&V> {
         self.0.get(key).map(|(_, value)| value)
+    }
+
+    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.0.get_mut(key).map(|(_, value)| value)
     }
 
     pub(super) fn len(&self) -> usize {

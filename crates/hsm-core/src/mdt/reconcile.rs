@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
 
@@ -63,35 +63,54 @@ pub struct Run {
     /// Counts of the requests that the MDTs have not sent to a copytool yet.
     waiting: Undelivered,
     /// A bitmap of the handles of listed requests.
-    seen: Vec<u64>,
+    listed: Vec<u64>,
     sequences: BTreeSet<u64>,
-    found: VecDeque<(RequestKey, Difference)>,
+    differences: VecDeque<(RequestKey, Difference)>,
     /// The differences that are being verified.
     asked: Questions<RequestKey, Difference>,
 }
 
 impl Run {
-    fn see(&mut self, handle: Handle) {
+    fn mark_listed(&mut self, handle: Handle) {
         let at = handle.index() / 64;
-        if self.seen.len() <= at {
-            self.seen.resize(at + 1, 0);
+        if self.listed.len() <= at {
+            self.listed.resize(at + 1, 0);
         }
-        self.seen[at] |= 1 << (handle.index() % 64);
+        self.listed[at] |= 1 << (handle.index() % 64);
     }
 
-    fn has_seen(&self, handle: Handle) -> bool {
-        self.seen.get(handle.index() / 64).is_some_and(|bits| bits & (1 << (handle.index() % 64)) != 0)
+    fn is_listed(&self, handle: Handle) -> bool {
+        self.listed.get(handle.index() / 64).is_some_and(|bits| bits & (1 << (handle.index() % 64)) != 0)
     }
 
-    fn found(&mut self, key: RequestKey, found: Difference) {
-        if self.found.len() < MAX_DIFFERENCES {
-            self.found.push_back((key, found));
+    fn add_difference(&mut self, key: RequestKey, difference: Difference) {
+        if self.differences.len() < MAX_DIFFERENCES {
+            self.differences.push_back((key, difference));
         } else {
             self.report.left += 1;
         }
     }
 
-    fn example(&mut self, what: std::fmt::Arguments<'_>) {
+    /// Records a request that the MDT has sent to a copytool and that the coordinator does not have.
+    fn add_missing(&mut self, record: Listed) {
+        let key = record.item.key();
+        match &self.listing.adopt {
+            Adopt::Nothing => {
+                self.report.left += 1;
+                let action = record.item.action;
+                self.add_example(format_args!(
+                    "{key}: {action} is started at the MDT but unknown to the coordinator"
+                ));
+            }
+            // Another copytool may be running the request.
+            Adopt::Agent(ours) if !record.agent.is_empty() && record.agent != *ours => {
+                self.report.elsewhere += 1
+            }
+            _ => self.add_difference(key, Difference::Missing(Box::new(record))),
+        }
+    }
+
+    fn add_example(&mut self, what: std::fmt::Arguments<'_>) {
         if self.report.examples.len() < MAX_EXAMPLES {
             self.report.examples.push(what.to_string());
         }
@@ -99,16 +118,22 @@ impl Run {
 }
 
 impl Mdt {
+    /// Handles one step of reading a listing.
     pub fn reconcile(&mut self, cx: &Context, ask: AskId, step: Reconcile, effects: &mut Effects) {
         if let Reconcile::Begin(listing) = step {
             return self.begin_reconciling(cx, ask, listing, effects);
         }
+
+        // Ignore the steps of a listing that was refused or replaced.
         let reading = self.reconciling.take_if(|run| run.ask == ask && run.phase == Phase::Reading);
         let Some(mut run) = reading else { return };
+
         match step {
             Reconcile::Begin(_) => {}
             Reconcile::Part(records) => {
-                records.into_iter().for_each(|record| self.listed(cx, &mut run, record))
+                for record in records {
+                    self.compare_listed(cx, &mut run, record);
+                }
             }
             Reconcile::Elsewhere(count) => {
                 run.report.listed += count;
@@ -137,6 +162,7 @@ impl Mdt {
             Some(run) => refuse(run.ask, OrderError::ListingReplaced, effects),
             None => {}
         }
+
         let report = Reconciled { source: listing.source.clone(), ..Reconciled::default() };
         self.reconciling = Some(Box::new(Run {
             ask,
@@ -145,66 +171,41 @@ impl Mdt {
             began: cx.now.wall.0,
             report,
             waiting: Undelivered::default(),
-            seen: Vec::new(),
+            listed: Vec::new(),
             sequences: BTreeSet::new(),
-            found: VecDeque::new(),
+            differences: VecDeque::new(),
             asked: Questions::default(),
         }));
     }
 
-    /// Compares one listed request with the table. This changes only `run`.
-    fn listed(&mut self, cx: &Context, run: &mut Run, record: Listed) {
-        run.report.listed += 1;
+    /// Compares one listed request with the table, and records the result in `run`.
+    fn compare_listed(&self, cx: &Context, run: &mut Run, record: Listed) {
         let key = record.item.key();
+        run.report.listed += 1;
         run.sequences.insert(key.fid.seq);
-        let Some(kind) = Kind::of(record.item.action) else {
-            // Skip cancels: keepalives for the cancelled request reveal them.
-            return;
-        };
-        if let Some(handle) = cx.table.find(key) {
-            run.see(handle);
-            run.report.known += 1;
-            let request = cx.table.at(handle);
-            let archive_id = cx.table.archive_id(handle);
-            if request.kind != kind || archive_id != record.item.archive_id {
-                run.report.different += 1;
-                run.example(format_args!(
-                    "{key}: the coordinator has {} for archive {archive_id}, but the MDT lists {} \
-                         for archive {}",
-                    request.kind.action(),
-                    record.item.action,
-                    record.item.archive_id
-                ));
-            }
-            match record.status {
-                ListedStatus::Waiting | ListedStatus::Started => {}
-                ListedStatus::Cancelling | ListedStatus::Cancelled => run.found(key, Difference::Cancelled),
-                ListedStatus::Ended => run.found(key, Difference::Ended),
-            }
+
+        // Skip cancels: keepalives for the cancelled request reveal them.
+        if record.item.action == Action::Cancel {
             return;
         }
-        match (record.status, &run.listing.adopt) {
-            (ListedStatus::Cancelled | ListedStatus::Ended, _) => {}
-            (ListedStatus::Waiting, _) => {
+        if let Some(handle) = cx.table.find(key) {
+            return compare_known(cx, run, handle, &record);
+        }
+
+        // The coordinator does not have the request. The listing may be older than the request's completion.
+        match record.status {
+            ListedStatus::Cancelled | ListedStatus::Ended => {}
+            ListedStatus::Waiting => {
                 run.report.waiting += 1;
-                // The listing may be older than the request's completion.
                 if !self.has_ended(key) {
                     run.waiting.add(key, record.item.action);
                 }
             }
-            (ListedStatus::Started | ListedStatus::Cancelling, _)
-                if self.has_ended(key) || self.pending_ends.contains(&key) => {}
-            (_, Adopt::Nothing) => {
-                run.report.left += 1;
-                run.example(format_args!(
-                    "{key}: {} is started at the MDT but unknown to the coordinator",
-                    record.item.action
-                ));
+            ListedStatus::Started | ListedStatus::Cancelling => {
+                if !self.has_ended(key) && !self.pending_ends.contains(&key) {
+                    run.add_missing(record);
+                }
             }
-            (_, Adopt::Agent(ours)) if !record.agent.is_empty() && record.agent != *ours => {
-                run.report.elsewhere += 1;
-            }
-            _ => run.found(key, Difference::Missing(Box::new(record))),
         }
     }
 
@@ -224,19 +225,25 @@ impl Mdt {
         let Some(mut run) = self.reconciling.take_if(|run| run.phase != Phase::Reading) else {
             return;
         };
+
+        // Find the requests that the listing lacks.
         if let Phase::Comparing(mut at) = run.phase {
             while let Some(handle) = at.next(&cx.table, left) {
                 check_unlisted(cx, &mut run, handle);
             }
             run.phase = at.rest(&cx.table).map_or(Phase::Asking, Phase::Comparing);
         }
+
+        // The listing is older than the table, so verify each difference with a keepalive.
         if run.phase == Phase::Asking {
             while run.asked.len() < MAX_UNANSWERED
-                && let Some((key, found)) = run.found.pop_front()
+                && let Some((key, difference)) = run.differences.pop_front()
             {
-                let number = run.asked.ask(&mut cx.table, key, found);
+                let number = run.asked.ask(&mut cx.table, key, difference);
                 effects.ask(self.reused_cookies.keepalive(cx, key, number));
             }
+
+            // All differences are verified.
             if run.asked.len() == 0 {
                 self.waiting_at_mdts = std::mem::take(&mut run.waiting);
                 report(*run, effects);
@@ -251,61 +258,89 @@ impl Mdt {
     pub(super) fn reconcile_answered(&mut self, cx: &mut Context, answer: Answer<i32>) -> Option<Decision> {
         let Answer { key, number, value: errno } = answer;
         let run = self.reconciling.as_mut()?;
-        let found = run.asked.take(&key, number)?;
-        let handle = cx.table.find(key);
-        match (found, errno) {
-            (Difference::Missing(record), 0 | ECANCELED) if handle.is_none() => {
-                run.report.adopted += 1;
-                run.example(format_args!(
-                    "{key}: {} was unknown to the coordinator; adopted",
-                    record.item.action
-                ));
-                tracing::warn!(
-                    %key, action = %record.item.action,
-                    "adopting an unknown request that the MDT lists as started"
-                );
-                cx.counts.adopted += 1;
-                return Some(Decision::Adopt {
-                    item: Box::new(adopted(*record)),
-                    cancelled: errno == ECANCELED,
-                });
+        let difference = run.asked.take(&key, number)?;
+
+        match errno {
+            0 | ECANCELED => resolve_known_at_mdt(cx, run, key, difference, errno),
+            ENOENT => resolve_unknown_at_mdt(cx, run, key, difference),
+            _ => {
+                run.report.undecided += 1;
+                None
             }
-            (Difference::Missing(record), ENOENT) => {
-                run.report.stale += 1;
-                run.example(format_args!(
-                    "{key}: {} is listed as started, but the MDT does not know it",
-                    record.item.action
-                ));
-            }
-            // The keepalive can still succeed: a purge that reached no copytool leaves the request in the
-            // MDT's memory (Lustre `hsm_cancel_all_actions`).
-            (Difference::Cancelled, 0 | ECANCELED) => {
-                if let Some(handle) = handle {
-                    run.report.dropped += 1;
-                    run.example(format_args!(
-                        "{key}: cancelled at the MDT; cancelling it in the coordinator"
-                    ));
-                    tracing::warn!(%key, "MDT lists the request as cancelled; cancelling it");
-                    return Some(Decision::Cancel(handle));
-                }
-            }
-            (_, 0 | ECANCELED) => run.report.alive += 1,
-            (Difference::Ended | Difference::Cancelled, ENOENT) => {
-                if let Some(handle) = handle.filter(|&handle| cx.table.at(handle).state != State::Running) {
-                    run.report.dropped += 1;
-                    run.example(format_args!("{key}: already completed at the MDT; dropped"));
-                    tracing::warn!(%key, "MDT lists the request as completed; dropping it");
-                    cx.counts.given_up += 1;
-                    return Some(Decision::Drop(handle));
-                }
-            }
-            (_, ENOENT) => {
-                run.report.forgotten += 1;
-                run.example(format_args!("{key}: unknown to the MDT"));
-            }
-            _ => run.report.undecided += 1,
         }
-        None
+    }
+}
+
+/// Acts on a difference whose request the MDT still has. `errno` is ECANCELED if a user has cancelled it.
+fn resolve_known_at_mdt(
+    cx: &mut Context,
+    run: &mut Run,
+    key: RequestKey,
+    difference: Difference,
+    errno: i32,
+) -> Option<Decision> {
+    let handle = cx.table.find(key);
+    match difference {
+        // Check the table again, because the request may have arrived since it was listed.
+        Difference::Missing(record) if handle.is_none() => {
+            let action = record.item.action;
+            run.report.adopted += 1;
+            run.add_example(format_args!("{key}: {action} was unknown to the coordinator; adopted"));
+            tracing::warn!(%key, %action, "adopting an unknown request that the MDT lists as started");
+            cx.counts.adopted += 1;
+            Some(Decision::Adopt { item: Box::new(adopted(*record)), cancelled: errno == ECANCELED })
+        }
+
+        // The keepalive can still succeed: a purge that reached no copytool leaves the request in the MDT's
+        // memory (Lustre `hsm_cancel_all_actions`).
+        Difference::Cancelled => {
+            let handle = handle?;
+            run.report.dropped += 1;
+            run.add_example(format_args!("{key}: cancelled at the MDT; cancelling it in the coordinator"));
+            tracing::warn!(%key, "MDT lists the request as cancelled; cancelling it");
+            Some(Decision::Cancel(handle))
+        }
+
+        Difference::Missing(_) | Difference::Unlisted | Difference::Ended => {
+            run.report.alive += 1;
+            None
+        }
+    }
+}
+
+/// Acts on a difference whose request the MDT does not have.
+fn resolve_unknown_at_mdt(
+    cx: &mut Context,
+    run: &mut Run,
+    key: RequestKey,
+    difference: Difference,
+) -> Option<Decision> {
+    match difference {
+        Difference::Missing(record) => {
+            let action = record.item.action;
+            run.report.stale += 1;
+            run.add_example(format_args!(
+                "{key}: {action} is listed as started, but the MDT does not know it"
+            ));
+            None
+        }
+
+        // A running request stays with its mover until that mover sends `done`.
+        Difference::Ended | Difference::Cancelled => {
+            let handle = cx.table.find(key).filter(|&handle| cx.table.at(handle).state != State::Running)?;
+            run.report.dropped += 1;
+            run.add_example(format_args!("{key}: already completed at the MDT; dropped"));
+            tracing::warn!(%key, "MDT lists the request as completed; dropping it");
+            cx.counts.given_up += 1;
+            Some(Decision::Drop(handle))
+        }
+
+        // The normal handling of the keepalive investigates whether to resubmit the request.
+        Difference::Unlisted => {
+            run.report.forgotten += 1;
+            run.add_example(format_args!("{key}: unknown to the MDT"));
+            None
+        }
     }
 }
 
@@ -336,17 +371,40 @@ fn adopted(Listed { item, truncated, .. }: Listed) -> ActionItem {
     ActionItem { timestamp: 0, extra: extra.into(), dfid, ..item }
 }
 
+/// Compares a listed request with the coordinator's request of the same key.
+fn compare_known(cx: &Context, run: &mut Run, handle: Handle, record: &Listed) {
+    let key = record.item.key();
+    run.mark_listed(handle);
+    run.report.known += 1;
+
+    let action = cx.table.at(handle).kind.action();
+    let archive_id = cx.table.archive_id(handle);
+    if action != record.item.action || archive_id != record.item.archive_id {
+        run.report.different += 1;
+        run.add_example(format_args!(
+            "{key}: the coordinator has {action} for archive {archive_id}, but the MDT lists {} for archive {}",
+            record.item.action, record.item.archive_id
+        ));
+    }
+
+    match record.status {
+        ListedStatus::Waiting | ListedStatus::Started => {}
+        ListedStatus::Cancelling | ListedStatus::Cancelled => run.add_difference(key, Difference::Cancelled),
+        ListedStatus::Ended => run.add_difference(key, Difference::Ended),
+    }
+}
+
 /// Records a difference if the request should have been in the listing but was not.
 fn check_unlisted(cx: &Context, run: &mut Run, handle: Handle) {
     let request = cx.table.at(handle);
     // Lost and bound requests are already being handled with the MDT.
     if matches!(request.state, State::Lost | State::Bound)
         || request.timestamp >= run.began
-        || run.has_seen(handle)
+        || run.is_listed(handle)
     {
         return;
     }
     if run.listing.all_mdts || run.sequences.contains(&request.fid.seq) {
-        run.found(request.key(), Difference::Unlisted);
+        run.add_difference(request.key(), Difference::Unlisted);
     }
 }

@@ -83,6 +83,7 @@ impl Mdt {
         self.removed.insert(fid, gone);
         let value = format!("{archive_id} {}", gone.since);
         effects.record(record_name(fid), Some(value));
+
         let oldest = cx.now.wall.0.saturating_sub(RETENTION.as_nanos() as i64);
         while let Some(&(since, fid)) = self.removed.by_age.first()
             && (since < oldest || self.removed.of.len() > MAX_ENTRIES)
@@ -140,8 +141,10 @@ impl Mdt {
     ) -> Option<LostRequest> {
         self.clear_failure(cx.table.target(handle), effects);
         self.record_removed(cx, handle, effects);
-        (!self.lost.is_full())
-            .then(|| LostRequest::new(if errno == ENOENT { Stage::CheckFile } else { Stage::End }))
+        if self.lost.is_full() {
+            return None;
+        }
+        Some(LostRequest::new(if errno == ENOENT { Stage::CheckFile } else { Stage::End }))
     }
 
     /// Handles the MDT's reply to the successful completion of a REMOVE.
@@ -153,7 +156,8 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let Some(handle) = self.lost_answered(cx, key, u64::MAX, Stage::End) else { return Decision::Wait };
-        let later = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+        let is_transient = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+
         match errno {
             0 => {
                 cx.counts.removes_told += 1;
@@ -161,11 +165,15 @@ impl Mdt {
                 self.forget_removed(key.fid, effects);
                 return Decision::Ended(handle, Outcome::Done, 0);
             }
+
+            // The MDT has forgotten the request, so a new REMOVE may be needed to clear the file's flags.
             ENOENT => self.ask_now(cx, handle, Stage::CheckFile),
-            _ if later && self.lost.may_keep_retrying(handle, cx.now.mono) => {
+            _ if is_transient && self.lost.may_keep_retrying(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
                 self.ask_later(cx, handle);
             }
+
+            // The file may still be marked as archived. As a failed request, the REMOVE raises an alert.
             _ => {
                 tracing::error!(
                     %key, errno,

@@ -22,7 +22,7 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 use super::MdtTimer;
-use super::lost_requests::{KEEPALIVE_STAGES, LostRequest, Stage};
+use super::lost_requests::{FILE_STATE_STAGES, KEEPALIVE_STAGES, LostRequest, Stage};
 use super::questions::Answer;
 use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
@@ -58,11 +58,11 @@ impl Mdt {
     /// likely it completed and its `done` was lost with the mover. Returns `false` if too many investigations
     /// are in progress.
     pub fn investigate_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
-        let room = !self.lost.is_full();
-        if room {
+        let has_room = !self.lost.is_full();
+        if has_room {
             self.investigate(cx, handle, LostRequest::new(Stage::First));
         }
-        room
+        has_room
     }
 
     /// Marks the waiting ARCHIVEs that are older than a successful REMOVE of their file as already completed.
@@ -82,7 +82,9 @@ impl Mdt {
 
     /// Schedules the next investigation step, unless too many queries are unanswered.
     pub fn arm_lost(&mut self, cx: &Context) {
-        if let Some(at) = self.lost.due.next().filter(|_| self.lost.asked.len() < MAX_UNANSWERED) {
+        if self.lost.asked.len() < MAX_UNANSWERED
+            && let Some(at) = self.lost.due.next()
+        {
             // Use a deadline after now, so that the work runs in a separate step.
             self.timers.set(MdtTimer::LostRequest, at.max(Mono(cx.now.mono.0 + 1)));
         }
@@ -113,6 +115,8 @@ impl Mdt {
         while self.lost.asked.len() < MAX_UNANSWERED {
             let Some(handle) = self.lost.due.pop(cx.now.mono) else { break };
             let Some(lost) = self.lost.of.get(&handle) else { continue };
+
+            // The success would complete the restore that has the cookie now.
             if lost.stage == Stage::End && self.taken_cookie(handle).is_some() {
                 self.ask_now(cx, handle, Stage::CheckFile);
                 continue;
@@ -122,7 +126,7 @@ impl Mdt {
             let key = cx.table.at(handle).key();
             let call = match lost.stage {
                 Stage::End => {
-                    let item = Box::new(cx.table.item(handle, true));
+                    let item = Box::new(cx.table.item(handle));
                     effects.visible.push(Effect::EndAtLustre { item, errno: 0 });
                     continue;
                 }
@@ -132,7 +136,7 @@ impl Mdt {
                 Stage::First | Stage::Wanted | Stage::CheckFile => LustreCall::State { key, number },
                 Stage::Logged | Stage::StillLogged => LustreCall::Logged { key, number },
                 Stage::Request | Stage::Renew => {
-                    let mut item = Box::new(cx.table.item(handle, true));
+                    let mut item = Box::new(cx.table.item(handle));
                     self.prepare_resubmission(cx, &mut item, effects);
                     LustreCall::Request { item, number }
                 }
@@ -150,13 +154,15 @@ impl Mdt {
             State::Lost => match self.lost.of.get_mut(&handle) {
                 // A resubmission is in progress and may create a second request. Wait for its reply.
                 Some(lost) if lost.stage == Stage::Request && self.lost.asked.get(&handle).is_some() => {
-                    lost.back = true
+                    lost.was_redelivered = true
                 }
                 // The MDT is expected to know the old request.
                 Some(lost) if lost.stage == Stage::Renew => {}
                 // A mover has completed the request, so this evidence may be outdated. Remember it, because
                 // it may also be a new delivery.
-                Some(lost) if matches!(lost.stage, Stage::CheckFile | Stage::End) => lost.back = true,
+                Some(lost) if matches!(lost.stage, Stage::CheckFile | Stage::End) => {
+                    lost.was_redelivered = true
+                }
                 _ => return Decision::Requeue(handle),
             },
             _ => {}
@@ -173,51 +179,76 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let request = cx.table.at(handle);
-        let key = request.key();
-        let kind = request.kind;
-        let state = request.state;
-        match state {
+        match request.state {
+            // The request may have just completed, with its `done` still on the way. So only mark it: the
+            // mark matters if the mover fails or disappears.
             State::Running => {
                 if !request.has(LOST_AT_MDT) {
+                    tracing::info!(key = %request.key(), "MDT no longer knows a running request");
                     cx.table.set(handle, LOST_AT_MDT, true);
-                    tracing::info!(%key, "MDT no longer knows a running request");
                 }
+                Decision::Wait
             }
-            State::Lost => match self.lost.answered(handle, number, &KEEPALIVE_STAGES) {
-                Some(Stage::Acknowledged) => return self.end_acknowledged(cx, handle, effects),
-                Some(Stage::Confirm) => {
-                    cx.counts.forgotten_at_mdt += 1;
-                    tracing::info!(%key, "MDT confirmed that it does not know the request");
-                    self.ask_now(cx, handle, Stage::Wanted);
-                }
-                Some(_) => {
-                    let since = self.lost.of.get(&handle).map_or(cx.now.mono, |lost| lost.since);
-                    if cx.now.mono.since(since) < investigation_timeout(cx) {
-                        self.ask_later(cx, handle);
-                        return Decision::Wait;
-                    }
-                    tracing::warn!(%key, "MDT did not deliver the forgotten restore again; dropping it");
-                    cx.counts.given_up += 1;
-                    return Decision::Drop(handle);
-                }
-                None => {}
-            },
-            // This is a duplicate delivery of a completed request, so it must not be resubmitted.
-            State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited
-                if request.has(ENDED_BEFORE) && kind != Kind::Restore =>
-            {
-                return self.drop_late(cx, handle);
-            }
+
             State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited => {
-                if !self.lost.is_full() {
-                    return Decision::Investigate(handle, LostRequest::new(Stage::First));
+                if request.has(ENDED_BEFORE) && request.kind != Kind::Restore {
+                    // This is a duplicate delivery of a completed request, so it must not be resubmitted.
+                    self.drop_late(cx, handle)
+                } else if self.lost.is_full() {
+                    // The request's next keepalive gets the same reply, and tries again.
+                    Decision::Wait
+                } else {
+                    Decision::Investigate(handle, LostRequest::forgotten())
                 }
             }
+
+            State::Lost => self.still_unknown_at_mdt(cx, handle, number, effects),
             // These states have their own queries in progress.
-            State::Checking | State::Bound => {}
-            State::Free | State::Detached => {}
+            State::Checking | State::Bound => Decision::Wait,
+            State::Free | State::Detached => Decision::Wait,
         }
-        Decision::Wait
+    }
+
+    /// Continues an investigation after a keepalive has shown that the MDT does not know the request.
+    fn still_unknown_at_mdt(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        number: u64,
+        effects: &mut Effects,
+    ) -> Decision {
+        let Some(stage) = self.lost.answered(handle, number, &KEEPALIVE_STAGES) else {
+            return Decision::Wait;
+        };
+        let key = cx.table.at(handle).key();
+
+        match stage {
+            Stage::Acknowledged => self.end_acknowledged(cx, handle, effects),
+            Stage::Confirm => {
+                cx.counts.forgotten_at_mdt += 1;
+                tracing::info!(%key, "MDT confirmed that it does not know the request");
+                self.ask_now(cx, handle, Stage::Wanted);
+                Decision::Wait
+            }
+
+            // The remaining stage is `Redelivery`: a restore waits for the MDT to deliver it again.
+            _ if self.has_timed_out(cx, handle) => {
+                tracing::warn!(%key, "MDT did not deliver the forgotten restore again; dropping it");
+                cx.counts.given_up += 1;
+                Decision::Drop(handle)
+            }
+            _ => {
+                self.ask_later(cx, handle);
+                Decision::Wait
+            }
+        }
+    }
+
+    fn has_timed_out(&self, cx: &Context, handle: Handle) -> bool {
+        self.lost
+            .of
+            .get(&handle)
+            .is_some_and(|lost| cx.now.mono.since(lost.since) >= investigation_timeout(cx))
     }
 
     /// Waits for the MDT to deliver a restore again, as it does after a restart.
@@ -257,7 +288,8 @@ impl Mdt {
         self.arm_lost(cx);
     }
 
-    /// Continues an investigation with the HSM state of the request's file.
+    /// Continues an investigation with the HSM state of the request's file. The request is dropped unless its
+    /// action is still needed.
     pub(super) fn state_answered(
         &mut self,
         cx: &mut Context,
@@ -265,17 +297,15 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let Answer { key, number, value: state } = answer;
-        let Some(handle) = cx.table.find(key) else {
-            return Decision::Wait;
-        };
-        let asked = self.lost.answered(handle, number, &[Stage::First, Stage::Wanted, Stage::CheckFile]);
-        let Some(stage) = asked else {
+        let Some(handle) = cx.table.find(key) else { return Decision::Wait };
+        let Some(stage) = self.lost.answered(handle, number, &FILE_STATE_STAGES) else {
             return Decision::Wait;
         };
         let kind = cx.table.at(handle).kind;
-        let removed = self.is_copy_gone(cx, handle);
-        let wanted = match state {
-            Ok(state) if removed && state.is_released() => {
+        let is_copy_gone = self.is_copy_gone(cx, handle);
+
+        let is_needed = match state {
+            Ok(state) if is_copy_gone && state.is_released() => {
                 tracing::error!(
                     %key,
                     "data lost: the file was released after a mover had removed its archived copy"
@@ -283,15 +313,14 @@ impl Mdt {
                 false
             }
             Ok(state) => is_wanted(kind, state),
-            Err(ENOENT) if removed => false,
             // The copy of a deleted file may still have to be removed.
-            Err(ENOENT) => kind == Kind::Remove,
+            Err(ENOENT) => kind == Kind::Remove && !is_copy_gone,
             // Without evidence that the action was done, assume that it is still needed.
             Err(_) if stage != Stage::CheckFile => true,
+            // A mover has already run the request, so it is repeated only with evidence that it is needed.
             Err(errno) => {
                 cx.counts.unanswered += 1;
-                let since = self.lost.of.get(&handle).map_or(cx.now.mono, |lost| lost.since);
-                if errno != ENOSYS && cx.now.mono.since(since) < investigation_timeout(cx) {
+                if errno != ENOSYS && !self.has_timed_out(cx, handle) {
                     self.ask_later(cx, handle);
                     return Decision::Wait;
                 }
@@ -303,68 +332,84 @@ impl Mdt {
                 false
             }
         };
-        if stage == Stage::CheckFile
-            && !wanted
-            && !removed
-            && state.is_ok()
-            && self.lost.second_copytool.is_suspicious(cx.now.mono)
-        {
-            tracing::error!(
-                "several requests were already done when movers reached them; check whether \
-                     another copytool is registered on the same mount. Lustre sends every request to \
-                     both copytools, and unregisters both when one exits"
-            );
+
+        // Our mover has failed, and yet the action is done.
+        if stage == Stage::CheckFile && state.is_ok() && !is_needed && !is_copy_gone {
+            self.lost.second_copytool.count_request_done_elsewhere(cx.now.mono);
         }
+
         // Do not resubmit a request that has completed before. This does not apply to restores, which the MDT
         // delivers again by itself.
-        let over = kind != Kind::Restore && cx.table.at(handle).has(ENDED_BEFORE);
+        let has_completed_before = kind != Kind::Restore && cx.table.at(handle).has(ENDED_BEFORE);
+        if !is_needed || has_completed_before {
+            if is_copy_gone {
+                self.forget_removed(key.fid, effects);
+            }
+            self.end_copy_search(cx, handle, effects);
+            return Decision::Drop(handle);
+        }
+
         // A resubmission would put the request behind a newer one that undoes it.
         let is_outdated = match kind {
             Kind::Remove => self.is_superseded(cx, handle),
             Kind::Archive => stage != Stage::First && has_newer_remove(cx, key),
             Kind::Restore => false,
         };
+        if is_outdated {
+            tracing::info!(%key, "not resubmitting the request: a newer request for its file supersedes it");
+            self.end_copy_search(cx, handle, effects);
+            return Decision::Drop(handle);
+        }
+
+        self.continue_with_needed_request(cx, handle, stage);
+        Decision::Wait
+    }
+
+    /// Starts the next stage of an investigation, after the query of `stage` has shown that the action is
+    /// still needed.
+    fn continue_with_needed_request(&mut self, cx: &mut Context, handle: Handle, stage: Stage) {
+        let request = cx.table.at(handle);
+        let key = request.key();
+
         match stage {
-            _ if !wanted || over => {
-                if removed {
-                    self.forget_removed(key.fid, effects);
-                }
-                self.end_copy_search(cx, handle, effects);
-                return Decision::Drop(handle);
-            }
-            _ if is_outdated => {
-                tracing::info!(%key, "not resubmitting the request: a newer request for its file supersedes it");
-                self.end_copy_search(cx, handle, effects);
-                return Decision::Drop(handle);
-            }
-            Stage::First if cx.table.at(handle).has(LISTED) => self.ask_now(cx, handle, Stage::Logged),
+            // One reply does not prove the loss. A request from a saved list may not even belong to this MDT.
+            Stage::First if request.has(LISTED) => self.ask_now(cx, handle, Stage::Logged),
             Stage::First => self.confirm(cx, handle),
-            Stage::Wanted if kind == Kind::Restore => {
-                tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
-                self.await_redelivery(cx, handle);
-            }
-            // The REMOVE may have completed in another term, and the file may have been archived again since.
-            Stage::Wanted if kind == Kind::Remove && !removed && cx.leadership.is_some() => {
-                self.ask_now(cx, handle, Stage::StillLogged);
-            }
-            Stage::Wanted => {
-                tracing::info!(%key, "MDT has forgotten the request; resubmitting it");
-                self.ask_now(cx, handle, Stage::Request);
-            }
-            _ if self.lost.of.get_mut(&handle).is_some_and(|lost| std::mem::take(&mut lost.back)) => {
-                tracing::info!(
-                    %key,
-                    "request is still needed and the MDT may have delivered it again; checking with the MDT"
-                );
-                self.ask_now(cx, handle, Stage::Confirm);
-            }
+
+            // The MDT has confirmed the loss.
+            Stage::Wanted => match request.kind {
+                Kind::Restore => {
+                    tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
+                    self.await_redelivery(cx, handle);
+                }
+                // The REMOVE may have completed in another term, and the file may have been archived again
+                // since.
+                Kind::Remove if cx.leadership.is_some() && !self.is_copy_gone(cx, handle) => {
+                    self.ask_now(cx, handle, Stage::StillLogged);
+                }
+                Kind::Remove | Kind::Archive => {
+                    tracing::info!(%key, "MDT has forgotten the request; resubmitting it");
+                    self.ask_now(cx, handle, Stage::Request);
+                }
+            },
+
+            // The remaining stage is `CheckFile`: a mover has run the request.
             _ => {
-                cx.counts.forgotten_at_mdt += 1;
-                tracing::info!(%key, "request is still needed but unknown to the MDT; resubmitting it");
-                self.ask_now(cx, handle, Stage::Request);
+                let lost = self.lost.of.get_mut(&handle);
+                let may_be_redelivered = lost.is_some_and(|lost| std::mem::take(&mut lost.was_redelivered));
+                if may_be_redelivered {
+                    tracing::info!(
+                        %key,
+                        "request is still needed and the MDT may have delivered it again; checking with the MDT"
+                    );
+                    self.ask_now(cx, handle, Stage::Confirm);
+                } else {
+                    cx.counts.forgotten_at_mdt += 1;
+                    tracing::info!(%key, "request is still needed but unknown to the MDT; resubmitting it");
+                    self.ask_now(cx, handle, Stage::Request);
+                }
             }
         }
-        Decision::Wait
     }
 
     /// Handles the action that the MDT's log has for the file of an unconfirmed request. A restarted MDT
@@ -379,9 +424,11 @@ impl Mdt {
         if let Some(handle) = self.lost_answered(cx, key, number, Stage::StillLogged) {
             return self.resubmit_if_logged(cx, handle, logged);
         }
+
         let Some(handle) = self.lost_answered(cx, key, number, Stage::Logged) else { return Decision::Wait };
         let action = cx.table.at(handle).kind.action();
         match logged {
+            // The request is real. Continue as for any request that the MDT has reported as unknown once.
             Ok(Some(logged)) if logged == action => {
                 cx.table.set(handle, LISTED, false);
                 self.confirm(cx, handle);
@@ -434,24 +481,31 @@ impl Mdt {
         if let Some(handle) = self.lost_answered(cx, key, number, Stage::Renew) {
             return self.renewal_answered(cx, handle, errno, effects);
         }
+
         let Some(handle) = self.lost_answered(cx, key, number, Stage::Request) else { return Decision::Wait };
-        let back = self.lost.of.get(&handle).is_some_and(|lost| lost.back);
-        let later = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+        let was_redelivered = self.lost.of.get(&handle).is_some_and(|lost| lost.was_redelivered);
+        let is_transient = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+
         match errno {
-            _ if back => {
+            // The MDT has delivered the old request in the meantime, so that one still has to run.
+            _ if was_redelivered => {
                 tracing::info!(%key, "MDT still knows the original request; requeuing it");
                 Decision::Requeue(handle)
             }
+
+            // The new request arrives with a cookie of its own.
             0 => {
                 tracing::info!(%key, "resubmitted the forgotten request");
                 cx.counts.requested_again += 1;
                 Decision::Drop(handle)
             }
-            _ if later && self.lost.may_keep_retrying(handle, cx.now.mono) => {
+
+            _ if is_transient && self.lost.may_keep_retrying(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
                 self.ask_later(cx, handle);
                 Decision::Wait
             }
+
             ENOENT => {
                 tracing::info!(
                     %key,
@@ -461,6 +515,8 @@ impl Mdt {
                 cx.counts.given_up += 1;
                 Decision::Drop(handle)
             }
+
+            // Keep it as a failed request, so that an operator sees it and can retry it.
             _ => {
                 tracing::error!(%key, errno, "MDT rejected the resubmitted request; dropping it");
                 cx.counts.given_up += 1;

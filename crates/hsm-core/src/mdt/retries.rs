@@ -137,12 +137,45 @@ fn is_outdated(cx: &Context, (_, kind, _): Target, key: RequestKey) -> bool {
     }
 }
 
+fn failed_attempt(cx: &Context, Completion { handle, mover, status }: Completion<'_>) -> Attempt {
+    let request = cx.table.at(handle);
+    let waited_ns = Duration::from_millis(u64::from(request.waited_ms)).as_nanos() as i64;
+    Attempt {
+        cookie: request.cookie,
+        mover: mover.to_owned(),
+        errno: status,
+        sent: Wall(request.timestamp.saturating_add(waited_ns)),
+        failed: cx.now.wall,
+    }
+}
+
+/// Returns whether and when a request that has just failed is resubmitted.
+fn stage_after_failure(cx: &Context, failure: &Failure, then: FollowUp) -> Stage {
+    let counted_failures = failure.failures - failure.spared;
+    let may_retry = match then {
+        FollowUp::Again | FollowUp::OtherMover => return Stage::Alive,
+        FollowUp::Retry | FollowUp::Suspect => counted_failures <= cx.config.retry_limit,
+        FollowUp::Resume => true,
+        FollowUp::GiveUp | FollowUp::NoCopy => false,
+    };
+
+    // With truncated data, the retry would not be the request that the user made.
+    if !may_retry || failure.truncated {
+        return Stage::Dead;
+    }
+
+    let backoff = cx.config.retry_backoff;
+    let doubled = backoff.saturating_mul(1 << counted_failures.saturating_sub(1).min(20));
+    Stage::Waiting(cx.now.mono + doubled.min(MAX_BACKOFF.max(backoff)))
+}
+
 impl Mdt {
     /// Adds a request that failed without a mover to the failed requests, so that an operator can retry it.
     pub fn given_up(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
         self.keep_failed(cx, Completion { handle, mover: "", status: errno }, FollowUp::GiveUp, effects);
     }
 
+    /// Adds a failed attempt to the list of failed requests, and schedules the retry that `then` allows.
     pub(super) fn keep_failed(
         &mut self,
         cx: &mut Context,
@@ -150,51 +183,34 @@ impl Mdt {
         then: FollowUp,
         effects: &mut Effects,
     ) {
-        let Completion { handle, mover, status: errno } = completion;
+        let Completion { handle, status: errno, .. } = completion;
         let target = cx.table.target(handle);
-        let is_gone = errno == ENOENT && matches!(then, FollowUp::Again | FollowUp::Retry | FollowUp::GiveUp);
-        if errno == ECANCELED || is_gone || cx.config.dead_letters == 0 {
+
+        // A cancelled request and a request for a deleted file need no retry. With the other follow-ups,
+        // ENOENT may have come from the archive.
+        let is_file_deleted =
+            errno == ENOENT && matches!(then, FollowUp::Again | FollowUp::Retry | FollowUp::GiveUp);
+        if errno == ECANCELED || is_file_deleted || cx.config.dead_letters == 0 {
             return self.clear_failure(target, effects);
         }
-        let request = cx.table.at(handle);
-        let truncated = cx.table.data.at(request.data).truncated;
-        let sent = Duration::from_millis(u64::from(request.waited_ms)).as_nanos() as i64;
-        let attempt = Attempt {
-            cookie: request.cookie,
-            mover: mover.to_owned(),
-            errno,
-            sent: Wall(request.timestamp.saturating_add(sent)),
-            failed: cx.now.wall,
-        };
-        let item = cx.table.item(handle, true);
+
+        let item = cx.table.item(handle);
+        let truncated = cx.table.data.at(cx.table.at(handle).data).truncated;
         if !self.failed.all.contains_key(&target) {
             self.failed.add(target, Failure::new(item.clone(), truncated));
             self.drop_oldest_failed(cx, effects);
         }
-        let limit = cx.config.retry_limit;
-        let backoff = cx.config.retry_backoff;
-        let Some(failure) = self.failed.all.get_mut(&target) else {
-            return;
-        };
-        failure.failed(item, truncated, attempt);
+
+        // The new entry itself is dropped if the list is full of reports of lost copies.
+        let Some(failure) = self.failed.all.get_mut(&target) else { return };
+        failure.failed(item, truncated, failed_attempt(cx, completion));
         if then == FollowUp::Resume {
             failure.spared += 1;
         }
-        let tried = failure.failures - failure.spared;
-        let wanted = match then {
-            FollowUp::Retry | FollowUp::Suspect => tried <= limit,
-            FollowUp::Resume => true,
-            FollowUp::Again | FollowUp::OtherMover | FollowUp::GiveUp | FollowUp::NoCopy => false,
-        };
-        let stage = if matches!(then, FollowUp::Again | FollowUp::OtherMover) {
-            Stage::Alive
-        } else if wanted && !failure.truncated {
-            let doubled = backoff.saturating_mul(1 << tried.saturating_sub(1).min(20));
-            Stage::Waiting(cx.now.mono + doubled.min(MAX_BACKOFF.max(backoff)))
-        } else {
-            Stage::Dead
-        };
+
+        let stage = stage_after_failure(cx, failure, then);
         match stage {
+            // `decide_missing_copy` logs the result of the search for a copy.
             Stage::Dead if then != FollowUp::NoCopy => {
                 tracing::warn!(
                     key = %failure.item.key(), errno, failures = failure.failures,
@@ -329,40 +345,48 @@ impl Mdt {
     }
 
     fn arm_retries(&mut self, cx: &Context) {
-        let due = self.failed.due.next().filter(|_| self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS);
+        // At the limit, the next reply from an MDT sets the timer again.
+        let has_room = self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS;
+        let due = if has_room { self.failed.due.next() } else { None };
         self.timers.arm(MdtTimer::Retry, due.map(|due| due.max(cx.now.mono)));
     }
 
     /// Resubmits the failed requests that are due.
     pub(super) fn retry_due(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS {
-            let Some(target) = self.failed.due.pop(cx.now.mono) else { break };
-            // Skip the resubmission if a request for the same action has arrived in the meantime.
-            let there = cx.table.of_file(target.0, MAX_REQUESTS_PER_FILE);
-            if there.into_iter().any(|handle| cx.table.target(handle) == target) {
-                self.failed.set_stage(target, Stage::Alive);
-                continue;
-            }
-            // The retry would get a new cookie, and undo the newer request. If that one succeeds, it deletes this entry.
-            if self.failed.all.get(&target).is_some_and(|failure| is_outdated(cx, target, failure.item.key()))
-            {
-                self.move_failure(cx, target, Stage::Dead, effects);
-                continue;
-            }
-            self.failed.set_stage(target, Stage::Asking);
-            if let Some(failure) = self.failed.all.get_mut(&target) {
-                failure.asks += 1;
-                let number = self.failed.asking.ask(&mut cx.table, failure.item.key(), target);
-                tracing::info!(
-                    key = %failure.item.key(), failures = failure.failures,
-                    "resubmitting a failed request to the MDT"
-                );
-                let mut item = Box::new(failure.item.clone());
-                self.prepare_resubmission(cx, &mut item, effects);
-                effects.ask(LustreCall::Request { item, number });
-            }
+        while self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS
+            && let Some(target) = self.failed.due.pop(cx.now.mono)
+        {
+            self.resubmit_failed(cx, target, effects);
         }
         self.arm_retries(cx);
+    }
+
+    fn resubmit_failed(&mut self, cx: &mut Context, target: Target, effects: &mut Effects) {
+        // Skip the resubmission if a request for the same action has arrived in the meantime.
+        let (fid, _, _) = target;
+        let requests = cx.table.of_file(fid, MAX_REQUESTS_PER_FILE);
+        if requests.into_iter().any(|handle| cx.table.target(handle) == target) {
+            return self.failed.set_stage(target, Stage::Alive);
+        }
+
+        // The retry would get a new cookie, and undo the newer request. If that one succeeds, it deletes this
+        // entry.
+        if self.failed.all.get(&target).is_some_and(|failure| is_outdated(cx, target, failure.item.key())) {
+            return self.move_failure(cx, target, Stage::Dead, effects);
+        }
+
+        self.failed.set_stage(target, Stage::Asking);
+        let Some(failure) = self.failed.all.get_mut(&target) else { return };
+        failure.asks += 1;
+        let number = self.failed.asking.ask(&mut cx.table, failure.item.key(), target);
+        tracing::info!(
+            key = %failure.item.key(), failures = failure.failures,
+            "resubmitting a failed request to the MDT"
+        );
+
+        let mut item = Box::new(failure.item.clone());
+        self.prepare_resubmission(cx, &mut item, effects);
+        effects.ask(LustreCall::Request { item, number });
     }
 
     /// Handles the MDT's reply to a resubmission. Returns `false` if it was not for a failed request.
@@ -373,14 +397,17 @@ impl Mdt {
         effects: &mut Effects,
     ) -> bool {
         let Answer { key, number, value: errno } = answer;
+
         // Other code may resubmit the same request concurrently, so accept only the reply with this query's
         // own number.
         let Some(target) = self.failed.asking.take_own(&key, number) else { return false };
         let Some(failure) = self.failed.all.get_mut(&target) else {
             return true;
         };
+
         failure.refused = (errno != 0).then_some(errno);
         let stage = match errno {
+            // The entry stays until the new request succeeds, so that its failures add up.
             0 => {
                 failure.asks = 0;
                 cx.counts.retried += 1;
@@ -391,6 +418,7 @@ impl Mdt {
             }
             _ => Stage::Dead,
         };
+
         if errno == ENOENT {
             tracing::info!(%key, "not retrying the failed request: its file no longer exists");
             self.clear_failure(target, effects);
@@ -400,6 +428,7 @@ impl Mdt {
             }
             self.move_failure(cx, target, stage, effects);
         }
+
         self.arm_retries(cx);
         true
     }

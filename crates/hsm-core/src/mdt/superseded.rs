@@ -158,7 +158,7 @@ impl Mdt {
     fn is_superseded_resubmission(&self, cx: &Context, handle: Handle) -> bool {
         let record = self.resubmitted.of.get(&cx.table.at(handle).fid);
         record.is_some_and(|remove| remove.is_superseded && !remove.has_expired(cx))
-            && cx.table.item(handle, true).extent_length == RESUBMITTED_LENGTH
+            && cx.table.item(handle).extent_length == RESUBMITTED_LENGTH
     }
 
     /// Returns whether an ARCHIVE that is newer than this REMOVE has already been on a mover. This happens if the

@@ -68,11 +68,12 @@ impl Mdt {
             self.clear_opposite_failure(cx.table.target(handle), effects);
             return AfterEnd::Final;
         }
+
         let request = cx.table.at(handle);
         let kind = request.kind;
-        let again = request.has(REDELIVERED);
+        let was_redelivered = request.has(REDELIVERED);
         let then = match blame {
-            _ if again => FollowUp::Again,
+            _ if was_redelivered => FollowUp::Again,
             Blame::No => FollowUp::Retry,
             Blame::Perhaps => FollowUp::Suspect,
             Blame::Yes => FollowUp::Resume,
@@ -81,18 +82,22 @@ impl Mdt {
         if !is_restore_without_copy(cx, handle, status) {
             self.keep_failed(cx, completion, then, effects);
         }
+
+        // Readers stay blocked if the MDT has not received the error.
         if kind == Kind::Restore
             && let Some(lost) = self.unacknowledged_restore(cx, handle, status)
         {
             return AfterEnd::Investigate(LostRequest { mover: mover.to_owned(), ..lost });
         }
-        if again {
+
+        if was_redelivered {
             cx.table.set(handle, REDELIVERED, false);
             // An archive or remove may have been delivered twice although it is needed only once, so have it
             // checked first. A restore is delivered again after an MDT restart, and is still needed.
             cx.table.set(handle, ENDED_BEFORE, kind != Kind::Restore);
             return AfterEnd::Requeue;
         }
+
         if self.was_refused_as_bound(cx, handle, status) { AfterEnd::Unbind } else { AfterEnd::Final }
     }
 
@@ -109,27 +114,35 @@ impl Mdt {
         let key = request.key();
         let kind = request.kind;
         let lost_at_mdt = request.has(LOST_AT_MDT);
-        let refused = acknowledgement == Acknowledgement::Refused;
-        let evicted = EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRefused;
+        let was_rejected = acknowledgement == Acknowledgement::Refused;
+        let may_be_evicted =
+            EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRefused;
+
         // A copytool's own error never reaches an MDT that has forgotten the request.
-        let unacknowledged =
-            status == ENOENT || evicted || (lost_at_mdt && ![0, ECANCELED].contains(&status));
-        if kind == Kind::Restore || !unacknowledged || !self.can_investigate(cx) {
+        let may_have_missed_mdt =
+            status == ENOENT || may_be_evicted || (lost_at_mdt && ![0, ECANCELED].contains(&status));
+        if kind == Kind::Restore || !may_have_missed_mdt || !self.can_investigate(cx) {
             return None;
         }
-        if refused && status == ENOENT {
+
+        // An MDT that has forgotten this request may have forgotten the queued ARCHIVEs too.
+        if was_rejected && status == ENOENT {
             self.restart_checks.suspect_restart(cx.now.mono);
         }
-        let again = self.lost.recent_investigations.again((key.fid, kind, evicted), cx.now.mono);
-        if again && !lost_at_mdt && !refused {
+
+        // Without evidence against the MDT, a repeated error is the copytool's own, and is final.
+        let is_new_error =
+            self.lost.recent_investigations.insert((key.fid, kind, may_be_evicted), cx.now.mono);
+        if !is_new_error && !lost_at_mdt && !was_rejected {
             return None;
         }
+
         tracing::info!(
             %key, status, lost_at_mdt,
             "request failed; checking whether the MDT received the completion"
         );
         // An MDT that was only briefly unreachable still has the request, so send a keepalive first.
-        Some(LostRequest::new(if evicted && !lost_at_mdt { Stage::Confirm } else { Stage::CheckFile }))
+        Some(LostRequest::new(if may_be_evicted && !lost_at_mdt { Stage::Confirm } else { Stage::CheckFile }))
     }
 
     /// Returns an investigation for a failed restore that the MDT may still be waiting for.
@@ -148,25 +161,33 @@ impl Mdt {
         handle: Handle,
         status: i32,
     ) -> Option<LostRequest> {
-        if !self.can_investigate(cx) {
+        if !self.can_investigate(cx) || [0, ECANCELED].contains(&status) {
             return None;
         }
-        let bound = self.was_refused_as_bound(cx, handle, status);
+
+        // A restore that was delivered again is rerun without querying the MDT, and a bound one is
+        // resubmitted. That is not enough if a delivery may have been missed.
         let request = cx.table.at(handle);
-        let old = request.has(RECOVERED) || request.has(CLAIMED) || request.has(REJOINED);
-        // A restore that was delivered again is rerun without querying the MDT.
-        let fresh = !bound && !request.has(REDELIVERED);
-        let last = !old && request.has(UNACKNOWLEDGED);
-        if !(old || fresh) || [0, ECANCELED].contains(&status) {
+        let key = request.key();
+        let may_have_missed_delivery = request.has(RECOVERED | CLAIMED | REJOINED);
+        let has_next_step = request.has(REDELIVERED) || self.was_refused_as_bound(cx, handle, status);
+        if has_next_step && !may_have_missed_delivery {
             return None;
         }
+
+        // Only an attempt that the coordinator has followed from its start counts as one of the two.
+        let is_second_attempt = !may_have_missed_delivery && request.has(UNACKNOWLEDGED);
         cx.table.set(handle, RECOVERED, false);
-        if !old {
+        if !may_have_missed_delivery {
             cx.table.set(handle, UNACKNOWLEDGED, true);
         }
-        let key = cx.table.at(handle).key();
+
         tracing::info!(%key, status, "restore failed; checking whether the MDT received the completion");
-        Some(LostRequest { status, last, ..LostRequest::new(Stage::Acknowledged) })
+        Some(LostRequest {
+            status,
+            is_last_attempt: is_second_attempt,
+            ..LostRequest::new(Stage::Acknowledged)
+        })
     }
 
     /// Returns the mover and the errno of a failed request that is being investigated.
@@ -186,19 +207,22 @@ impl Mdt {
         number: u64,
         effects: &mut Effects,
     ) -> Decision {
-        let last = |lost: &LostRequest| lost.stage == Stage::Acknowledged && lost.last;
-        if !self.lost.of.get(&handle).is_some_and(last)
-            || self.lost.answered(handle, number, &[Stage::Acknowledged]).is_none()
-        {
+        let lost = self.lost.of.get(&handle);
+        let has_failed_twice =
+            lost.is_some_and(|lost| lost.stage == Stage::Acknowledged && lost.is_last_attempt);
+        if !has_failed_twice || self.lost.answered(handle, number, &[Stage::Acknowledged]).is_none() {
             return self.known_at_mdt(cx, handle);
         }
+
+        // The errors of the movers do not reach the MDT, and readers would wait until its timeout.
         let (mover, status) = self.reported_failure(handle);
-        let item = cx.table.item(handle, true);
+        let item = cx.table.item(handle);
         tracing::warn!(
             key = %item.key(), status,
             "MDT is still waiting for a restore after two failed attempts; reporting the error to the MDT \
              directly"
         );
+
         let recorded = self.record_end(cx, &item, status, effects);
         if !self.was_refused(handle) {
             self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
@@ -215,10 +239,12 @@ impl Mdt {
         handle: Handle,
         effects: &mut Effects,
     ) -> Decision {
-        if let Some(lost) = self.lost.of.get_mut(&handle).filter(|lost| !lost.back) {
+        if let Some(lost) = self.lost.of.get_mut(&handle)
+            && !lost.was_unknown_once
+        {
             // Require a second such reply: the first may belong to a query from before the MDT delivered the
             // restore again.
-            lost.back = true;
+            lost.was_unknown_once = true;
             self.ask_later(cx, handle);
             return Decision::Wait;
         }

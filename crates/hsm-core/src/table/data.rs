@@ -88,6 +88,7 @@ impl DataTable {
             self.hold(id);
             return id;
         }
+
         let data = Data {
             bytes: SmallVec::from_slice(bytes),
             truncated,
@@ -98,23 +99,25 @@ impl DataTable {
             label: DataId::NONE,
             report: NO_REPORT,
         };
-        let id = match self.free.pop() {
-            Some(id) => {
-                *self.at_mut(id) = data;
-                id
-            }
-            None => {
-                let id = u32::try_from(self.capacity).map_or(DataId::NONE, DataId::new);
-                assert!(id.is_some(), "more than 4 billion distinct data strings");
-                if self.capacity.is_multiple_of(CHUNK) {
-                    self.chunks.push(Vec::with_capacity(CHUNK));
-                }
-                self.chunks[self.capacity / CHUNK].push(data);
-                self.capacity += 1;
-                id
-            }
-        };
+        let id = self.store(data);
         self.index.insert(hash, id.raw());
+        id
+    }
+
+    /// Puts `data` into a free entry, or appends one.
+    fn store(&mut self, data: Data) -> DataId {
+        if let Some(id) = self.free.pop() {
+            *self.at_mut(id) = data;
+            return id;
+        }
+
+        let id = u32::try_from(self.capacity).map_or(DataId::NONE, DataId::new);
+        assert!(id.is_some(), "more than 4 billion distinct data strings");
+        if self.capacity.is_multiple_of(CHUNK) {
+            self.chunks.push(Vec::with_capacity(CHUNK));
+        }
+        self.chunks[self.capacity / CHUNK].push(data);
+        self.capacity += 1;
         id
     }
 
@@ -171,9 +174,12 @@ impl Table {
     /// receive.
     pub fn plan(&mut self, data: DataId, version: u32, place: Place, sent: Option<Box<[u8]>>) {
         let sent = sent.map_or(DataId::NONE, |sent| self.data.intern(&sent, false));
-        let seen = if sent.is_none() { data } else { sent };
-        let label = without_nuls(&self.data.at(seen).bytes);
-        let label = if label.len() == self.data.at(seen).bytes.len() {
+
+        // The label is what movers receive, without trailing NULs. It needs an entry of its own only if there
+        // are such NULs.
+        let received = if sent.is_none() { data } else { sent };
+        let label = without_nuls(&self.data.at(received).bytes);
+        let label = if label.len() == self.data.at(received).bytes.len() {
             // An entry must not hold a reference to itself, or it would never be freed.
             if sent.is_some() {
                 self.data.hold(sent);
@@ -183,6 +189,8 @@ impl Table {
             let label = label.to_vec();
             self.data.intern(&label, false)
         };
+
+        // Release the entries of the previous plan last, because the new plan may use the same ones.
         let entry = self.data.at_mut(data);
         let old = [entry.sent, entry.label];
         entry.planned = version;

@@ -106,23 +106,23 @@ impl Table {
             let waiting = self
                 .file_waits
                 .range((fid, class, i64::MIN, Handle::FIRST)..=(fid, ClassId::NONE, i64::MAX, Handle::NONE));
-            let &(_, of, _, _) = waiting.clone().next()?;
+            let &(_, next_class, _, _) = waiting.clone().next()?;
 
             // Requests can arrive in another order than that of their cookies, so the first may wait for a later one.
             let ready = waiting
-                .take_while(|wait| wait.1 == of)
+                .take_while(|wait| wait.1 == next_class)
                 .take(MAX_REQUESTS_PER_FILE)
                 .map(|&(_, _, _, handle)| handle)
                 .find(|&handle| !self.must_wait_for_file(handle));
             if let Some(handle) = ready
-                && self.next_of_file(fid, of).is_none()
+                && self.next_of_file(fid, next_class).is_none()
             {
                 self.leave(handle);
-                self.released.insert((fid, of), handle);
+                self.released.insert((fid, next_class), handle);
                 self.set(handle, RELEASED, true);
                 return Some(handle);
             }
-            class = of.advanced(1);
+            class = next_class.advanced(1);
         }
     }
 

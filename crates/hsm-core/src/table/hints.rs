@@ -1,5 +1,7 @@
 //! Parses the hints in a request's data, such as `tag=n0,grouping=7`, and applies host mappings.
 
+use std::ops::Range;
+
 use crate::config::{HostChoice, HostMapping};
 
 /// Computes the djb2 hash like the C coordinatool 0.4: with signed characters and 64 bits.
@@ -71,38 +73,38 @@ pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> Mapp
         if mapping.hosts.is_empty() {
             continue;
         }
-        let Some(at) = find_tag(text, mapping.tag.as_bytes()) else {
-            continue;
-        };
-        match mapping.choice {
+        let Some(tag_start) = find_tag(text, mapping.tag.as_bytes()) else { continue };
+
+        let modulus = match mapping.choice {
             HostChoice::Any if mapping.hosts.len() == 1 => {
                 return Mapped::Host { mapping: index, host: 0, sent: None };
             }
             HostChoice::Any => return Mapped::Any(index),
-            HostChoice::Hash { modulus } => {
-                let start = at + mapping.tag.len();
-                let len = memchr::memchr(b',', &text[start..]).unwrap_or(text.len() - start);
-                if truncated && start + len == text.len() {
-                    return Mapped::Any(index);
-                }
-                let value = &text[start..start + len];
-                let hosts = mapping.hosts.len() as u64;
-                let (sent, hash) = match modulus.filter(|&modulus| modulus > 0) {
-                    None => (None, djb2(value)),
-                    Some(modulus) => {
-                        let new = (djb2(value) % modulus).to_string();
-                        let mut sent = Vec::with_capacity(data.len() + new.len());
-                        sent.extend_from_slice(&data[..start]);
-                        sent.extend_from_slice(new.as_bytes());
-                        sent.extend_from_slice(&data[start + len..]);
-                        (Some(sent.into_boxed_slice()), djb2(new.as_bytes()))
-                    }
-                };
-                return Mapped::Host { mapping: index, host: (hash % hosts) as usize, sent };
-            }
+            HostChoice::Hash { modulus } => modulus,
+        };
+
+        // The value follows the tag, and extends to the next comma.
+        let start = tag_start + mapping.tag.len();
+        let end = memchr::memchr(b',', &text[start..]).map_or(text.len(), |len| start + len);
+        if truncated && end == text.len() {
+            return Mapped::Any(index);
         }
+
+        let (hash, sent) = hash_value(data, start..end, modulus);
+        return Mapped::Host { mapping: index, host: (hash % mapping.hosts.len() as u64) as usize, sent };
     }
     Mapped::No
+}
+
+/// Hashes the bytes of `data` in the range `value`. With a modulus, they are first replaced by their hash
+/// modulo that number, and the rewritten data is returned too.
+fn hash_value(data: &[u8], value: Range<usize>, modulus: Option<u64>) -> (u64, Option<Box<[u8]>>) {
+    let hash = djb2(&data[value.clone()]);
+    let Some(modulus @ 1..) = modulus else { return (hash, None) };
+
+    let replacement = (hash % modulus).to_string();
+    let rewritten = [&data[..value.start], replacement.as_bytes(), &data[value.end..]].concat();
+    (djb2(replacement.as_bytes()), Some(rewritten.into_boxed_slice()))
 }
 
 /// Returns whether `data` contains `hint`, which is a whole hint or a name that ends in `=`.

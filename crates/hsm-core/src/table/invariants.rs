@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_hsm_protocol::action::Kind;
+use lustreapi_sys::Fid;
 
 use super::Table;
 use super::request::{CLAIMED, RELEASED, State};
@@ -52,6 +53,7 @@ impl Table {
         assert_eq!((before, len), (list.tail, list.len), "tail and length of a list");
     }
 
+    /// Checks the rules between the requests of each file, and the indexes that enforce them.
     fn check_files(&self) {
         let mut busy: BTreeMap<_, Vec<Handle>> = BTreeMap::new();
         for handle in self.handles() {
@@ -63,36 +65,38 @@ impl Table {
                 assert_eq!(self.released.get(&(request.fid, request.class)), Some(&handle));
             }
         }
+
         assert_eq!(busy.len(), self.busy.len());
         for (fid, running) in busy {
-            let mut known = self.busy.get(&fid).map(|known| known.to_vec()).unwrap_or_default();
-            known.sort_unstable();
-            assert_eq!(known, running, "running requests of file {fid}");
-            // Claimed requests are exempt, because the coordinator did not choose to run them.
-            let chosen: Vec<Kind> = running
-                .iter()
-                .map(|&handle| self.at(handle))
-                .filter(|request| !request.has(CLAIMED))
-                .map(|request| request.kind)
-                .collect();
-            let others = chosen.iter().filter(|&&kind| kind != Kind::Archive).count();
-            let archives = chosen.len() - others;
-            assert!(
-                others <= 1 && archives <= 1,
-                "conflicting requests are running for file {fid}: {chosen:?}"
-            );
-            assert!(
-                !(archives == 1 && chosen.contains(&Kind::Remove)),
-                "a remove and an archive are both running for file {fid}"
-            );
+            let mut indexed = self.busy.get(&fid).map(|indexed| indexed.to_vec()).unwrap_or_default();
+            indexed.sort_unstable();
+            assert_eq!(indexed, running, "running requests of file {fid}");
+            self.check_no_conflict(fid, &running);
         }
+
         for &(fid, class, _, handle) in &self.file_waits {
-            let waits = self.must_wait_for_file(handle) || self.released.contains_key(&(fid, class));
+            let is_blocked = self.must_wait_for_file(handle) || self.released.contains_key(&(fid, class));
             assert!(
-                waits,
+                is_blocked,
                 "request {} waits for its file, but no other request blocks it",
                 self.at(handle).key()
             );
         }
+    }
+
+    /// Checks that a file has at most one running request, or else one restore and one archive.
+    fn check_no_conflict(&self, fid: Fid, running: &[Handle]) {
+        // Claimed requests are exempt, because the coordinator did not choose to run them.
+        let requests = running.iter().map(|&handle| self.at(handle));
+        let chosen: Vec<Kind> =
+            requests.filter(|request| !request.has(CLAIMED)).map(|request| request.kind).collect();
+
+        let others = chosen.iter().filter(|&&kind| kind != Kind::Archive).count();
+        let archives = chosen.len() - others;
+        assert!(others <= 1 && archives <= 1, "conflicting requests are running for file {fid}: {chosen:?}");
+        assert!(
+            !(archives == 1 && chosen.contains(&Kind::Remove)),
+            "a remove and an archive are both running for file {fid}"
+        );
     }
 }

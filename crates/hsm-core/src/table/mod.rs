@@ -103,13 +103,21 @@ impl Table {
         ITEM_BYTES + self.sent_data(handle).len() as u64
     }
 
-    /// Builds the request's item. With `original`, it has the user's data, as the store and the MDT need it;
-    /// otherwise it has the data that movers receive.
-    pub fn item(&self, handle: Handle, original: bool) -> ActionItem {
+    /// Builds the request's item with the user's data, as the store and the MDT need it.
+    pub fn item(&self, handle: Handle) -> ActionItem {
+        self.item_with_data(handle, &self.data.at(self.at(handle).data).bytes)
+    }
+
+    /// Builds the request's item with the data that movers receive, which a host mapping may have rewritten.
+    pub fn item_for_mover(&self, handle: Handle) -> ActionItem {
+        self.item_with_data(handle, self.sent_data(handle))
+    }
+
+    fn item_with_data(&self, handle: Handle, data: &[u8]) -> ActionItem {
         let request = self.at(handle);
         let (archive_id, flags) = *self.headers.at(request.class);
         let rare = self.rare(handle);
-        let data = if original { &*self.data.at(request.data).bytes } else { self.sent_data(handle) };
+
         ActionItem {
             action: request.kind.action(),
             fid: request.fid,

@@ -71,6 +71,7 @@ impl Table {
         class: ClassId,
         data: DataId,
     ) -> Handle {
+        // The entry keeps its generation, by which stale handles are detected.
         let handle = self.slab.allocate();
         let ActionItem { cookie, fid, timestamp, .. } = *item;
         let request = self.slab.at_mut(handle);
@@ -86,15 +87,18 @@ impl Table {
             state: State::Detached,
             ..*request
         };
+
         *self.headers.at_mut(class) = (item.archive_id, item.flags);
         self.by_file.insert(&self.slab, handle);
         self.by_cookie.insert(&self.slab, handle);
-        let usual = item.dfid == item.fid
+
+        // Most requests concern a whole file under its own FID, and need no entry in the side table.
+        let is_usual = item.dfid == item.fid
             && item.extent_offset == 0
             && item.extent_length == u64::MAX
             && item.gid == 0
             && item.extra.is_empty();
-        if !usual {
+        if !is_usual {
             self.rare.insert(handle, RareFields::of(item));
             self.slab.at_mut(handle).set(RARE, true);
             if item.dfid != item.fid {

@@ -66,44 +66,33 @@ impl RequestSlab {
         (0..u32::try_from(self.peak).unwrap_or(u32::MAX)).map(Handle::new)
     }
 
+    /// Takes an entry from the free list, which grows if it is empty.
     pub(super) fn allocate(&mut self) -> Handle {
-        if self.live == 0 && self.chunks.is_empty() {
-            self.free = Handle::NONE;
+        // In a new slab, `free` is the default handle, not `NONE`.
+        if self.chunks.is_empty() || self.free.is_none() {
+            self.add_chunk();
         }
-        if self.free.is_none() {
-            let base = self.capacity();
-            let last = base + CHUNK as u32;
-            assert!(last < Handle::NONE.raw(), "more than 4 billion requests");
-            let chunk: Vec<Request> = (base..last)
-                .map(|index| Request {
-                    cookie: 0,
-                    fid: Fid::default(),
-                    timestamp: 0,
-                    queued: Mono(0),
-                    linked: 0,
-                    class: ClassId::NONE,
-                    next: if index + 1 == last { Handle::NONE } else { Handle::new(index + 1) },
-                    prev: Handle::NONE,
-                    waited_ms: 0,
-                    data: DataId::NONE,
-                    owner: MoverId::NONE,
-                    generation: 0,
-                    state: State::Free,
-                    kind: Kind::Archive,
-                    bits: 0,
-                })
-                .collect();
-            let Ok(chunk) = chunk.try_into() else {
-                unreachable!("the chunk was built with exactly CHUNK entries")
-            };
-            self.chunks.push(chunk);
-            self.free = Handle::new(base);
-        }
+
         let handle = self.free;
         self.free = self.at(handle).next;
         self.live += 1;
         self.peak = self.peak.max(self.live);
         handle
+    }
+
+    /// Adds a chunk, whose entries become the free list.
+    fn add_chunk(&mut self) {
+        let first = self.capacity();
+        let end = first + CHUNK as u32;
+        assert!(end < Handle::NONE.raw(), "more than 4 billion requests");
+
+        let successors = (first + 1..end).map(Handle::new).chain([Handle::NONE]);
+        let chunk: Vec<Request> = successors.map(free_entry).collect();
+        let Ok(chunk) = chunk.try_into() else {
+            unreachable!("the chunk was built with exactly CHUNK entries")
+        };
+        self.chunks.push(chunk);
+        self.free = Handle::new(first);
     }
 
     pub(super) fn release(&mut self, handle: Handle) {
@@ -145,5 +134,26 @@ impl RequestSlab {
             next => self.at_mut(next).prev = prev,
         }
         list.len -= 1;
+    }
+}
+
+/// Returns an unused entry that `next` follows in the free list.
+fn free_entry(next: Handle) -> Request {
+    Request {
+        cookie: 0,
+        fid: Fid::default(),
+        timestamp: 0,
+        queued: Mono(0),
+        linked: 0,
+        class: ClassId::NONE,
+        next,
+        prev: Handle::NONE,
+        waited_ms: 0,
+        data: DataId::NONE,
+        owner: MoverId::NONE,
+        generation: 0,
+        state: State::Free,
+        kind: Kind::Archive,
+        bits: 0,
     }
 }

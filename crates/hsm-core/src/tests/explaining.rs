@@ -119,7 +119,6 @@ fn a_running_request_is_explained_with_its_mover() {
     let until = s.now.wall_at(s.now.mono + Duration::from_secs(600));
     let away = Reason::MoverAway { mover: "m0".into(), since: s.now.wall, until };
     assert_eq!(running(&s).reasons, std::slice::from_ref(&away));
-    assert!(away.text(s.now.wall).contains("keeps its requests for another 10 min"));
     s.mover_with(2, "m0", vec![archive(1, "tag=a")]);
     s.lustre(vec![cancel(1)]);
     assert_eq!(running(&s).cancel, Some(false));
@@ -182,4 +181,12 @@ fn durations_are_formatted_in_one_unit() {
         let text = quarantined(later(seconds)).text(now);
         assert_eq!(text, format!("mover m0 failed too often and is in quarantine for another {want}"));
     }
+}
+
+#[test]
+fn the_text_of_a_reason_has_times_relative_to_now() {
+    use coordinatool_base::time::Wall;
+
+    let away = Reason::MoverAway { mover: "m0".into(), since: Wall(0), until: Wall(600_000_000_000) };
+    assert!(away.text(Wall(0)).contains("keeps its requests for another 10 min"));
 }

@@ -269,7 +269,16 @@ fn differences_are_reported() {
     let effects = s.compare(vec![listed(ActionItem { archive_id: 9, ..archive(1, "") }, Started)]);
     let report = &reports(&effects)[0];
     assert_eq!((report.known, report.different), (1, 1));
-    assert!(report.examples[0].contains("ARCHIVE for archive 9"), "{:?}", report.examples);
+    assert_eq!(report.examples.len(), 1);
+}
+
+#[test]
+fn the_text_of_a_difference_names_the_listed_archive() {
+    let mut s = Session::new(with_keepalives());
+    s.lustre(vec![archive(1, "")]);
+    let effects = s.compare(vec![listed(ActionItem { archive_id: 9, ..archive(1, "") }, Started)]);
+    let examples = &reports(&effects)[0].examples;
+    assert!(examples[0].contains("ARCHIVE for archive 9"), "{examples:?}");
 }
 
 /// The listing has more differences than can be queried at once or described in the report.

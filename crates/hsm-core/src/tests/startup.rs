@@ -1,6 +1,7 @@
 //! Peers that connect while the store is still being read.
 
 use super::*;
+use crate::dispatch::movers::EHLO_TWICE;
 
 fn answered(effects: &[Effect], to: u64) -> bool {
     ehlo_reply(effects, to).is_some()
@@ -78,7 +79,7 @@ fn a_second_connection_with_the_same_id_waits() {
     assert!(!answered(&s.message(2, ehlo("m0", None, false)), 2));
     let twice = s.message(1, ehlo("m0", None, false));
     assert!(
-        matches!(&twice[..], [Effect::Reply { reply: Reply::Error { error, .. }, .. }] if error.contains("twice"))
+        matches!(&twice[..], [Effect::Reply { reply: Reply::Error { error, .. }, .. }] if *error == EHLO_TWICE)
     );
     s.event(Event::Disconnected { conn: ConnId(1) });
     assert!(!answered(&s.message(3, ehlo("m0", None, false)), 3));

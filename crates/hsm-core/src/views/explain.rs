@@ -10,7 +10,7 @@ use super::{Explanation, Find, Position};
 use crate::dispatch::movers::{MoverTimer, Quarantine};
 use crate::dispatch::{ClassKey, DispatchTimer, TapeState};
 use crate::ids::{Handle, Id, MoverId, TagId, TapeId};
-use crate::table::{CANCELLING, Place, REDELIVERED, STORED, State};
+use crate::table::{CANCELLING, Place, REDELIVERED, Request, STORED, State};
 
 /// The maximum number of requests, movers or slots that an explanation lists.
 const MAX_LISTED: usize = 64;
@@ -32,14 +32,18 @@ impl Inspector<'_> {
         let request = self.cx.table.at(handle);
         let tag = self.queues.classes.at(request.class).key.tag;
         let position = (request.state == State::Queued).then(|| self.position(handle));
+
         let mut reasons = Vec::new();
-        self.reasons(handle, &mut reasons);
-        if let Some(position) = position.filter(|position| position.ahead > 0) {
+        self.add_reasons(handle, &mut reasons);
+        if let Some(position) = position
+            && position.ahead > 0
+        {
             reasons.push(Reason::Behind { ahead: position.ahead });
         }
         if reasons.is_empty() {
             reasons.push(Reason::NextStep);
         }
+
         Explanation {
             request: self.request_view(handle),
             position,
@@ -56,31 +60,26 @@ impl Inspector<'_> {
 
     /// Returns the position of a queued request in its queue.
     fn position(&self, handle: Handle) -> Position {
-        let list = self.queues.classes.at(self.cx.table.at(handle).class).list;
+        let table = &self.cx.table;
+        let list = self.queues.classes.at(table.at(handle).class).list;
         let of = u64::from(list.len);
-        let steps = |next: &dyn Fn(Handle) -> Handle| {
-            let mut at = next(handle);
-            let mut steps = 0;
-            while at.is_some() && steps < MAX_COUNTED_REQUESTS {
-                at = next(at);
-                steps += 1;
-            }
-            at.is_none().then_some(steps)
-        };
-        if let Some(ahead) = steps(&|at| self.cx.table.at(at).prev) {
+
+        // Near either end of the queue, count the requests up to that end.
+        if let Some(ahead) = count_to_end(handle, |other| table.at(other).prev) {
             return Position { ahead, of, exact: true };
         }
-        if let Some(behind) = steps(&|at| self.cx.table.at(at).next) {
+        if let Some(behind) = count_to_end(handle, |other| table.at(other).next) {
             return Position { ahead: of - behind - 1, of, exact: true };
         }
+
         // Estimate the position from the sequence numbers. They ascend along the queue, except for the few
         // requests that were put at the front.
-        let number = |at: Handle| self.cx.table.at(at).linked;
-        let first = number(list.head);
-        let last = number(list.tail);
-        let own = number(handle);
-        let span = last.saturating_sub(first).max(1);
-        let ahead = u128::from(of) * u128::from(own.saturating_sub(first).min(span)) / u128::from(span);
+        let first = table.at(list.head).linked;
+        let span = table.at(list.tail).linked.saturating_sub(first).max(1);
+        let offset = table.at(handle).linked.saturating_sub(first).min(span);
+        let ahead = u128::from(of) * u128::from(offset) / u128::from(span);
+
+        // The failed counts have shown that the request is not near an end.
         let most = of.saturating_sub(MAX_COUNTED_REQUESTS + 1);
         Position { ahead: (ahead as u64).clamp(MAX_COUNTED_REQUESTS.min(most), most), of, exact: false }
     }
@@ -89,34 +88,34 @@ impl Inspector<'_> {
         self.movers.at(mover).id.to_string()
     }
 
-    fn reasons(&self, handle: Handle, reasons: &mut Vec<Reason>) {
-        let request = self.cx.table.at(handle);
-        let state = request.state;
-        let fid = request.fid;
-        let kind = request.kind;
-        let class = request.class;
+    /// Adds the reasons for the state of a request, the most important first.
+    fn add_reasons(&self, handle: Handle, reasons: &mut Vec<Reason>) {
+        let Request { state, fid, kind, class, .. } = *self.cx.table.at(handle);
         if state == State::Running {
             return reasons.push(self.why_running(handle));
         }
+
+        // Reasons that apply to the whole coordinator.
         if self.cx.effective_lock() != Lock::Unlocked {
             reasons.push(Reason::Locked { quitting: self.cx.lock == Lock::LockedQuit });
         }
         if self.cx.removes_held && kind == Kind::Remove {
             reasons.push(Reason::RemovesHeld);
         }
-        if state == State::Settling {
-            let until = self.wall_time(self.settle_until).unwrap_or(self.cx.now.wall);
-            return reasons.push(Reason::Settling { until });
+
+        // In the first three states, it is not yet known whether the request will need a mover at all.
+        match state {
+            State::Settling => {
+                let until = self.wall_time(self.settle_until).unwrap_or(self.cx.now.wall);
+                return reasons.push(Reason::Settling { until });
+            }
+            State::Lost => return reasons.push(Reason::Doubtful),
+            State::Bound => return reasons.push(Reason::Bound),
+            State::Checking => reasons.push(Reason::Asking),
+            _ => {}
         }
-        if state == State::Lost {
-            return reasons.push(Reason::Doubtful);
-        }
-        if state == State::Bound {
-            return reasons.push(Reason::Bound);
-        }
-        if state == State::Checking {
-            reasons.push(Reason::Asking);
-        }
+
+        // Other requests for the same file.
         self.why_file(handle, reasons);
         if state == State::WaitsForFile {
             if let Some(other) = self.cx.table.next_of_file(fid, class) {
@@ -124,12 +123,14 @@ impl Inspector<'_> {
             }
             return;
         }
+
+        // Limits and movers.
         if let Some(reached) = self.queues.limit_reached(self.cx, handle) {
-            let until = reached.until.map(|at| self.cx.now.wall_at(at));
+            let until = self.wall_time(reached.until);
             reasons.push(Reason::Limit { name: reached.group.name(), running: reached.running, until });
         }
         if state != State::Limited {
-            self.why_no_mover(handle, self.queues.classes.at(class).key, kind, reasons);
+            self.why_no_mover(handle, self.queues.classes.at(class).key, reasons);
         }
     }
 
@@ -183,71 +184,96 @@ impl Inspector<'_> {
         );
     }
 
-    /// Adds the reasons why no mover is taking the request.
-    fn why_no_mover(&self, handle: Handle, key: ClassKey, kind: Kind, reasons: &mut Vec<Reason>) {
-        let present = |mover: &MoverId| self.movers.at(*mover).is_present();
-        let by_place: Vec<MoverId> = match key.place {
-            Place::Any => self.movers.connected_movers().filter(present).collect(),
+    /// Adds the reasons why no mover is taking the request. Each step narrows down the movers that could, and
+    /// explains why it excludes the others.
+    fn why_no_mover(&self, handle: Handle, key: ClassKey, reasons: &mut Vec<Reason>) {
+        let serving = self.serving_movers(key, reasons);
+
+        let (paused, unpaused): (Vec<MoverId>, Vec<MoverId>) = serving
+            .into_iter()
+            .partition(|&mover| self.movers.is_paused_for(mover, key.kind, key.archive_id));
+        if !paused.is_empty() {
+            let mut pauses = self.roster.paused_archives(self.cx).into_iter();
+            reasons
+                .extend(pauses.find(|pause| pause.archive_id == key.archive_id).map(Reason::ArchivePaused));
+        }
+        if unpaused.is_empty() {
+            return;
+        }
+
+        let Some(mut candidates) = self.why_tape(key, unpaused, reasons) else { return };
+        if key.tag.is_some() {
+            candidates = self.slot_holders(key.tag, &candidates, reasons);
+        }
+        self.add_obstacles(handle, key, &candidates, reasons);
+    }
+
+    /// Returns the connected movers that are eligible for a class, or adds the reason why there is none.
+    fn serving_movers(&self, key: ClassKey, reasons: &mut Vec<Reason>) -> Vec<MoverId> {
+        let at_place: Vec<MoverId> = match key.place {
+            Place::Any => {
+                self.movers.connected_movers().filter(|&mover| self.movers.at(mover).is_present()).collect()
+            }
             _ => self.movers.connected_of(self.dispatch.hosts_at(&key.place)).collect(),
         };
-        if by_place.is_empty() {
-            return reasons.push(self.no_connected_mover(key));
-        }
-        let serving: Vec<MoverId> = by_place
+        let serving: Vec<MoverId> = at_place
             .iter()
             .copied()
             .filter(|&mover| self.dispatch.serves_archive(mover, key.archive_id))
             .collect();
-        if serving.is_empty() {
-            match key.place {
-                Place::Any => self.why_archive_has_no_mover(key.archive_id, reasons),
-                _ => {
-                    reasons.extend(by_place.into_iter().take(MAX_LISTED).map(|mover| Reason::NotServed {
-                        mover: self.name(mover),
-                        archive_id: key.archive_id,
-                    }))
-                }
+        if !serving.is_empty() {
+            return serving;
+        }
+
+        if at_place.is_empty() {
+            reasons.push(self.no_connected_mover(key));
+        } else if key.place == Place::Any {
+            self.why_archive_has_no_mover(key.archive_id, reasons);
+        } else {
+            for mover in at_place.into_iter().take(MAX_LISTED) {
+                reasons.push(Reason::NotServed { mover: self.name(mover), archive_id: key.archive_id });
             }
-            return;
         }
-        let (kept, serving): (Vec<MoverId>, Vec<MoverId>) =
-            serving.into_iter().partition(|&mover| self.movers.is_paused_for(mover, kind, key.archive_id));
-        if !kept.is_empty() {
-            let mut all = self.roster.paused_archives(self.cx).into_iter();
-            reasons.extend(all.find(|paused| paused.archive_id == key.archive_id).map(Reason::ArchivePaused));
+        Vec::new()
+    }
+
+    /// Returns the connected movers on which a batch holds a slot, or adds the reasons why there is none.
+    fn slot_holders(&self, tag: TagId, serving: &[MoverId], reasons: &mut Vec<Reason>) -> Vec<MoverId> {
+        let slots = &self.queues.tags.at(tag).slots;
+        let connected: Vec<MoverId> =
+            slots.keys().copied().filter(|&mover| self.movers.at(mover).is_present()).collect();
+
+        if slots.is_empty() {
+            self.why_no_slot(serving, reasons);
+        } else if connected.is_empty() {
+            // Disconnected movers keep their slots during their grace period.
+            reasons.extend(slots.keys().take(MAX_LISTED).map(|&mover| self.away(mover)));
         }
-        if serving.is_empty() {
-            return;
-        }
-        let Some(serving) = self.why_tape(key, serving, reasons) else { return };
-        let candidates = match key.tag {
-            TagId::NONE => serving,
-            tag if self.queues.tags.at(tag).slots.is_empty() => {
-                return self.why_no_slot(&serving, reasons);
-            }
-            tag => self.queues.tags.at(tag).slots.keys().copied().filter(present).collect(),
-        };
-        if candidates.is_empty() && key.tag.is_none() {
-            return;
-        }
-        if candidates.is_empty() {
-            // The movers that hold the batch's slots are disconnected and keep the slots during their grace
-            // period.
-            let away = self.queues.tags.at(key.tag).slots.keys().take(MAX_LISTED);
-            return reasons.extend(away.map(|&mover| self.away(mover)));
-        }
-        let cost = self.cx.table.cost(handle);
+        connected
+    }
+
+    /// Adds the reason why each of these movers, which may all run the request, is not taking it now.
+    fn add_obstacles(
+        &self,
+        handle: Handle,
+        key: ClassKey,
+        candidates: &[MoverId],
+        reasons: &mut Vec<Reason>,
+    ) {
+        let mut cost = self.cx.table.cost(handle);
         let buffers = candidates.iter().filter_map(|&mover| self.movers.at(mover).recv);
-        let largest = buffers.map(|recv| recv.max_bytes).max();
-        if let Some(largest) = largest.filter(|&largest| largest < cost) {
+        if let Some(largest) = buffers.map(|recv| recv.max_bytes).max()
+            && largest < cost
+        {
             reasons.push(Reason::TooLarge { bytes: cost, largest });
+            // Cap the size, so that `TooLarge` is not repeated for each mover.
+            cost = largest;
         }
-        // Cap the size, so that `TooLarge` is not repeated for each mover.
-        let cost = largest.map_or(cost, |largest| cost.min(largest));
-        let obstacles: Option<Vec<Reason>> =
-            candidates.iter().take(MAX_LISTED).map(|&mover| self.obstacle(mover, key, kind, cost)).collect();
+
         // If any mover has no obstacle, report none: that mover is about to take this request or those ahead
         // of it.
+        let obstacles: Option<Vec<Reason>> =
+            candidates.iter().take(MAX_LISTED).map(|&mover| self.obstacle(mover, key, cost)).collect();
         reasons.extend(obstacles.into_iter().flatten());
     }
 
@@ -266,6 +292,7 @@ impl Inspector<'_> {
             reasons.push(Reason::Locating);
             return None;
         }
+
         let entry = self.queues.tape(key.tape);
         let tape = entry.name.to_string();
         match entry.state {
@@ -274,6 +301,8 @@ impl Inspector<'_> {
                 reasons.push(Reason::TapeGathers { tape, until });
                 None
             }
+
+            // Only the mover that holds the tape may take its requests.
             TapeState::Mounted { mover, .. } => {
                 reasons.push(Reason::TapeMounted { tape, mover: self.name(mover), leaving: false });
                 Some(serving.into_iter().filter(|&other| other == mover).collect())
@@ -282,6 +311,8 @@ impl Inspector<'_> {
                 reasons.push(Reason::TapeMounted { tape, mover: self.name(mover), leaving: true });
                 None
             }
+
+            // Any mover that may hold another tape can mount this one.
             TapeState::Ready => {
                 let (free, busy): (Vec<MoverId>, Vec<MoverId>) =
                     serving.into_iter().partition(|&mover| self.dispatch.has_room_for_tape(self.cx, mover));
@@ -310,43 +341,46 @@ impl Inspector<'_> {
 
     /// Returns the first reason why this mover does not take a request, in the scheduler's order, or `None`
     /// if there is none.
-    fn obstacle(&self, mover: MoverId, key: ClassKey, kind: Kind, cost: u64) -> Option<Reason> {
-        let entry = self.movers.at(mover);
-        let name = || entry.id.to_string();
+    fn obstacle(&self, mover: MoverId, key: ClassKey, cost: u64) -> Option<Reason> {
+        // The mover gets no requests at all.
         if let Some(barred) = self.why_barred(mover) {
             return Some(barred);
         }
         let quarantine = self.movers.policy(mover).and_then(|policy| policy.quarantine);
-        if matches!(quarantine, Some(Quarantine::Trial(given)) if given.is_some()) {
-            return Some(Reason::OnTrial { mover: name() });
+        if matches!(quarantine, Some(Quarantine::Trial(trial)) if trial.is_some()) {
+            return Some(Reason::OnTrial { mover: self.name(mover) });
         }
-        let Some(recv) = entry.recv else {
-            return Some(Reason::MoverNotAsking { mover: name() });
-        };
-        if entry.room(kind.at()) == 0 {
-            let running = entry.running[kind.at()];
-            let most = [recv.max_restore, recv.max_remove, recv.max_archive][kind.at()];
-            return Some(match most.filter(|&most| running >= most) {
-                Some(most) => Reason::MoverFull { mover: name(), running, most },
-                None => Reason::MoverLimit {
-                    mover: name(),
+        let entry = self.movers.at(mover);
+        let Some(recv) = entry.recv else { return Some(Reason::MoverNotAsking { mover: self.name(mover) }) };
+
+        // It has no capacity for this kind of request, because of its own limit or one of the coordinator's.
+        let kind = key.kind.at();
+        if entry.room(kind) == 0 {
+            let running = entry.running[kind];
+            return Some(match [recv.max_restore, recv.max_remove, recv.max_archive][kind] {
+                Some(most) if running >= most => Reason::MoverFull { mover: self.name(mover), running, most },
+                _ => Reason::MoverLimit {
+                    mover: self.name(mover),
                     running: u32::try_from(entry.load()).unwrap_or(u32::MAX),
-                    until: self.movers.rate_limit_opens_at(self.cx, mover).map(|at| self.cx.now.wall_at(at)),
+                    until: self.wall_time(self.movers.rate_limit_opens_at(self.cx, mover)),
                 },
             });
         }
-        let of_tag = self.queues.capacities.at(mover).running_of(key.tag);
-        if key.tag.is_some() && of_tag >= self.dispatch.slot_limit(mover) {
-            return Some(Reason::BatchFull {
-                mover: name(),
-                running: of_tag,
-                most: self.dispatch.slot_limit(mover),
-            });
+
+        // It has no capacity for this particular request.
+        let running = self.queues.capacities.at(mover).running_of(key.tag);
+        let most = self.dispatch.slot_limit(mover);
+        if key.tag.is_some() && running >= most {
+            return Some(Reason::BatchFull { mover: self.name(mover), running, most });
         }
         if recv.max_bytes < cost {
             return Some(Reason::TooLarge { bytes: cost, largest: recv.max_bytes });
         }
-        entry.waiting.is_none().then(|| Reason::MoverNotAsking { mover: name() })
+
+        if entry.waiting.is_none() {
+            return Some(Reason::MoverNotAsking { mover: self.name(mover) });
+        }
+        None
     }
 
     /// Returns a reason if the mover is unresponsive, drained or in quarantine.
@@ -373,29 +407,37 @@ impl Inspector<'_> {
         let before = reasons.len();
         for &mover in serving {
             reasons.extend(self.why_barred(mover));
-            for slot in self
-                .queues
-                .capacities
-                .at(mover)
-                .slots
-                .iter()
-                .filter(|slot| slot.tag.is_some() && !slot.lapsed)
-            {
-                let tag = self.queues.tags.at(slot.tag);
-                let idle = tag.queued == 0 && tag.running == 0;
-                let until = if idle { Some(slot.idle_at) } else { slot.max_at };
+
+            let slots = &self.queues.capacities.at(mover).slots;
+            for slot in slots.iter().filter(|slot| slot.tag.is_some() && !slot.lapsed) {
+                // An idle batch loses its slot after the idle time, and a busy one after the maximum time.
+                let holder = self.queues.tags.at(slot.tag);
+                let is_idle = holder.queued == 0 && holder.running == 0;
+                let until = self.wall_time(if is_idle { Some(slot.idle_at) } else { slot.max_at });
                 reasons.push(Reason::SlotHeld {
                     mover: self.name(mover),
                     tag: self.label(slot.tag).into(),
-                    until: until.map(|at| self.cx.now.wall_at(at)),
+                    until,
                 });
             }
             if reasons.len() - before >= MAX_LISTED {
                 return;
             }
         }
+
         if reasons.len() == before {
             reasons.push(Reason::NoSlot);
         }
     }
+}
+
+/// Counts the requests between `from` and the end of its list, or returns `None` if there are too many.
+fn count_to_end(from: Handle, next: impl Fn(Handle) -> Handle) -> Option<u64> {
+    let mut handle = next(from);
+    let mut count = 0;
+    while handle.is_some() && count < MAX_COUNTED_REQUESTS {
+        handle = next(handle);
+        count += 1;
+    }
+    handle.is_none().then_some(count)
 }

@@ -82,6 +82,34 @@ impl History {
     }
 }
 
+fn history_entry(
+    cx: &Context,
+    dispatch: &Dispatch,
+    mdt: MdtView<'_>,
+    handle: Handle,
+    result: PendingOutcome,
+) -> Ended {
+    let request = cx.table.at(handle);
+    let data = &cx.table.data.at(request.data).bytes;
+    let waited_ns = Duration::from_millis(u64::from(request.waited_ms)).as_nanos() as i64;
+
+    Ended {
+        key: request.key(),
+        action: request.kind.action(),
+        archive_id: cx.table.archive_id(handle),
+        data: SmallVec::from_slice(&data[..data.len().min(MAX_DATA_BYTES)]),
+        queued: Wall(request.timestamp),
+        sent: result.ran.is_some().then_some(Wall(request.timestamp.saturating_add(waited_ns))),
+        mover: result.ran.map(|(mover, _)| mover),
+        ended: cx.now.wall,
+        outcome: result.outcome,
+        status: result.status,
+        failed_before: mdt.failed_before(cx, handle),
+        user: dispatch.user_of(cx, handle),
+        size: dispatch.size_of(cx, handle),
+    }
+}
+
 impl Views {
     fn flow(&mut self, cx: &Context, handle: Handle) -> &mut Flow {
         let request = cx.table.at(handle);
@@ -134,57 +162,38 @@ impl Views {
     /// Logs, counts and adds to the history a request that is being removed.
     pub fn ended(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
         self.report_ended(cx, handle);
-        let pending_outcome = std::mem::take(self.history.pending_outcome_of(handle));
-        log_ended(cx, handle, &pending_outcome);
-        let mover = pending_outcome.ran.as_ref().map(|(mover, _)| mover);
-        let change =
-            RequestChange::Ended { outcome: pending_outcome.outcome, status: pending_outcome.status };
-        self.request_changed(cx, handle, mover, change);
-        let request = cx.table.at(handle);
-        let key = request.key();
-        let kind = request.kind;
-        let queued = Wall(request.timestamp);
-        let waited_ms = request.waited_ms;
-        let data = request.data;
-        let archive_id = cx.table.archive_id(handle);
-        self.count_ended(cx, handle, &pending_outcome);
-        self.count_owner(cx, dispatch, handle, &pending_outcome);
-        if cx.config.history_size == 0 {
+        let result = std::mem::take(self.history.pending_outcome_of(handle));
+        log_ended(cx, handle, &result);
+        let mover = result.ran.as_ref().map(|(mover, _)| mover);
+        self.request_changed(
+            cx,
+            handle,
+            mover,
+            RequestChange::Ended { outcome: result.outcome, status: result.status },
+        );
+
+        self.count_ended(cx, handle, &result);
+        self.count_owner(cx, dispatch, handle, &result);
+
+        // A reload may have turned the history off. The entry is then built only for the record files.
+        let history_size = cx.config.history_size;
+        if history_size == 0 {
             self.history.ring.clear();
             if self.history.unrecorded.is_none() {
                 return;
             }
         }
-        let data = &cx.table.data.at(data).bytes;
-        let sent = Duration::from_millis(u64::from(waited_ms));
-        let ended = Ended {
-            key,
-            action: kind.action(),
-            archive_id,
-            data: SmallVec::from_slice(&data[..data.len().min(MAX_DATA_BYTES)]),
-            sent: pending_outcome
-                .ran
-                .is_some()
-                .then(|| Wall(queued.0.saturating_add(sent.as_nanos() as i64))),
-            mover: pending_outcome.ran.map(|(mover, _)| mover),
-            queued,
-            ended: cx.now.wall,
-            outcome: pending_outcome.outcome,
-            status: pending_outcome.status,
-            failed_before: mdt.failed_before(cx, handle),
-            user: dispatch.user_of(cx, handle),
-            size: dispatch.size_of(cx, handle),
-        };
+
+        let entry = history_entry(cx, dispatch, mdt, handle, result);
         if let Some(unrecorded) = &mut self.history.unrecorded {
-            unrecorded.push(ended.clone());
+            unrecorded.push(entry.clone());
         }
-        if cx.config.history_size == 0 {
-            return;
+        if history_size > 0 {
+            while self.history.ring.len() >= history_size {
+                self.history.ring.pop_front();
+            }
+            self.history.ring.push_back(entry);
         }
-        while self.history.ring.len() >= cx.config.history_size {
-            self.history.ring.pop_front();
-        }
-        self.history.ring.push_back(ended);
     }
 
     fn count_ended(&mut self, cx: &Context, handle: Handle, pending_outcome: &PendingOutcome) {
@@ -192,6 +201,7 @@ impl Views {
         let at = self.history.flow_key(request.kind, cx.table.archive_id(handle));
         let good = (pending_outcome.outcome, pending_outcome.status) == (Outcome::Done, 0);
         self.history.paces.entry(at).or_default().add(RATE_WINDOW, cx.now.mono, good);
+
         let flow = self.history.flows.entry(at).or_default();
         flow.waiting = flow.waiting.saturating_sub(1);
         match (pending_outcome.outcome, pending_outcome.status) {
@@ -200,6 +210,7 @@ impl Views {
             (Outcome::Cancelled, _) => flow.cancelled += 1,
             (Outcome::Dropped, _) => flow.dropped += 1,
         }
+
         if let Some((_, ran)) = &pending_outcome.ran {
             flow.waited.add(Duration::from_millis(u64::from(request.waited_ms)));
             flow.ran.add(*ran);

@@ -55,6 +55,41 @@ struct Walk {
     rearm: bool,
 }
 
+impl Walk {
+    /// Adds the classes of all queued restores to the scan.
+    fn add_restore_queues(&mut self, dispatch: &Dispatch) {
+        let queues = dispatch.view();
+        for &(place, kind, class) in queues.shown {
+            if kind != Kind::Restore as u8 {
+                continue;
+            }
+
+            let name = match place {
+                Place::Host(host) => dispatch.movers.host(host).name.to_string(),
+                Place::Any | Place::Set(_) => "global_queue".to_owned(),
+            };
+            *self.totals.entry(name.clone()).or_insert(0) += u64::from(queues.classes.at(class).list.len);
+            self.classes.push_back((class, name));
+        }
+    }
+
+    /// Moves on to the next class. Returns its first request (`NONE` if it has none), or `None` at the end of
+    /// the scan.
+    fn next_class(&mut self, dispatch: &Dispatch) -> Option<Handle> {
+        // Classes with the same queue name are reported as one queue.
+        let (class, name) = self.classes.pop_front()?;
+        if name != self.name {
+            self.position = 0;
+            self.name = name;
+        }
+
+        // The class may have been removed, and its id reused, since the scan started.
+        let classes = dispatch.view().classes;
+        let has_restores = classes.in_use(class) && classes.at(class).key.kind == Kind::Restore;
+        Some(if has_restores { classes.at(class).list.head } else { Handle::NONE })
+    }
+}
+
 /// All reporting files.
 #[derive(Debug, Default)]
 pub struct Reports {
@@ -102,6 +137,8 @@ impl Views {
         let Some(prefix) = &cx.config.reporting_hint else {
             return;
         };
+
+        // Requests with the same data share the reporting file, so its name is parsed only once.
         let data = cx.table.at(handle).data;
         let mut report = cx.table.data.at(data).report;
         if self.reports.get(report).is_none() {
@@ -112,6 +149,7 @@ impl Views {
             report = self.reports.intern(name);
             cx.table.set_report(data, report);
         }
+
         let Some((id, file)) = self.reports.get(report) else {
             return;
         };
@@ -169,9 +207,11 @@ impl Views {
         if !cx.table.at(handle).has(REPORTED) {
             return;
         }
+
         let dfid = cx.table.dfid(handle);
         let movers = &dispatch.movers;
         let mut write = |line| self.write_report(cx, handle, line, effects);
+
         match (line, dispatch.key_of(cx, handle).place) {
             (Line::New, _) => write(format!("new {dfid}")),
             (Line::Assign, Place::Host(host)) => write(format!("assign {dfid} {}", movers.host(host).name)),
@@ -212,21 +252,12 @@ impl Views {
                 effects.visible.push(Effect::RemoveReport { name });
             }
         }
-        let mut walk =
-            Walk { up_to: cx.table.sequence(), rearm: !self.reports.ended.is_empty(), ..Walk::default() };
+
+        // Files that are still waiting for their removal need another interval.
+        let rearm = !self.reports.ended.is_empty();
+        let mut walk = Walk { up_to: cx.table.sequence(), rearm, ..Walk::default() };
         if self.reports.in_use > 0 {
-            for &(place, kind, class) in dispatch.view().shown {
-                if kind != Kind::Restore as u8 {
-                    continue;
-                }
-                let name = match place {
-                    Place::Host(host) => dispatch.movers.host(host).name.to_string(),
-                    Place::Any | Place::Set(_) => "global_queue".to_owned(),
-                };
-                *walk.totals.entry(name.clone()).or_insert(0) +=
-                    u64::from(dispatch.view().classes.at(class).list.len);
-                walk.classes.push_back((class, name));
-            }
+            walk.add_restore_queues(dispatch);
         }
         self.reports.walk = Some(walk);
     }
@@ -239,45 +270,45 @@ impl Views {
         left: &mut usize,
         effects: &mut Effects,
     ) {
-        let Some(mut walk) = self.reports.walk.take() else {
-            return;
-        };
-        let mut at = walk.at.take().map_or(Handle::NONE, |bookmark| cx.table.resume(bookmark));
+        let Some(mut walk) = self.reports.walk.take() else { return };
+        let mut next = walk.at.take().map_or(Handle::NONE, |bookmark| cx.table.resume(bookmark));
+
         while *left > 0 {
-            if at.is_none() {
-                let Some((class, name)) = walk.classes.pop_front() else {
-                    if walk.rearm {
-                        self.arm_report(cx);
-                    }
-                    return;
-                };
-                if name != walk.name {
-                    walk.position = 0;
-                    walk.name = name;
+            if next.is_some() {
+                *left -= 1;
+                self.report_progress(cx, &mut walk, next, effects);
+                next = cx.table.at(next).next;
+            } else if let Some(head) = walk.next_class(dispatch) {
+                next = head;
+            } else {
+                // The scan is complete.
+                if walk.rearm {
+                    self.arm_report(cx);
                 }
-                let classes = dispatch.view().classes;
-                if classes.in_use(class) && classes.at(class).key.kind == Kind::Restore {
-                    at = classes.at(class).list.head;
-                }
-                continue;
-            }
-            *left -= 1;
-            let handle = at;
-            let request = cx.table.at(handle);
-            at = request.next;
-            if request.linked > walk.up_to {
-                continue;
-            }
-            walk.position += 1;
-            if request.has(REPORTED) {
-                walk.rearm = true;
-                let total = walk.totals.get(&walk.name).copied().unwrap_or(0);
-                let line =
-                    format!("progress {} {} {}/{total}", cx.table.dfid(handle), walk.name, walk.position);
-                self.write_report(cx, handle, line, effects);
+                return;
             }
         }
-        walk.at = at.is_some().then(|| cx.table.bookmark(at));
+
+        // The budget is used up. A bookmark stays valid even if its request leaves the queue.
+        if next.is_some() {
+            walk.at = Some(cx.table.bookmark(next));
+        }
         self.reports.walk = Some(walk);
+    }
+
+    /// Counts a queued restore, and writes its position to its reporting file if it has one.
+    fn report_progress(&mut self, cx: &Context, walk: &mut Walk, handle: Handle, effects: &mut Effects) {
+        let request = cx.table.at(handle);
+        if request.linked > walk.up_to {
+            return;
+        }
+
+        walk.position += 1;
+        if request.has(REPORTED) {
+            walk.rearm = true;
+            let total = walk.totals.get(&walk.name).copied().unwrap_or(0);
+            let line = format!("progress {} {} {}/{total}", cx.table.dfid(handle), walk.name, walk.position);
+            self.write_report(cx, handle, line, effects);
+        }
     }
 }

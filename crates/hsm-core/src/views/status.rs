@@ -3,7 +3,7 @@
 //! A reply omits requests that entered their current list after the reply started. Each request therefore
 //! appears at most once, and always appears if it does not move.
 
-use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Bound::{self, Excluded, Unbounded};
 
 use coordinatool_base::json::{ObjectWriter, push_string};
 use coordinatool_base::time::Now;
@@ -13,6 +13,7 @@ use lustreapi_sys::Fid;
 
 use super::Inspector;
 use super::status_runs::{StatusRun, Step};
+use crate::dispatch::movers::Mover;
 use crate::ids::{ClassId, Handle, HostSetId, Id, MoverId, TagId};
 use crate::table::Place;
 
@@ -35,6 +36,12 @@ struct Part<'a> {
 impl Part<'_> {
     fn is_full(&self) -> bool {
         self.out.len() >= self.end || self.scan_budget == 0
+    }
+
+    fn add_list(&mut self, head: Handle) {
+        if head.is_some() {
+            self.then.push(Step::List(head));
+        }
     }
 
     fn request(&mut self, dfid: Fid, cookie: u64, data: &[u8]) {
@@ -66,32 +73,14 @@ impl Inspector<'_> {
         }
     }
 
+    /// Writes one part of the reply, or breaks it down into further steps.
     fn status_step(&self, part: &mut Part<'_>, step: Step) {
         let table = &self.cx.table;
         let queues = &self.queues;
-        // Compare the serial number: the id of a client that has disconnected may have been reused.
-        let client = |mover, serial| Some(self.movers.at(mover)).filter(|entry| entry.serial == serial);
-        let list = |head: Handle| head.is_some().then_some(Step::List(head));
         match step {
+            // The structure of the JSON document.
             Step::Text(text) => part.out.extend_from_slice(text.as_bytes()),
             Step::Header => self.status_header(part),
-            Step::Client(mover, serial) => self.status_client(part, mover, serial),
-            Step::Active(mover, serial) => {
-                part.then.extend(client(mover, serial).and_then(|entry| list(entry.active.head)))
-            }
-            Step::Cancels(mover, serial) => {
-                let handles = client(mover, serial).into_iter().flat_map(|entry| &entry.cancels);
-                for cancel in handles.filter_map(|&handle| self.movers.cancel_of(handle)) {
-                    part.request(cancel.item.dfid, cancel.item.cookie, &cancel.item.data);
-                }
-            }
-            Step::Slot(mover, serial, slot) => self.status_slot(part, mover, serial, slot),
-            Step::ClientEnd(mover, serial) => {
-                part.out.push(b']');
-                let away = client(mover, serial).filter(|entry| !entry.is_connected());
-                let since = away.map_or(0, |entry| entry.disconnected_at.0);
-                ObjectWriter::inside(part.out, true).int_or_nothing("disconnected_timestamp", since).end();
-            }
             Step::Array(key) => {
                 part.out.extend_from_slice(key.as_bytes());
                 part.out.extend_from_slice(b": [");
@@ -101,65 +90,132 @@ impl Inspector<'_> {
                 part.out.push(b']');
                 part.run.first = false;
             }
-            Step::List(first) => {
-                for at in table.list_from(first) {
-                    if part.is_full() {
-                        return part.then.push(Step::List(at));
-                    }
-                    part.scan_budget -= 1;
-                    self.status_entry(part, table.at(at).kind, at);
+
+            // One client.
+            Step::Client(mover, serial) => self.status_client(part, mover, serial),
+            Step::Active(mover, serial) => {
+                if let Some(client) = self.client(mover, serial) {
+                    part.add_list(client.active.head);
                 }
             }
-            Step::Class(class) => part.then.extend(list(queues.classes.at(class).list.head)),
-            Step::Classes(place, kind, from) => {
-                let range = (place, kind as u8, from)..=(place, kind as u8, ClassId::NONE);
-                if let Some(&(_, _, class)) = queues.shown.range(range).next() {
-                    part.scan_budget -= 1;
-                    part.then.extend([Step::Class(class), Step::Classes(place, kind, class.advanced(1))]);
-                }
-            }
-            Step::Tag(tag) => {
-                let entry = queues.tags.at(tag);
-                if entry.moved <= part.run.up_to {
-                    part.then.extend(entry.classes.iter().map(|&class| Step::Class(class)));
-                    part.then.push(Step::OversizedOf(tag, Unbounded));
-                }
-            }
-            Step::Tags(place, from) => {
-                if let Some(&at) = queues.run_queue_at(place).tags.range((from, Unbounded)).next() {
-                    part.scan_budget -= 1;
-                    part.then.extend(queues.tags.at(at.1).slots.is_empty().then_some(Step::Tag(at.1)));
-                    part.then.push(Step::Tags(place, Excluded(at)));
-                }
-            }
+            Step::Cancels(mover, serial) => self.status_cancels(part, mover, serial),
+            Step::Slot(mover, serial, slot) => self.status_slot(part, mover, serial, slot),
+            Step::ClientEnd(mover, serial) => self.status_client_end(part, mover, serial),
+
+            // Queued requests.
+            Step::List(first) => self.status_list(part, first),
+            Step::Class(class) => part.add_list(queues.classes.at(class).list.head),
+            Step::Classes(place, kind, from) => self.status_next_class(part, place, kind, from),
+            Step::Tag(tag) => self.status_tag(part, tag),
+            Step::Tags(place, from) => self.status_next_tag(part, place, from),
+
+            // Requests that are set aside, in ordered sets.
             Step::OversizedAt(place, kind, from) => {
-                let all = queues.run_queue_at(place).oversized[kind.at()].by_time.range((from, Unbounded));
-                self.status_set(
-                    part,
-                    kind,
-                    all.map(|&at| (at.2, Step::OversizedAt(place, kind, Excluded(at)))),
-                );
+                let keys = queues.run_queue_at(place).oversized[kind.at()].by_time.range((from, Unbounded));
+                let set = keys.map(|&(due, linked, handle)| {
+                    (handle, Step::OversizedAt(place, kind, Excluded((due, linked, handle))))
+                });
+                self.status_set(part, kind, set);
             }
             Step::OversizedOf(tag, from) => {
                 let kind = Kind::Archive;
-                let all = queues.tags.at(tag).run_queue.oversized[kind.at()].by_time.range((from, Unbounded));
-                self.status_set(part, kind, all.map(|&at| (at.2, Step::OversizedOf(tag, Excluded(at)))));
+                let keys =
+                    queues.tags.at(tag).run_queue.oversized[kind.at()].by_time.range((from, Unbounded));
+                let set = keys.map(|&(due, linked, handle)| {
+                    (handle, Step::OversizedOf(tag, Excluded((due, linked, handle))))
+                });
+                self.status_set(part, kind, set);
             }
             Step::WaitsForFile(kind, from) => {
-                let all = table.file_waits_from(from);
-                self.status_set(part, kind, all.map(|at| (at.3, Step::WaitsForFile(kind, Excluded(at)))));
+                let keys = table.file_waits_from(from);
+                let set =
+                    keys.map(|key @ (_, _, _, handle)| (handle, Step::WaitsForFile(kind, Excluded(key))));
+                self.status_set(part, kind, set);
             }
             Step::Checks(kind, from) => {
-                let all = self.mdt.checked_from(from);
-                self.status_set(part, kind, all.map(|at| (at, Step::Checks(kind, Excluded(at)))));
+                let set =
+                    self.mdt.checked_from(from).map(|handle| (handle, Step::Checks(kind, Excluded(handle))));
+                self.status_set(part, kind, set);
             }
+
             // Bound and settling requests are short-lived, so they are written without splitting them across
             // chunks.
-            Step::Bound(kind) => self.mdt.bound_restores().for_each(|at| self.status_entry(part, kind, at)),
+            Step::Bound(kind) => {
+                for handle in self.mdt.bound_restores() {
+                    self.status_entry(part, kind, handle);
+                }
+            }
             Step::Settling(kind) => {
-                table.list_from(table.settling().head).for_each(|at| self.status_entry(part, kind, at))
+                for handle in table.list_from(table.settling().head) {
+                    self.status_entry(part, kind, handle);
+                }
             }
         }
+    }
+
+    /// Returns a client unless it has been removed. The serial number reveals that its id was reused.
+    fn client(&self, mover: MoverId, serial: u64) -> Option<&Mover> {
+        let entry = self.movers.at(mover);
+        (entry.serial == serial).then_some(entry)
+    }
+
+    fn status_cancels(&self, part: &mut Part<'_>, mover: MoverId, serial: u64) {
+        let Some(client) = self.client(mover, serial) else { return };
+        for cancel in client.cancels.iter().filter_map(|&handle| self.movers.cancel_of(handle)) {
+            part.request(cancel.item.dfid, cancel.item.cookie, &cancel.item.data);
+        }
+    }
+
+    fn status_client_end(&self, part: &mut Part<'_>, mover: MoverId, serial: u64) {
+        part.out.push(b']');
+        let since = match self.client(mover, serial) {
+            Some(client) if !client.is_connected() => client.disconnected_at.0,
+            _ => 0,
+        };
+        ObjectWriter::inside(part.out, true).int_or_nothing("disconnected_timestamp", since).end();
+    }
+
+    /// Writes the requests of a list from `first` onward, until the chunk is full.
+    fn status_list(&self, part: &mut Part<'_>, first: Handle) {
+        for handle in self.cx.table.list_from(first) {
+            if part.is_full() {
+                return part.then.push(Step::List(handle));
+            }
+            part.scan_budget -= 1;
+            self.status_entry(part, self.cx.table.at(handle).kind, handle);
+        }
+    }
+
+    /// Adds the steps for the next class of a place, and for the classes after it.
+    fn status_next_class(&self, part: &mut Part<'_>, place: Place, kind: Kind, from: ClassId) {
+        let range = (place, kind as u8, from)..=(place, kind as u8, ClassId::NONE);
+        if let Some(&(_, _, class)) = self.queues.shown.range(range).next() {
+            part.scan_budget -= 1;
+            part.then.extend([Step::Class(class), Step::Classes(place, kind, class.advanced(1))]);
+        }
+    }
+
+    /// Adds the steps for the requests of a batch. A batch whose slots have changed since the reply started is
+    /// omitted, because it may already have been written elsewhere.
+    fn status_tag(&self, part: &mut Part<'_>, tag: TagId) {
+        let entry = self.queues.tags.at(tag);
+        if entry.moved <= part.run.up_to {
+            part.then.extend(entry.classes.iter().map(|&class| Step::Class(class)));
+            part.then.push(Step::OversizedOf(tag, Unbounded));
+        }
+    }
+
+    /// Adds the steps for the next batch that waits for a slot, and for the batches after it.
+    fn status_next_tag(&self, part: &mut Part<'_>, place: Place, from: Bound<(u64, TagId)>) {
+        let mut waiting = self.queues.run_queue_at(place).tags.range((from, Unbounded));
+        let Some(&(since, tag)) = waiting.next() else { return };
+        part.scan_budget -= 1;
+
+        // A batch that already holds a slot is written there.
+        if self.queues.tags.at(tag).slots.is_empty() {
+            part.then.push(Step::Tag(tag));
+        }
+        part.then.push(Step::Tags(place, Excluded((since, tag))));
     }
 
     /// Writes the requests of an ordered set. Each comes with the step that resumes the scan after it.
@@ -180,6 +236,7 @@ impl Inspector<'_> {
         }
     }
 
+    /// Writes the counters, and adds the steps for the rest of the reply.
     fn status_header(&self, Part { run, then, out, .. }: &mut Part<'_>) {
         let mut object = ObjectWriter::new(out, true);
         object.string("command", b"status");
@@ -199,11 +256,15 @@ impl Inspector<'_> {
         if let Some(requests) = self.read_so_far {
             object.int("recovering", requests as i64);
         }
+
+        // Connected clients come first, and within each group the newest.
         then.push(Step::Array(", \"clients\""));
         let connected = self.roster.connected.values().rev();
         let clients = connected.chain(self.roster.absent.values().rev());
         then.extend(clients.map(|&mover| Step::Client(mover, self.movers.at(mover).serial)));
         then.push(Step::EndArray);
+
+        // The waiting requests that are not listed under a client.
         if run.verbose {
             for (kind, key) in waiting_keys() {
                 then.push(Step::Array(key));
@@ -220,6 +281,7 @@ impl Inspector<'_> {
                 then.push(Step::EndArray);
             }
         }
+
         then.push(Step::Text("}"));
     }
 
@@ -232,11 +294,10 @@ impl Inspector<'_> {
         }
     }
 
+    /// Writes the state of a client, and adds the steps for its requests and its batch slots.
     fn status_client(&self, Part { run, then, out, .. }: &mut Part<'_>, mover: MoverId, serial: u64) {
-        let entry = self.movers.at(mover);
-        if entry.serial != serial {
-            return;
-        }
+        let Some(entry) = self.client(mover, serial) else { return };
+
         out.extend_from_slice(if run.first { b"{\"client_id\": " } else { b", {\"client_id\": " });
         run.first = false;
         push_string(out, entry.id.as_bytes());
@@ -250,27 +311,32 @@ impl Inspector<'_> {
             (true, None) => "init",
         };
         object.string("status", status.as_bytes());
+
         if run.verbose {
             then.push(Step::Array(", \"active_requests\""));
             then.push(Step::Active(mover, serial));
             then.push(Step::EndArray);
+
+            // The requests for this host alone, and those of the host sets that are shown under it.
             for (kind, key) in waiting_keys() {
                 then.push(Step::Array(key));
                 if entry.host.is_some() {
                     self.status_place(Place::Host(entry.host), kind, then);
                     for &set in &self.queues.hosts.at(entry.host).sets {
-                        let of = &self.queues.sets[set.index()];
-                        if of.shown_at == entry.host && of.moved <= run.up_to {
+                        let hosts = &self.queues.sets[set.index()];
+                        if hosts.shown_at == entry.host && hosts.moved <= run.up_to {
                             self.status_place(Place::Set(set), kind, then);
                         }
                     }
                 }
                 then.push(Step::EndArray);
             }
+
             then.push(Step::Array(", \"cancels\""));
             then.push(Step::Cancels(mover, serial));
             then.push(Step::EndArray);
         }
+
         then.push(Step::Text(", \"batches\": ["));
         then.extend(
             (0..self.queues.capacities.at(mover).slots.len()).map(|slot| Step::Slot(mover, serial, slot)),
@@ -278,14 +344,16 @@ impl Inspector<'_> {
         then.push(Step::ClientEnd(mover, serial));
     }
 
+    /// Writes one batch slot of a client. The object is empty if the slot is free or the client is gone.
     fn status_slot(&self, part: &mut Part<'_>, mover: MoverId, serial: u64, slot: usize) {
         if slot > 0 {
             part.out.extend_from_slice(b", ");
         }
+
         let mut object = ObjectWriter::new(part.out, true);
         let capacity = self.queues.capacities.at(mover);
-        let same = self.movers.at(mover).serial == serial;
-        let slot = capacity.slots.get(slot).filter(|slot| same && slot.tag.is_some());
+        let exists = self.client(mover, serial).is_some();
+        let slot = capacity.slots.get(slot).filter(|slot| exists && slot.tag.is_some());
         if let Some(slot) = slot {
             let label = self.label(slot.tag);
             if !label.is_empty() {
@@ -296,12 +364,16 @@ impl Inspector<'_> {
             object
                 .int_or_nothing("expire_max_s", slot.max_at.map_or(0, |max| part.now.wall_at(max).seconds()));
         }
+
         if part.run.verbose {
             let key = if part.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
             part.then.push(Step::Array(key));
             // A tag that holds several slots lists its requests only in the first.
-            let is_first = |tag: &TagId| self.queues.tags.at(*tag).slots.keys().next() == Some(&mover);
-            part.then.extend(slot.map(|slot| slot.tag).filter(is_first).map(Step::Tag));
+            if let Some(slot) = slot
+                && self.queues.tags.at(slot.tag).slots.keys().next() == Some(&mover)
+            {
+                part.then.push(Step::Tag(slot.tag));
+            }
             part.then.push(Step::EndArray);
         }
         part.then.push(Step::Text("}"));

@@ -50,14 +50,14 @@ pub struct TopWalk {
     most: usize,
     stage: Option<Stage>,
     /// The busiest batches, as (number of requests, tag).
-    picked: BTreeSet<(u64, Reverse<TagId>)>,
-    with_work: usize,
+    busiest_tags: BTreeSet<(u64, Reverse<TagId>)>,
+    tags_with_work: usize,
     tags: BTreeMap<TagId, (TagKey, TagLoad)>,
     oldest: BTreeMap<(Kind, u32), Option<Duration>>,
-    own: BTreeMap<HostId, Option<Duration>>,
+    oldest_by_host: BTreeMap<HostId, Option<Duration>>,
     owners: BTreeMap<Owner, Load>,
     /// The busiest owners, ordered by their number of requests.
-    first_owners: BTreeMap<(u64, Reverse<Owner>), Load>,
+    busiest_owners: BTreeMap<(u64, Reverse<Owner>), Load>,
     owners_with_work: usize,
     /// All movers and peers, connected ones first.
     pub movers: Vec<MoverView>,
@@ -82,9 +82,9 @@ impl TopWalk {
                 continue;
             }
             self.owners_with_work += 1;
-            self.first_owners.insert((work, Reverse(owner)), owner_load);
-            if self.first_owners.len() > self.most {
-                self.first_owners.pop_first();
+            self.busiest_owners.insert((work, Reverse(owner)), owner_load);
+            if self.busiest_owners.len() > self.most {
+                self.busiest_owners.pop_first();
             }
         }
         Stage::Owners
@@ -115,6 +115,7 @@ impl Inspector<'_> {
         false
     }
 
+    /// Scans some batches, and keeps the busiest. After the last one, copies the load of those that were kept.
     fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> Stage {
         let end = self.queues.tags.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
@@ -124,16 +125,17 @@ impl Inspector<'_> {
             if work == 0 || !self.queues.tags.in_use(id) {
                 continue;
             }
-            walk.with_work += 1;
-            walk.picked.insert((work, Reverse(id)));
-            if walk.picked.len() > walk.most {
-                walk.picked.pop_first();
+            walk.tags_with_work += 1;
+            walk.busiest_tags.insert((work, Reverse(id)));
+            if walk.busiest_tags.len() > walk.most {
+                walk.busiest_tags.pop_first();
             }
         }
         if stop < end {
             return Stage::Tags(stop);
         }
-        for &(_, Reverse(id)) in &walk.picked {
+
+        for &(_, Reverse(id)) in &walk.busiest_tags {
             // The tag may have been removed since an earlier step picked it.
             if !self.queues.tags.in_use(id) {
                 continue;
@@ -152,25 +154,31 @@ impl Inspector<'_> {
         Stage::Classes(ClassId::FIRST)
     }
 
+    /// Scans some classes, and adds each to the lines of its archive, mover, batch and owner.
     fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> Stage {
         let end = self.queues.classes.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
         for id in from.until(stop).filter(|&id| self.queues.classes.in_use(id)) {
             let class = self.queues.classes.at(id);
             let key = class.key;
+
+            // The first request of a class is its oldest.
             let age = self.age(class.list.head, now);
             let oldest = walk.oldest.entry((key.kind, key.archive_id)).or_default();
             *oldest = age.max(*oldest);
+
             if let Place::Host(host) = key.place {
-                let oldest = walk.own.entry(host).or_default();
+                let oldest = walk.oldest_by_host.entry(host).or_default();
                 *oldest = age.max(*oldest);
             }
+
             // Compare the key: the id of a removed batch may have been reused.
-            if let Some((of, load)) = walk.tags.get_mut(&key.tag)
-                && *of == self.queues.tags.at(key.tag).key
+            if let Some((tag_key, load)) = walk.tags.get_mut(&key.tag)
+                && *tag_key == self.queues.tags.at(key.tag).key
             {
                 load.oldest = age.max(load.oldest);
             }
+
             if key.share.is_some() {
                 let owner = self.queues.owner(key.share);
                 if !walk.owners.contains_key(owner) {
@@ -183,21 +191,25 @@ impl Inspector<'_> {
                 }
             }
         }
+
         if stop < end { Stage::Classes(stop) } else { Stage::Owners }
     }
 
+    /// Copies the state of some connected or disconnected movers.
     fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> Stage {
         let movers = if connected { self.roster.connected } else { self.roster.absent };
         let mut last = None;
         for (&order, &mover) in movers.range((after, Bound::Unbounded)).take(MAX_MOVERS_PER_STEP) {
             last = Some(order);
             let view = self.mover_view(mover, now);
+
+            // Clients are listed as peers, but have no load.
             if view.is_mover {
                 let entry = self.movers.at(mover);
                 let load = Load {
                     waiting: view.own_queue,
                     running: entry.load(),
-                    oldest: walk.own.get(&entry.host).copied().flatten(),
+                    oldest: walk.oldest_by_host.get(&entry.host).copied().flatten(),
                     done: entry.done.iter().sum::<u64>().saturating_sub(view.failed),
                     failed: view.failed,
                     rate: rate(entry.pace, now),
@@ -206,6 +218,8 @@ impl Inspector<'_> {
             }
             walk.movers.push(view);
         }
+
+        // The disconnected movers follow the connected ones.
         match last {
             Some(order) => Stage::Movers(connected, Bound::Excluded(order)),
             None if connected => Stage::Movers(false, Bound::Unbounded),
@@ -225,8 +239,9 @@ impl Inspector<'_> {
         if last.is_some() { Stage::Awaited(last) } else { Stage::Done }
     }
 
+    /// Combines the results of the scan with the statistics of completed requests.
     fn finish_top(&self, walk: &mut TopWalk, now: Now) {
-        let classes = self.views.history.flows.iter().map(|(key, flow)| {
+        let classes = self.views.history.flows.iter().map(|(key @ &(kind, archive_id), flow)| {
             let load = Load {
                 waiting: flow.waiting,
                 running: flow.running,
@@ -235,11 +250,13 @@ impl Inspector<'_> {
                 failed: flow.failed,
                 rate: self.views.history.paces.get(key).map_or(0.0, |pace| rate(*pace, now)),
             };
-            (key.0.action(), key.1, load)
+            (kind.action(), archive_id, load)
         });
-        let picked = walk.picked.iter().rev().filter_map(|(_, Reverse(id))| walk.tags.remove(id));
-        let tags: Vec<TagLoad> = picked.map(|(_, load)| load).collect();
-        let owners = std::mem::take(&mut walk.first_owners);
+
+        // Batches and owners are sorted by ascending load, and the busiest must come first.
+        let busiest_tags = walk.busiest_tags.iter().rev().filter_map(|(_, Reverse(id))| walk.tags.remove(id));
+        let tags: Vec<TagLoad> = busiest_tags.map(|(_, load)| load).collect();
+        let owners = std::mem::take(&mut walk.busiest_owners);
         let more_owners = walk.owners_with_work - owners.len();
         let owners = owners.into_iter().rev().map(|((_, Reverse(owner)), owner_load)| {
             let tally = self.views.history.owners.get(&owner);
@@ -251,10 +268,11 @@ impl Inspector<'_> {
             };
             OwnerLoad { kind: owner.kind(), name: owner.name(), load }
         });
+
         walk.top = Top {
             classes: classes.collect(),
             movers: std::mem::take(&mut walk.loads),
-            more_tags: walk.with_work.saturating_sub(tags.len()),
+            more_tags: walk.tags_with_work.saturating_sub(tags.len()),
             tags,
             owners: owners.collect(),
             more_owners,
@@ -265,8 +283,13 @@ impl Inspector<'_> {
         let entry = self.movers.at(mover);
         let policy = self.movers.policy(mover);
         let grace = self.movers.timers().at(&MoverTimer::Grace(mover)).unwrap_or(now.mono);
-        let slot = |tag: TagId| tag.is_some().then(|| self.label(tag).into());
-        let held_back = policy.is_some_and(|policy| policy.drained || policy.quarantine.is_some());
+        let slots = self.queues.capacities.at(mover).slots.iter();
+        let slots = slots.map(|slot| slot.tag.is_some().then(|| self.label(slot.tag).into())).collect();
+
+        // A drain and a quarantine also leave no allowance, but have their own fields.
+        let is_barred = policy.is_some_and(|policy| policy.drained || policy.quarantine.is_some());
+        let limited = entry.allowance == Some(0) && !is_barred;
+
         let view = MoverView {
             id: entry.id.to_string(),
             anonymous: entry.host.is_none(),
@@ -280,10 +303,10 @@ impl Inspector<'_> {
             done: entry.done,
             own_queue: self.dispatch.own_queue(mover),
             cancels: entry.cancels.len() as u64,
-            slots: self.queues.capacities.at(mover).slots.iter().map(|entry| slot(entry.tag)).collect(),
-            limited: entry.allowance == Some(0) && !held_back,
+            slots,
+            limited,
             lease_until: entry.lease_until.map(|at| now.wall_at(at)),
-            report: entry.report.as_deref().filter(|_| entry.is_connected()).cloned(),
+            report: if entry.is_connected() { entry.report.as_deref().cloned() } else { None },
             ..MoverView::default()
         };
         self.with_policy(view, policy, now)

@@ -27,13 +27,16 @@ fn has_succeeded(request: &Ended) -> bool {
 }
 
 impl Inspector<'_> {
+    /// Returns whether the daemon can use more requests, and for which archives it cannot.
     pub fn workload(&self) -> Workload {
+        // Find the movers that accept requests.
         let mut has_unavailable_destination = false;
         let mut usable = Vec::new();
         for id in self.movers.connected_movers() {
             let mover = self.movers.at(id);
             let is_impaired = mover.report.as_ref().is_some_and(|report| !report.unavailable.is_empty());
             has_unavailable_destination |= is_impaired;
+
             // A mover without any available destination stays connected, but stops requesting work.
             let has_stopped = is_impaired && mover.waiting.is_none() && mover.load() == 0;
             let is_drained = self.movers.policy(id).is_some_and(|policy| policy.drained);
@@ -41,14 +44,17 @@ impl Inspector<'_> {
                 usable.push(mover);
             }
         }
+
         let pauses = self.roster.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
         let mut paused: BTreeSet<u32> = pauses.map(|pause| pause.archive_id).collect();
+
         // Movers report destinations, not archive ids. Without such a report, an id that has no mover may be a
         // user's typing error.
         if has_unavailable_destination {
             let ids = self.views.history.flows.keys().map(|&(_, id)| id);
             paused.extend(ids.filter(|&id| !usable.iter().any(|mover| mover.serves(id))));
         }
+
         let (queued, running) = self.flow_totals();
         Workload {
             dispatching: self.cx.effective_lock() == Lock::Unlocked && !usable.is_empty(),

@@ -88,6 +88,7 @@ impl Dispatch {
             self.movers.claims.remove(&host);
             self.movers.timers.clear(&MoverTimer::Probe(host));
         }
+
         let left = cx.table.next_sequence();
         let entry = self.movers.entries.at_mut(mover);
         let order = entry.order;
@@ -99,6 +100,7 @@ impl Dispatch {
         self.movers.timers.clear(&MoverTimer::Silence(mover));
         self.movers.connected.remove(&order);
         self.movers.disconnected.insert(left, mover);
+
         self.review_tapes_of(mover);
         self.refresh_mover(cx, mover);
         Some(mover)

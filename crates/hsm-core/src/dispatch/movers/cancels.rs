@@ -8,6 +8,7 @@ use super::Movers;
 use crate::context::Context;
 use crate::dispatch::Dispatch;
 use crate::ids::{Handle, MoverId};
+use crate::outcome::CancelledBy;
 use crate::table::{CANCELLING, ITEM_BYTES};
 
 /// A cancel for a running request.
@@ -16,8 +17,7 @@ pub struct Cancel {
     /// The cancel as the mover receives it.
     pub item: ActionItem,
     pub sent: bool,
-    /// An operator issued the cancel, so the MDT has no record of it.
-    pub by_operator: bool,
+    pub cancelled_by: CancelledBy,
 }
 
 impl Movers {
@@ -55,45 +55,59 @@ impl Movers {
         mover: MoverId,
         max_bytes: u64,
     ) -> Vec<ActionItem> {
-        let (mut items, mut used): (Vec<ActionItem>, u64) = (Vec::new(), 0);
+        let mut items: Vec<ActionItem> = Vec::new();
+        let mut used_bytes = 0;
         let mut waiting = std::mem::take(&mut self.entries.at_mut(mover).cancels);
-        let mut others = VecDeque::new();
+        let mut postponed = VecDeque::new();
+
         while let Some(handle) = waiting.pop_front() {
             let Some(cancel) = self.cancels.get_mut(&handle) else {
                 continue;
             };
+
+            // All items of a reply have the same archive id and flags.
             let list_key = (cancel.item.archive_id, cancel.item.flags);
             if items.first().is_some_and(|first| (first.archive_id, first.flags) != list_key) {
-                others.push_back(handle);
+                postponed.push_back(handle);
                 continue;
             }
+
             let mut item = cancel.item.clone();
             if ITEM_BYTES + item.data.len() as u64 > max_bytes {
                 // The mover needs the cookie and the file, not the data.
                 item.data = Box::default();
             }
             let bytes = ITEM_BYTES + item.data.len() as u64;
-            if used + bytes > max_bytes {
-                others.push_back(handle);
+            if used_bytes + bytes > max_bytes {
+                postponed.push_back(handle);
                 break;
             }
+
             cancel.sent = true;
             cx.counts.pending_cancel -= 1;
-            used += bytes;
+            used_bytes += bytes;
             items.push(item);
         }
-        others.append(&mut waiting);
-        self.entries.at_mut(mover).cancels = others;
+
+        // The cancels that remain keep their order.
+        postponed.append(&mut waiting);
+        self.entries.at_mut(mover).cancels = postponed;
         items
     }
 }
 
 impl Dispatch {
     /// Queues a cancel for a running request. It is sent to the mover before any other work.
-    pub fn cancel(&mut self, cx: &mut Context, handle: Handle, mut item: ActionItem, by_operator: bool) {
+    pub fn cancel(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        mut item: ActionItem,
+        cancelled_by: CancelledBy,
+    ) {
         item.timestamp = cx.next_timestamp();
         cx.table.set(handle, CANCELLING, true);
-        self.movers.cancels.insert(handle, Cancel { item, sent: false, by_operator });
+        self.movers.cancels.insert(handle, Cancel { item, sent: false, cancelled_by });
         cx.counts.pending_cancel += 1;
         let mover = cx.table.at(handle).owner;
         self.movers.entries.at_mut(mover).cancels.push_back(handle);

@@ -71,12 +71,14 @@ impl Dispatch {
         let name = self.movers.entries.at(mover).id.clone();
         let policy = self.movers.policies.get_mut(&name);
         let misses = &mut policy.copy_misses;
+
         // The report is older than the mover's last success or its release from quarantine.
         if misses.disproved >= misses.reported {
             return None;
         }
         misses.disproved += 1;
         policy.window.add(cx.config.quarantine.window, cx.now.mono, false);
+
         let max_misses = match (policy.quarantine, cx.config.quarantine.errors) {
             (Some(Quarantine::Until(_)), _) => return None,
             (Some(Quarantine::Trial(_)), _) => 1,
@@ -87,7 +89,10 @@ impl Dispatch {
             mover = %name,
             "mover missed a copy that another mover found: check that the archive is mounted on its host"
         );
-        let too_many = misses.disproved >= max_misses;
-        (too_many && self.can_spare(mover)).then(|| self.movers.begin_quarantine(cx, &name))
+
+        if misses.disproved < max_misses || !self.can_spare(mover) {
+            return None;
+        }
+        Some(self.movers.begin_quarantine(cx, &name))
     }
 }

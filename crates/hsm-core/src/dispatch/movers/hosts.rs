@@ -38,8 +38,10 @@ impl Movers {
     /// Pins a host that the locator returned. Returns `None` for a new name if the table is full, which real
     /// movers would never cause.
     pub(in crate::dispatch) fn pin_located(&mut self, name: &str) -> Option<HostId> {
-        (self.hosts.find(name).is_some() || self.hosts.end().index() < MAX_HOST_NAMES)
-            .then(|| self.pin_host(name))
+        if self.hosts.find(name).is_none() && self.hosts.end().index() >= MAX_HOST_NAMES {
+            return None;
+        }
+        Some(self.pin_host(name))
     }
 
     /// Removes a name that has no mover, unless it is pinned or a connection claims it.

@@ -38,7 +38,7 @@ pub(crate) use registry::Mover;
 pub use registry::MoverChange;
 use rustc_hash::FxHashMap;
 pub(super) use sessions::MIN_BUFFER_BYTES;
-pub(crate) use sessions::{Answer, Hello, Peer};
+pub(crate) use sessions::{Answer, EHLO_TWICE, Hello, Peer};
 pub use silence::UnresponsiveMover;
 
 use crate::collections::{Deadlines, Interned, RATE_WINDOW, Slab};
@@ -227,6 +227,7 @@ impl Movers {
                 running[request.kind.at()] += 1;
             });
             assert_eq!(running, entry.running, "running counts of mover {}", entry.id);
+
             match entry.conn {
                 Some(conn) => assert_eq!(self.conns.get(&conn), Some(&mover)),
                 None => assert!(entry.waiting.is_none(), "a disconnected mover must not be waiting in recv"),
@@ -238,10 +239,13 @@ impl Movers {
                 assert!(self.cancels.contains_key(handle), "every unsent cancel must be in the cancel table");
             }
         }
+
         assert_eq!(self.conns.len(), self.connected.len());
         let unsent: u64 =
             self.everyone().iter().map(|&mover| self.entries.at(mover).cancels.len() as u64).sum();
         assert_eq!(cx.counts.pending_cancel, unsent, "number of unsent cancels");
+
+        // Each running request is in the list of a mover.
         for handle in cx.table.handles() {
             assert_eq!(cx.table.at(handle).state == State::Running, active.contains(&handle));
         }

@@ -57,7 +57,7 @@ struct Failed {
     /// The sequence number of its last trial.
     tried: u64,
     /// Whether it may take one trial request now.
-    may: bool,
+    may_try: bool,
 }
 
 #[derive(Debug, Default)]
@@ -80,32 +80,32 @@ struct Pause {
 
 impl Pause {
     fn blocks(&self, mover: &str) -> bool {
-        self.movers.get(mover).is_some_and(|failed| !failed.may)
+        self.movers.get(mover).is_some_and(|failed| !failed.may_try)
     }
 
     fn is_closed(&self) -> bool {
-        self.movers.values().all(|failed| !failed.may)
+        self.movers.values().all(|failed| !failed.may_try)
     }
 
     /// Blocks all failed movers for the next pause, which doubles with each failed trial.
     fn close(&mut self, now: Mono, first: Duration) {
         let time = first.saturating_mul(1 << self.times.min(20)).min(MAX_PAUSE.max(first));
         self.due = Some(now + time);
-        self.movers.values_mut().for_each(|failed| failed.may = false);
+        self.movers.values_mut().for_each(|failed| failed.may_try = false);
     }
 
     /// Allows a trial for whichever failed mover requests work first.
     fn open(&mut self) {
         self.due = None;
-        self.movers.values_mut().for_each(|failed| failed.may = true);
+        self.movers.values_mut().for_each(|failed| failed.may_try = true);
     }
 
     /// Allows a trial for the mover whose last trial is oldest, and for the other movers shortly afterwards.
     fn open_in_turn(&mut self, now: Mono) {
-        let only = self.movers.len() == 1;
-        match self.movers.values_mut().min_by_key(|failed| failed.tried).filter(|_| !only) {
-            Some(first) if !first.may => {
-                first.may = true;
+        let has_several_movers = self.movers.len() > 1;
+        match self.movers.values_mut().min_by_key(|failed| failed.tried) {
+            Some(first) if has_several_movers && !first.may_try => {
+                first.may_try = true;
                 self.due = Some(now + TRIAL_HEAD_START);
             }
             _ => self.open(),
@@ -149,61 +149,73 @@ pub enum ArchiveHealth {
 impl Movers {
     /// Updates the pause state of an archive with the result of a request.
     pub fn update_archive_health(&mut self, cx: &mut Context, handle: Handle, errno: i32) -> ArchiveHealth {
-        let quiet = self.pauses.of.is_empty() && self.pauses.suspects.is_empty();
+        // Return early in the normal case, a success while all archives work, because the rest allocates.
+        let is_all_well = self.pauses.of.is_empty() && self.pauses.suspects.is_empty();
         let request = cx.table.at(handle);
-        if request.kind != Kind::Archive || cx.config.archive_pause.is_zero() || (quiet && errno == 0) {
+        if request.kind != Kind::Archive || cx.config.archive_pause.is_zero() || (is_all_well && errno == 0) {
             return ArchiveHealth::Unchanged(Blame::No);
         }
+
         let archive_id = cx.table.archive_id(handle);
-        let given = request.linked;
-        let target = cx.table.target(handle);
-        let name: Box<str> = (*self.entries.at(request.owner).id).into();
-        let pause = self.pauses.of.get(&archive_id).filter(|pause| pause.movers.contains_key(&name));
-        let listed = pause.is_some();
-        let later = pause.is_some_and(|pause| given > pause.began);
-        // Also compare the handle: another mover may have failed, and advanced `began`, after this trial
-        // started.
-        let tried = later || pause.is_some_and(|pause| pause.trial == handle);
+        let mover: Box<str> = (*self.entries.at(request.owner).id).into();
+        let pause = self.pauses.of.get_mut(&archive_id).filter(|pause| pause.movers.contains_key(&mover));
+        let started_after_pause = pause.as_ref().is_some_and(|pause| request.linked > pause.began);
+
+        // Only a request that started after the failure proves that the archive works again.
         if errno == 0 {
-            self.pauses.suspects.remove(&(name, archive_id));
-            if later {
+            self.pauses.suspects.remove(&(mover, archive_id));
+            if started_after_pause {
                 tracing::info!(archive_id, "archive is writable again; resuming ARCHIVE requests");
                 return ArchiveHealth::Back(self.end_pause(archive_id));
             }
             return ArchiveHealth::Unchanged(Blame::No);
         }
-        // EBUSY: the file changed while it was archived.
+
+        // These errors say nothing about the archive. EBUSY means that the file changed while it was archived.
         if [ECANCELED, EBUSY, ENOSYS].contains(&errno) {
             return ArchiveHealth::Unchanged(Blame::No);
         }
-        if tried && let Some(pause) = self.pauses.of.get_mut(&archive_id) {
+        let Some(pause) = pause else { return self.pause_if_archive_fails(cx, handle, mover, errno) };
+
+        // The mover is already paused. To recognize a trial, also compare the handle: another mover may have
+        // failed, and advanced `began`, after this trial started.
+        let was_trial = started_after_pause || pause.trial == handle;
+        if was_trial {
             pause.times = pause.times.saturating_add(1);
             pause.trial = Handle::NONE;
             pause.errno = errno;
-            pause.close(cx.now.mono, cx.config.archive_pause);
-            self.pause_changed(archive_id);
-        } else if listed
-            && is_archive_error(errno)
-            && let Some(pause) = self.pauses.of.get_mut(&archive_id)
-        {
-            // The request is older than the pause, but its error is the latest evidence.
+        }
+        // Even the error of a request that is older than the pause is the latest evidence.
+        if was_trial || is_archive_error(errno) {
             pause.close(cx.now.mono, cx.config.archive_pause);
             self.pause_changed(archive_id);
         }
-        match (is_archive_error(errno), AMBIGUOUS_ERRNOS.contains(&errno)) {
-            (false, false) => return ArchiveHealth::Unchanged(Blame::No),
-            _ if listed => return ArchiveHealth::Unchanged(Blame::Yes),
-            (true, _) => {}
-            (false, true) => {
-                let suspects = self.pauses.suspects.entry((name.clone(), archive_id)).or_default();
-                suspects.push(target);
-                if suspects.len() < AMBIGUOUS_ERROR_THRESHOLD {
-                    return ArchiveHealth::Unchanged(Blame::Perhaps);
-                }
+
+        let points_to_archive = is_archive_error(errno) || AMBIGUOUS_ERRNOS.contains(&errno);
+        ArchiveHealth::Unchanged(if points_to_archive { Blame::Yes } else { Blame::No })
+    }
+
+    /// Handles the error of an ARCHIVE on a mover that is not paused.
+    fn pause_if_archive_fails(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        mover: Box<str>,
+        errno: i32,
+    ) -> ArchiveHealth {
+        let archive_id = cx.table.archive_id(handle);
+        if AMBIGUOUS_ERRNOS.contains(&errno) {
+            let suspects = self.pauses.suspects.entry((mover.clone(), archive_id)).or_default();
+            suspects.push(cx.table.target(handle));
+            if suspects.len() < AMBIGUOUS_ERROR_THRESHOLD {
+                return ArchiveHealth::Unchanged(Blame::Perhaps);
             }
+        } else if !is_archive_error(errno) {
+            return ArchiveHealth::Unchanged(Blame::No);
         }
-        let failed = self.pauses.suspects.remove(&(name.clone(), archive_id)).unwrap_or_default();
-        self.begin_pause(cx, archive_id, name, errno);
+
+        let failed = self.pauses.suspects.remove(&(mover.clone(), archive_id)).unwrap_or_default();
+        self.begin_pause(cx, archive_id, mover, errno);
         ArchiveHealth::Failed(failed)
     }
 
@@ -219,7 +231,7 @@ impl Movers {
         let pause = self.pauses.of.entry(archive_id).or_insert_with(new);
         pause.errno = errno;
         pause.began = began;
-        pause.movers.insert(mover, Failed { tried: began, may: false });
+        pause.movers.insert(mover, Failed { tried: began, may_try: false });
         pause.close(now.mono, cx.config.archive_pause);
         cx.counts.archive_pauses += 1;
         self.pause_changed(archive_id);
@@ -324,7 +336,7 @@ impl Movers {
         let name = &*self.entries.at(mover).id;
         for pause in self.pauses.of.values_mut() {
             if let Some(failed) = pause.movers.get_mut(name) {
-                failed.may = true;
+                failed.may_try = true;
             }
         }
         self.pauses.review = true;
@@ -339,16 +351,17 @@ impl Movers {
     /// disconnected.
     pub(super) fn pauses_due(&mut self, cx: &Context) {
         let now = cx.now.mono;
-        let here: BTreeSet<&str> =
+        let connected: BTreeSet<&str> =
             self.connected.values().map(|&mover| &*self.entries.at(mover).id).collect();
         let mut due = Vec::new();
         for (&archive_id, pause) in &mut self.pauses.of {
             if pause.due.is_some_and(|at| at <= now) {
-                pause.movers.retain(|name, _| here.contains(&**name));
+                pause.movers.retain(|name, _| connected.contains(&**name));
                 pause.open_in_turn(now);
                 due.push((archive_id, pause.movers.is_empty()));
             }
         }
+
         for (archive_id, is_over) in due {
             if is_over {
                 tracing::info!(
@@ -400,14 +413,20 @@ impl Movers {
                 return true;
             }
         };
+
+        // Pauses have been turned off. Marking the archive as changed deletes its record.
         if cx.config.archive_pause.is_zero() {
             self.pauses.changed.insert(archive_id);
             return true;
         }
+
         tracing::warn!(archive_id, errno = record.errno, "archive is still paused from before the restart");
+
+        // Give the movers time to reconnect, and limit the remaining time in case the clock was wrong.
         let left = u64::try_from(record.until.saturating_sub(cx.now.wall.0)).unwrap_or(0);
         let longest = MAX_PAUSE.max(cx.config.archive_pause).max(RECONNECT_PERIOD);
         let left = Duration::from_nanos(left).clamp(RECONNECT_PERIOD, longest);
+
         let pause = Pause {
             errno: record.errno,
             since: Wall(record.since),
@@ -430,7 +449,7 @@ impl MoversView<'_> {
             archive_id,
             errno: pause.errno,
             since: pause.since,
-            until: pause.due.filter(|_| pause.is_closed()).map(|at| cx.now.wall_at(at)),
+            until: if pause.is_closed() { pause.due.map(|at| cx.now.wall_at(at)) } else { None },
             movers: pause.movers.keys().map(ToString::to_string).collect(),
             whole: !pause.has_healthy_mover,
         };

@@ -21,6 +21,7 @@ use super::quarantine::Quarantine;
 use super::{MoverDue, Movers};
 use crate::bucket::Bucket;
 use crate::collections::{Deadlines, Window, key_or_overflow};
+use crate::config::Limit;
 use crate::context::Context;
 use crate::ids::{Handle, MoverId};
 
@@ -60,11 +61,25 @@ impl Policy {
             // Count every error regardless of its cause. Even ENOENT can mean that the mover's archive is not
             // mounted.
             self.failed += u64::from(errno != ECANCELED);
-        } else if let Some(bytes) = size.filter(|_| kind != Kind::Remove) {
+        } else if kind != Kind::Remove
+            && let Some(bytes) = size
+        {
             let key = key_or_overflow(&self.moved, MAX_COUNTED_KEYS, (kind, archive_id), (kind, u32::MAX));
             let count = self.moved.entry(key).or_insert(0);
             *count = count.saturating_add(bytes);
         }
+    }
+
+    /// Returns how many more requests a drain, a quarantine or an operator's limit allows, if one applies.
+    fn allowance(&self, load: u32) -> Option<u32> {
+        if self.drained {
+            return Some(0);
+        }
+        let by_quarantine = self.quarantine.map(|quarantine| match quarantine {
+            Quarantine::Until(_) => 0,
+            Quarantine::Trial(running_trial) => u32::from(running_trial.is_none()),
+        });
+        smaller(by_quarantine, self.most.map(|most| most.saturating_sub(load)))
     }
 
     /// Returns whether the policy restricts the mover, so that it must be kept and shown even while the mover
@@ -72,6 +87,24 @@ impl Policy {
     pub fn is_restrictive(&self) -> bool {
         self.drained || self.most.is_some() || self.quarantine.is_some()
     }
+}
+
+/// Returns how many more requests `limit_mover` allows for a mover that is running `load` requests.
+fn allowance_under(limit: Limit, policy: Option<&Policy>, load: u32, now: Mono) -> Option<u32> {
+    // A single request may exceed the byte limit. Otherwise it could never run.
+    let has_enough_bytes =
+        limit.bytes.zip(policy).is_some_and(|(max_bytes, policy)| policy.bytes >= max_bytes);
+    if has_enough_bytes && load > 0 {
+        return Some(0);
+    }
+
+    let bucket = policy.map_or_else(Bucket::default, |policy| policy.bucket);
+    smaller(limit.max.map(|max| max.saturating_sub(load)), limit.rate.map(|rate| bucket.room(rate, now)))
+}
+
+/// Returns the stricter of two allowances, of which `None` means no limit.
+fn smaller(one: Option<u32>, other: Option<u32>) -> Option<u32> {
+    one.into_iter().chain(other).min()
 }
 
 /// The policies of all movers, by name.
@@ -143,38 +176,14 @@ impl Movers {
         if !entry.is_responsive() {
             return Some(0);
         }
-        let limit = cx.config.limits.of_mover(&entry.id);
-        let policy = self.policies.get(&entry.id);
-        let mut allowance = None;
-        let mut at_most = |most: u32| allowance = Some(allowance.unwrap_or(u32::MAX).min(most));
+
+        // An ARCHIVE that waits for the restore of its file must not use up the capacity for that restore.
         let load = u32::try_from(entry.load() - entry.blocked_archives.len() as u64).unwrap_or(u32::MAX);
-        if let Some(policy) = policy {
-            if let Some(most) = policy.most {
-                at_most(most.saturating_sub(load));
-            }
-            match policy.quarantine {
-                _ if policy.drained => at_most(0),
-                Some(Quarantine::Until(_)) => at_most(0),
-                Some(Quarantine::Trial(given)) => at_most(u32::from(given.is_none())),
-                None => {}
-            }
-        }
-        if let Some(limit) = limit {
-            if let Some(max) = limit.max {
-                at_most(max.saturating_sub(load));
-            }
-            if let Some(bytes) = limit.bytes
-                && policy.is_some_and(|policy| policy.bytes >= bytes)
-                && load > 0
-            {
-                at_most(0);
-            }
-            if let Some(rate) = limit.rate {
-                let bucket = policy.map_or_else(Bucket::default, |policy| policy.bucket);
-                at_most(bucket.room(rate, cx.now.mono));
-            }
-        }
-        allowance
+        let policy = self.policies.get(&entry.id);
+        let by_policy = policy.and_then(|policy| policy.allowance(load));
+        let limit = cx.config.limits.of_mover(&entry.id);
+        let by_limit = limit.and_then(|limit| allowance_under(limit, policy, load, cx.now.mono));
+        smaller(by_policy, by_limit)
     }
 
     /// Returns when the mover's rate limit allows the next request, or `None` if no rate limit is blocking
@@ -267,7 +276,7 @@ impl Movers {
             return self.policies.review_at.take_if(|at| *at <= cx.now.mono).map(|_| MoverDue::Quarantines);
         };
         self.widen_archive_window(cx, &name);
-        let change = self.quarantine_over(cx, &name);
+        let change = self.start_trial_if_due(cx, &name);
         Some(MoverDue::Policy(name, change))
     }
 

@@ -65,6 +65,8 @@ impl Movers {
             tracing::error!(record, value, "cannot parse the store record of a quarantine; ignoring it");
             return;
         };
+
+        // Marking the mover as changed deletes its record.
         if cx.config.quarantine.errors == 0 {
             tracing::info!(
                 mover = name,
@@ -73,11 +75,13 @@ impl Movers {
             self.policies.changed.insert(name.into());
             return;
         }
+
         let left = until.map_or(0, |until| u64::try_from(until.0.saturating_sub(cx.now.wall.0)).unwrap_or(0));
         // Cap the remaining time at the longest quarantine, in case the clock was wrong.
         let left = Duration::from_nanos(left).min(self.longest_quarantine(cx));
         let until = cx.now.mono + left;
         let now = cx.now.mono;
+
         let policy = self.policies.get_mut(name);
         policy.times = times;
         policy.quarantine =
@@ -88,9 +92,13 @@ impl Movers {
             "mover is still in quarantine from before the restart"
         );
         self.policies.quarantined.insert(name.into());
+
         if !left.is_zero() {
             self.wake_mover_at(until, name);
         }
+
+        // A quarantine ends early if no other mover can do the work. That is known only after the others have
+        // had time to reconnect.
         self.policies.review_at = Some(now + RECONNECT_PERIOD);
         self.wake_mover_at(now + RECONNECT_PERIOD, name);
     }
@@ -100,33 +108,35 @@ impl Movers {
         let (kind, name) = record.split_once('/').filter(|(_, name)| !name.is_empty())?;
         match kind {
             QUARANTINE => self.recovered_quarantine(cx, record, name, value),
-            DRAIN => {
-                tracing::warn!(
-                    mover = name,
-                    "mover is still drained from before the restart; it gets no requests until you \
-                         run `ctool mover undrain`"
-                );
-                self.policies.get_mut(name).drained = true;
-            }
-            LIMIT => match value.strip_prefix("max=").and_then(|most| most.parse::<u32>().ok()) {
-                Some(most) => {
-                    tracing::warn!(
-                        mover = name,
-                        most,
-                        "an operator's limit on this mover's concurrent requests is still in \
-                             effect from before the restart"
-                    );
-                    self.policies.get_mut(name).most = Some(most);
-                }
-                None => tracing::error!(
-                    record,
-                    value,
-                    "cannot parse the store record of a mover limit; ignoring it"
-                ),
-            },
+            DRAIN => self.recovered_drain(name),
+            LIMIT => self.recovered_limit(record, name, value),
             _ => return None,
         }
         Some(name)
+    }
+
+    fn recovered_drain(&mut self, name: &str) {
+        tracing::warn!(
+            mover = name,
+            "mover is still drained from before the restart; it gets no requests until you run \
+             `ctool mover undrain`"
+        );
+        self.policies.get_mut(name).drained = true;
+    }
+
+    fn recovered_limit(&mut self, record: &str, name: &str, value: &str) {
+        let Some(most) = value.strip_prefix("max=").and_then(|most| most.parse::<u32>().ok()) else {
+            tracing::error!(record, value, "cannot parse the store record of a mover limit; ignoring it");
+            return;
+        };
+
+        tracing::warn!(
+            mover = name,
+            most,
+            "an operator's limit on this mover's concurrent requests is still in effect from before the \
+             restart"
+        );
+        self.policies.get_mut(name).most = Some(most);
     }
 
     /// Applies an operator's command to drain, limit or unquarantine a mover. Returns whether the policy
@@ -138,38 +148,68 @@ impl Movers {
         change: MoverChange,
         effects: &mut Effects,
     ) -> Result<bool, OrderError> {
-        let policy = self.policies.get(name);
-        let before = policy.map_or((false, None), |policy| (policy.drained, policy.most));
-        let (if_anonymous, kind, value, after) = match change {
-            MoverChange::Drained(on) => (
-                OrderError::DrainAnonymous,
-                DRAIN,
-                on.then(|| format!("since={}", cx.now.wall.0)),
-                (on, before.1),
-            ),
-            MoverChange::Limited(most) => {
-                (OrderError::LimitAnonymous, LIMIT, most.map(|most| format!("max={most}")), (before.0, most))
-            }
-            MoverChange::Released if policy.is_some_and(|policy| policy.quarantine.is_some()) => {
+        match change {
+            MoverChange::Drained(drained) => self.set_drained(cx, name, drained, effects),
+            MoverChange::Limited(most) => self.set_limit(name, most, effects),
+            MoverChange::Released => {
+                if self.policies.get(name).is_none_or(|policy| policy.quarantine.is_none()) {
+                    return Err(OrderError::NotQuarantined(name.to_owned()));
+                }
                 self.end_quarantine(name);
-                return Ok(true);
+                Ok(true)
             }
-            MoverChange::Released => return Err(OrderError::NotQuarantined(name.to_owned())),
             _ => unreachable!("{change:?} is not an operator command"),
-        };
-        if name.is_empty() {
-            return Err(if_anonymous);
         }
-        if after == before {
+    }
+
+    fn set_drained(
+        &mut self,
+        cx: &Context,
+        name: &str,
+        drained: bool,
+        effects: &mut Effects,
+    ) -> Result<bool, OrderError> {
+        if name.is_empty() {
+            return Err(OrderError::DrainAnonymous);
+        }
+        if self.policies.get(name).is_some_and(|policy| policy.drained) == drained {
             return Ok(false);
         }
-        if value.is_some() && self.policies.named() >= MAX_OPERATOR_POLICIES {
+        if drained {
+            self.check_room_for_policy()?;
+        }
+
+        self.policies.get_mut(name).drained = drained;
+        effects.record(format!("{DRAIN}/{name}"), drained.then(|| format!("since={}", cx.now.wall.0)));
+        Ok(true)
+    }
+
+    fn set_limit(
+        &mut self,
+        name: &str,
+        most: Option<u32>,
+        effects: &mut Effects,
+    ) -> Result<bool, OrderError> {
+        if name.is_empty() {
+            return Err(OrderError::LimitAnonymous);
+        }
+        if self.policies.get(name).and_then(|policy| policy.most) == most {
+            return Ok(false);
+        }
+        if most.is_some() {
+            self.check_room_for_policy()?;
+        }
+
+        self.policies.get_mut(name).most = most;
+        effects.record(format!("{LIMIT}/{name}"), most.map(|most| format!("max={most}")));
+        Ok(true)
+    }
+
+    fn check_room_for_policy(&self) -> Result<(), OrderError> {
+        if self.policies.named() >= MAX_OPERATOR_POLICIES {
             return Err(OrderError::TooManyPolicies(MAX_OPERATOR_POLICIES));
         }
-        let policy = self.policies.get_mut(name);
-        (policy.drained, policy.most) = after;
-        effects.record(format!("{kind}/{name}"), value);
-        Ok(true)
+        Ok(())
     }
 }
 

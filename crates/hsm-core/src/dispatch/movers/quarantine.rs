@@ -13,7 +13,6 @@ use coordinatool_hsm_protocol::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS, NO_COPY
 
 use super::Movers;
 use super::copy_search::CopyMisses;
-use super::policy::Policy;
 use super::registry::MoverChange;
 use crate::context::Context;
 use crate::dispatch::Dispatch;
@@ -69,16 +68,29 @@ impl Movers {
     }
 
     /// Starts the trial phase if the mover's quarantine has expired.
-    pub(super) fn quarantine_over(&mut self, cx: &Context, name: &str) -> Option<MoverChange> {
-        let now = cx.now.mono;
-        let over = |policy: &Policy| matches!(policy.quarantine, Some(Quarantine::Until(at)) if at <= now);
-        self.policies.get(name).filter(|policy| over(policy))?;
+    pub(super) fn start_trial_if_due(&mut self, cx: &Context, name: &str) -> Option<MoverChange> {
+        let quarantine = self.policies.get(name)?.quarantine?;
+        if !matches!(quarantine, Quarantine::Until(at) if at <= cx.now.mono) {
+            return None;
+        }
+
         tracing::info!(mover = name, "quarantine expired; the mover gets one trial request");
         self.policies.changed.insert(name.into());
         let policy = self.policies.get_mut(name);
         policy.quarantine = Some(Quarantine::Trial(Handle::NONE));
         policy.copy_misses = CopyMisses::default();
         Some(MoverChange::Trial)
+    }
+
+    /// Ends or renews a quarantine, according to the result of the trial request.
+    fn finish_trial(&mut self, cx: &mut Context, mover: MoverId, errno: i32) -> MoverChange {
+        let name = self.entries.at(mover).id.clone();
+        if errno != 0 {
+            return self.begin_quarantine(cx, &name);
+        }
+        tracing::info!(mover = %name, "trial request succeeded; ending the mover's quarantine");
+        self.end_quarantine(&name);
+        MoverChange::Released
     }
 
     /// Replaces the mover's trial request if it is `old`. `NONE` means that no trial request has been
@@ -110,6 +122,8 @@ impl Dispatch {
         let size = self.size_of(cx, handle);
         let policy = self.movers.policies.get_mut(&self.movers.entries.at(mover).id);
         policy.count(cx.table.target(handle), errno, size);
+
+        // A missing copy counts against the mover only once another mover has found it.
         if cx.table.at(handle).kind != Kind::Archive {
             if NO_COPY.contains(&errno) {
                 policy.copy_misses.reported = policy.copy_misses.reported.saturating_add(1);
@@ -119,31 +133,29 @@ impl Dispatch {
                 policy.copy_misses = CopyMisses::default();
             }
         }
-        // EBUSY: the file changed while it was archived.
+
+        // These errors are not the mover's fault. EBUSY means that the file changed while it was archived.
         if blame == Blame::Yes || [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
             return None;
         }
-        let length = cx.config.quarantine.window;
-        let now = cx.now.mono;
-        policy.window.add(length, now, errno == 0);
-        if errno == 0 && policy.quarantine.is_none() {
+        let rules = cx.config.quarantine;
+        policy.window.add(rules.window, cx.now.mono, errno == 0);
+
+        // During a quarantine, only the trial request decides. Other results are from older requests.
+        if policy.quarantine == Some(Quarantine::Trial(handle)) {
+            return Some(self.movers.finish_trial(cx, mover, errno));
+        }
+        if errno == 0 || policy.quarantine.is_some() || rules.errors == 0 {
+            return None;
+        }
+
+        let (errors, successes) = policy.window.counts(rules.window, cx.now.mono);
+        let fails_too_often = errors >= rules.errors && errors > successes;
+        if !fails_too_often || !self.can_spare(mover) {
             return None;
         }
         let name = self.movers.entries.at(mover).id.clone();
-        if policy.quarantine == Some(Quarantine::Trial(handle)) {
-            if errno == 0 {
-                tracing::info!(mover = %name, "trial request succeeded; ending the mover's quarantine");
-                self.movers.end_quarantine(&name);
-                return Some(MoverChange::Released);
-            }
-            return Some(self.movers.begin_quarantine(cx, &name));
-        }
-        if errno == 0 || policy.quarantine.is_some() || cx.config.quarantine.errors == 0 {
-            return None;
-        }
-        let (errors, successes) = policy.window.counts(length, now);
-        let fails = errors >= cx.config.quarantine.errors && errors > successes;
-        (fails && self.can_spare(mover)).then(|| self.movers.begin_quarantine(cx, &name))
+        Some(self.movers.begin_quarantine(cx, &name))
     }
 
     /// Returns whether other movers can do all the work of this one, and no request is queued for it alone.

@@ -23,6 +23,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// plus 100 bytes.
 pub const MIN_BUFFER_BYTES: u64 = 172;
 
+/// The error of the C coordinatool for a second `ehlo` on one connection.
+pub const EHLO_TWICE: &str = "Client cannot send EHLO twice";
+
 /// A connection, and the record of the mover or client behind it.
 #[derive(Debug, Clone, Copy)]
 pub struct Peer {
@@ -51,11 +54,7 @@ pub struct Answer {
 
 impl Movers {
     pub fn ehlo_bad_archive_id(&self, Peer { conn, mover }: Peer, effects: &mut Effects) {
-        let error = if self.entries.at(mover).sent_ehlo {
-            "Client cannot send EHLO twice"
-        } else {
-            "Bad archive id in list"
-        };
+        let error = if self.entries.at(mover).sent_ehlo { EHLO_TWICE } else { "Bad archive id in list" };
         effects.refuse(conn, "ehlo", EINVAL, error);
     }
 
@@ -64,26 +63,33 @@ impl Movers {
     pub fn ehlo(&mut self, cx: &Context, peer: Peer, ehlo: Ehlo, effects: &mut Effects) -> Option<Hello> {
         let Peer { conn, mover } = peer;
         if self.entries.at(mover).sent_ehlo {
-            effects.refuse(conn, "ehlo", EINVAL, "Client cannot send EHLO twice");
+            effects.refuse(conn, "ehlo", EINVAL, EHLO_TWICE);
             return None;
         }
+
+        // A peer without an id is a client or an anonymous mover.
         let Some(id) = ehlo.id.clone() else {
             return Some(self.introduce(peer, ehlo));
         };
+
+        // If no connection has this id, the peer gets it.
         let host = self.intern_host(&id);
         let first = self.host(host).mover;
-        let live = first.is_some().then(|| self.entries.at(first).conn).flatten();
-        let Some(live) = live else {
+        let first_conn = if first.is_some() { self.entries.at(first).conn } else { None };
+        let Some(first_conn) = first_conn else {
             let hello = self.adopt(peer, host, ehlo);
             self.record_movable(cx, hello.peer.mover, effects);
             return Some(hello);
         };
+
         if self.claims.contains_key(&host) {
             // This is no proof of a second copytool: while the daemon is stopped, one mover leaves several abandoned connections
             // in the listen queue. The running probe decides.
             effects.refuse(conn, "ehlo", EEXIST, "id already used by another client");
             return None;
         }
+
+        // The first connection may be dead without the daemon having noticed. The reply waits for the probe.
         tracing::info!(
             mover = %id,
             "a new connection claims the id of a connected mover; probing the existing connection"
@@ -91,7 +97,7 @@ impl Movers {
         self.entries.at_mut(mover).sent_ehlo = true;
         self.claims.insert(host, (conn, ehlo, cx.now.mono + PROBE_TIMEOUT));
         self.timers.set(MoverTimer::Probe(host), cx.now.mono + PROBE_TIMEOUT);
-        effects.visible.push(Effect::Probe { conn: live });
+        effects.visible.push(Effect::Probe { conn: first_conn });
         None
     }
 
@@ -151,6 +157,7 @@ impl Movers {
             tracing::info!(mover = %entry.id, "mover reconnected");
             old
         };
+
         let name = (*self.host(host).name).into();
         let entry = self.entries.at_mut(mover);
         entry.id = name;
@@ -184,8 +191,11 @@ impl Movers {
         let Hello { peer: Peer { conn, mover }, refused, .. } = hello;
         self.retire(mover, before);
         let lease_ms = self.grant_lease(cx, mover);
-        let refused = if self.entries.at(mover).features.lease { refused } else { Vec::new() };
-        let leadership = cx.leadership.filter(|_| self.entries.at(mover).features.lease);
+
+        // Only a mover with our library understands these fields.
+        let has_our_library = self.entries.at(mover).features.lease;
+        let (refused, leadership) =
+            if has_our_library { (refused, cx.leadership) } else { (Vec::new(), None) };
         effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused, leadership }));
         if self.entries.at(mover).host.is_some() {
             self.allow_trial_after_reconnect(mover);
@@ -202,7 +212,7 @@ impl Movers {
     ) {
         self.entries.at_mut(mover).features = ehlo.features;
         let lease_ms = self.grant_lease(cx, mover);
-        let leadership = cx.leadership.filter(|_| ehlo.features.lease);
+        let leadership = if ehlo.features.lease { cx.leadership } else { None };
         effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused: Vec::new(), leadership }));
     }
 
@@ -240,11 +250,14 @@ impl Dispatch {
             effects.refuse(conn, "recv", EINVAL, "Buffer too small");
             return false;
         }
+
         let since = cx.table.next_sequence();
         let entry = self.movers.entries.at_mut(mover);
         let is_first = entry.recv.replace(recv).is_none();
         entry.last_recv = Some(recv);
         entry.waiting = Some(since);
+
+        // An anonymous peer turns out to be a mover only now.
         if !std::mem::replace(&mut entry.is_mover, true) {
             self.place_mover(cx, mover);
         }
