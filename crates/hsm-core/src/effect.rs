@@ -41,7 +41,7 @@ impl Effects {
         self.reply(conn, Reply::Error { command, status, error });
     }
 
-    pub(super) fn ask(&mut self, call: LustreCall) {
+    pub(super) fn call_mdt(&mut self, call: LustreCall) {
         self.visible.push(Effect::AskLustre(call));
     }
 

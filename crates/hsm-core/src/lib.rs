@@ -6,7 +6,8 @@
 //!
 //! The parts are layered: `table`, then `mdt` and `dispatch` (which contains the movers), then `views`, then
 //! `coordinator`. Each part keeps its state and its timers in private fields. The coordinator owns all parts
-//! and lends a part only the layers below it. The other modules define shared types.
+//! and lends a part only the layers below it. The other modules define shared types. Those
+//! that clients of the API need are in `coordinatool_hsm_api`.
 //!
 //! Terms used throughout the crate:
 //!
@@ -24,6 +25,8 @@
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
+
+#![warn(unreachable_pub)]
 
 pub mod alerts;
 pub mod bucket;

@@ -94,7 +94,7 @@ pub enum OperatorReply {
 
 /// Why the coordinator rejects a command or a listing. [`OperatorReply::Refused`] carries the message.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OrderError {
+pub(crate) enum CommandError {
     #[error("cannot filter by hint: the hint is empty")]
     EmptyHint,
     #[error("cannot filter by mover: the mover id is empty")]
@@ -131,8 +131,8 @@ pub(crate) enum OrderError {
     ListingReplaced,
 }
 
-impl From<OrderError> for OperatorReply {
-    fn from(error: OrderError) -> Self {
+impl From<CommandError> for OperatorReply {
+    fn from(error: CommandError) -> Self {
         Self::Refused(error.to_string())
     }
 }

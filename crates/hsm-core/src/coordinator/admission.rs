@@ -4,13 +4,13 @@ use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
 use coordinatool_hsm_protocol::message::{Queue, Reply};
 
 use super::Coordinator;
-use crate::dispatch::At;
+use crate::dispatch::QueuePosition;
 use crate::effect::Effects;
 use crate::errno::{EINVAL, ENOSPC};
 use crate::event::ConnId;
 use crate::ids::Handle;
 use crate::table::{LISTED, RECOVERED, REDELIVERED, State};
-use crate::views::Line;
+use crate::views::ReportLine;
 use crate::views::feed::RequestChange;
 
 /// Returns whether the request's data is truncated, as it is when a client read the request from
@@ -34,7 +34,7 @@ fn refusal(status: i32, error: &'static str) -> Reply {
 impl Coordinator {
     /// Handles a list from Lustre's kernel pipe (KUC). Its requests are accepted even when the store is full,
     /// because the MDT has no other coordinator to send them to.
-    pub(super) fn lustre(&mut self, items: Vec<ActionItem>, effects: &mut Effects) {
+    pub(super) fn handle_delivery(&mut self, items: Vec<ActionItem>, effects: &mut Effects) {
         for mut item in items {
             if item.action == Action::Cancel {
                 self.cancel(item, effects);
@@ -46,7 +46,7 @@ impl Coordinator {
     }
 
     /// Handles a `queue` message. Valid items are admitted even if other items are invalid.
-    pub(super) fn queue(&mut self, conn: ConnId, queue: Queue, effects: &mut Effects) {
+    pub(super) fn handle_queue(&mut self, conn: ConnId, queue: Queue, effects: &mut Effects) {
         let Some(items) = queue.items else {
             return effects.reply(conn, refusal(EINVAL, "No hsm_action_items set"));
         };
@@ -111,7 +111,7 @@ impl Coordinator {
 
     /// Queues a newly admitted request, or sets it aside if it cannot be dispatched yet.
     fn enqueue_admitted(&mut self, handle: Handle, effects: &mut Effects) {
-        self.report(handle, Line::Assign, effects);
+        self.report(handle, ReportLine::Assign, effects);
         if self.mdt.hold_if_bound(&mut self.cx, handle) {
             return;
         }
@@ -123,7 +123,7 @@ impl Coordinator {
 
         // Set a blocked request aside now, so that movers do not have to skip it at the head of the queue.
         if !self.set_aside_for_file(handle, effects) && !self.dispatch.joins_limited(&mut self.cx, handle) {
-            self.dispatch.enqueue(&mut self.cx, handle, At::Back);
+            self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::Back);
         }
     }
 
@@ -139,7 +139,7 @@ impl Coordinator {
             tracing::info!(%key, "received a duplicate of a queued request");
         }
         let decision = self.mdt.redelivered(&mut self.cx, handle, dfid, effects);
-        self.carry_out(decision, effects);
+        self.apply_decision(decision, effects);
     }
 
     /// Adds a new request to the table and the store, and leaves it detached. An existing timestamp is kept.
@@ -175,7 +175,7 @@ impl Coordinator {
         }
 
         self.views.request_changed(&self.cx, handle, None, RequestChange::Admitted);
-        self.report(handle, Line::New, effects);
+        self.report(handle, ReportLine::New, effects);
         Some(handle)
     }
 

@@ -7,10 +7,10 @@ use super::Coordinator;
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
-use crate::operator::{AskId, CancelReport, OperatorReply, OrderError};
+use crate::operator::{AskId, CancelReport, CommandError, OperatorReply};
 use crate::outcome::CancelledBy;
 use crate::table::{CANCELLING, Cursor, State};
-use crate::views::Line;
+use crate::views::ReportLine;
 
 /// The maximum number of concurrent cancel commands.
 const MAX_BULK_CANCELS: usize = 16;
@@ -42,15 +42,15 @@ impl BulkCancel {
         select: Select,
         preview: bool,
         examples: usize,
-    ) -> Result<Self, OrderError> {
+    ) -> Result<Self, CommandError> {
         if select.hint.as_deref() == Some("") {
-            return Err(OrderError::EmptyHint);
+            return Err(CommandError::EmptyHint);
         }
         if select.mover.as_deref() == Some("") {
-            return Err(OrderError::EmptyMover);
+            return Err(CommandError::EmptyMover);
         }
         if select.user.is_some() && !cx.config.knows_users() {
-            return Err(OrderError::OwnersUnknown);
+            return Err(CommandError::OwnersUnknown);
         }
         Ok(Self {
             select,
@@ -69,9 +69,9 @@ impl Coordinator {
         ask: AskId,
         mut cancel: BulkCancel,
         effects: &mut Effects,
-    ) -> Result<Option<OperatorReply>, OrderError> {
+    ) -> Result<Option<OperatorReply>, CommandError> {
         if self.bulk_cancels.len() >= MAX_BULK_CANCELS {
-            return Err(OrderError::TooManyCancels(MAX_BULK_CANCELS));
+            return Err(CommandError::TooManyCancels(MAX_BULK_CANCELS));
         }
 
         // A scan of all requests is too long for one step, so `bulk_cancel_slice` runs it and replies.
@@ -95,21 +95,21 @@ impl Coordinator {
         Ok(Some(OperatorReply::Cancel(cancel.report)))
     }
 
-    /// Continues the cancel commands in progress, within the budget `left`.
-    pub(super) fn bulk_cancel_slice(&mut self, left: &mut usize, effects: &mut Effects) {
-        while *left > 0 {
+    /// Continues the cancel commands in progress, within `budget`.
+    pub(super) fn bulk_cancel_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
+        while *budget > 0 {
             let Some((ask, mut cancel)) = self.bulk_cancels.pop_first() else {
                 return;
             };
 
-            let mut scan_budget = *left * SCANS_PER_SLICE_UNIT;
+            let mut scan_budget = *budget * SCANS_PER_SLICE_UNIT;
             while let Some(handle) = cancel.cursor.next(&self.cx.table, &mut scan_budget) {
                 self.cancel_if_selected(handle, &mut cancel, effects);
             }
-            *left = scan_budget / SCANS_PER_SLICE_UNIT;
+            *budget = scan_budget / SCANS_PER_SLICE_UNIT;
 
             // The budget ran out before the end of the table, so the next slice continues the scan.
-            if cancel.cursor.rest(&self.cx.table).is_some() {
+            if cancel.cursor.unless_finished(&self.cx.table).is_some() {
                 let scanned = u64::from(cancel.cursor.0) * u64::from(PROGRESS_COMPLETE);
                 cancel.report.progress = (scanned / u64::from(self.cx.table.capacity())) as u32;
                 self.bulk_cancels.insert(ask, cancel);
@@ -182,8 +182,8 @@ impl Coordinator {
     fn cancel_waiting(&mut self, handle: Handle, effects: &mut Effects) {
         let item = self.cx.table.item(handle);
         tracing::info!(key = %item.key(), "operator cancelled a waiting request");
-        self.report(handle, Line::Cancel, effects);
-        self.end_waiting(handle, item, CancelledBy::Operator, effects);
+        self.report(handle, ReportLine::Cancel, effects);
+        self.complete_cancelled_waiting(handle, item, CancelledBy::Operator, effects);
     }
 
     /// Returns the cancel commands in progress, with their results so far.

@@ -12,7 +12,7 @@ use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::outcome::{CancelledBy, Outcome};
 use crate::table::{CANCELLING, Request, State};
-use crate::views::Line;
+use crate::views::ReportLine;
 
 impl Coordinator {
     /// Handles a cancel from the MDT. Its cookie and FID identify the request to cancel.
@@ -26,7 +26,7 @@ impl Coordinator {
             // The unknown request may be an ARCHIVE whose file has since been archived and released. Only
             // EALREADY is safe then; see `harmless_error`.
             let errno = if self.cx.config.ask_lustre { EALREADY } else { ECANCELED };
-            self.mdt.end(&self.cx, item, errno, effects);
+            self.mdt.fail_at_mdt(&self.cx, item, errno, effects);
             return;
         };
 
@@ -34,7 +34,7 @@ impl Coordinator {
             tracing::info!(%key, "ignoring a duplicate cancel");
             return;
         }
-        self.report(handle, Line::Cancel, effects);
+        self.report(handle, ReportLine::Cancel, effects);
 
         // Only its mover can stop a running request, so the request stays until that mover sends `done`.
         let Request { state, owner, .. } = *self.cx.table.at(handle);
@@ -45,12 +45,12 @@ impl Coordinator {
         }
 
         tracing::info!(%key, "cancelled a waiting request");
-        self.end_waiting(handle, item, CancelledBy::User, effects);
+        self.complete_cancelled_waiting(handle, item, CancelledBy::User, effects);
     }
 
     /// Cancels a waiting request for a user or an operator. It is completed at the MDT immediately, using the
     /// cookie and FIDs of `item`.
-    pub(super) fn end_waiting(
+    pub(super) fn complete_cancelled_waiting(
         &mut self,
         handle: Handle,
         item: ActionItem,
@@ -75,13 +75,13 @@ impl Coordinator {
     fn complete_cancelled(&mut self, handle: Handle, item: ActionItem, errno: i32, effects: &mut Effects) {
         self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
         self.mdt.clear_failure(self.cx.table.target(handle), effects);
-        self.mdt.end_cancelled(&self.cx, item, errno, effects);
-        self.forget(handle, effects);
+        self.mdt.complete_cancelled_at_mdt(&self.cx, item, errno, effects);
+        self.remove_request(handle, effects);
     }
 
     /// Completes a request that was being cancelled when its mover stopped running it. It is not dispatched
     /// again.
-    pub(super) fn end_cancelled(&mut self, handle: Handle, effects: &mut Effects) {
+    pub(super) fn complete_cancelled_running(&mut self, handle: Handle, effects: &mut Effects) {
         let cancel = self.dispatch.movers.drop_cancel(&mut self.cx, handle);
         if self.is_interrupted(handle) {
             return self.requeue(handle, effects);

@@ -13,7 +13,7 @@ use crate::ids::{Handle, MoverId};
 use crate::mdt::{CopySearch, LostRequest, ReleasedFile};
 use crate::outcome::{Blame, Outcome, UntriedMover};
 use crate::table::REDELIVERED;
-use crate::views::Line;
+use crate::views::ReportLine;
 
 /// Returns a function that reports whether an untried mover is left. `locator_host strict` allows only the
 /// located mover.
@@ -52,13 +52,13 @@ impl Coordinator {
 
     /// Handles a restore for which the mover found no copy and withheld the error from the MDT. The request
     /// goes to another mover, or the coordinator reports the error to the MDT.
-    pub(super) fn withheld(&mut self, peer: Peer, done: Done, effects: &mut Effects) {
+    pub(super) fn handle_withheld(&mut self, peer: Peer, done: Done, effects: &mut Effects) {
         let Some(handle) = self.restore_without_copy(peer.mover, done) else {
-            return self.done(peer, done, CompletionAtMdt::NoRejection, effects);
+            return self.handle_done(peer, done, CompletionAtMdt::NoRejection, effects);
         };
 
         if self.dispatch.movers.cancel_of(handle).is_some() {
-            self.end_cancelled(handle, effects);
+            self.complete_cancelled_running(handle, effects);
         } else {
             self.restore_found_no_copy(handle, peer.mover, done, effects);
         }
@@ -93,13 +93,13 @@ impl Coordinator {
         }
 
         // No other mover can try now. The mover has not completed the restore at the MDT, so do that here.
-        self.report(handle, Line::Done(done.dfid, done.status), effects);
-        self.mdt.end(&self.cx, self.cx.table.item(handle), done.status, effects);
+        self.report(handle, ReportLine::Done(done.dfid, done.status), effects);
+        self.mdt.fail_at_mdt(&self.cx, self.cx.table.item(handle), done.status, effects);
         self.stop(handle);
         self.views.set_outcome(handle, Outcome::Done, done.status);
         self.dispatch.movers.count_done(&mut self.cx, mover, Kind::Restore);
         self.mdt.check_missing_copy(&mut self.cx, search, effects);
-        self.forget(handle, effects);
+        self.remove_request(handle, effects);
     }
 
     /// Prepares to resubmit a running REMOVE that found no copy. Returns `None` unless another mover may find

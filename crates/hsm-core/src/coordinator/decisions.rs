@@ -6,24 +6,24 @@ use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
 
 use super::Coordinator;
 use crate::context::SLICE_SIZE;
-use crate::dispatch::At;
+use crate::dispatch::QueuePosition;
 use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::mdt::{CHECK_AHEAD_COUNT, Decision, LostRequest, MdtTimer};
 use crate::outcome::Outcome;
 use crate::table::{RECOVERED, State};
-use crate::views::Line;
+use crate::views::ReportLine;
 
 impl Coordinator {
     /// Handles a reply from an MDT. A pre-dispatch check and another query may both wait for the same reply;
     /// the check gets it first.
-    pub(super) fn answered(&mut self, answer: LustreAnswer, effects: &mut Effects) {
+    pub(super) fn handle_mdt_reply(&mut self, answer: LustreAnswer, effects: &mut Effects) {
         tracing::debug!(?answer, "received a reply from the MDT");
         let Some(answer) = self.mdt.verify_cookie(&self.cx, answer, effects) else { return };
 
         if let Some(checked) = self.mdt.check_answered(&mut self.cx, &answer) {
             let class = self.cx.table.at(checked.handle).class;
-            self.carry_out(checked.decision, effects);
+            self.apply_decision(checked.decision, effects);
             // A mover that was waiting for this request may now be able to take the next one in the class.
             self.dispatch.wake_class(class);
             if checked.has_room_again {
@@ -32,22 +32,22 @@ impl Coordinator {
         }
 
         let decision = self.mdt.lustre_answered(&mut self.cx, answer, effects);
-        self.carry_out(decision, effects);
+        self.apply_decision(decision, effects);
     }
 
     /// Applies a decision of the `mdt` part, which cannot move or complete requests itself.
-    pub(super) fn carry_out(&mut self, decision: Decision, effects: &mut Effects) {
+    pub(super) fn apply_decision(&mut self, decision: Decision, effects: &mut Effects) {
         match decision {
             Decision::Wait => {}
             Decision::NoCopy(file) => self.copy_is_missing(file, effects),
             Decision::Adopt { item, cancelled } => self.adopt(*item, cancelled, effects),
 
             // The request returns to its queue.
-            Decision::Send(handle) => self.back_from_check(handle),
+            Decision::Dispatch(handle) => self.back_from_check(handle),
             Decision::Requeue(handle) => {
                 self.unqueue(handle);
-                self.queue_again(handle, At::Front, effects);
-                self.mdt.arm_lost(&self.cx);
+                self.queue_again(handle, QueuePosition::Front, effects);
+                self.mdt.arm_investigations(&self.cx);
             }
             Decision::RunAgain(handle) => self.requeue_unbound_restore(handle, effects),
 
@@ -55,17 +55,17 @@ impl Coordinator {
             Decision::Lost(handle) => {
                 self.back_from_check(handle);
                 let decision = self.mdt.lost_before_dispatch(&mut self.cx, handle, effects);
-                self.carry_out(decision, effects);
+                self.apply_decision(decision, effects);
             }
             Decision::Investigate(handle, lost) => self.investigate_waiting(handle, lost),
 
             // The request leaves the table, and the MDT needs no completion.
             Decision::Drop(handle) => self.drop_waiting(handle, effects),
-            Decision::Ended(handle, outcome, status) => {
+            Decision::DropAs(handle, outcome, status) => {
                 self.views.set_outcome(handle, outcome, status);
                 self.drop_waiting(handle, effects);
             }
-            Decision::Failed(handle, status) => {
+            Decision::ErrorIsFinal(handle, status) => {
                 let target = self.cx.table.target(handle);
                 self.views.set_outcome(handle, Outcome::Done, status);
                 self.drop_waiting(handle, effects);
@@ -75,8 +75,8 @@ impl Coordinator {
             // The request must not run, and the MDT is waiting for its completion.
             Decision::Cancel(handle) => self.cancelled_at_mdt(handle, effects),
             Decision::Supersede(handle) => self.supersede(handle, effects),
-            Decision::End(handle, errno) => {
-                self.report(handle, Line::Done(self.cx.table.dfid(handle), errno), effects);
+            Decision::Fail(handle, errno) => {
+                self.report(handle, ReportLine::Done(self.cx.table.dfid(handle), errno), effects);
                 self.fail_waiting(handle, errno, effects);
             }
         }
@@ -96,7 +96,7 @@ impl Coordinator {
         self.dispatch.renew_class(&mut self.cx, handle);
         self.cx.counts.requeued += 1;
         self.unassign(handle, effects);
-        self.queue_again(handle, At::Back, effects);
+        self.queue_again(handle, QueuePosition::Back, effects);
     }
 
     fn investigate_waiting(&mut self, handle: Handle, lost: LostRequest) {
@@ -113,7 +113,7 @@ impl Coordinator {
     fn back_from_check(&mut self, handle: Handle) {
         if self.cx.table.at(handle).state == State::Checking {
             self.unqueue(handle);
-            self.dispatch.enqueue(&mut self.cx, handle, At::InOrder(CHECK_AHEAD_COUNT));
+            self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::InOrder(CHECK_AHEAD_COUNT));
         }
     }
 
@@ -128,9 +128,9 @@ impl Coordinator {
     pub(super) fn mdt_due(&mut self, timer: MdtTimer, effects: &mut Effects) {
         let now = self.cx.now.mono;
         for _ in 0..SLICE_SIZE {
-            let lives = |mover| self.dispatch.movers.lives(mover, now);
-            let Some(decision) = self.mdt.due(&mut self.cx, timer, lives, effects) else { break };
-            self.carry_out(decision, effects);
+            let is_alive = |mover| self.dispatch.movers.is_alive(mover, now);
+            let Some(decision) = self.mdt.due(&mut self.cx, timer, is_alive, effects) else { break };
+            self.apply_decision(decision, effects);
         }
     }
 
@@ -138,7 +138,7 @@ impl Coordinator {
     fn drop_waiting(&mut self, handle: Handle, effects: &mut Effects) {
         self.withdraw(handle);
         self.views.set_unknown_at_mdt(handle);
-        self.forget(handle, effects);
-        self.mdt.arm_lost(&self.cx);
+        self.remove_request(handle, effects);
+        self.mdt.arm_investigations(&self.cx);
     }
 }

@@ -9,10 +9,10 @@ use crate::dispatch::movers::{Peer, is_archive_error};
 use crate::effect::Effects;
 use crate::errno::ESTALE;
 use crate::ids::Handle;
-use crate::mdt::{Acknowledgement, AfterEnd, Completion, CopySearch, LostRequest};
+use crate::mdt::{Acknowledgement, AfterCompletion, Completion, CopySearch, LostRequest};
 use crate::outcome::{Blame, CancelledBy, Outcome};
 use crate::table::REDELIVERED;
-use crate::views::Line;
+use crate::views::ReportLine;
 
 /// What a mover reports about the MDT's reply to its completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ enum CancelState {
 
 impl Coordinator {
     /// Handles a `done` message. The mover gets a reply even if it is not running that request.
-    pub(super) fn done(
+    pub(super) fn handle_done(
         &mut self,
         Peer { conn, mover }: Peer,
         done: Done,
@@ -46,7 +46,7 @@ impl Coordinator {
             Some(handle) if at_mdt == CompletionAtMdt::Rejected && self.must_remember_success(handle) => {
                 self.removed_unacknowledged(handle, done, effects);
             }
-            Some(handle) => self.finished(handle, done, at_mdt, effects),
+            Some(handle) => self.handle_result(handle, done, at_mdt, effects),
             None => {
                 self.cx.counts.foreign_dones += 1;
                 tracing::info!(
@@ -77,7 +77,7 @@ impl Coordinator {
             "copy was removed, but the MDT rejected the completion"
         );
 
-        self.report(handle, Line::Done(done.dfid, done.status), effects);
+        self.report(handle, ReportLine::Done(done.dfid, done.status), effects);
         self.dispatch.movers.record_done(&mut self.cx, handle, true);
         self.update_mover_health(handle, 0, Blame::No);
         self.cx.table.set(handle, REDELIVERED, false);
@@ -103,21 +103,21 @@ impl Coordinator {
             key = %item.key(),
             "the file was archived again while a mover was removing its copy; check that the new copy exists"
         );
-        self.mdt.given_up(&mut self.cx, handle, ESTALE, effects);
+        self.mdt.add_to_failed(&mut self.cx, handle, ESTALE, effects);
 
         // After ENOENT, the MDT no longer has the request, so there is nothing to complete.
         if rejection != ENOENT {
-            self.mdt.end(&self.cx, item, ESTALE, effects);
+            self.mdt.fail_at_mdt(&self.cx, item, ESTALE, effects);
         }
 
         self.stop(handle);
         self.views.set_outcome(handle, Outcome::Dropped, ESTALE);
-        self.forget(handle, effects);
+        self.remove_request(handle, effects);
     }
 
     /// Handles the result of a request that the sender is running. The request either completes, or stays in
     /// the table because it must run again or the MDT may still be waiting for it.
-    fn finished(&mut self, handle: Handle, done: Done, at_mdt: CompletionAtMdt, effects: &mut Effects) {
+    fn handle_result(&mut self, handle: Handle, done: Done, at_mdt: CompletionAtMdt, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
@@ -134,7 +134,7 @@ impl Coordinator {
         }
 
         tracing::debug!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "done");
-        self.report(handle, Line::Done(done.dfid, done.status), effects);
+        self.report(handle, ReportLine::Done(done.dfid, done.status), effects);
         self.dispatch.movers.record_done(&mut self.cx, handle, done.status == 0);
 
         // A mover that could not be stopped may have written a copy after another mover removed the old one.
@@ -168,10 +168,10 @@ impl Coordinator {
         }
 
         match self.record_result(handle, done.status, at_mdt, effects) {
-            AfterEnd::Final => self.complete_running(handle, done.status, cancel, at_mdt, effects),
-            AfterEnd::Investigate(lost) => self.investigate_completion(handle, lost, effects),
-            AfterEnd::Requeue => self.requeue(handle, effects),
-            AfterEnd::Unbind => self.unbind(handle, effects),
+            AfterCompletion::Final => self.complete_running(handle, done.status, cancel, at_mdt, effects),
+            AfterCompletion::Investigate(lost) => self.investigate_completion(handle, lost, effects),
+            AfterCompletion::Requeue => self.requeue(handle, effects),
+            AfterCompletion::Unbind => self.unbind(handle, effects),
         }
     }
 
@@ -220,12 +220,12 @@ impl Coordinator {
                 if self.cx.config.ask_lustre =>
             {
                 let errno = self.mdt.cancel_error(&self.cx, handle, CancelledBy::Operator);
-                self.mdt.end(&self.cx, self.cx.table.item(handle), errno, effects);
+                self.mdt.fail_at_mdt(&self.cx, self.cx.table.item(handle), errno, effects);
             }
             _ => {}
         }
 
-        self.forget(handle, effects);
+        self.remove_request(handle, effects);
         if kind == Kind::Remove && status == 0 {
             self.mdt.copy_removed(&mut self.cx, key);
         }
@@ -239,20 +239,20 @@ impl Coordinator {
         status: i32,
         at_mdt: CompletionAtMdt,
         effects: &mut Effects,
-    ) -> AfterEnd {
+    ) -> AfterCompletion {
         let mover = self.cx.table.at(handle).owner;
         let was_rejected = at_mdt == CompletionAtMdt::Rejected;
         let acknowledgement = if was_rejected {
-            Acknowledgement::Refused
+            Acknowledgement::Rejected
         } else if self.dispatch.movers.at(mover).features.lease {
-            Acknowledgement::NotRefused
+            Acknowledgement::NotRejected
         } else {
             Acknowledgement::Unknown
         };
 
         // Check this before the redelivery flag: a restarted MDT has forgotten a request even if it delivered
         // it twice before the restart.
-        let maybe_lost = self.mdt.unacknowledged_end(&self.cx, handle, status, acknowledgement);
+        let maybe_lost = self.mdt.investigation_for_error(&self.cx, handle, status, acknowledgement);
         if let Some(lost) = self.remove_elsewhere(handle, status, effects).or(maybe_lost) {
             // A success that the MDT rejected does not count as an error of the mover.
             if !was_rejected {
@@ -261,7 +261,7 @@ impl Coordinator {
                 }
                 self.update_mover_health(handle, status, Blame::No);
             }
-            return AfterEnd::Investigate(lost);
+            return AfterCompletion::Investigate(lost);
         }
 
         // An error that the archive has caused counts neither against the mover nor against `retry_limit`.
@@ -273,9 +273,9 @@ impl Coordinator {
         }
 
         let completion = Completion { handle, mover: &self.dispatch.movers.at(mover).id, status };
-        let mut next = self.mdt.ended_by_mover(&mut self.cx, completion, blame, effects);
-        if let AfterEnd::Investigate(lost) = &mut next {
-            lost.was_refused = was_rejected && NO_COPY.contains(&status);
+        let mut next = self.mdt.completed_by_mover(&mut self.cx, completion, blame, effects);
+        if let AfterCompletion::Investigate(lost) = &mut next {
+            lost.was_rejected = was_rejected && NO_COPY.contains(&status);
         }
         next
     }

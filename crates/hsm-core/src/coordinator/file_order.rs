@@ -49,9 +49,9 @@ impl Coordinator {
         tracing::info!(key = %item.key(), "cancelling the REMOVE: a newer ARCHIVE of its file supersedes it");
 
         // ECANCELED would show as a success in `hsm/actions`; see `cancel_error`.
-        self.mdt.end(&self.cx, item, ENOSYS, effects);
+        self.mdt.fail_at_mdt(&self.cx, item, ENOSYS, effects);
         self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
         self.withdraw(handle);
-        self.forget(handle, effects);
+        self.remove_request(handle, effects);
     }
 }

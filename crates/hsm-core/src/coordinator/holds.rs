@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Coordinator;
 use super::timers::CoordinatorTimer;
 use crate::effect::Effects;
-use crate::operator::OrderError;
+use crate::operator::CommandError;
 
 /// The prefix of the store records of holds.
 pub(super) const HOLD: &str = "hold/";
@@ -63,9 +63,9 @@ impl Coordinator {
         reason: String,
         duration: Option<Duration>,
         effects: &mut Effects,
-    ) -> Result<(), OrderError> {
+    ) -> Result<(), CommandError> {
         if self.holds.len() >= MAX_HOLDS && !self.holds.contains_key(&name) {
-            return Err(OrderError::TooManyHolds(MAX_HOLDS));
+            return Err(CommandError::TooManyHolds(MAX_HOLDS));
         }
         let now = self.cx.now;
         let expiry = duration.map(|duration| Expiry {

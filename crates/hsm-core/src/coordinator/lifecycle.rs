@@ -4,11 +4,11 @@ use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::Coordinator;
-use crate::dispatch::{At, DispatchTimer, DueStep, Overdue};
+use crate::dispatch::{DispatchTimer, DueStep, Overdue, QueuePosition};
 use crate::effect::Effects;
 use crate::ids::{Handle, MoverId};
 use crate::table::{LOST_AT_MDT, MOVED, STORED, State};
-use crate::views::Line;
+use crate::views::ReportLine;
 use crate::views::feed::RequestChange;
 
 impl Coordinator {
@@ -57,19 +57,19 @@ impl Coordinator {
             let is_set_aside = (lost_at_mdt && self.mdt.investigate_requeued(&mut self.cx, handle))
                 || self.mdt.check_if_superseded(&mut self.cx, handle, effects);
             if !is_set_aside {
-                self.dispatch.enqueue(&mut self.cx, handle, At::Back);
+                self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::Back);
             }
         }
 
-        self.report(handle, Line::Assign, effects);
+        self.report(handle, ReportLine::Assign, effects);
         self.dispatch.release_file(&mut self.cx, fid);
     }
 
     /// Removes a completed, detached request from all state and from the store, and releases the requests that
     /// wait for the same file.
-    pub(super) fn forget(&mut self, handle: Handle, effects: &mut Effects) {
+    pub(super) fn remove_request(&mut self, handle: Handle, effects: &mut Effects) {
         self.cx.table.clear_released(handle);
-        self.views.ended(&self.cx, &self.dispatch, self.mdt.view(), handle);
+        self.views.completed(&self.cx, &self.dispatch, self.mdt.view(), handle);
 
         let request = self.cx.table.at(handle);
         let key = request.key();
@@ -86,7 +86,7 @@ impl Coordinator {
         self.cx.counts.ended += 1;
 
         if kind == Kind::Remove {
-            self.mdt.remove_ended(&self.cx, key, effects);
+            self.mdt.remove_completed(&self.cx, key, effects);
         }
         self.dispatch.release_file(&mut self.cx, key.fid);
     }
@@ -107,7 +107,7 @@ impl Coordinator {
         self.dispatch.release_file(&mut self.cx, fid);
     }
 
-    pub(super) fn report(&mut self, handle: Handle, line: Line, effects: &mut Effects) {
+    pub(super) fn report(&mut self, handle: Handle, line: ReportLine, effects: &mut Effects) {
         self.views.report(&self.cx, &self.dispatch, handle, line, effects);
     }
 
@@ -140,7 +140,7 @@ impl Coordinator {
             match due {
                 Overdue::Unlocated(handle, rank) => self.reclassify(handle, rank, effects),
                 Overdue::NoEligibleMover(handle, errno) => {
-                    self.mdt.given_up(&mut self.cx, handle, errno, effects);
+                    self.mdt.add_to_failed(&mut self.cx, handle, errno, effects);
                     self.fail_waiting(handle, errno, effects);
                 }
             }
@@ -149,8 +149,8 @@ impl Coordinator {
 
     /// Puts an already admitted, detached request into its queue, or sets it aside if it cannot be dispatched
     /// yet.
-    pub(super) fn queue_again(&mut self, handle: Handle, at: At, effects: &mut Effects) {
-        self.report(handle, Line::Assign, effects);
+    pub(super) fn queue_again(&mut self, handle: Handle, at: QueuePosition, effects: &mut Effects) {
+        self.report(handle, ReportLine::Assign, effects);
         if self.must_hold_for_claims(handle) {
             return self.cx.table.hold_for_claims(handle);
         }

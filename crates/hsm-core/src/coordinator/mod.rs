@@ -13,7 +13,7 @@ mod holds;
 mod invariants;
 mod lifecycle;
 mod mover_policy;
-mod orders;
+mod operator_commands;
 mod persistence;
 mod queries;
 mod reclassify;
@@ -142,15 +142,15 @@ impl Coordinator {
             Event::Connected { conn, peer } => self.dispatch.connect(&mut self.cx, conn, peer),
             Event::PeerNamed { conn, peer } => self.dispatch.movers.peer_named(conn, peer),
             Event::Disconnected { conn } => self.disconnected(conn, effects),
-            Event::Message { conn, message } => self.message(conn, message, effects),
+            Event::Message { conn, message } => self.handle_message(conn, message, effects),
 
             // Lustre.
-            Event::Lustre { items } => self.lustre(items, effects),
+            Event::Lustre { items } => self.handle_delivery(items, effects),
             Event::LustreEnded { key, errno } => {
-                let decision = self.mdt.lustre_ended(&mut self.cx, key, errno, effects);
-                self.carry_out(decision, effects);
+                let decision = self.mdt.completion_answered(&mut self.cx, key, errno, effects);
+                self.apply_decision(decision, effects);
             }
-            Event::LustreAnswered(answer) => self.answered(answer, effects),
+            Event::LustreAnswered(answer) => self.handle_mdt_reply(answer, effects),
             Event::Reconcile { ask, step } => self.mdt.reconcile(&self.cx, ask, step, effects),
             Event::RequestTimeout(timeout) => self.mdt.set_lustre_timeout(&mut self.cx, timeout),
             Event::LookedUp(found) => self.looked_up(found, effects),
@@ -161,7 +161,7 @@ impl Coordinator {
             Event::RecoveredNotes(records) => self.recovered_records(records),
             Event::StoreFull(full) => self.set_store_full(full),
 
-            Event::Operator { ask, who, order } => self.operator(ask, &who, order, effects),
+            Event::Operator { ask, who, order } => self.handle_command(ask, &who, order, effects),
             Event::AllowRemoves(allowed) => self.allow_removes(allowed),
             Event::Located(found) => self.located(found, effects),
             Event::Reconfigured(config) => self.reconfigure(*config),
@@ -176,7 +176,7 @@ impl Coordinator {
     }
 
     /// Handles a message of the mover protocol.
-    fn message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
+    fn handle_message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
         let Some(peer) = self.dispatch.movers.peer(conn) else {
             tracing::debug!(conn = conn.0, "ignoring a message from a closed connection");
             return;
@@ -187,8 +187,8 @@ impl Coordinator {
 
         match message {
             Message::Ehlo(ehlo) => {
-                if let Some(hello) = self.dispatch.movers.ehlo(&self.cx, peer, ehlo, effects) {
-                    self.welcome(hello, effects);
+                if let Some(accepted) = self.dispatch.movers.ehlo(&self.cx, peer, ehlo, effects) {
+                    self.finish_ehlo(accepted, effects);
                 }
             }
             Message::EhloBadArchiveId => self.dispatch.movers.ehlo_bad_archive_id(peer, effects),
@@ -201,9 +201,9 @@ impl Coordinator {
             }
 
             // The results of requests and of cancels.
-            Message::Done(done) => self.done(peer, done, CompletionAtMdt::NoRejection, effects),
-            Message::Unheard(done) => self.done(peer, done, CompletionAtMdt::Rejected, effects),
-            Message::Withheld(done) => self.withheld(peer, done, effects),
+            Message::Done(done) => self.handle_done(peer, done, CompletionAtMdt::NoRejection, effects),
+            Message::Unheard(done) => self.handle_done(peer, done, CompletionAtMdt::Rejected, effects),
+            Message::Withheld(done) => self.handle_withheld(peer, done, effects),
             Message::GoesOn => {
                 tracing::info!(
                     mover = %self.dispatch.movers.at(peer.mover).id,
@@ -217,7 +217,7 @@ impl Coordinator {
             }
 
             // Commands of clients.
-            Message::Queue(queue) => self.queue(conn, queue, effects),
+            Message::Queue(queue) => self.handle_queue(conn, queue, effects),
             Message::Lock(lock) => self.set_lock(conn, lock, effects),
             Message::Status { verbose } => self.views.start_status(&self.cx, conn, verbose, effects),
 
@@ -244,16 +244,16 @@ impl Coordinator {
 
     /// Runs one slice of the background work that is too large for a single step.
     fn work_slice(&mut self, effects: &mut Effects) {
-        let mut left = SLICE_SIZE;
-        self.retire_slice(&mut left, effects);
-        self.settle_slice(&mut left, effects);
-        self.reclassify_slice(&mut left, effects);
-        self.bulk_cancel_slice(&mut left, effects);
-        self.dispatch.limits_slice(&mut self.cx, &mut left);
-        self.persist_slice(&mut left, effects);
-        self.views.report_slice(&mut self.cx, &self.dispatch, &mut left, effects);
-        self.mdt.reconcile_slice(&mut self.cx, &mut left, effects);
-        if left == 0 {
+        let mut budget = SLICE_SIZE;
+        self.retire_slice(&mut budget, effects);
+        self.settle_slice(&mut budget, effects);
+        self.reclassify_slice(&mut budget, effects);
+        self.bulk_cancel_slice(&mut budget, effects);
+        self.dispatch.limits_slice(&mut self.cx, &mut budget);
+        self.persist_slice(&mut budget, effects);
+        self.views.report_slice(&mut self.cx, &self.dispatch, &mut budget, effects);
+        self.mdt.reconcile_slice(&mut self.cx, &mut budget, effects);
+        if budget == 0 {
             self.cx.slice_later();
         }
     }

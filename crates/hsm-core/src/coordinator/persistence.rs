@@ -36,14 +36,14 @@ impl Coordinator {
         out: &mut Vec<(ActionItem, Option<String>)>,
     ) -> Option<u32> {
         let mut cursor = Cursor(from);
-        let mut left = MAX_SCANNED_ENTRIES;
+        let mut budget = MAX_SCANNED_ENTRIES;
         let full = out.len().saturating_add(limit.max(1));
         while out.len() < full
-            && let Some(handle) = cursor.next(&self.cx.table, &mut left)
+            && let Some(handle) = cursor.next(&self.cx.table, &mut budget)
         {
             self.push_stored(handle, out);
         }
-        cursor.rest(&self.cx.table).map(|cursor| cursor.0)
+        cursor.unless_finished(&self.cx.table).map(|cursor| cursor.0)
     }
 
     fn push_stored(&self, handle: Handle, out: &mut Vec<(ActionItem, Option<String>)>) {
@@ -86,12 +86,12 @@ impl Coordinator {
     }
 
     /// Stores the requests that were admitted while the store was full.
-    pub(super) fn persist_slice(&mut self, left: &mut usize, effects: &mut Effects) {
+    pub(super) fn persist_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
         while !self.cx.store_full
-            && *left > 0
+            && *budget > 0
             && let Some(handle) = self.cx.table.take_unpersisted()
         {
-            *left -= 1;
+            *budget -= 1;
             self.store(handle, self.cx.table.item(handle), effects);
             self.assign(handle, effects);
         }

@@ -203,7 +203,7 @@ impl Coordinator {
         Inspector {
             cx: &self.cx,
             movers: &self.dispatch.movers,
-            roster: self.dispatch.movers.view(),
+            movers_view: self.dispatch.movers.view(),
             dispatch: &self.dispatch,
             queues: self.dispatch.view(),
             mdt: self.mdt.view(),

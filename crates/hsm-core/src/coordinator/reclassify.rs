@@ -3,12 +3,12 @@
 use coordinatool_hsm_protocol::action::RequestKey;
 
 use super::Coordinator;
-use crate::dispatch::{At, Rank};
+use crate::dispatch::{QueuePosition, Rank};
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
 use crate::lookup::{Attributes, Located};
 use crate::table::{Request, State};
-use crate::views::Line;
+use crate::views::ReportLine;
 
 impl Coordinator {
     /// Moves a request into the class that matches `rank`.
@@ -37,9 +37,9 @@ impl Coordinator {
             State::Checking => self.mdt.check_first(&mut self.cx, handle, effects),
             State::Limited if self.dispatch.set_aside_if_limited(&mut self.cx, handle) => {}
             _ => {
-                self.dispatch.enqueue(&mut self.cx, handle, At::ByAge);
+                self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::ByAge);
                 if self.dispatch.key_of(&self.cx, handle).place != old_place {
-                    self.report(handle, Line::Assign, effects);
+                    self.report(handle, ReportLine::Assign, effects);
                 }
             }
         }
@@ -51,11 +51,11 @@ impl Coordinator {
     }
 
     /// Moves waiting requests into their current classes, for example after a configuration reload.
-    pub(super) fn reclassify_slice(&mut self, left: &mut usize, effects: &mut Effects) {
-        while *left > 0
+    pub(super) fn reclassify_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
+        while *budget > 0
             && let Some((handle, rank)) = self.dispatch.next_to_reclassify(&mut self.cx)
         {
-            *left -= 1;
+            *budget -= 1;
             self.reclassify(handle, rank, effects);
         }
     }

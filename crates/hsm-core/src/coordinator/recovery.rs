@@ -5,10 +5,10 @@ use coordinatool_hsm_protocol::message::Lock;
 use coordinatool_hsm_protocol::store_op::{SETTLING, StoreOp};
 
 use super::Coordinator;
-use super::orders::LOCKED;
+use super::operator_commands::LOCKED;
 use super::persistence::take_from_list;
 use super::timers::CoordinatorTimer;
-use crate::dispatch::At;
+use crate::dispatch::QueuePosition;
 use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::table::{ASSIGNED, CLAIMED, LISTED, RECOVERED, STORED};
@@ -43,7 +43,7 @@ impl Coordinator {
             match mover {
                 Some(mover) if !mover.is_empty() => self.recovered_running(handle, &mover),
                 _ if must_await_claims => self.cx.table.hold_for_claims(handle),
-                _ => self.queue_again(handle, At::Back, effects),
+                _ => self.queue_again(handle, QueuePosition::Back, effects),
             }
         }
     }
@@ -109,15 +109,15 @@ impl Coordinator {
 
     /// Queues the recovered requests that were held back. Each goes to the front, newest first, so that they
     /// keep their order and precede later arrivals.
-    pub(super) fn settle_slice(&mut self, left: &mut usize, effects: &mut Effects) {
+    pub(super) fn settle_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
         if self.cx.table.settling().is_empty() || self.timers.is_set(&CoordinatorTimer::Settle) {
             return;
         }
-        while *left > 0 && !self.cx.table.settling().is_empty() {
-            *left -= 1;
+        while *budget > 0 && !self.cx.table.settling().is_empty() {
+            *budget -= 1;
             let handle = self.cx.table.settling().tail;
             self.unqueue(handle);
-            self.queue_again(handle, At::Front, effects);
+            self.queue_again(handle, QueuePosition::Front, effects);
         }
     }
 

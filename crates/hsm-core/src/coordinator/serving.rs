@@ -5,13 +5,13 @@ use coordinatool_hsm_protocol::message::{Lock, WorkList};
 
 use super::Coordinator;
 use crate::context::Context;
-use crate::dispatch::movers::Answer;
-use crate::dispatch::{Blocked, Draft};
+use crate::dispatch::movers::RecvReply;
+use crate::dispatch::{Blocked, WorkListDraft};
 use crate::effect::{Effect, Effects};
 use crate::ids::{Handle, MoverId};
 use crate::mdt::Mdt;
 use crate::table::Request;
-use crate::views::Line;
+use crate::views::ReportLine;
 use crate::views::feed::RequestChange;
 
 /// Returns a predicate for requests that must stay queued: remove requests while they are held, and requests
@@ -38,7 +38,7 @@ impl Coordinator {
         // Clear the waiting state first. Otherwise every dispatched request would re-sort the mover among the
         // waiting ones.
         let Some(answer) = self.dispatch.movers.stop_waiting(&mut self.cx, mover) else { return false };
-        let Answer { conn, max_bytes, since, cancels: mut items } = answer;
+        let RecvReply { conn, max_bytes, since, cancels: mut items } = answer;
         self.mdt.allow_checks();
 
         // Cancels are sent even while dispatch is locked, because they stop work. They get a list of their
@@ -78,7 +78,7 @@ impl Coordinator {
     /// Builds a work list whose requests share one archive id and the same flags. The kind that is due first
     /// leads, followed by restores, removes and archives.
     fn draft_work(&mut self, mover: MoverId, max_bytes: u64, effects: &mut Effects) -> Vec<ActionItem> {
-        let mut draft = Draft::new(mover, max_bytes);
+        let mut draft = WorkListDraft::new(mover, max_bytes);
         let mut items = Vec::new();
 
         // If all candidates for one archive id and flags are set aside, try those that are due next.
@@ -88,7 +88,7 @@ impl Coordinator {
             let Some((first_kind, oversized)) = first else { break };
 
             if let Some(handle) = oversized {
-                self.take(handle, &mut draft, &mut items, effects);
+                self.add_to_work_list(handle, &mut draft, &mut items, effects);
             }
             let other_kinds = KINDS.into_iter().filter(|&kind| kind != first_kind);
             for kind in std::iter::once(first_kind).chain(other_kinds) {
@@ -114,14 +114,14 @@ impl Coordinator {
     fn take_all_of_kind(
         &mut self,
         kind: Kind,
-        draft: &mut Draft,
+        draft: &mut WorkListDraft,
         items: &mut Vec<ActionItem>,
         effects: &mut Effects,
     ) {
         loop {
             let next = self.dispatch.next_for(&mut self.cx, draft, kind, &blocked(&self.mdt));
             let Some(handle) = next else { break };
-            self.take(handle, draft, items, effects);
+            self.add_to_work_list(handle, draft, items, effects);
         }
 
         for head in self.dispatch.end_kind(&self.cx, draft, kind) {
@@ -131,10 +131,10 @@ impl Coordinator {
 
     /// Adds a detached request to the work list, or sets it aside if it must wait for its file, a limit or
     /// the MDT.
-    fn take(
+    fn add_to_work_list(
         &mut self,
         handle: Handle,
-        draft: &mut Draft,
+        draft: &mut WorkListDraft,
         items: &mut Vec<ActionItem>,
         effects: &mut Effects,
     ) {
@@ -156,16 +156,16 @@ impl Coordinator {
         }
 
         // The request may have become harmful while it waited; see `mdt/dispatch_rules.rs`.
-        if !self.mdt.may_send(&self.cx, handle) {
+        if !self.mdt.may_dispatch(&self.cx, handle) {
             self.mdt.check_first(&mut self.cx, handle, effects);
             return draft.set_aside();
         }
 
         let mover = draft.mover();
-        self.dispatch.give(&self.cx, draft, handle);
-        self.report(handle, Line::Sent(mover), effects);
+        self.dispatch.account_dispatch(&self.cx, draft, handle);
+        self.report(handle, ReportLine::Sent(mover), effects);
         self.start(handle, mover, effects);
-        self.dispatch.movers.try_archive(&self.cx, handle, mover);
+        self.dispatch.movers.mark_if_trial(&self.cx, handle, mover);
         let item = self.cx.table.item_for_mover(handle);
         self.views.request_changed(
             &self.cx,

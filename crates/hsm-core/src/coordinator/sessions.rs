@@ -4,7 +4,7 @@ use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
 
 use super::Coordinator;
 use crate::context::SLICE_SIZE;
-use crate::dispatch::movers::{Hello, MoverChange, Retired};
+use crate::dispatch::movers::{AcceptedEhlo, Cleanup, MoverChange};
 use crate::effect::Effects;
 use crate::event::ConnId;
 use crate::ids::{Handle, MoverId};
@@ -30,8 +30,8 @@ enum ClaimRejection {
 impl Coordinator {
     /// Completes a mover's `ehlo`. It keeps the requests that it claims to be running, and its other requests
     /// are requeued.
-    pub(super) fn welcome(&mut self, mut hello: Hello, effects: &mut Effects) {
-        let mover = hello.peer.mover;
+    pub(super) fn finish_ehlo(&mut self, mut accepted: AcceptedEhlo, effects: &mut Effects) {
+        let mover = accepted.peer.mover;
         assert!(
             !self.dispatch.view().capacities.at(mover).is_available(),
             "a mover must not be available before its ehlo is processed"
@@ -45,14 +45,14 @@ impl Coordinator {
         // Each claimed request gets a later sequence number than this one. The mover's other requests are
         // requeued.
         let before = self.cx.table.sequence();
-        for item in std::mem::take(&mut hello.running) {
+        for item in std::mem::take(&mut accepted.running) {
             let key = item.key();
             if !self.claim_one(mover, item, effects) {
-                hello.refused.push(key);
+                accepted.refused.push(key);
             }
         }
 
-        self.dispatch.movers.welcome(&self.cx, hello, before, effects);
+        self.dispatch.movers.finish_ehlo(&self.cx, accepted, before, effects);
         if is_named {
             self.dispatch.place_mover(&mut self.cx, mover);
             self.mover_has_claimed(mover, effects);
@@ -122,7 +122,7 @@ impl Coordinator {
     /// it. Returns whether the mover may continue it.
     fn claim_unknown(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
         let key = item.key();
-        if self.mdt.has_ended(key) {
+        if self.mdt.has_completed(key) {
             tracing::info!(
                 %key, mover = %self.dispatch.movers.at(mover).id,
                 "rejecting a mover's claim to a request: the request has already completed"
@@ -196,8 +196,8 @@ impl Coordinator {
         }
 
         // Another connection may have been waiting to use this mover's id.
-        if let Some(hello) = self.dispatch.movers.successor(&self.cx, mover, effects) {
-            self.welcome(hello, effects);
+        if let Some(accepted) = self.dispatch.movers.successor(&self.cx, mover, effects) {
+            self.finish_ehlo(accepted, effects);
         }
     }
 
@@ -207,9 +207,9 @@ impl Coordinator {
             return;
         }
         if self.dispatch.movers.retire(mover, self.cx.table.sequence()) {
-            let mut left = SLICE_SIZE;
-            self.retire_slice(&mut left, effects);
-            if left == 0 {
+            let mut budget = SLICE_SIZE;
+            self.retire_slice(&mut budget, effects);
+            if budget == 0 {
                 self.cx.slice_later();
             }
         } else {
@@ -238,13 +238,13 @@ impl Coordinator {
     }
 
     /// Requeues the requests of movers that are gone or that reconnected without claiming them.
-    pub(super) fn retire_slice(&mut self, left: &mut usize, effects: &mut Effects) {
-        while *left > 0 {
-            match self.dispatch.movers.next_retired(&self.cx) {
+    pub(super) fn retire_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
+        while *budget > 0 {
+            match self.dispatch.movers.next_cleanup(&self.cx) {
                 None => return,
-                Some(Retired::Mover(mover)) => self.remove_expired_mover(mover, effects),
-                Some(Retired::Request(handle)) => {
-                    *left -= 1;
+                Some(Cleanup::Mover(mover)) => self.remove_expired_mover(mover, effects),
+                Some(Cleanup::Request(handle)) => {
+                    *budget -= 1;
                     self.retire(handle, effects);
                 }
             }
@@ -253,7 +253,7 @@ impl Coordinator {
 
     fn retire(&mut self, handle: Handle, effects: &mut Effects) {
         if self.cx.table.at(handle).has(CANCELLING) {
-            self.end_cancelled(handle, effects);
+            self.complete_cancelled_running(handle, effects);
         } else if self.dispatch.movers.may_be_bound(&self.cx, handle)
             && self.mdt.taken_cookie(handle).is_none()
         {

@@ -177,7 +177,7 @@ impl Coordinator {
         let Some(store_recovery) = self.store_recovery.take() else { return };
         for DeferredMessage { conn, message, answered } in store_recovery.deferred {
             let effects_before = effects.visible.len();
-            self.message(conn, message, effects);
+            self.handle_message(conn, message, effects);
             // Requeue the requests that this mover did not claim, so that the next mover can claim them.
             self.work_slice(effects);
 

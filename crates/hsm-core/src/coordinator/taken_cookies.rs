@@ -84,10 +84,10 @@ impl Coordinator {
             "a restarted MDT may have given {restored_file} the data of {file}, because it has reused a cookie; their \
              archived copies are not affected, so release {restored_file} again, and check both files"
         );
-        self.mdt.given_up(&mut self.cx, handle, ESTALE, effects);
+        self.mdt.add_to_failed(&mut self.cx, handle, ESTALE, effects);
 
         self.stop(handle);
         self.views.set_outcome(handle, Outcome::Dropped, ESTALE);
-        self.forget(handle, effects);
+        self.remove_request(handle, effects);
     }
 }

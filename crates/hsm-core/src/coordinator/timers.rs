@@ -49,7 +49,7 @@ impl Timer {
             Self::Coordinator(CoordinatorTimer::Settle) => 4,
             Self::Coordinator(CoordinatorTimer::ListedMovers) => 5,
             Self::Views(ViewTimer::Report) => 6,
-            Self::Mdt(MdtTimer::PendingEnd) => 7,
+            Self::Mdt(MdtTimer::PendingCompletion) => 7,
             Self::Mdt(MdtTimer::Checks) => 8,
             Self::Mdt(MdtTimer::Bound) => 9,
             Self::Mdt(MdtTimer::KeepAlive) => 10,
@@ -169,7 +169,7 @@ mod tests {
         );
         check(
             [
-                MdtTimer::PendingEnd,
+                MdtTimer::PendingCompletion,
                 MdtTimer::Checks,
                 MdtTimer::Bound,
                 MdtTimer::KeepAlive,

@@ -56,9 +56,9 @@ impl Dispatch {
         }
 
         let mut keys = Vec::new();
-        let mut left = SLICE_SIZE;
-        while self.lookups.in_progress + keys.len() < MAX_LOOKUPS_IN_PROGRESS && left > 0 {
-            left -= 1;
+        let mut budget = SLICE_SIZE;
+        while self.lookups.in_progress + keys.len() < MAX_LOOKUPS_IN_PROGRESS && budget > 0 {
+            budget -= 1;
             self.lookups.turn += 1;
             let takes_newest = self.lookups.turn.is_multiple_of(NEWEST_EVERY);
             let waiting = &mut self.lookups.waiting;
@@ -75,7 +75,7 @@ impl Dispatch {
             }
         }
 
-        if left == 0 {
+        if budget == 0 {
             cx.slice_later();
         }
         self.lookups.in_progress += keys.len();
@@ -118,7 +118,7 @@ impl Dispatch {
         if request.state == State::Running {
             // The request is already running, so charge that turn to its real share.
             self.charge_share(&ClassKey { share, ..class });
-            self.shares.rest(share);
+            self.shares.mark_idle_if_unused(share);
             return None;
         }
 

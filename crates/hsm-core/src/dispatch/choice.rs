@@ -21,7 +21,7 @@ impl<F: Fn(&Context, Handle) -> bool> Blocked for F {}
 
 /// The work with which a mover's next list starts.
 #[derive(Debug, Clone, Copy)]
-pub enum Pick {
+pub enum FirstPick {
     Class(ClassId),
     Oversized(Handle),
 }
@@ -88,7 +88,7 @@ impl Dispatch {
         cx: &Context,
         mover: MoverId,
         blocked: &impl Blocked,
-    ) -> (Option<Pick>, [bool; PRIORITIES]) {
+    ) -> (Option<FirstPick>, [bool; PRIORITIES]) {
         let entry = self.movers.at(mover);
         let max_bytes = entry.recv.map_or(0, |recv| recv.max_bytes);
         let tags = self.open_tags(mover);
@@ -115,7 +115,12 @@ impl Dispatch {
                     if let Some((sort_key, class)) = self.first_open(cx, queue, blocked)
                         && let Some(due) = queue.due()
                     {
-                        candidates.add(priority, due, (sort_key.turn, sort_key.due, 0), Pick::Class(class));
+                        candidates.add(
+                            priority,
+                            due,
+                            (sort_key.turn, sort_key.due, 0),
+                            FirstPick::Class(class),
+                        );
                     }
                 }
             }
@@ -131,7 +136,7 @@ impl Dispatch {
                         self.key_of(cx, handle).priority,
                         due,
                         (0, due, 0),
-                        Pick::Oversized(handle),
+                        FirstPick::Oversized(handle),
                     );
                 }
             }
@@ -189,14 +194,14 @@ impl Dispatch {
     }
 
     /// Returns how many movers could take the requests of this class; at least 1.
-    fn takers(&self, key: &ClassKey) -> u32 {
-        let takers = match key.place {
+    fn eligible_movers(&self, key: &ClassKey) -> u32 {
+        let eligible_movers = match key.place {
             _ if key.tag.is_some() => self.tags.at(key.tag).slots.len() as u32,
             Place::Any => self.available.serving(key.archive_id),
             Place::Host(_) => 1,
             Place::Set(set) => self.sets[set.index()].connected,
         };
-        takers.max(1)
+        eligible_movers.max(1)
     }
 
     /// Returns the sources from which the mover may take requests with this kind, archive id and flags.
@@ -250,17 +255,21 @@ impl Dispatch {
     /// Adds the sources of the plain class `key` and of its group. A mover may take only its part of their
     /// requests, so that a short queue is spread over all movers.
     fn add_sources(&self, cx: &Context, mover: MoverId, key: ClassKey, sources: &mut Vec<Source>) {
-        let takers = self.takers(&key);
+        let eligible_movers = self.eligible_movers(&key);
         if let Some(class) = self.classes.find(&key)
             && !self.classes.at(class).list.is_empty()
         {
-            let left = self.classes.at(class).list.len.div_ceil(takers);
+            let left = self.classes.at(class).list.len.div_ceil(eligible_movers);
             sources.push(Source { key, what: SourceKind::Plain(class), left });
         }
 
         let Some(group) = self.groups.get(&key) else { return };
         if group.queued > 0 {
-            sources.push(Source { key, what: SourceKind::Group, left: group.queued.div_ceil(takers) });
+            sources.push(Source {
+                key,
+                what: SourceKind::Group,
+                left: group.queued.div_ceil(eligible_movers),
+            });
         }
         if self.has_room_for_tape(cx, mover) {
             sources.push(Source { key, what: SourceKind::Ready, left: u32::MAX });

@@ -10,7 +10,7 @@ use crate::table::{Request, State};
 
 /// The position at which a request enters its queue.
 #[derive(Debug, Clone, Copy)]
-pub enum At {
+pub enum QueuePosition {
     Back,
     Front,
     /// At the front if the request is older than the current head, otherwise at the back.
@@ -21,15 +21,15 @@ pub enum At {
 
 impl Dispatch {
     /// Puts a detached request into its queue.
-    pub fn enqueue(&mut self, cx: &mut Context, handle: Handle, at: At) {
+    pub fn enqueue(&mut self, cx: &mut Context, handle: Handle, at: QueuePosition) {
         let Request { state, class, timestamp, .. } = *cx.table.at(handle);
         assert_eq!(state, State::Detached, "only a detached request can be queued");
         let head = self.classes.at(class).list.head;
         let before = match at {
-            At::Front => head,
-            At::ByAge if head.is_some() && cx.table.due(handle) < cx.table.due(head) => head,
-            At::Back | At::ByAge => Handle::NONE,
-            At::InOrder(max_ahead) => {
+            QueuePosition::Front => head,
+            QueuePosition::ByAge if head.is_some() && cx.table.due(handle) < cx.table.due(head) => head,
+            QueuePosition::Back | QueuePosition::ByAge => Handle::NONE,
+            QueuePosition::InOrder(max_ahead) => {
                 let stops = |&(other, steps): &(Handle, u32)| {
                     steps == max_ahead || cx.table.at(other).timestamp > timestamp
                 };
@@ -77,7 +77,7 @@ impl Dispatch {
         let mut class = ClassId::FIRST;
         while let Some(handle) = cx.table.release_next(fid, class) {
             class = cx.table.at(handle).class.advanced(1);
-            self.enqueue(cx, handle, At::Front);
+            self.enqueue(cx, handle, QueuePosition::Front);
         }
     }
 
@@ -86,11 +86,11 @@ impl Dispatch {
         let due = cx.table.due(handle);
         let cost = cx.table.cost(handle);
         let key = *self.key_of(cx, handle);
-        let Request { linked, class, .. } = *cx.table.at(handle);
+        let Request { state_sequence, class, .. } = *cx.table.at(handle);
         self.update_run_queues(&key, |run_queue| {
             let oversized = &mut run_queue.oversized[key.kind.at()];
-            set_member(&mut oversized.by_cost, (cost, linked, handle), listed);
-            set_member(&mut oversized.by_time, (due, linked, handle), listed);
+            set_member(&mut oversized.by_cost, (cost, state_sequence, handle), listed);
+            set_member(&mut oversized.by_time, (due, state_sequence, handle), listed);
         });
         let change = if listed { 1 } else { -1 };
         self.count_in_share(cx, class, change);

@@ -181,11 +181,11 @@ impl Shares {
 
     fn release(&mut self, share: ShareId) {
         self.at_mut(share).refs -= 1;
-        self.rest(share);
+        self.mark_idle_if_unused(share);
     }
 
     /// Marks the share as idle if no class refers to it, and cleans up some idle shares.
-    pub(super) fn rest(&mut self, share: ShareId) {
+    pub(super) fn mark_idle_if_unused(&mut self, share: ShareId) {
         let entry = self.at_mut(share);
         if entry.refs == 0 && !entry.idle {
             entry.idle = true;

@@ -6,7 +6,7 @@ use super::Dispatch;
 use super::queues::RunQueues;
 use crate::context::Context;
 use crate::ids::{DataId, HostId, HostSetId, Id};
-use crate::table::{Mapped, Place, map_hosts};
+use crate::table::{MappedHosts, Place, map_hosts};
 
 /// The requests that wait for one host.
 #[derive(Debug, Default)]
@@ -50,12 +50,12 @@ impl Dispatch {
         let entry = cx.table.data.at(data);
         let mapped = map_hosts(&cx.config.host_mappings, &entry.bytes, entry.truncated);
         let (place, sent) = match mapped {
-            Mapped::No => (Place::Any, None),
-            Mapped::Host { mapping, host, sent } => {
+            MappedHosts::No => (Place::Any, None),
+            MappedHosts::Host { mapping, host, sent } => {
                 let name = &cx.config.host_mappings[mapping].hosts[host];
                 (Place::Host(self.movers.intern_host(name)), sent)
             }
-            Mapped::Any(mapping) => {
+            MappedHosts::Any(mapping) => {
                 let names = &cx.config.host_mappings[mapping].hosts;
                 let hosts = names.iter().map(|name| self.movers.intern_host(name)).collect();
                 (Place::Set(self.intern_set(hosts)), None)

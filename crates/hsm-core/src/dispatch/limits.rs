@@ -12,7 +12,7 @@ use coordinatool_base::time::Mono;
 use lustreapi_sys::Fid;
 
 use super::DispatchTimer;
-use super::enqueue::At;
+use super::enqueue::QueuePosition;
 use super::{Dispatch, QueuesView};
 use crate::bucket::Bucket;
 use crate::collections::Deadlines;
@@ -27,7 +27,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The requests that share one limit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Group {
+pub enum LimitGroup {
     /// Requests with this hint name (ending in `=`) and value.
     Hint(Box<str>, Box<[u8]>),
     /// Requests for files of this user id.
@@ -47,27 +47,27 @@ struct Usage {
 /// The limits and the bytes that a running request is charged to.
 #[derive(Debug, Default)]
 struct Charge {
-    groups: Box<[Group]>,
+    groups: Box<[LimitGroup]>,
     bytes: u64,
 }
 
 /// The state of all hint and user limits.
 #[derive(Debug, Default)]
 pub struct Limited {
-    usage: BTreeMap<Group, Usage>,
+    usage: BTreeMap<LimitGroup, Usage>,
     charges: BTreeMap<Handle, Charge>,
     /// The limit for which each request is set aside.
-    waiting: BTreeMap<Handle, Group>,
+    waiting: BTreeMap<Handle, LimitGroup>,
     /// When each group is to be re-evaluated.
-    wakes: Deadlines<Group>,
+    wakes: Deadlines<LimitGroup>,
     /// Groups whose limit was removed from the configuration. All their requests are being requeued.
-    opening: BTreeSet<Group>,
+    opening: BTreeSet<LimitGroup>,
 }
 
 /// A limit that is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reached {
-    pub group: Group,
+pub struct ReachedLimit {
+    pub group: LimitGroup,
     pub running: u32,
     /// For a rate limit, when the next request may start.
     pub until: Option<Mono>,
@@ -92,7 +92,7 @@ impl Obstacle {
     }
 }
 
-impl Group {
+impl LimitGroup {
     /// Returns the start of the configuration line that defines the limit.
     pub fn name(&self) -> String {
         match self {
@@ -115,7 +115,7 @@ impl Dispatch {
     }
 
     /// Returns the hint and user limits that apply to a request.
-    fn groups_of(&self, cx: &Context, handle: Handle) -> Vec<Group> {
+    fn groups_of(&self, cx: &Context, handle: Handle) -> Vec<LimitGroup> {
         let limits = &cx.config.limits;
         let mut groups = Vec::new();
         if !limits.hints.is_empty() {
@@ -124,7 +124,7 @@ impl Dispatch {
                 if let Some(value) = hint_value(data, name.as_bytes())
                     && limits.of_hint(name, value).is_some()
                 {
-                    groups.push(Group::Hint(name.as_str().into(), value.into()));
+                    groups.push(LimitGroup::Hint(name.as_str().into(), value.into()));
                 }
             }
         }
@@ -132,7 +132,7 @@ impl Dispatch {
             && let Some(user) = self.user_of(cx, handle)
             && limits.of_user(user).is_some()
         {
-            groups.push(Group::User(user));
+            groups.push(LimitGroup::User(user));
         }
         groups.sort_unstable();
         groups.dedup();
@@ -140,7 +140,7 @@ impl Dispatch {
     }
 
     /// Returns what keeps the group from starting another request, if anything does.
-    fn obstacle(&self, cx: &Context, group: &Group) -> Option<Obstacle> {
+    fn obstacle(&self, cx: &Context, group: &LimitGroup) -> Option<Obstacle> {
         let limit = limit_of(cx, group)?;
         let usage = self.limited.usage.get(group);
 
@@ -162,7 +162,7 @@ impl Dispatch {
 
     /// Returns the limit that blocks a request now. For a rate limit, also returns when it allows the next
     /// request.
-    fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<(Group, Option<Mono>)> {
+    fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<(LimitGroup, Option<Mono>)> {
         if cx.config.limits.hints.is_empty() && cx.config.limits.users.is_empty() {
             return None;
         }
@@ -187,7 +187,7 @@ impl Dispatch {
         if self.limited.waiting.is_empty() {
             return false;
         }
-        let waits = |group: &Group| {
+        let waits = |group: &LimitGroup| {
             self.limited.usage.get(group).is_some_and(|usage| !usage.waiting.is_empty())
                 && self.obstacle(cx, group).is_some()
         };
@@ -199,7 +199,7 @@ impl Dispatch {
         true
     }
 
-    fn set_aside(&mut self, cx: &mut Context, handle: Handle, group: Group, until: Option<Mono>) {
+    fn set_aside(&mut self, cx: &mut Context, handle: Handle, group: LimitGroup, until: Option<Mono>) {
         cx.table.enter(handle, State::Limited);
         let timestamp = cx.table.at(handle).timestamp;
         cx.counts.limited += 1;
@@ -226,14 +226,14 @@ impl Dispatch {
         }
     }
 
-    fn wake_limit_at(&mut self, at: Mono, group: Group) {
+    fn wake_limit_at(&mut self, at: Mono, group: LimitGroup) {
         if self.limited.usage.contains_key(&group) {
             self.limited.wakes.set(group, at);
             self.timers.arm(DispatchTimer::Limits, self.limited.wakes.next());
         }
     }
 
-    fn forget_usage(&mut self, cx: &Context, group: &Group) {
+    fn forget_usage(&mut self, cx: &Context, group: &LimitGroup) {
         let Some(usage) = self.limited.usage.get(group) else {
             return;
         };
@@ -307,13 +307,13 @@ impl Dispatch {
         }
     }
 
-    fn review_limit(&mut self, cx: &mut Context, group: &Group) {
+    fn review_limit(&mut self, cx: &mut Context, group: &LimitGroup) {
         self.admit_waiting(cx, group);
         self.forget_usage(cx, group);
     }
 
     /// Requeues the oldest requests that wait for a limit, as many as it has capacity for.
-    fn admit_waiting(&mut self, cx: &mut Context, group: &Group) {
+    fn admit_waiting(&mut self, cx: &mut Context, group: &LimitGroup) {
         if self.limited.usage.get(group).is_none_or(|usage| usage.waiting.is_empty()) {
             return;
         }
@@ -343,7 +343,7 @@ impl Dispatch {
         let oldest: Vec<Handle> = usage.waiting.iter().take(room).map(|&(_, handle)| handle).collect();
         for handle in oldest.into_iter().rev() {
             self.take_out(cx, handle);
-            self.enqueue(cx, handle, At::Front);
+            self.enqueue(cx, handle, QueuePosition::Front);
         }
 
         // The requeued requests may find no mover or be cancelled. Check again later, so that the capacity is
@@ -355,8 +355,8 @@ impl Dispatch {
 
     /// Requeues the requests whose limit was removed from the configuration. Each goes to the front, newest
     /// first.
-    pub fn limits_slice(&mut self, cx: &mut Context, left: &mut usize) {
-        while *left > 0 {
+    pub fn limits_slice(&mut self, cx: &mut Context, budget: &mut usize) {
+        while *budget > 0 {
             let Some(group) = self.limited.opening.first().cloned() else {
                 return;
             };
@@ -366,9 +366,9 @@ impl Dispatch {
             if let Some((_, handle)) = newest
                 && limit_of(cx, &group).is_none()
             {
-                *left -= 1;
+                *budget -= 1;
                 self.take_out(cx, handle);
-                self.enqueue(cx, handle, At::Front);
+                self.enqueue(cx, handle, QueuePosition::Front);
             } else {
                 self.limited.opening.remove(&group);
                 self.admit_waiting(cx, &group);
@@ -378,7 +378,7 @@ impl Dispatch {
 
     /// Re-evaluates all limits after a configuration reload.
     pub(super) fn review_limits(&mut self, cx: &mut Context) {
-        let groups: Vec<Group> = self.limited.usage.keys().cloned().collect();
+        let groups: Vec<LimitGroup> = self.limited.usage.keys().cloned().collect();
         for group in groups {
             self.review_limit(cx, &group);
         }
@@ -427,19 +427,19 @@ impl Dispatch {
 
 impl QueuesView<'_> {
     /// Returns the limit for which a request is set aside, or would be if it reached the head of its queue.
-    pub fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<Reached> {
+    pub fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<ReachedLimit> {
         let (group, until) = match self.dispatch.limited.waiting.get(&handle) {
             Some(group) => (group.clone(), self.dispatch.obstacle(cx, group).and_then(Obstacle::until)),
             None => self.dispatch.limit_reached(cx, handle)?,
         };
         let running = self.dispatch.limited.usage.get(&group).map_or(0, |usage| usage.running);
-        Some(Reached { group, running, until })
+        Some(ReachedLimit { group, running, until })
     }
 }
 
-fn limit_of(cx: &Context, group: &Group) -> Option<Limit> {
+fn limit_of(cx: &Context, group: &LimitGroup) -> Option<Limit> {
     match group {
-        Group::Hint(name, value) => cx.config.limits.of_hint(name, value),
-        Group::User(user) => cx.config.limits.of_user(*user),
+        LimitGroup::Hint(name, value) => cx.config.limits.of_hint(name, value),
+        LimitGroup::User(user) => cx.config.limits.of_user(*user),
     }
 }

@@ -121,9 +121,9 @@ impl Dispatch {
     /// Returns the next requests to send to the locator.
     pub fn locate(&mut self, cx: &mut Context) -> Option<Vec<Sought>> {
         let mut sought = Vec::new();
-        let mut left = SLICE_SIZE;
-        while self.locations.in_progress + sought.len() < MAX_QUERIES_IN_PROGRESS && left > 0 {
-            left -= 1;
+        let mut budget = SLICE_SIZE;
+        while self.locations.in_progress + sought.len() < MAX_QUERIES_IN_PROGRESS && budget > 0 {
+            budget -= 1;
             let Some((handle, generation)) = self.locations.waiting.pop_front() else {
                 break;
             };
@@ -142,8 +142,8 @@ impl Dispatch {
             });
         }
 
-        focus(cx, &self.movers, &mut sought);
-        if left == 0 {
+        set_preferred_hosts(cx, &self.movers, &mut sought);
+        if budget == 0 {
             cx.slice_later();
         }
         self.locations.in_progress += sought.len();
@@ -156,7 +156,7 @@ impl Dispatch {
         self.locations.in_progress = self.locations.in_progress.saturating_sub(1);
         let handle = cx.table.find(key).filter(|&handle| self.locations.is_pending(handle))?;
         match located {
-            Located::At(location) => self.settle_location(cx, handle, &location),
+            Located::QueuePosition(location) => self.settle_location(cx, handle, &location),
             Located::Failed if cx.config.locating.as_ref().is_some_and(|locating| locating.retry) => {
                 let at = cx.now.mono + cx.config.client_grace;
                 self.locations.again.push_back((at, handle, cx.table.at(handle).generation));
@@ -258,7 +258,7 @@ fn valid_name(name: &Option<String>) -> Option<&str> {
 }
 
 /// Sets the preferred host of each query to a random one of the least loaded movers.
-fn focus(cx: &mut Context, movers: &Movers, sought: &mut [Sought]) {
+fn set_preferred_hosts(cx: &mut Context, movers: &Movers, sought: &mut [Sought]) {
     if sought.is_empty() {
         return;
     }

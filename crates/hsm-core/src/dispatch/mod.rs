@@ -35,7 +35,7 @@ use capacity::{AvailableMovers, Capacity};
 pub(super) use choice::Blocked;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{ActionItem, Kind};
-pub(super) use enqueue::At;
+pub(super) use enqueue::QueuePosition;
 pub(super) use fair_share::Owner;
 use fair_share::Shares;
 use host_mapping::{HostQueue, HostSet};
@@ -51,7 +51,7 @@ pub(super) use queues::ClassKey;
 use queues::{Class, RunQueues};
 use redirects::Redirect;
 use rustc_hash::FxHashMap;
-pub(super) use schedule::Draft;
+pub(super) use schedule::WorkListDraft;
 pub(super) use tapes::TapeState;
 use tapes::Tapes;
 

@@ -94,11 +94,11 @@ impl Dispatch {
         self.classes.in_use(id)
             && self.classes.at(id).key == *key
             && !self.classes.at(id).list.is_empty()
-            && !self.has_taker(key)
+            && !self.has_eligible_mover(key)
     }
 
     /// Returns whether a connected mover may take requests of this class, regardless of its current load.
-    fn has_taker(&self, key: &ClassKey) -> bool {
+    fn has_eligible_mover(&self, key: &ClassKey) -> bool {
         if key.place == Place::Any {
             return self.available.serving(key.archive_id) > 0;
         }

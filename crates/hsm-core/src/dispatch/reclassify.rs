@@ -30,7 +30,7 @@ impl Dispatch {
         let mut cursor = self.reclassifying.take()?;
         let mut unlimited = usize::MAX;
         let handle = cursor.next(&cx.table, &mut unlimited)?;
-        self.reclassifying = cursor.rest(&cx.table);
+        self.reclassifying = cursor.unless_finished(&cx.table);
         Some((handle, self.recompute_rank(cx, handle)))
     }
 

@@ -5,7 +5,7 @@
 use coordinatool_hsm_protocol::action::Kind;
 
 use super::Dispatch;
-use super::choice::{Blocked, Pick, Source, SourceKind, tape_source};
+use super::choice::{Blocked, FirstPick, Source, SourceKind, tape_source};
 use super::movers::MIN_BUFFER_BYTES;
 use super::tapes::TapeState;
 use crate::config::PRIORITIES;
@@ -21,7 +21,7 @@ const MAX_SET_ASIDE: u32 = 256;
 
 /// A reply to `recv` that is being built.
 #[derive(Default)]
-pub struct Draft {
+pub struct WorkListDraft {
     mover: MoverId,
     /// The archive id and flags of all its requests.
     list_key: (u32, u64),
@@ -40,7 +40,7 @@ pub struct Draft {
     last: Option<(usize, ClassId)>,
 }
 
-impl Draft {
+impl WorkListDraft {
     pub fn new(mover: MoverId, max_bytes: u64) -> Self {
         Self { mover, max_bytes, ..Self::default() }
     }
@@ -73,7 +73,7 @@ impl Dispatch {
     pub fn first_for(
         &mut self,
         cx: &mut Context,
-        draft: &mut Draft,
+        draft: &mut WorkListDraft,
         blocked: &impl Blocked,
     ) -> Option<(Kind, Option<Handle>)> {
         // Keep the step short: the mover is served again in the next one.
@@ -89,8 +89,8 @@ impl Dispatch {
             match pick? {
                 // The share of this class has had a turn since the class was sorted, so re-sort it and pick
                 // again.
-                Pick::Class(class) if self.is_stale(class) => self.refresh_class(cx, class),
-                Pick::Class(class) => {
+                FirstPick::Class(class) if self.is_stale(class) => self.refresh_class(cx, class),
+                FirstPick::Class(class) => {
                     let key = self.classes.at(class).key;
                     if key.tape.is_some() && self.tapes.at(key.tape).state == TapeState::Ready {
                         self.mount(cx, key.tape, draft.mover);
@@ -101,7 +101,7 @@ impl Dispatch {
                     break (key, None);
                 }
 
-                Pick::Oversized(handle) => {
+                FirstPick::Oversized(handle) => {
                     self.keep_slot(cx, draft.mover, handle);
                     self.take_out(cx, handle);
                     break (*self.key_of(cx, handle), Some(handle));
@@ -114,7 +114,7 @@ impl Dispatch {
     }
 
     /// Starts to add requests of `kind`. Returns `false` if the draft cannot take more requests.
-    pub fn begin_kind(&self, cx: &Context, draft: &mut Draft, kind: Kind) -> bool {
+    pub fn begin_kind(&self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> bool {
         let open = !draft.full && self.serves_archive(draft.mover, draft.list_key.0);
         if open {
             draft.sources = self.sources(cx, draft.mover, kind, draft.list_key);
@@ -123,7 +123,7 @@ impl Dispatch {
     }
 
     /// Accounts for the latest candidate, which is being dispatched.
-    pub fn give(&mut self, cx: &Context, draft: &mut Draft, handle: Handle) {
+    pub fn account_dispatch(&mut self, cx: &Context, draft: &mut WorkListDraft, handle: Handle) {
         let key = *self.key_of(cx, handle);
         draft.bytes += cx.table.cost(handle);
         draft.given[key.kind.at()] += 1;
@@ -136,7 +136,7 @@ impl Dispatch {
 
     /// Finishes adding requests of `kind`. For removes, returns the heads of the queues that the mover will
     /// take from next, so that they can be checked in advance.
-    pub fn end_kind(&mut self, cx: &Context, draft: &mut Draft, kind: Kind) -> Vec<Handle> {
+    pub fn end_kind(&mut self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> Vec<Handle> {
         draft.chosen = None;
         let will_take_more_removes = kind == Kind::Remove
             && (draft.given[kind.at()] > 0 || self.movers.at(draft.mover).room(kind.at()) > 0);
@@ -152,12 +152,12 @@ impl Dispatch {
         heads
     }
 
-    /// Detaches and returns the mover's next request of `kind`. The caller must dispatch it ([`Self::give`])
+    /// Detaches and returns the mover's next request of `kind`. The caller must dispatch it ([`Self::account_dispatch`])
     /// or set it aside before the next call.
     pub fn next_for(
         &mut self,
         cx: &mut Context,
-        draft: &mut Draft,
+        draft: &mut WorkListDraft,
         kind: Kind,
         blocked: &impl Blocked,
     ) -> Option<Handle> {
@@ -217,7 +217,7 @@ impl Dispatch {
 
             self.keep_slot(cx, mover, handle);
             if let SourceKind::Tape(tape) = draft.sources[source].what {
-                self.wind_to(cx, tape, handle);
+                self.seek_to(cx, tape, handle);
             }
             self.take_out(cx, handle);
             draft.last = Some((source, class));
@@ -227,7 +227,13 @@ impl Dispatch {
     }
 
     /// Mounts the tape of `class` on the draft's mover. Returns the index of the new source for that tape.
-    fn mount_as_source(&mut self, cx: &Context, draft: &mut Draft, kind: Kind, class: ClassId) -> usize {
+    fn mount_as_source(
+        &mut self,
+        cx: &Context,
+        draft: &mut WorkListDraft,
+        kind: Kind,
+        class: ClassId,
+    ) -> usize {
         let (archive_id, flags) = draft.list_key;
         let tape = self.classes.at(class).key.tape;
         self.mount(cx, tape, draft.mover);

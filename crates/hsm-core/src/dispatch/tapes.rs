@@ -251,7 +251,7 @@ impl Dispatch {
     }
 
     /// Moves the tape's cursor to a request that is being dispatched.
-    pub(super) fn wind_to(&mut self, cx: &Context, tape: TapeId, handle: Handle) {
+    pub(super) fn seek_to(&mut self, cx: &Context, tape: TapeId, handle: Handle) {
         self.tapes.at_mut(tape).cursor = self.tape_position(cx, handle);
     }
 

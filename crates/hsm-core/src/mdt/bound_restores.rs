@@ -22,7 +22,7 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HSM_REQ_BLOCKING;
 
 use super::MdtTimer;
-use super::questions::{Answer, Questions};
+use super::queries::{MdtReply, OpenQueries};
 use super::{Decision, Mdt};
 use crate::collections::Deadlines;
 use crate::context::{Context, SLICE_SIZE};
@@ -42,18 +42,18 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 const MIN_CLAIM_PERIOD: Duration = Duration::from_secs(12);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum UnbindStage {
     /// The restore arrived already bound, and its mover may still claim it.
     Waiting,
     /// The restore is being failed at the MDT.
-    Ending,
+    Failing,
     /// The restore is being resubmitted.
-    Requesting,
+    Resubmitting,
 }
 
 #[derive(Debug)]
 pub(super) struct Bound {
-    stage: Stage,
+    stage: UnbindStage,
     /// The mover to which the store still assigns the restore, so that no other mover gets it after a crash.
     mover: Option<Box<str>>,
     /// The MDT delivered the restore again under the same cookie, without the binding.
@@ -68,23 +68,25 @@ pub(super) struct Bound {
 pub struct BoundRestores {
     pub(super) of: BTreeMap<Handle, Bound>,
     due: Deadlines<Handle>,
-    asked: Questions<Handle>,
+    open_queries: OpenQueries<Handle>,
 }
 
 impl BoundRestores {
     pub(super) fn remove(&mut self, handle: Handle) {
         self.of.remove(&handle);
         self.due.clear(&handle);
-        self.asked.withdraw(&handle);
+        self.open_queries.withdraw(&handle);
     }
 
     pub(super) fn check(&self) {
-        let is_due = |handle, bound: &Bound| bound.stage != Stage::Ending && self.asked.get(handle).is_none();
+        let is_due = |handle, bound: &Bound| {
+            bound.stage != UnbindStage::Failing && self.open_queries.get(handle).is_none()
+        };
         assert!(self.of.iter().all(|(handle, bound)| is_due(handle, bound) == self.due.is_set(handle)));
-        let open = self.of.values().filter(|bound| bound.stage != Stage::Ending).count();
+        let open = self.of.values().filter(|bound| bound.stage != UnbindStage::Failing).count();
         assert_eq!(
             open,
-            self.due.len() + self.asked.len(),
+            self.due.len() + self.open_queries.len(),
             "every bound restore must have a timer or an open query unless it is being failed"
         );
     }
@@ -93,7 +95,7 @@ impl BoundRestores {
 impl Mdt {
     /// Returns whether a mover's error means that the MDT rejected its completion because the restore is
     /// bound to a previous mover.
-    pub(super) fn was_refused_as_bound(&self, cx: &Context, handle: Handle, status: i32) -> bool {
+    pub(super) fn was_rejected_as_bound(&self, cx: &Context, handle: Handle, status: i32) -> bool {
         let request = cx.table.at(handle);
         cx.config.ask_lustre && status == EINVAL && request.kind == Kind::Restore && request.has(MOVED)
     }
@@ -103,7 +105,7 @@ impl Mdt {
         self.bound.of.get(&handle)?.mover.as_deref().map(str::to_owned)
     }
 
-    fn add_bound(&mut self, cx: &mut Context, handle: Handle, stage: Stage, mover: Option<Box<str>>) {
+    fn add_bound(&mut self, cx: &mut Context, handle: Handle, stage: UnbindStage, mover: Option<Box<str>>) {
         cx.table.enter(handle, State::Bound);
         self.bound
             .of
@@ -113,19 +115,19 @@ impl Mdt {
 
     /// Starts to fail and resubmit a detached restore that is bound to `mover`.
     pub fn unbind(&mut self, cx: &mut Context, handle: Handle, mover: String, effects: &mut Effects) {
-        self.add_bound(cx, handle, Stage::Ending, Some(mover.into()));
-        self.end_bound(cx, handle, effects);
+        self.add_bound(cx, handle, UnbindStage::Failing, Some(mover.into()));
+        self.fail_bound_restore(cx, handle, effects);
     }
 
     /// Returns whether the mover of a bound restore may still claim it.
     pub fn may_be_claimed(&self, handle: Handle) -> bool {
-        self.bound.of.get(&handle).is_some_and(|bound| bound.stage == Stage::Waiting)
+        self.bound.of.get(&handle).is_some_and(|bound| bound.stage == UnbindStage::Waiting)
     }
 
-    fn end_bound(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
+    fn fail_bound_restore(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         cx.counts.unbound += 1;
         let item = cx.table.item(handle);
-        self.end_at_lustre(item, ETIMEDOUT, false, effects);
+        self.send_completion(item, ETIMEDOUT, false, effects);
     }
 
     /// Sets a new, detached restore aside to wait for its mover if it is already bound. Returns whether it
@@ -143,7 +145,7 @@ impl Mdt {
         }
         tracing::info!(%key, "restore is already bound to a mover; waiting for that mover to claim it");
         self.bound.due.set(handle, cx.now.mono + cx.config.settle.max(MIN_CLAIM_PERIOD));
-        self.add_bound(cx, handle, Stage::Waiting, None);
+        self.add_bound(cx, handle, UnbindStage::Waiting, None);
         true
     }
 
@@ -160,18 +162,18 @@ impl Mdt {
         let Some(bound) = self.bound.of.get_mut(&handle) else { return Decision::Wait };
 
         match bound.stage {
-            Stage::Waiting if is_unbound => return Decision::RunAgain(handle),
-            Stage::Waiting => {}
+            UnbindStage::Waiting if is_unbound => return Decision::RunAgain(handle),
+            UnbindStage::Waiting => {}
 
             // The MDT did not know the restore when it was failed, but now has it again, still bound. Fail it
             // once more.
-            Stage::Requesting if !is_unbound && bound.lost_at_mdt => {
-                bound.stage = Stage::Ending;
-                self.bound.asked.withdraw(&handle);
+            UnbindStage::Resubmitting if !is_unbound && bound.lost_at_mdt => {
+                bound.stage = UnbindStage::Failing;
+                self.bound.open_queries.withdraw(&handle);
                 if self.bound.due.clear(&handle) {
                     self.timers.arm(MdtTimer::Bound, self.bound.due.next());
                 }
-                self.end_bound(cx, handle, effects);
+                self.fail_bound_restore(cx, handle, effects);
             }
 
             // A call to the MDT is in progress. Its reply decides whether this delivery is still valid.
@@ -181,7 +183,7 @@ impl Mdt {
     }
 
     /// Resubmits a bound restore after the MDT has accepted or permanently rejected its completion.
-    pub(super) fn bound_ended(
+    pub(super) fn bound_restore_failed(
         &mut self,
         cx: &mut Context,
         key: RequestKey,
@@ -189,10 +191,11 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let Some(handle) = cx.table.find(key) else { return Decision::Wait };
-        let Some(bound) = self.bound.of.get_mut(&handle).filter(|bound| bound.stage == Stage::Ending) else {
+        let Some(bound) = self.bound.of.get_mut(&handle).filter(|bound| bound.stage == UnbindStage::Failing)
+        else {
             return Decision::Wait;
         };
-        bound.stage = Stage::Requesting;
+        bound.stage = UnbindStage::Resubmitting;
         bound.lost_at_mdt = errno == ENOENT;
         if errno == 0 {
             // The completion also applied to the repeated delivery.
@@ -208,16 +211,16 @@ impl Mdt {
         let mut item = cx.table.item(handle);
         // The blocked reader has already been woken with an error.
         item.flags &= !HSM_REQ_BLOCKING;
-        let number = self.bound.asked.ask(&mut cx.table, handle, ());
-        effects.ask(LustreCall::Request { item: Box::new(item), number });
+        let number = self.bound.open_queries.open(&mut cx.table, handle, ());
+        effects.call_mdt(LustreCall::Request { item: Box::new(item), number });
     }
 
     /// Handles the MDT's reply to the resubmission of a bound restore. Returns `None` if the reply is for
     /// another query.
-    pub(super) fn bound_requested(&mut self, cx: &Context, answer: Answer<i32>) -> Option<Decision> {
-        let Answer { key, number, value: errno } = answer;
+    pub(super) fn bound_requested(&mut self, cx: &Context, reply: MdtReply<i32>) -> Option<Decision> {
+        let MdtReply { key, number, value: errno } = reply;
         let handle = cx.table.find(key)?;
-        self.bound.asked.take(&handle, number)?;
+        self.bound.open_queries.take(&handle, number)?;
         let bound = self.bound.of.get_mut(&handle)?;
 
         if bound.redelivered && bound.lost_at_mdt {
@@ -238,7 +241,7 @@ impl Mdt {
             }
             _ => tracing::error!(%key, errno, "MDT rejected the resubmitted restore; dropping it"),
         }
-        Some(Decision::Ended(handle, Outcome::Dropped, ETIMEDOUT))
+        Some(Decision::DropAs(handle, Outcome::Dropped, ETIMEDOUT))
     }
 
     /// Fails or resubmits the bound restores whose timers have expired.
@@ -246,9 +249,9 @@ impl Mdt {
         for _ in 0..SLICE_SIZE {
             let Some(handle) = self.bound.due.pop(cx.now.mono) else { break };
             let Some(bound) = self.bound.of.get_mut(&handle) else { continue };
-            if bound.stage == Stage::Waiting {
-                bound.stage = Stage::Ending;
-                self.end_bound(cx, handle, effects);
+            if bound.stage == UnbindStage::Waiting {
+                bound.stage = UnbindStage::Failing;
+                self.fail_bound_restore(cx, handle, effects);
             } else {
                 self.request_again(cx, handle, effects);
             }

@@ -15,15 +15,15 @@ use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall
 
 use super::MdtTimer;
 use super::dispatch_rules::{CheckResult, RequestFacts, RequiredQueries};
-use super::lost_requests::{LostRequest, Stage};
-use super::questions::Questions;
+use super::lost_requests::{InvestigationStage, LostRequest};
+use super::queries::OpenQueries;
 use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
 use crate::collections::Deadlines;
 use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::table::{ENDED_BEFORE, LISTED, RECOVERED, State, Table};
+use crate::table::{COMPLETED_BEFORE, LISTED, RECOVERED, State, Table};
 
 /// How long the result of a check is valid, measured from when its queries were sent.
 pub(super) const CHECK_LIFETIME: Duration = Duration::from_secs(10);
@@ -43,13 +43,13 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The state of one query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Question<T> {
+enum QueryState<T> {
     Unasked,
     Asked,
     Answered(T),
 }
 
-impl<T: Copy> Question<T> {
+impl<T: Copy> QueryState<T> {
     fn new(asked: bool) -> Self {
         if asked { Self::Asked } else { Self::Unasked }
     }
@@ -72,22 +72,22 @@ impl<T: Copy> Question<T> {
 #[derive(Debug)]
 struct Check {
     asked: Mono,
-    alive: Question<i32>,
-    state: Question<Result<FileState, i32>>,
-    logged: Question<Result<Option<Action>, i32>>,
+    alive: QueryState<i32>,
+    state: QueryState<Result<FileState, i32>>,
+    logged: QueryState<Result<Option<Action>, i32>>,
     tries: u32,
 }
 
 impl Check {
     fn is_answered(&self) -> bool {
-        self.alive != Question::Asked && self.state != Question::Asked && self.logged != Question::Asked
+        self.alive != QueryState::Asked && self.state != QueryState::Asked && self.logged != QueryState::Asked
     }
 }
 
 /// All checks in progress, and their cached results.
 #[derive(Debug, Default)]
 pub struct Checks {
-    of: Questions<Handle, Check>,
+    of: OpenQueries<Handle, Check>,
     /// Requests in [`State::Checking`].
     pub aside: BTreeSet<Handle>,
     /// When to repeat each check that has no final result yet.
@@ -110,7 +110,7 @@ impl Checks {
     }
 
     /// Returns whether the request's check is waiting for a reply or will be repeated.
-    fn is_asking(&self, handle: Handle) -> bool {
+    fn is_in_progress(&self, handle: Handle) -> bool {
         self.again.is_set(&handle)
     }
 
@@ -137,11 +137,11 @@ impl Checks {
                 "only requests that wait for a mover may have a check"
             );
             assert!(
-                self.is_asking(handle) || check.is_answered(),
+                self.is_in_progress(handle) || check.is_answered(),
                 "an unanswered check must have a retry timer"
             );
             checks += 1;
-            in_progress += usize::from(self.is_asking(handle));
+            in_progress += usize::from(self.is_in_progress(handle));
         }
 
         // No check or timer may belong to a request that has left the table.
@@ -149,7 +149,7 @@ impl Checks {
         for &handle in &self.aside {
             assert_eq!(table.at(handle).state, State::Checking);
             assert!(
-                self.is_asking(handle),
+                self.is_in_progress(handle),
                 "a request that is set aside for a check must have one in progress"
             );
         }
@@ -157,7 +157,7 @@ impl Checks {
 }
 
 /// The result of a check that has received all its replies.
-pub struct Checked {
+pub struct FinishedCheck {
     pub handle: Handle,
     pub decision: Decision,
     /// Whether the limit on checks in progress was reached and no longer is.
@@ -191,7 +191,7 @@ impl Mdt {
             kind: request.kind,
             archive_id: cx.table.archive_id(handle),
             flags: cx.table.flags(handle),
-            ended_before: request.has(ENDED_BEFORE),
+            completed_before: request.has(COMPLETED_BEFORE),
             listed: request.has(LISTED),
             may_be_purged,
             may_be_forgotten,
@@ -200,13 +200,13 @@ impl Mdt {
             removed: is_copy_gone,
             lacks_copy: is_archive && self.removed.contains(request.fid),
             superseded: self.is_superseded(cx, handle),
-            must_wait: is_archive && self.pending_ends.would_harm(request.fid),
+            must_wait: is_archive && self.pending_completions.would_harm(request.fid),
         }
     }
 
-    fn questions(&self, cx: &Context, handle: Handle) -> RequiredQueries {
+    fn required_queries(&self, cx: &Context, handle: Handle) -> RequiredQueries {
         if cx.config.ask_lustre {
-            self.request_facts(cx, handle).questions()
+            self.request_facts(cx, handle).required_queries()
         } else {
             RequiredQueries::default()
         }
@@ -235,25 +235,25 @@ impl Mdt {
     }
 
     /// Returns whether a request needs no check, or has a valid check that allows its dispatch.
-    pub fn may_send(&self, cx: &Context, handle: Handle) -> bool {
-        let questions = self.questions(cx, handle);
-        if !questions.any() {
+    pub fn may_dispatch(&self, cx: &Context, handle: Handle) -> bool {
+        let queries = self.required_queries(cx, handle);
+        if !queries.any() {
             return true;
         }
         self.checks.of.get(&handle).is_some_and(|check| {
             check.is_answered()
                 && self.is_fresh(cx, handle, check)
-                && (!questions.alive || check.alive.answer().is_some())
-                && (!questions.state || check.state.answer().is_some())
-                && (!questions.logged || check.logged.answer().is_some())
-                && self.result(cx, handle, check) == CheckResult::Send
+                && (!queries.alive || check.alive.answer().is_some())
+                && (!queries.state || check.state.answer().is_some())
+                && (!queries.logged || check.logged.answer().is_some())
+                && self.result(cx, handle, check) == CheckResult::Dispatch
         })
     }
 
     /// Returns whether a request must stay queued because it needs a check and no further check may start
     /// now.
     pub fn is_blocked(&self, cx: &Context, handle: Handle) -> bool {
-        (self.checks.allowance == 0 || self.checks.is_full()) && !self.may_send(cx, handle)
+        (self.checks.allowance == 0 || self.checks.is_full()) && !self.may_dispatch(cx, handle)
     }
 
     fn result(&self, cx: &Context, handle: Handle, check: &Check) -> CheckResult {
@@ -265,7 +265,7 @@ impl Mdt {
         match self.request_facts(cx, handle).evaluate(check.alive.answer(), check.state.answer()) {
             // The MDT still accepts keepalives for purged requests (Lustre `hsm_cancel_all_actions`), so only
             // its log reveals a purge.
-            CheckResult::Send if check.logged.answer() == Some(Ok(None)) => CheckResult::End(ECANCELED),
+            CheckResult::Dispatch if check.logged.answer() == Some(Ok(None)) => CheckResult::Fail(ECANCELED),
             result => result,
         }
     }
@@ -275,8 +275,8 @@ impl Mdt {
         cx.table.enter(handle, State::Checking);
         self.checks.aside.insert(handle);
         self.checks.allowance = self.checks.allowance.saturating_sub(1);
-        if !self.checks.is_asking(handle) {
-            self.ask(cx, handle, 0, effects);
+        if !self.checks.is_in_progress(handle) {
+            self.send_check_queries(cx, handle, 0, effects);
         }
     }
 
@@ -305,26 +305,26 @@ impl Mdt {
         superseded
     }
 
-    fn ask(&mut self, cx: &mut Context, handle: Handle, tries: u32, effects: &mut Effects) {
-        let RequiredQueries { alive, state, logged } = self.questions(cx, handle);
+    fn send_check_queries(&mut self, cx: &mut Context, handle: Handle, tries: u32, effects: &mut Effects) {
+        let RequiredQueries { alive, state, logged } = self.required_queries(cx, handle);
         let check = Check {
             asked: cx.now.mono,
-            alive: Question::new(alive),
-            state: Question::new(state),
-            logged: Question::new(logged),
+            alive: QueryState::new(alive),
+            state: QueryState::new(state),
+            logged: QueryState::new(logged),
             tries,
         };
         let key = cx.table.at(handle).key();
-        let number = self.checks.of.ask(&mut cx.table, handle, check);
+        let number = self.checks.of.open(&mut cx.table, handle, check);
 
         if alive {
-            effects.ask(self.reused_cookies.keepalive(cx, key, number));
+            effects.call_mdt(self.reused_cookies.keepalive(cx, key, number));
         }
         if state {
-            effects.ask(LustreCall::State { key, number });
+            effects.call_mdt(LustreCall::State { key, number });
         }
         if logged {
-            effects.ask(LustreCall::Logged { key, number });
+            effects.call_mdt(LustreCall::Logged { key, number });
         }
 
         self.checks.again.set(handle, cx.now.mono + REPLY_TIMEOUT);
@@ -339,16 +339,16 @@ impl Mdt {
                 return;
             }
             let next = cx.table.at(at).next;
-            if !self.may_send(cx, at) && !self.checks.is_asking(at) {
+            if !self.may_dispatch(cx, at) && !self.checks.is_in_progress(at) {
                 self.checks.allowance -= 1;
-                self.ask(cx, at, 0, effects);
+                self.send_check_queries(cx, at, 0, effects);
             }
             at = next;
         }
     }
 
     /// Applies a reply to its check. Returns the result if this was the last reply that the check needed.
-    pub fn check_answered(&mut self, cx: &mut Context, answer: &LustreAnswer) -> Option<Checked> {
+    pub fn check_answered(&mut self, cx: &mut Context, answer: &LustreAnswer) -> Option<FinishedCheck> {
         let handle = self.store_reply(cx, answer)?;
         let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
         let result = self.result(cx, handle, check);
@@ -357,7 +357,7 @@ impl Mdt {
         self.checks.again.clear(&handle);
         let decision = self.decide_after_check(cx, handle, result);
         self.timers.arm(MdtTimer::Checks, self.checks.again.next());
-        Some(Checked { handle, decision, has_room_again: was_full && !self.checks.is_full() })
+        Some(FinishedCheck { handle, decision, has_room_again: was_full && !self.checks.is_full() })
     }
 
     /// Stores a reply in the check that is waiting for it, and returns that check's request.
@@ -400,11 +400,11 @@ impl Mdt {
     fn decide_after_check(&mut self, cx: &mut Context, handle: Handle, result: CheckResult) -> Decision {
         let key = cx.table.at(handle).key();
         match result {
-            CheckResult::Send => Decision::Send(handle),
+            CheckResult::Dispatch => Decision::Dispatch(handle),
             CheckResult::Lost => Decision::Lost(handle),
             CheckResult::Superseded => Decision::Supersede(handle),
-            CheckResult::End(errno) => refuse(cx, handle, errno),
-            CheckResult::Ended => self.drop_late(cx, handle),
+            CheckResult::Fail(errno) => refuse(cx, handle, errno),
+            CheckResult::AlreadyCompleted => self.drop_duplicate_delivery(cx, handle),
 
             CheckResult::Later => {
                 tracing::debug!(%key, "pre-dispatch check is inconclusive; repeating it later");
@@ -416,14 +416,14 @@ impl Mdt {
                     %key,
                     "copy has already been removed; completing the REMOVE successfully without a mover"
                 );
-                Decision::Investigate(handle, LostRequest::new(Stage::End))
+                Decision::Investigate(handle, LostRequest::new(InvestigationStage::ReportRemoval))
             }
 
             // A resubmission gets a new cookie, which would put the ARCHIVE behind a newer REMOVE.
-            CheckResult::Renew if has_newer_remove(cx, key) => Decision::End(handle, EALREADY),
+            CheckResult::Renew if has_newer_remove(cx, key) => Decision::Fail(handle, EALREADY),
             CheckResult::Renew => {
                 tracing::info!(%key, "a REMOVE has completed since the ARCHIVE arrived; resubmitting the ARCHIVE");
-                Decision::Investigate(handle, LostRequest::new(Stage::Renew))
+                Decision::Investigate(handle, LostRequest::new(InvestigationStage::Renew))
             }
         }
     }
@@ -440,7 +440,7 @@ impl Mdt {
     }
 
     /// Drops a duplicate delivery of a completed request, which the MDT no longer has.
-    pub(super) fn drop_late(&mut self, cx: &mut Context, handle: Handle) -> Decision {
+    pub(super) fn drop_duplicate_delivery(&mut self, cx: &mut Context, handle: Handle) -> Decision {
         let request = cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
@@ -455,13 +455,13 @@ impl Mdt {
         self.timers.arm(MdtTimer::Checks, self.checks.again.next());
         let handle = due?;
         let tries = self.checks.of.withdraw(&handle).map_or(0, |check| check.tries);
-        if self.questions(cx, handle).any() && cx.table.at(handle).state == State::Checking {
-            self.ask(cx, handle, tries, effects);
+        if self.required_queries(cx, handle).any() && cx.table.at(handle).state == State::Checking {
+            self.send_check_queries(cx, handle, tries, effects);
             return Some(Decision::Wait);
         }
         // The request needs no check now, or is not set aside and will be checked when it reaches the head of
         // its queue.
-        Some(Decision::Send(handle))
+        Some(Decision::Dispatch(handle))
     }
 
     /// Resets the budget of new checks before the next mover is served.
@@ -511,5 +511,5 @@ fn refuse(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
             );
         }
     }
-    Decision::End(handle, errno)
+    Decision::Fail(handle, errno)
 }

@@ -45,7 +45,7 @@ pub struct RequestFacts {
     /// `hal_flags`.
     pub flags: u64,
     /// The request has completed before and was delivered again.
-    pub(super) ended_before: bool,
+    pub(super) completed_before: bool,
     /// The request came from a saved list, and its MDT has not confirmed it.
     pub listed: bool,
     /// The MDT's requests may have been purged while the daemon was down.
@@ -68,14 +68,14 @@ pub struct RequestFacts {
 
 impl RequestFacts {
     /// Returns the queries that the request needs.
-    pub(super) fn questions(&self) -> RequiredQueries {
+    pub(super) fn required_queries(&self) -> RequiredQueries {
         let state = match self.kind {
             Kind::Remove => true,
             Kind::Archive => self.may_be_archived || self.must_wait,
-            Kind::Restore => self.ended_before,
+            Kind::Restore => self.completed_before,
         };
         let alive = self.kind == Kind::Remove
-            || self.ended_before
+            || self.completed_before
             || self.listed
             || self.may_be_purged
             || self.may_be_forgotten
@@ -92,7 +92,7 @@ impl RequestFacts {
             None | Some(0 | ENOSYS) => {}
             // The cancel is too late: the copy is gone, and the MDT must be informed.
             Some(ECANCELED) if self.removed => {}
-            Some(ECANCELED) => return CheckResult::End(ECANCELED),
+            Some(ECANCELED) => return CheckResult::Fail(ECANCELED),
             Some(ENOENT) => return self.evaluate_unknown_request(state),
             Some(_) => return CheckResult::Later,
         }
@@ -107,27 +107,27 @@ impl RequestFacts {
 
         // Third, the action must suit the file's present state.
         match state {
-            None | Some(Err(ENOSYS)) => CheckResult::Send,
+            None | Some(Err(ENOSYS)) => CheckResult::Dispatch,
             Some(Ok(state)) => self.evaluate_file_state(state),
             // The file was deleted. Unless its copy is known to be gone too, let the mover decide.
             Some(Err(ENOENT)) if self.kind == Kind::Remove && self.removed => CheckResult::Removed,
-            Some(Err(ENOENT)) => CheckResult::Send,
+            Some(Err(ENOENT)) => CheckResult::Dispatch,
             // A restore needs the state only if the MDT does not know the request.
-            Some(Err(_)) if self.kind == Kind::Restore => CheckResult::Send,
+            Some(Err(_)) if self.kind == Kind::Restore => CheckResult::Dispatch,
             Some(Err(_)) => CheckResult::Later,
         }
     }
 
     /// Returns the result for a request that the MDT does not know.
     fn evaluate_unknown_request(&self, state: Option<Result<FileState, i32>>) -> CheckResult {
-        if !self.ended_before {
+        if !self.completed_before {
             return CheckResult::Lost;
         }
         match state {
             // A restarting MDT does not yet know the restores that it will deliver again.
             Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => CheckResult::Lost,
             Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => CheckResult::Later,
-            _ => CheckResult::Ended,
+            _ => CheckResult::AlreadyCompleted,
         }
     }
 
@@ -135,14 +135,14 @@ impl RequestFacts {
     fn evaluate_file_state(&self, state: FileState) -> CheckResult {
         match self.kind {
             // The copy of a released file is its only data.
-            Kind::Remove if state.is_released() => CheckResult::End(EBUSY),
+            Kind::Remove if state.is_released() => CheckResult::Fail(EBUSY),
             Kind::Remove if self.removed => CheckResult::Removed,
 
-            Kind::Archive if self.is_archived(state) => CheckResult::End(EALREADY),
+            Kind::Archive if self.is_archived(state) => CheckResult::Fail(EALREADY),
             // A REMOVE has cleared the flag `exists` since the MDT sent this ARCHIVE.
             Kind::Archive if state.states & (HS_EXISTS | HS_ARCHIVED) == 0 => CheckResult::Renew,
 
-            Kind::Remove | Kind::Archive | Kind::Restore => CheckResult::Send,
+            Kind::Remove | Kind::Archive | Kind::Restore => CheckResult::Dispatch,
         }
     }
 
@@ -162,7 +162,7 @@ impl RequestFacts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckResult {
     /// Dispatch the request.
-    Send,
+    Dispatch,
     /// Repeat the check later.
     Later,
     /// The copy is already gone, so complete the REMOVE successfully at the MDT.
@@ -172,9 +172,9 @@ pub enum CheckResult {
     /// Replace the ARCHIVE with a new request, so that the MDT sets the flag `exists` again.
     Renew,
     /// Fail the request at the MDT with this errno.
-    End(i32),
+    Fail(i32),
     /// Drop the request: it has completed before, and the MDT is not waiting for it.
-    Ended,
+    AlreadyCompleted,
     /// The MDT has forgotten the request. It may be resubmitted, but must not be dispatched.
     Lost,
 }
@@ -190,7 +190,7 @@ mod tests {
             kind,
             archive_id: 1,
             flags: 0,
-            ended_before: false,
+            completed_before: false,
             listed: false,
             may_be_purged: false,
             may_be_forgotten: false,
@@ -210,11 +210,11 @@ mod tests {
     #[test]
     fn each_request_gets_the_queries_it_needs() {
         let asked = |request_facts: RequestFacts| {
-            let questions = request_facts.questions();
-            (questions.alive, questions.state)
+            let queries = request_facts.required_queries();
+            (queries.alive, queries.state)
         };
         let after = |kind| RequestFacts { may_be_archived: true, ..request_facts(kind) };
-        let before = |kind| RequestFacts { ended_before: true, ..request_facts(kind) };
+        let before = |kind| RequestFacts { completed_before: true, ..request_facts(kind) };
         let listed = |kind| RequestFacts { listed: true, ..request_facts(kind) };
         for (request_facts, expected) in [
             (request_facts(Kind::Remove), (true, true)),
@@ -239,24 +239,24 @@ mod tests {
         let clean = file(HS_ARCHIVED);
         let released = file(HS_ARCHIVED | HS_RELEASED);
         for (alive, state, expected) in [
-            (0, clean, CheckResult::Send),
-            (0, file(0), CheckResult::Send),
-            (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Send),
-            (0, Some(Err(ENOENT)), CheckResult::Send),
-            (0, released, CheckResult::End(EBUSY)),
-            (0, file(HS_ARCHIVED | HS_RELEASED | HS_LOST), CheckResult::End(EBUSY)),
+            (0, clean, CheckResult::Dispatch),
+            (0, file(0), CheckResult::Dispatch),
+            (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Dispatch),
+            (0, Some(Err(ENOENT)), CheckResult::Dispatch),
+            (0, released, CheckResult::Fail(EBUSY)),
+            (0, file(HS_ARCHIVED | HS_RELEASED | HS_LOST), CheckResult::Fail(EBUSY)),
             (0, Some(Err(5)), CheckResult::Later),
             (0, Some(Err(11)), CheckResult::Later),
             (0, Some(Err(107)), CheckResult::Later),
-            (ECANCELED, clean, CheckResult::End(ECANCELED)),
-            (ECANCELED, released, CheckResult::End(ECANCELED)),
+            (ECANCELED, clean, CheckResult::Fail(ECANCELED)),
+            (ECANCELED, released, CheckResult::Fail(ECANCELED)),
             (ENOENT, clean, CheckResult::Lost),
             (ENOENT, released, CheckResult::Lost),
             (11, clean, CheckResult::Later),
             (107, clean, CheckResult::Later),
             (1, clean, CheckResult::Later),
-            (ENOSYS, Some(Err(ENOSYS)), CheckResult::Send),
-            (ENOSYS, released, CheckResult::End(EBUSY)),
+            (ENOSYS, Some(Err(ENOSYS)), CheckResult::Dispatch),
+            (ENOSYS, released, CheckResult::Fail(EBUSY)),
         ] {
             assert_eq!(
                 request_facts(Kind::Remove).evaluate(Some(alive), state),
@@ -274,7 +274,7 @@ mod tests {
             (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Removed),
             (0, Some(Err(ENOENT)), CheckResult::Removed),
             // The file's data is lost, so the REMOVE must not be reported as a success.
-            (0, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EBUSY)),
+            (0, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EBUSY)),
             (0, Some(Err(11)), CheckResult::Later),
             (11, file(HS_ARCHIVED), CheckResult::Later),
             (ENOENT, file(HS_ARCHIVED), CheckResult::Lost),
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn an_archive_waits_while_an_error_completion_is_pending_for_its_file() {
         let archive = RequestFacts { must_wait: true, ..request_facts(Kind::Archive) };
-        assert!(archive.questions().any());
+        assert!(archive.required_queries().any());
         for (alive, state) in [(None, file(0)), (Some(0), file(HS_ARCHIVED)), (None, None)] {
             assert_eq!(archive.evaluate(alive, state), CheckResult::Later);
         }
@@ -300,17 +300,17 @@ mod tests {
         let other = RequestFacts { archive_id: 2, ..archive };
         let forced = RequestFacts { flags: HSM_FORCE_ACTION, ..archive };
         for (archive, state, expected) in [
-            (archive, file(HS_ARCHIVED), CheckResult::End(EALREADY)),
-            (archive, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
-            (archive, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Send),
-            (archive, file(HS_ARCHIVED | HS_LOST), CheckResult::Send),
-            (archive, file(0), CheckResult::Send),
-            (archive, Some(Err(ENOENT)), CheckResult::Send),
+            (archive, file(HS_ARCHIVED), CheckResult::Fail(EALREADY)),
+            (archive, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EALREADY)),
+            (archive, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Dispatch),
+            (archive, file(HS_ARCHIVED | HS_LOST), CheckResult::Dispatch),
+            (archive, file(0), CheckResult::Dispatch),
+            (archive, Some(Err(ENOENT)), CheckResult::Dispatch),
             (archive, Some(Err(11)), CheckResult::Later),
-            (other, file(HS_ARCHIVED), CheckResult::Send),
-            (forced, file(HS_ARCHIVED), CheckResult::Send),
-            (forced, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
-            (other, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
+            (other, file(HS_ARCHIVED), CheckResult::Dispatch),
+            (forced, file(HS_ARCHIVED), CheckResult::Dispatch),
+            (forced, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EALREADY)),
+            (other, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EALREADY)),
         ] {
             assert_eq!(archive.evaluate(None, state), expected, "{archive:?} {state:?}");
         }
@@ -321,9 +321,9 @@ mod tests {
         for kind in [Kind::Archive, Kind::Remove, Kind::Restore] {
             let listed = RequestFacts { listed: true, ..request_facts(kind) };
             for (alive, expected) in [
-                (0, CheckResult::Send),
+                (0, CheckResult::Dispatch),
                 (ENOENT, CheckResult::Lost),
-                (ECANCELED, CheckResult::End(ECANCELED)),
+                (ECANCELED, CheckResult::Fail(ECANCELED)),
                 (11, CheckResult::Later),
             ] {
                 assert_eq!(listed.evaluate(Some(alive), None), expected, "{kind:?} {alive}");
@@ -333,20 +333,20 @@ mod tests {
 
     #[test]
     fn a_duplicate_of_a_completed_request_is_sent_only_if_the_mdt_knows_it() {
-        let before = |kind| RequestFacts { ended_before: true, ..request_facts(kind) };
+        let before = |kind| RequestFacts { completed_before: true, ..request_facts(kind) };
         let released = file(HS_ARCHIVED | HS_RELEASED);
         for (kind, alive, state, expected) in [
-            (Kind::Archive, 0, None, CheckResult::Send),
-            (Kind::Archive, ENOENT, None, CheckResult::Ended),
+            (Kind::Archive, 0, None, CheckResult::Dispatch),
+            (Kind::Archive, ENOENT, None, CheckResult::AlreadyCompleted),
             (Kind::Archive, 11, None, CheckResult::Later),
-            (Kind::Remove, ENOENT, file(HS_ARCHIVED), CheckResult::Ended),
-            (Kind::Remove, 0, file(HS_ARCHIVED), CheckResult::Send),
-            (Kind::Restore, 0, released, CheckResult::Send),
-            (Kind::Restore, 0, Some(Err(11)), CheckResult::Send),
+            (Kind::Remove, ENOENT, file(HS_ARCHIVED), CheckResult::AlreadyCompleted),
+            (Kind::Remove, 0, file(HS_ARCHIVED), CheckResult::Dispatch),
+            (Kind::Restore, 0, released, CheckResult::Dispatch),
+            (Kind::Restore, 0, Some(Err(11)), CheckResult::Dispatch),
             (Kind::Restore, ENOENT, released, CheckResult::Lost),
             (Kind::Restore, ENOENT, Some(Err(11)), CheckResult::Later),
-            (Kind::Restore, ENOENT, Some(Err(ENOENT)), CheckResult::Ended),
-            (Kind::Restore, ENOENT, file(HS_ARCHIVED), CheckResult::Ended),
+            (Kind::Restore, ENOENT, Some(Err(ENOENT)), CheckResult::AlreadyCompleted),
+            (Kind::Restore, ENOENT, file(HS_ARCHIVED), CheckResult::AlreadyCompleted),
         ] {
             assert_eq!(before(kind).evaluate(Some(alive), state), expected, "{kind:?} {alive} {state:?}");
         }

@@ -20,15 +20,15 @@ const RECORD_VERSION: u32 = 1;
 
 /// The retry state of a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum RetryStage {
     /// The request will be resubmitted at this time.
     Waiting(Mono),
     /// The resubmission is waiting for the MDT's reply.
-    Asking,
+    Resubmitting,
     /// A new request for the same action exists or is about to arrive.
-    Alive,
+    Retrying,
     /// The request is not retried automatically, because it failed too often or cannot be resubmitted.
-    Dead,
+    GivenUp,
 }
 
 /// A failed request.
@@ -44,10 +44,10 @@ pub struct Failure {
     /// The number of failures that do not count against `retry_limit`.
     pub(super) spared: u32,
     /// The number of resubmissions since the MDT last accepted one.
-    pub asks: u32,
+    pub resubmission_count: u32,
     /// The errno with which the MDT rejected the last resubmission.
     pub refused: Option<i32>,
-    pub stage: Stage,
+    pub stage: RetryStage,
     /// Path of a released file of which the archive has no copy.
     pub missing: Option<String>,
     /// Path of a released file whose copy was not found, while some movers of the archive could not be tried.
@@ -110,14 +110,14 @@ impl Record {
         })
     }
 
-    fn stage(&self, now: Now) -> Result<Stage, RecordError> {
+    fn stage(&self, now: Now) -> Result<RetryStage, RecordError> {
         match self.stage.as_str() {
             "waiting" => {
                 let left_ns = u64::try_from(self.due.saturating_sub(now.wall.0)).unwrap_or(0);
-                Ok(Stage::Waiting(Mono(now.mono.0.saturating_add(left_ns))))
+                Ok(RetryStage::Waiting(Mono(now.mono.0.saturating_add(left_ns))))
             }
-            "alive" => Ok(Stage::Alive),
-            "dead" => Ok(Stage::Dead),
+            "alive" => Ok(RetryStage::Retrying),
+            "dead" => Ok(RetryStage::GivenUp),
             other => Err(RecordError::Stage(other.to_owned())),
         }
     }
@@ -163,9 +163,9 @@ impl Failure {
             attempts: VecDeque::new(),
             failures: 0,
             spared: 0,
-            asks: 0,
+            resubmission_count: 0,
             refused: None,
-            stage: Stage::Dead,
+            stage: RetryStage::GivenUp,
             missing: None,
             unconfirmed: None,
             without_copy: Vec::new(),
@@ -211,9 +211,9 @@ impl Failure {
             failures: self.failures,
             errno: last.map_or(0, |attempt| attempt.errno),
             mover: last.map_or_else(String::new, |attempt| attempt.mover.clone()),
-            retry: if let Stage::Waiting(due) = self.stage { Some(now.wall_at(due)) } else { None },
-            asking: self.stage == Stage::Asking,
-            trying: self.stage == Stage::Alive,
+            retry: if let RetryStage::Waiting(due) = self.stage { Some(now.wall_at(due)) } else { None },
+            asking: self.stage == RetryStage::Resubmitting,
+            trying: self.stage == RetryStage::Retrying,
             refused: self.refused,
             missing: self.missing.clone(),
             attempts: self.attempts.iter().cloned().collect(),
@@ -227,11 +227,11 @@ impl Failure {
     pub(super) fn to_record(&self, now: Now) -> String {
         let item = &self.item;
         let (stage, due) = match self.stage {
-            Stage::Waiting(due) => ("waiting", now.wall_at(due).0),
+            RetryStage::Waiting(due) => ("waiting", now.wall_at(due).0),
             // After a crash it is unknown whether the MDT received the resubmission, so store it as due.
-            Stage::Asking => ("waiting", now.wall.0),
-            Stage::Alive => ("alive", 0),
-            Stage::Dead => ("dead", 0),
+            RetryStage::Resubmitting => ("waiting", now.wall.0),
+            RetryStage::Retrying => ("alive", 0),
+            RetryStage::GivenUp => ("dead", 0),
         };
 
         let record = Record {

@@ -7,7 +7,7 @@ use coordinatool_hsm_api::views::Select;
 use coordinatool_hsm_protocol::action::{Action, Kind};
 use lustreapi_sys::Fid;
 
-use super::failed_request::Stage;
+use super::failed_request::RetryStage;
 use super::{FailedRequest, Mdt, MissingCopies};
 use crate::context::Context;
 use crate::counters::Counters;
@@ -49,7 +49,7 @@ impl<'a> MdtView<'a> {
         failure.map_or_else(Vec::new, |failure| failure.attempts.iter().cloned().collect())
     }
 
-    fn failed_removes(&self, fid: Fid) -> impl Iterator<Item = Stage> {
+    fn failed_removes(&self, fid: Fid) -> impl Iterator<Item = RetryStage> {
         let all_archives = (fid, Kind::Remove, 0)..=(fid, Kind::Remove, u32::MAX);
         self.0.failed.all.range(all_archives).map(|(_, failure)| failure.stage)
     }
@@ -59,7 +59,7 @@ impl<'a> MdtView<'a> {
     }
 
     pub fn will_retry_remove(&self, fid: Fid) -> bool {
-        self.failed_removes(fid).any(|stage| stage != Stage::Dead)
+        self.failed_removes(fid).any(|stage| stage != RetryStage::GivenUp)
     }
 
     /// Returns whether a mover has removed the file's copy, and the MDT has not accepted that completion.
@@ -68,7 +68,7 @@ impl<'a> MdtView<'a> {
     }
 
     pub fn failed_counts(&self) -> (u64, u64) {
-        (self.0.failed.dead as u64, (self.0.failed.all.len() - self.0.failed.alive) as u64)
+        (self.0.failed.given_up as u64, (self.0.failed.all.len() - self.0.failed.retrying) as u64)
     }
 
     pub fn failed_part(
@@ -85,7 +85,7 @@ impl<'a> MdtView<'a> {
         {
             last = Some(number);
             if let Some(failure) = self.0.failed.all.get(target)
-                && (trying || failure.stage != Stage::Alive)
+                && (trying || failure.stage != RetryStage::Retrying)
                 && failure.fits(target, select)
             {
                 found.push(failure.view(cx.now));
@@ -100,13 +100,14 @@ impl<'a> MdtView<'a> {
 
     pub fn unconfirmed_copies(&self) -> MissingCopies {
         let failures = self.0.failed.all.values();
-        let stopped = failures.filter(|failure| failure.stage == Stage::Dead && failure.missing.is_none());
+        let stopped =
+            failures.filter(|failure| failure.stage == RetryStage::GivenUp && failure.missing.is_none());
         count_files(stopped.filter_map(|failure| failure.unconfirmed.as_ref()))
     }
 
     /// Fills in the gauges of this part.
     pub fn count(&self, counts: &mut Counters) {
-        counts.ending = self.0.pending_ends.len() as u64;
+        counts.ending = self.0.pending_completions.len() as u64;
         counts.asking = self.0.checks.len() as u64;
         counts.doubtful = self.0.lost.of.len() as u64;
         counts.letters = self.0.failed.all.len() as u64;

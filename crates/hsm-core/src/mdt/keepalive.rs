@@ -14,7 +14,7 @@ use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 
 use super::MdtTimer;
-use super::questions::Answer;
+use super::queries::MdtReply;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
@@ -40,16 +40,16 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 pub struct KeepAlive {
     armed: bool,
     /// The current round runs as fast as the rate limit allows instead of at an even pace.
-    hurry: bool,
+    is_hurried: bool,
     /// When the current round started.
     began: Mono,
     /// The index of the slab entry that is checked next.
     cursor: u32,
     /// The time of the last step. `spare` is the rate budget that it left unused, in nanoseconds.
     stepped: Mono,
-    spare: u64,
+    spare_ns: u64,
     /// The requests with an unanswered keepalive.
-    asked: BTreeSet<RequestKey>,
+    unanswered: BTreeSet<RequestKey>,
     by_sequence: BTreeMap<u64, u32>,
     /// Samples of (time, sequence number). A request that was dispatched up to that sequence number has been
     /// running since that time or longer.
@@ -61,7 +61,7 @@ pub struct KeepAlive {
 
 impl KeepAlive {
     fn answered(&mut self, key: RequestKey) {
-        if self.asked.remove(&key)
+        if self.unanswered.remove(&key)
             && let Some(count) = self.by_sequence.get_mut(&key.fid.seq)
         {
             *count -= 1;
@@ -101,7 +101,7 @@ impl Mdt {
 
     /// Starts a round that sends keepalives for all requests as fast as possible.
     pub fn keep_alive_soon(&mut self, cx: &Context) {
-        self.keepalive.hurry = true;
+        self.keepalive.is_hurried = true;
         self.keepalive.cursor = 0;
         self.keepalive.armed = false;
         self.arm_keepalive(cx);
@@ -120,7 +120,7 @@ impl Mdt {
             self.begin_round(cx, cx.now.mono);
             self.keepalive.stepped = cx.now.mono;
         }
-        let wait = if self.keepalive.hurry { Duration::ZERO } else { interval / 64 };
+        let wait = if self.keepalive.is_hurried { Duration::ZERO } else { interval / 64 };
         self.timers.set(MdtTimer::KeepAlive, cx.now.mono + wait);
     }
 
@@ -155,14 +155,14 @@ impl Mdt {
     pub(super) fn keepalive_step(
         &mut self,
         cx: &mut Context,
-        mover_lives: impl Fn(MoverId) -> bool,
+        is_mover_alive: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) {
         self.keepalive.armed = false;
         let interval = match cx.keepalive_interval() {
             Some(interval) if cx.table.len() > 0 => interval,
             _ => {
-                self.keepalive.hurry = false;
+                self.keepalive.is_hurried = false;
                 return;
             }
         };
@@ -171,14 +171,14 @@ impl Mdt {
         let now = cx.now.mono;
         let capacity = cx.table.capacity();
         let elapsed = now.since(self.keepalive.began);
-        let target = if self.keepalive.hurry {
+        let target = if self.keepalive.is_hurried {
             capacity
         } else {
             let due = u128::from(capacity) * elapsed.as_nanos() / interval.as_nanos();
             due.min(u128::from(capacity)) as u32
         };
 
-        let next_step = match self.sweep(cx, target, mover_lives, effects) {
+        let next_step = match self.sweep(cx, target, is_mover_alive, effects) {
             Sweep::Throttled => {
                 self.log_slow_round(cx, elapsed, interval);
                 now + THROTTLE_DELAY
@@ -200,7 +200,7 @@ impl Mdt {
         &mut self,
         cx: &mut Context,
         target: u32,
-        mover_lives: impl Fn(MoverId) -> bool,
+        is_mover_alive: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) -> Sweep {
         // The rate limit is a budget of time, of which each keepalive costs a fixed amount. Allow at least one
@@ -209,7 +209,7 @@ impl Mdt {
         let cost_ns = 1_000_000_000u64.checked_div(u64::from(cx.config.keepalive_rate)).unwrap_or(0);
         let gained_ns =
             now.since(self.keepalive.stepped).min(Duration::from_nanos(MAX_BURST_NS)).as_nanos() as u64;
-        self.keepalive.spare = (self.keepalive.spare + gained_ns).min(MAX_BURST_NS).max(cost_ns);
+        self.keepalive.spare_ns = (self.keepalive.spare_ns + gained_ns).min(MAX_BURST_NS).max(cost_ns);
         self.keepalive.stepped = now;
 
         let mut scanned = 0;
@@ -217,12 +217,13 @@ impl Mdt {
             if scanned == MAX_SCANNED_PER_STEP {
                 return Sweep::Unfinished;
             }
-            if self.keepalive.spare < cost_ns || self.keepalive.asked.len() >= MAX_UNANSWERED {
+            if self.keepalive.spare_ns < cost_ns || self.keepalive.unanswered.len() >= MAX_UNANSWERED {
                 return Sweep::Throttled;
             }
 
-            if self.keep_one_alive(cx, Handle::new(self.keepalive.cursor), &mover_lives, effects) {
-                self.keepalive.spare -= cost_ns;
+            if self.send_keepalive_if_needed(cx, Handle::new(self.keepalive.cursor), &is_mover_alive, effects)
+            {
+                self.keepalive.spare_ns -= cost_ns;
             }
             self.keepalive.cursor += 1;
             scanned += 1;
@@ -235,17 +236,17 @@ impl Mdt {
     fn finish_round(&mut self, cx: &Context, interval: Duration) {
         let now = cx.now.mono;
         let due = self.keepalive.began + interval;
-        let is_out_of_rhythm = self.keepalive.hurry || due + interval < now;
-        self.keepalive.hurry = false;
+        let is_out_of_rhythm = self.keepalive.is_hurried || due + interval < now;
+        self.keepalive.is_hurried = false;
         self.begin_round(cx, if is_out_of_rhythm { now } else { due.min(now) });
     }
 
     /// Sends a keepalive for a table entry if it needs one. Returns whether it did.
-    fn keep_one_alive(
+    fn send_keepalive_if_needed(
         &mut self,
         cx: &mut Context,
         handle: Handle,
-        mover_lives: impl Fn(MoverId) -> bool,
+        is_mover_alive: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) -> bool {
         let request = cx.table.at(handle);
@@ -255,7 +256,7 @@ impl Mdt {
 
             // Let the MDT time out a request that has run for too long, or whose mover no longer responds.
             State::Running => {
-                if request.linked <= self.keepalive.too_old || !mover_lives(request.owner) {
+                if request.state_sequence <= self.keepalive.too_old || !is_mover_alive(request.owner) {
                     return false;
                 }
             }
@@ -270,7 +271,7 @@ impl Mdt {
 
         // An unresponsive MDT must not use up the unanswered keepalives that all MDTs share.
         let key = request.key();
-        if self.keepalive.asked.contains(&key) {
+        if self.keepalive.unanswered.contains(&key) {
             return false;
         }
         let unanswered = self.keepalive.by_sequence.entry(key.fid.seq).or_insert(0);
@@ -279,10 +280,10 @@ impl Mdt {
         }
 
         *unanswered += 1;
-        self.keepalive.asked.insert(key);
+        self.keepalive.unanswered.insert(key);
         cx.counts.keepalives += 1;
         let number = cx.table.next_sequence();
-        effects.ask(self.reused_cookies.keepalive(cx, key, number));
+        effects.call_mdt(self.reused_cookies.keepalive(cx, key, number));
         true
     }
 
@@ -290,12 +291,12 @@ impl Mdt {
     pub(super) fn kept_alive(
         &mut self,
         cx: &mut Context,
-        answer: Answer<i32>,
+        reply: MdtReply<i32>,
         effects: &mut Effects,
     ) -> Decision {
-        let Answer { key, number, value: errno } = answer;
+        let MdtReply { key, number, value: errno } = reply;
         self.keepalive.answered(key);
-        if let Some(decision) = self.reconcile_answered(cx, answer) {
+        if let Some(decision) = self.reconcile_answered(cx, reply) {
             return decision;
         }
 
@@ -304,7 +305,7 @@ impl Mdt {
         };
         // Ignore a reply to a query that predates the request's current state. A cancellation is permanent,
         // so it still applies.
-        if number < cx.table.at(handle).linked && errno != ECANCELED {
+        if number < cx.table.at(handle).state_sequence && errno != ECANCELED {
             return Decision::Wait;
         }
 

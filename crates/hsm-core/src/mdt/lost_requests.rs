@@ -7,7 +7,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
 use lustreapi_sys::Fid;
 
-use super::questions::Questions;
+use super::queries::OpenQueries;
 use crate::collections::{Deadlines, Recent, Window};
 use crate::ids::Handle;
 
@@ -19,7 +19,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
 /// The current step in the investigation of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum InvestigationStage {
     /// The MDT did not know the request. Query the file's state to see whether the action is still needed.
     First,
     /// The MDT did not know a request from a saved list. Check whether it is in the MDT's log.
@@ -27,7 +27,7 @@ pub enum Stage {
     /// Send another keepalive to confirm that the MDT does not know the request.
     Confirm,
     /// The loss is confirmed. Query the file's state again to see whether the action is still needed.
-    Wanted,
+    StillNeeded,
     /// With failover, check that the MDT's log has a REMOVE for the file before resubmitting one.
     StillLogged,
     /// Wait for the MDT to deliver a restore again, until a timeout.
@@ -39,23 +39,25 @@ pub enum Stage {
     /// the request.
     Acknowledged,
     /// Resubmit the request.
-    Request,
+    Resubmit,
     /// Resubmit an ARCHIVE that the MDT still has, and then end the old request.
     Renew,
     /// Report success to the MDT for a REMOVE whose copy is gone.
-    End,
+    ReportRemoval,
 }
 
 /// The stages whose query is a keepalive.
-pub(super) const KEEPALIVE_STAGES: [Stage; 3] = [Stage::Confirm, Stage::Redelivery, Stage::Acknowledged];
+pub(super) const KEEPALIVE_STAGES: [InvestigationStage; 3] =
+    [InvestigationStage::Confirm, InvestigationStage::Redelivery, InvestigationStage::Acknowledged];
 
 /// The stages whose query is for the file's HSM state.
-pub(super) const FILE_STATE_STAGES: [Stage; 3] = [Stage::First, Stage::Wanted, Stage::CheckFile];
+pub(super) const FILE_STATE_STAGES: [InvestigationStage; 3] =
+    [InvestigationStage::First, InvestigationStage::StillNeeded, InvestigationStage::CheckFile];
 
 /// The investigation of one request.
 #[derive(Debug)]
 pub struct LostRequest {
-    pub(super) stage: Stage,
+    pub(super) stage: InvestigationStage,
     pub(super) since: Mono,
     pub(super) tries: u32,
     /// The MDT delivered the request again during a resubmission or a state query.
@@ -70,16 +72,16 @@ pub struct LostRequest {
     /// coordinator fails it there.
     pub(super) is_last_attempt: bool,
     /// The MDT did not know the restore when its mover completed it, so `status` says nothing about its copy.
-    pub was_refused: bool,
+    pub was_rejected: bool,
 }
 
 impl LostRequest {
     /// Starts the investigation of a request that the MDT has probably forgotten.
     pub fn forgotten() -> Self {
-        Self::new(Stage::First)
+        Self::new(InvestigationStage::First)
     }
 
-    pub(super) fn new(stage: Stage) -> Self {
+    pub(super) fn new(stage: InvestigationStage) -> Self {
         Self {
             stage,
             since: Mono(0),
@@ -89,7 +91,7 @@ impl LostRequest {
             status: 0,
             mover: String::new(),
             is_last_attempt: false,
-            was_refused: false,
+            was_rejected: false,
         }
     }
 }
@@ -99,7 +101,7 @@ impl LostRequest {
 pub struct LostRequests {
     pub(super) of: BTreeMap<Handle, LostRequest>,
     pub(super) due: Deadlines<Handle>,
-    pub(super) asked: Questions<Handle>,
+    pub(super) open_queries: OpenQueries<Handle>,
     pub(super) recent_investigations: RecentInvestigations,
     pub(super) second_copytool: SecondCopytoolDetector,
 }
@@ -175,23 +177,32 @@ impl LostRequests {
     pub(super) fn remove(&mut self, handle: Handle) {
         self.of.remove(&handle);
         self.due.clear(&handle);
-        self.asked.withdraw(&handle);
+        self.open_queries.withdraw(&handle);
     }
 
     /// Closes the open query of a request if it is in one of `stages`, and returns its stage. Returns `None`
     /// if the reply belongs to another or an older query.
-    pub(super) fn answered(&mut self, handle: Handle, number: u64, stages: &[Stage]) -> Option<Stage> {
+    pub(super) fn answered(
+        &mut self,
+        handle: Handle,
+        number: u64,
+        stages: &[InvestigationStage],
+    ) -> Option<InvestigationStage> {
         let stage = self.of.get(&handle).map(|lost| lost.stage).filter(|stage| stages.contains(stage))?;
-        self.asked.take(&handle, number).map(|()| stage)
+        self.open_queries.take(&handle, number).map(|()| stage)
     }
 
     pub(super) fn check(&self) {
-        let is_followed = |handle| self.due.is_set(handle) != self.asked.get(handle).is_some();
+        let is_followed = |handle| self.due.is_set(handle) != self.open_queries.get(handle).is_some();
         assert!(
             self.of.keys().all(is_followed),
             "each investigated request must have either a timer or an open query"
         );
-        assert_eq!(self.of.len(), self.due.len() + self.asked.len(), "number of timers and open queries");
+        assert_eq!(
+            self.of.len(),
+            self.due.len() + self.open_queries.len(),
+            "number of timers and open queries"
+        );
     }
 }
 

@@ -11,9 +11,9 @@ use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
-use super::failed_request::{Failure, Stage};
+use super::failed_request::{Failure, RetryStage};
 use super::lost_requests::LostRequest;
-use super::questions::Answer;
+use super::queries::MdtReply;
 use super::retries::FollowUp;
 use super::{Completion, Decision, Mdt};
 use crate::context::Context;
@@ -53,7 +53,7 @@ impl Failure {
     /// Returns the path of the released file if the search for its copy has stopped without finding one.
     fn stopped_search(&self) -> Option<&String> {
         let no_copy = self.attempts.back().is_some_and(|attempt| NO_COPY.contains(&attempt.errno));
-        let has_stopped = self.stage == Stage::Dead && no_copy && !self.without_copy.is_empty();
+        let has_stopped = self.stage == RetryStage::GivenUp && no_copy && !self.without_copy.is_empty();
         if has_stopped { self.unconfirmed.as_ref().or(self.missing.as_ref()) } else { None }
     }
 }
@@ -84,7 +84,7 @@ impl Mdt {
             return;
         }
         let Some(failure) = self.failed.all.get_mut(&cx.table.target(handle)) else { return };
-        if failure.stage == Stage::Dead {
+        if failure.stage == RetryStage::GivenUp {
             // A user sent this request. The archive may have been repaired, so every mover is tried again.
             failure.without_copy.clear();
             failure.unconfirmed = None;
@@ -108,7 +108,7 @@ impl Mdt {
     ) {
         let CopySearch { handle, tried, status } = search;
         let mover = tried.last().map_or("", String::as_str);
-        self.keep_failed(cx, Completion { handle, mover, status }, then, effects);
+        self.record_failure(cx, Completion { handle, mover, status }, then, effects);
         let target = cx.table.target(handle);
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         // These attempts do not count against `retry_limit`.
@@ -140,7 +140,7 @@ impl Mdt {
             return None;
         }
         self.record_tried_movers(cx, CopySearch { handle, tried, status: ENOENT }, effects);
-        Some(LostRequest::new(lost_requests::Stage::CheckFile))
+        Some(LostRequest::new(lost_requests::InvestigationStage::CheckFile))
     }
 
     /// Drops the record of a search whose request is no longer needed.
@@ -161,8 +161,8 @@ impl Mdt {
         let key = cx.table.at(handle).key();
         let target = cx.table.target(handle);
         if self.failed.all.contains_key(&target) {
-            let number = self.failed.sought.ask(&mut cx.table, key, target);
-            effects.ask(LustreCall::Released { key, number });
+            let number = self.failed.release_queries.open(&mut cx.table, key, target);
+            effects.call_mdt(LustreCall::Released { key, number });
         }
     }
 
@@ -170,11 +170,11 @@ impl Mdt {
     /// released.
     pub(super) fn missing_copy_answered(
         &mut self,
-        answer: Answer<Result<Option<String>, i32>>,
+        reply: MdtReply<Result<Option<String>, i32>>,
         effects: &mut Effects,
     ) -> Decision {
-        let Answer { key, number, value: released } = answer;
-        let Some(target) = self.failed.sought.take(&key, number) else { return Decision::Wait };
+        let MdtReply { key, number, value: released } = reply;
+        let Some(target) = self.failed.release_queries.take(&key, number) else { return Decision::Wait };
         match released {
             Ok(Some(path)) => {
                 let path = if path.is_empty() { key.fid.to_string() } else { path };

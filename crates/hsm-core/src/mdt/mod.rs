@@ -12,8 +12,8 @@ mod inspection;
 mod keepalive;
 mod lost_requests;
 mod missing_copies;
-mod pending_ends;
-mod questions;
+mod pending_completions;
+mod queries;
 mod recent_changes;
 mod reconcile;
 mod removed_copies;
@@ -22,7 +22,7 @@ mod restarts;
 mod retries;
 mod reused_cookies;
 mod superseded;
-mod unacknowledged_ends;
+mod unacknowledged_completions;
 mod undelivered;
 
 use bound_restores::BoundRestores;
@@ -37,8 +37,8 @@ pub(super) use lost_requests::LostRequest;
 use lost_requests::LostRequests;
 pub use missing_copies::MissingCopies;
 pub(super) use missing_copies::{CopySearch, ReleasedFile};
-use pending_ends::PendingEnds;
-use questions::Answer;
+use pending_completions::PendingCompletions;
+use queries::MdtReply;
 use recent_changes::{RecentChanges, StoppedArchive};
 use removed_copies::RemovedCopies;
 use restart_checks::RestartChecks;
@@ -48,7 +48,7 @@ pub(super) use reused_cookies::TakenCookie;
 #[cfg(test)]
 pub(crate) use superseded::RESUBMITTED_LENGTH;
 use superseded::ResubmittedRemoves;
-pub(super) use unacknowledged_ends::{Acknowledgement, AfterEnd, Completion};
+pub(super) use unacknowledged_completions::{Acknowledgement, AfterCompletion, Completion};
 use undelivered::Undelivered;
 
 use crate::collections::{Deadlines, Recent};
@@ -56,7 +56,7 @@ use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::{Handle, MoverId};
 use crate::outcome::Outcome;
-use crate::table::{ENDED_BEFORE, State};
+use crate::table::{COMPLETED_BEFORE, State};
 
 /// The state of all exchanges with the MDTs.
 #[derive(Debug, Default)]
@@ -69,10 +69,10 @@ pub(super) struct Mdt {
     lost: LostRequests,
     bound: BoundRestores,
     removed: RemovedCopies,
-    pending_ends: PendingEnds,
+    pending_completions: PendingCompletions,
     keepalive: KeepAlive,
     failed: Failures,
-    reconciling: Option<Box<reconcile::Run>>,
+    reconciling: Option<Box<reconcile::Reconciliation>>,
     waiting_at_mdts: Undelivered,
     /// The keys of recently completed requests. They prevent a mover's late claim from reviving a request.
     tombstones: Recent<RequestKey, ()>,
@@ -87,8 +87,8 @@ pub enum Decision {
     Wait,
     /// The request may be dispatched. If it was set aside for its check, it returns near the head of its
     /// queue.
-    Send(Handle),
-    /// The check found that the MDT does not know the request. Requeue it as for `Send`, then call
+    Dispatch(Handle),
+    /// The check found that the MDT does not know the request. Requeue it as for `Dispatch`, then call
     /// [`Mdt::lost_before_dispatch`].
     Lost(Handle),
     /// The MDT knows the request after all, so it returns to the head of its queue.
@@ -105,11 +105,11 @@ pub enum Decision {
     /// Drop the request: the MDT no longer has it, or has it only under a new cookie.
     Drop(Handle),
     /// Drop the request, and record this outcome and status.
-    Ended(Handle, Outcome, i32),
+    DropAs(Handle, Outcome, i32),
     /// The error that the request's mover reported is final.
-    Failed(Handle, i32),
+    ErrorIsFinal(Handle, i32),
     /// The request must not run. Fail it with this errno, in the coordinator and at the MDT.
-    End(Handle, i32),
+    Fail(Handle, i32),
     /// Cancel the REMOVE, because its file has a newer ARCHIVE.
     Supersede(Handle),
     /// A restore found no copy, and its file is still released. Call [`Mdt::decide_missing_copy`].
@@ -120,7 +120,7 @@ pub enum Decision {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MdtTimer {
     /// Completions that an MDT could not accept are sent again.
-    PendingEnd,
+    PendingCompletion,
     /// Pre-dispatch checks that got no usable reply are repeated.
     Checks,
     /// Restores that were bound to a mover are failed or resubmitted.
@@ -150,7 +150,7 @@ impl Mdt {
     /// Updates the state for a request that has entered the table.
     pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         if self.tombstones.remove(&cx.table.at(handle).key()) {
-            cx.table.set(handle, ENDED_BEFORE, true);
+            cx.table.set(handle, COMPLETED_BEFORE, true);
         } else {
             self.count_delivery(cx, handle);
         }
@@ -201,7 +201,7 @@ impl Mdt {
     }
 
     /// Returns whether the request is among the recently completed ones.
-    pub fn has_ended(&self, key: RequestKey) -> bool {
+    pub fn has_completed(&self, key: RequestKey) -> bool {
         self.tombstones.get(&key).is_some()
     }
 
@@ -211,7 +211,7 @@ impl Mdt {
             Some((failed_request::RECORD, _)) => self.recovered_failure(cx, name, value),
             Some((removed_copies::RECORD, fid)) => self.recovered_removed(name, fid, value),
             Some((superseded::RECORD, fid)) => self.resubmitted.recover(fid, value),
-            Some((pending_ends::RECORD, key)) => self.recovered_end(cx, key, value),
+            Some((pending_completions::RECORD, key)) => self.recovered_completion(cx, key, value),
             _ => return false,
         }
         true
@@ -222,15 +222,15 @@ impl Mdt {
         &mut self,
         cx: &mut Context,
         timer: MdtTimer,
-        mover_lives: impl Fn(MoverId) -> bool,
+        is_mover_alive: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) -> Option<Decision> {
         match timer {
-            MdtTimer::PendingEnd => self.ends_due(cx, effects),
+            MdtTimer::PendingCompletion => self.completions_due(cx, effects),
             MdtTimer::Checks => return self.check_due(cx, effects),
             MdtTimer::Bound => self.bound_due(cx, effects),
-            MdtTimer::KeepAlive => self.keepalive_step(cx, mover_lives, effects),
-            MdtTimer::LostRequest => self.lost_due(cx, effects),
+            MdtTimer::KeepAlive => self.keepalive_step(cx, is_mover_alive, effects),
+            MdtTimer::LostRequest => self.send_investigation_queries(cx, effects),
             MdtTimer::Retry => self.retry_due(cx, effects),
         }
         None
@@ -245,21 +245,21 @@ impl Mdt {
     ) -> Decision {
         match answer {
             LustreAnswer::KeptAlive { key, number, errno } => {
-                self.kept_alive(cx, Answer { key, number, value: errno }, effects)
+                self.kept_alive(cx, MdtReply { key, number, value: errno }, effects)
             }
             LustreAnswer::State { key, number, state } => {
-                self.state_answered(cx, Answer { key, number, value: state }, effects)
+                self.state_answered(cx, MdtReply { key, number, value: state }, effects)
             }
             LustreAnswer::Logged { key, number, logged } => {
-                self.log_answered(cx, Answer { key, number, value: logged })
+                self.log_answered(cx, MdtReply { key, number, value: logged })
             }
             LustreAnswer::Released { key, number, released } => {
-                self.missing_copy_answered(Answer { key, number, value: released }, effects)
+                self.missing_copy_answered(MdtReply { key, number, value: released }, effects)
             }
 
             // Unlike the queries above, a resubmission creates a request at the MDT.
             LustreAnswer::Requested { key, number, errno } => {
-                self.resubmission_answered(cx, Answer { key, number, value: errno }, effects)
+                self.resubmission_answered(cx, MdtReply { key, number, value: errno }, effects)
             }
         }
     }
@@ -268,16 +268,16 @@ impl Mdt {
     fn resubmission_answered(
         &mut self,
         cx: &mut Context,
-        answer: Answer<i32>,
+        reply: MdtReply<i32>,
         effects: &mut Effects,
     ) -> Decision {
-        if let Some(decision) = self.bound_requested(cx, answer) {
+        if let Some(decision) = self.bound_requested(cx, reply) {
             return decision;
         }
-        if self.retry_answered(cx, answer, effects) {
+        if self.retry_answered(cx, reply, effects) {
             return Decision::Wait;
         }
-        self.request_answered(cx, answer, effects)
+        self.request_answered(cx, reply, effects)
     }
 
     /// # Panics
@@ -286,7 +286,7 @@ impl Mdt {
         self.checks.check(&cx.table);
         self.bound.check();
         self.removed.check();
-        self.pending_ends.check();
+        self.pending_completions.check();
         self.lost.check();
         for handle in cx.table.handles() {
             let state = cx.table.at(handle).state;

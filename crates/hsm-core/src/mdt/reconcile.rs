@@ -14,13 +14,13 @@ use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
 
-use super::questions::{Answer, Questions};
+use super::queries::{MdtReply, OpenQueries};
 use super::undelivered::Undelivered;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::{Handle, Id};
-use crate::operator::{AskId, OperatorReply, OrderError};
+use crate::operator::{AskId, CommandError, OperatorReply};
 use crate::table::{Cursor, State};
 
 /// The maximum number of differences that one reconciliation handles. The rest are left to the next one.
@@ -53,7 +53,7 @@ enum Difference {
 }
 
 #[derive(Debug)]
-pub struct Run {
+pub struct Reconciliation {
     ask: AskId,
     listing: Listing,
     phase: Phase,
@@ -67,10 +67,10 @@ pub struct Run {
     sequences: BTreeSet<u64>,
     differences: VecDeque<(RequestKey, Difference)>,
     /// The differences that are being verified.
-    asked: Questions<RequestKey, Difference>,
+    open_queries: OpenQueries<RequestKey, Difference>,
 }
 
-impl Run {
+impl Reconciliation {
     fn mark_listed(&mut self, handle: Handle) {
         let at = handle.index() / 64;
         if self.listed.len() <= at {
@@ -146,7 +146,7 @@ impl Mdt {
                     reason,
                     "reconciliation aborted: the MDT's request listing is incomplete"
                 );
-                return refuse(ask, OrderError::ListingAborted(reason), effects);
+                return refuse(ask, CommandError::ListingAborted(reason), effects);
             }
         }
         self.reconciling = Some(run);
@@ -155,16 +155,16 @@ impl Mdt {
     fn begin_reconciling(&mut self, cx: &Context, ask: AskId, listing: Listing, effects: &mut Effects) {
         match self.reconciling.take() {
             Some(run) if run.phase != Phase::Reading => {
-                refuse(ask, OrderError::ListingInProgress(run.listing.source.clone()), effects);
+                refuse(ask, CommandError::ListingInProgress(run.listing.source.clone()), effects);
                 self.reconciling = Some(run);
                 return;
             }
-            Some(run) => refuse(run.ask, OrderError::ListingReplaced, effects),
+            Some(run) => refuse(run.ask, CommandError::ListingReplaced, effects),
             None => {}
         }
 
         let report = Reconciled { source: listing.source.clone(), ..Reconciled::default() };
-        self.reconciling = Some(Box::new(Run {
+        self.reconciling = Some(Box::new(Reconciliation {
             ask,
             listing,
             phase: Phase::Reading,
@@ -174,12 +174,12 @@ impl Mdt {
             listed: Vec::new(),
             sequences: BTreeSet::new(),
             differences: VecDeque::new(),
-            asked: Questions::default(),
+            open_queries: OpenQueries::default(),
         }));
     }
 
     /// Compares one listed request with the table, and records the result in `run`.
-    fn compare_listed(&self, cx: &Context, run: &mut Run, record: Listed) {
+    fn compare_listed(&self, cx: &Context, run: &mut Reconciliation, record: Listed) {
         let key = record.item.key();
         run.report.listed += 1;
         run.sequences.insert(key.fid.seq);
@@ -197,12 +197,12 @@ impl Mdt {
             ListedStatus::Cancelled | ListedStatus::Ended => {}
             ListedStatus::Waiting => {
                 run.report.waiting += 1;
-                if !self.has_ended(key) {
+                if !self.has_completed(key) {
                     run.waiting.add(key, record.item.action);
                 }
             }
             ListedStatus::Started | ListedStatus::Cancelling => {
-                if !self.has_ended(key) && !self.pending_ends.contains(&key) {
+                if !self.has_completed(key) && !self.pending_completions.contains(&key) {
                     run.add_missing(record);
                 }
             }
@@ -221,30 +221,30 @@ impl Mdt {
     }
 
     /// Continues a reconciliation whose listing is complete.
-    pub fn reconcile_slice(&mut self, cx: &mut Context, left: &mut usize, effects: &mut Effects) {
+    pub fn reconcile_slice(&mut self, cx: &mut Context, budget: &mut usize, effects: &mut Effects) {
         let Some(mut run) = self.reconciling.take_if(|run| run.phase != Phase::Reading) else {
             return;
         };
 
         // Find the requests that the listing lacks.
         if let Phase::Comparing(mut at) = run.phase {
-            while let Some(handle) = at.next(&cx.table, left) {
+            while let Some(handle) = at.next(&cx.table, budget) {
                 check_unlisted(cx, &mut run, handle);
             }
-            run.phase = at.rest(&cx.table).map_or(Phase::Asking, Phase::Comparing);
+            run.phase = at.unless_finished(&cx.table).map_or(Phase::Asking, Phase::Comparing);
         }
 
         // The listing is older than the table, so verify each difference with a keepalive.
         if run.phase == Phase::Asking {
-            while run.asked.len() < MAX_UNANSWERED
+            while run.open_queries.len() < MAX_UNANSWERED
                 && let Some((key, difference)) = run.differences.pop_front()
             {
-                let number = run.asked.ask(&mut cx.table, key, difference);
-                effects.ask(self.reused_cookies.keepalive(cx, key, number));
+                let number = run.open_queries.open(&mut cx.table, key, difference);
+                effects.call_mdt(self.reused_cookies.keepalive(cx, key, number));
             }
 
             // All differences are verified.
-            if run.asked.len() == 0 {
+            if run.open_queries.len() == 0 {
                 self.waiting_at_mdts = std::mem::take(&mut run.waiting);
                 report(*run, effects);
                 return;
@@ -255,10 +255,10 @@ impl Mdt {
 
     /// Handles the reply to a keepalive that verifies a difference. Returns `None` if the normal keepalive
     /// handling should process the reply too.
-    pub(super) fn reconcile_answered(&mut self, cx: &mut Context, answer: Answer<i32>) -> Option<Decision> {
-        let Answer { key, number, value: errno } = answer;
+    pub(super) fn reconcile_answered(&mut self, cx: &mut Context, reply: MdtReply<i32>) -> Option<Decision> {
+        let MdtReply { key, number, value: errno } = reply;
         let run = self.reconciling.as_mut()?;
-        let difference = run.asked.take(&key, number)?;
+        let difference = run.open_queries.take(&key, number)?;
 
         match errno {
             0 | ECANCELED => resolve_known_at_mdt(cx, run, key, difference, errno),
@@ -274,7 +274,7 @@ impl Mdt {
 /// Acts on a difference whose request the MDT still has. `errno` is ECANCELED if a user has cancelled it.
 fn resolve_known_at_mdt(
     cx: &mut Context,
-    run: &mut Run,
+    run: &mut Reconciliation,
     key: RequestKey,
     difference: Difference,
     errno: i32,
@@ -311,7 +311,7 @@ fn resolve_known_at_mdt(
 /// Acts on a difference whose request the MDT does not have.
 fn resolve_unknown_at_mdt(
     cx: &mut Context,
-    run: &mut Run,
+    run: &mut Reconciliation,
     key: RequestKey,
     difference: Difference,
 ) -> Option<Decision> {
@@ -344,11 +344,11 @@ fn resolve_unknown_at_mdt(
     }
 }
 
-fn refuse(ask: AskId, error: OrderError, effects: &mut Effects) {
+fn refuse(ask: AskId, error: CommandError, effects: &mut Effects) {
     effects.visible.push(Effect::Operator { ask, reply: error.into() });
 }
 
-fn report(run: Run, effects: &mut Effects) {
+fn report(run: Reconciliation, effects: &mut Effects) {
     let report = run.report;
     tracing::info!(
         source = report.source,
@@ -372,7 +372,7 @@ fn adopted(Listed { item, truncated, .. }: Listed) -> ActionItem {
 }
 
 /// Compares a listed request with the coordinator's request of the same key.
-fn compare_known(cx: &Context, run: &mut Run, handle: Handle, record: &Listed) {
+fn compare_known(cx: &Context, run: &mut Reconciliation, handle: Handle, record: &Listed) {
     let key = record.item.key();
     run.mark_listed(handle);
     run.report.known += 1;
@@ -395,7 +395,7 @@ fn compare_known(cx: &Context, run: &mut Run, handle: Handle, record: &Listed) {
 }
 
 /// Records a difference if the request should have been in the listing but was not.
-fn check_unlisted(cx: &Context, run: &mut Run, handle: Handle) {
+fn check_unlisted(cx: &Context, run: &mut Reconciliation, handle: Handle) {
     let request = cx.table.at(handle);
     // Lost and bound requests are already being handled with the MDT.
     if matches!(request.state, State::Lost | State::Bound)

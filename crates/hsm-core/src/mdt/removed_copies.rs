@@ -16,7 +16,7 @@ use coordinatool_hsm_protocol::action::{Kind, RequestKey};
 use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, TRANSIENT_ERRNOS};
 use lustreapi_sys::Fid;
 
-use super::lost_requests::{LostRequest, Stage};
+use super::lost_requests::{InvestigationStage, LostRequest};
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
@@ -144,18 +144,24 @@ impl Mdt {
         if self.lost.is_full() {
             return None;
         }
-        Some(LostRequest::new(if errno == ENOENT { Stage::CheckFile } else { Stage::End }))
+        Some(LostRequest::new(if errno == ENOENT {
+            InvestigationStage::CheckFile
+        } else {
+            InvestigationStage::ReportRemoval
+        }))
     }
 
     /// Handles the MDT's reply to the successful completion of a REMOVE.
-    pub(super) fn removal_ended(
+    pub(super) fn removal_report_answered(
         &mut self,
         cx: &mut Context,
         key: RequestKey,
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        let Some(handle) = self.lost_answered(cx, key, u64::MAX, Stage::End) else { return Decision::Wait };
+        let Some(handle) = self.lost_answered(cx, key, u64::MAX, InvestigationStage::ReportRemoval) else {
+            return Decision::Wait;
+        };
         let is_transient = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
 
         match errno {
@@ -163,14 +169,14 @@ impl Mdt {
                 cx.counts.removes_told += 1;
                 self.clear_failure(cx.table.target(handle), effects);
                 self.forget_removed(key.fid, effects);
-                return Decision::Ended(handle, Outcome::Done, 0);
+                return Decision::DropAs(handle, Outcome::Done, 0);
             }
 
             // The MDT has forgotten the request, so a new REMOVE may be needed to clear the file's flags.
-            ENOENT => self.ask_now(cx, handle, Stage::CheckFile),
+            ENOENT => self.query_now(cx, handle, InvestigationStage::CheckFile),
             _ if is_transient && self.lost.may_keep_retrying(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
-                self.ask_later(cx, handle);
+                self.query_later(cx, handle);
             }
 
             // The file may still be marked as archived. As a failed request, the REMOVE raises an alert.
@@ -181,8 +187,8 @@ impl Mdt {
                      request"
                 );
                 cx.counts.given_up += 1;
-                self.given_up(cx, handle, errno, effects);
-                return Decision::Ended(handle, Outcome::Dropped, errno);
+                self.add_to_failed(cx, handle, errno, effects);
+                return Decision::DropAs(handle, Outcome::Dropped, errno);
             }
         }
         Decision::Wait

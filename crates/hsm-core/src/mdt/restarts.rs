@@ -22,15 +22,15 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 use super::MdtTimer;
-use super::lost_requests::{FILE_STATE_STAGES, KEEPALIVE_STAGES, LostRequest, Stage};
-use super::questions::Answer;
+use super::lost_requests::{FILE_STATE_STAGES, InvestigationStage, KEEPALIVE_STAGES, LostRequest};
+use super::queries::MdtReply;
 use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::{ENDED_BEFORE, LISTED, LOST_AT_MDT, MAX_REQUESTS_PER_FILE, State};
+use crate::table::{COMPLETED_BEFORE, LISTED, LOST_AT_MDT, MAX_REQUESTS_PER_FILE, State};
 
 /// The maximum number of unanswered queries about lost requests.
 const MAX_UNANSWERED: usize = 128;
@@ -46,7 +46,7 @@ impl Mdt {
         cx.table.enter(handle, State::Lost);
         self.lost.of.insert(handle, LostRequest { since: cx.now.mono, ..lost });
         self.lost.due.set(handle, cx.now.mono);
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
     /// Returns whether another investigation can start.
@@ -60,7 +60,7 @@ impl Mdt {
     pub fn investigate_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let has_room = !self.lost.is_full();
         if has_room {
-            self.investigate(cx, handle, LostRequest::new(Stage::First));
+            self.investigate(cx, handle, LostRequest::new(InvestigationStage::First));
         }
         has_room
     }
@@ -75,14 +75,14 @@ impl Mdt {
             let request = cx.table.at(handle);
             let older = request.cookie < remove.cookie;
             if older && request.kind == Kind::Archive && request.state != State::Running {
-                cx.table.set(handle, ENDED_BEFORE, true);
+                cx.table.set(handle, COMPLETED_BEFORE, true);
             }
         }
     }
 
     /// Schedules the next investigation step, unless too many queries are unanswered.
-    pub fn arm_lost(&mut self, cx: &Context) {
-        if self.lost.asked.len() < MAX_UNANSWERED
+    pub fn arm_investigations(&mut self, cx: &Context) {
+        if self.lost.open_queries.len() < MAX_UNANSWERED
             && let Some(at) = self.lost.due.next()
         {
             // Use a deadline after now, so that the work runs in a separate step.
@@ -91,59 +91,63 @@ impl Mdt {
     }
 
     /// Schedules the request's next query with exponential backoff.
-    pub(super) fn ask_later(&mut self, cx: &Context, handle: Handle) {
+    pub(super) fn query_later(&mut self, cx: &Context, handle: Handle) {
         let longest = cx.keepalive_interval().unwrap_or(CONFIRM_AFTER).max(FIRST_RETRY);
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             let wait = FIRST_RETRY.saturating_mul(1 << lost.tries.min(16)).min(longest);
             lost.tries += 1;
             self.lost.due.set(handle, cx.now.mono + wait);
         }
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
-    pub(super) fn ask_now(&mut self, cx: &Context, handle: Handle, stage: Stage) {
+    pub(super) fn query_now(&mut self, cx: &Context, handle: Handle, stage: InvestigationStage) {
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             lost.stage = stage;
             lost.tries = 0;
             self.lost.due.set(handle, cx.now.mono);
         }
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
     /// Sends the queries that are due.
-    pub(super) fn lost_due(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.lost.asked.len() < MAX_UNANSWERED {
+    pub(super) fn send_investigation_queries(&mut self, cx: &mut Context, effects: &mut Effects) {
+        while self.lost.open_queries.len() < MAX_UNANSWERED {
             let Some(handle) = self.lost.due.pop(cx.now.mono) else { break };
             let Some(lost) = self.lost.of.get(&handle) else { continue };
 
             // The success would complete the restore that has the cookie now.
-            if lost.stage == Stage::End && self.taken_cookie(handle).is_some() {
-                self.ask_now(cx, handle, Stage::CheckFile);
+            if lost.stage == InvestigationStage::ReportRemoval && self.taken_cookie(handle).is_some() {
+                self.query_now(cx, handle, InvestigationStage::CheckFile);
                 continue;
             }
 
-            let number = self.lost.asked.ask(&mut cx.table, handle, ());
+            let number = self.lost.open_queries.open(&mut cx.table, handle, ());
             let key = cx.table.at(handle).key();
             let call = match lost.stage {
-                Stage::End => {
+                InvestigationStage::ReportRemoval => {
                     let item = Box::new(cx.table.item(handle));
                     effects.visible.push(Effect::EndAtLustre { item, errno: 0 });
                     continue;
                 }
-                Stage::Confirm | Stage::Redelivery | Stage::Acknowledged => {
-                    self.reused_cookies.keepalive(cx, key, number)
+                InvestigationStage::Confirm
+                | InvestigationStage::Redelivery
+                | InvestigationStage::Acknowledged => self.reused_cookies.keepalive(cx, key, number),
+                InvestigationStage::First
+                | InvestigationStage::StillNeeded
+                | InvestigationStage::CheckFile => LustreCall::State { key, number },
+                InvestigationStage::Logged | InvestigationStage::StillLogged => {
+                    LustreCall::Logged { key, number }
                 }
-                Stage::First | Stage::Wanted | Stage::CheckFile => LustreCall::State { key, number },
-                Stage::Logged | Stage::StillLogged => LustreCall::Logged { key, number },
-                Stage::Request | Stage::Renew => {
+                InvestigationStage::Resubmit | InvestigationStage::Renew => {
                     let mut item = Box::new(cx.table.item(handle));
                     self.prepare_resubmission(cx, &mut item, effects);
                     LustreCall::Request { item, number }
                 }
             };
-            effects.ask(call);
+            effects.call_mdt(call);
         }
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
     /// Handles evidence that the MDT knows a request: a successful keepalive or a repeated delivery.
@@ -153,14 +157,22 @@ impl Mdt {
             State::Running => cx.table.set(handle, LOST_AT_MDT, false),
             State::Lost => match self.lost.of.get_mut(&handle) {
                 // A resubmission is in progress and may create a second request. Wait for its reply.
-                Some(lost) if lost.stage == Stage::Request && self.lost.asked.get(&handle).is_some() => {
+                Some(lost)
+                    if lost.stage == InvestigationStage::Resubmit
+                        && self.lost.open_queries.get(&handle).is_some() =>
+                {
                     lost.was_redelivered = true
                 }
                 // The MDT is expected to know the old request.
-                Some(lost) if lost.stage == Stage::Renew => {}
+                Some(lost) if lost.stage == InvestigationStage::Renew => {}
                 // A mover has completed the request, so this evidence may be outdated. Remember it, because
                 // it may also be a new delivery.
-                Some(lost) if matches!(lost.stage, Stage::CheckFile | Stage::End) => {
+                Some(lost)
+                    if matches!(
+                        lost.stage,
+                        InvestigationStage::CheckFile | InvestigationStage::ReportRemoval
+                    ) =>
+                {
                     lost.was_redelivered = true
                 }
                 _ => return Decision::Requeue(handle),
@@ -191,9 +203,9 @@ impl Mdt {
             }
 
             State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited => {
-                if request.has(ENDED_BEFORE) && request.kind != Kind::Restore {
+                if request.has(COMPLETED_BEFORE) && request.kind != Kind::Restore {
                     // This is a duplicate delivery of a completed request, so it must not be resubmitted.
-                    self.drop_late(cx, handle)
+                    self.drop_duplicate_delivery(cx, handle)
                 } else if self.lost.is_full() {
                     // The request's next keepalive gets the same reply, and tries again.
                     Decision::Wait
@@ -223,11 +235,11 @@ impl Mdt {
         let key = cx.table.at(handle).key();
 
         match stage {
-            Stage::Acknowledged => self.end_acknowledged(cx, handle, effects),
-            Stage::Confirm => {
+            InvestigationStage::Acknowledged => self.completion_acknowledged(cx, handle, effects),
+            InvestigationStage::Confirm => {
                 cx.counts.forgotten_at_mdt += 1;
                 tracing::info!(%key, "MDT confirmed that it does not know the request");
-                self.ask_now(cx, handle, Stage::Wanted);
+                self.query_now(cx, handle, InvestigationStage::StillNeeded);
                 Decision::Wait
             }
 
@@ -238,7 +250,7 @@ impl Mdt {
                 Decision::Drop(handle)
             }
             _ => {
-                self.ask_later(cx, handle);
+                self.query_later(cx, handle);
                 Decision::Wait
             }
         }
@@ -254,15 +266,15 @@ impl Mdt {
     /// Waits for the MDT to deliver a restore again, as it does after a restart.
     fn await_redelivery(&mut self, cx: &Context, handle: Handle) {
         if let Some(lost) = self.lost.of.get_mut(&handle) {
-            lost.stage = Stage::Redelivery;
+            lost.stage = InvestigationStage::Redelivery;
         }
-        self.ask_later(cx, handle);
+        self.query_later(cx, handle);
     }
 
     /// Schedules another keepalive for an investigated request after an inconclusive reply.
     pub(super) fn not_answered(&mut self, cx: &Context, handle: Handle, number: u64) {
         if self.lost.answered(handle, number, &KEEPALIVE_STAGES).is_some() {
-            self.ask_later(cx, handle);
+            self.query_later(cx, handle);
         }
     }
 
@@ -273,7 +285,7 @@ impl Mdt {
         cx: &Context,
         key: RequestKey,
         number: u64,
-        stage: Stage,
+        stage: InvestigationStage,
     ) -> Option<Handle> {
         cx.table.find(key).filter(|&handle| self.lost.answered(handle, number, &[stage]).is_some())
     }
@@ -282,10 +294,10 @@ impl Mdt {
     fn confirm(&mut self, cx: &Context, handle: Handle) {
         let after = cx.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
         if let Some(lost) = self.lost.of.get_mut(&handle) {
-            lost.stage = Stage::Confirm;
+            lost.stage = InvestigationStage::Confirm;
             self.lost.due.set(handle, cx.now.mono + after);
         }
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
     /// Continues an investigation with the HSM state of the request's file. The request is dropped unless its
@@ -293,10 +305,10 @@ impl Mdt {
     pub(super) fn state_answered(
         &mut self,
         cx: &mut Context,
-        answer: Answer<Result<FileState, i32>>,
+        reply: MdtReply<Result<FileState, i32>>,
         effects: &mut Effects,
     ) -> Decision {
-        let Answer { key, number, value: state } = answer;
+        let MdtReply { key, number, value: state } = reply;
         let Some(handle) = cx.table.find(key) else { return Decision::Wait };
         let Some(stage) = self.lost.answered(handle, number, &FILE_STATE_STAGES) else {
             return Decision::Wait;
@@ -312,16 +324,16 @@ impl Mdt {
                 );
                 false
             }
-            Ok(state) => is_wanted(kind, state),
+            Ok(state) => is_action_needed(kind, state),
             // The copy of a deleted file may still have to be removed.
             Err(ENOENT) => kind == Kind::Remove && !is_copy_gone,
             // Without evidence that the action was done, assume that it is still needed.
-            Err(_) if stage != Stage::CheckFile => true,
+            Err(_) if stage != InvestigationStage::CheckFile => true,
             // A mover has already run the request, so it is repeated only with evidence that it is needed.
             Err(errno) => {
                 cx.counts.unanswered += 1;
                 if errno != ENOSYS && !self.has_timed_out(cx, handle) {
-                    self.ask_later(cx, handle);
+                    self.query_later(cx, handle);
                     return Decision::Wait;
                 }
                 tracing::warn!(
@@ -334,13 +346,13 @@ impl Mdt {
         };
 
         // Our mover has failed, and yet the action is done.
-        if stage == Stage::CheckFile && state.is_ok() && !is_needed && !is_copy_gone {
+        if stage == InvestigationStage::CheckFile && state.is_ok() && !is_needed && !is_copy_gone {
             self.lost.second_copytool.count_request_done_elsewhere(cx.now.mono);
         }
 
         // Do not resubmit a request that has completed before. This does not apply to restores, which the MDT
         // delivers again by itself.
-        let has_completed_before = kind != Kind::Restore && cx.table.at(handle).has(ENDED_BEFORE);
+        let has_completed_before = kind != Kind::Restore && cx.table.at(handle).has(COMPLETED_BEFORE);
         if !is_needed || has_completed_before {
             if is_copy_gone {
                 self.forget_removed(key.fid, effects);
@@ -352,7 +364,7 @@ impl Mdt {
         // A resubmission would put the request behind a newer one that undoes it.
         let is_outdated = match kind {
             Kind::Remove => self.is_superseded(cx, handle),
-            Kind::Archive => stage != Stage::First && has_newer_remove(cx, key),
+            Kind::Archive => stage != InvestigationStage::First && has_newer_remove(cx, key),
             Kind::Restore => false,
         };
         if is_outdated {
@@ -367,17 +379,19 @@ impl Mdt {
 
     /// Starts the next stage of an investigation, after the query of `stage` has shown that the action is
     /// still needed.
-    fn continue_with_needed_request(&mut self, cx: &mut Context, handle: Handle, stage: Stage) {
+    fn continue_with_needed_request(&mut self, cx: &mut Context, handle: Handle, stage: InvestigationStage) {
         let request = cx.table.at(handle);
         let key = request.key();
 
         match stage {
             // One reply does not prove the loss. A request from a saved list may not even belong to this MDT.
-            Stage::First if request.has(LISTED) => self.ask_now(cx, handle, Stage::Logged),
-            Stage::First => self.confirm(cx, handle),
+            InvestigationStage::First if request.has(LISTED) => {
+                self.query_now(cx, handle, InvestigationStage::Logged)
+            }
+            InvestigationStage::First => self.confirm(cx, handle),
 
             // The MDT has confirmed the loss.
-            Stage::Wanted => match request.kind {
+            InvestigationStage::StillNeeded => match request.kind {
                 Kind::Restore => {
                     tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
                     self.await_redelivery(cx, handle);
@@ -385,11 +399,11 @@ impl Mdt {
                 // The REMOVE may have completed in another term, and the file may have been archived again
                 // since.
                 Kind::Remove if cx.leadership.is_some() && !self.is_copy_gone(cx, handle) => {
-                    self.ask_now(cx, handle, Stage::StillLogged);
+                    self.query_now(cx, handle, InvestigationStage::StillLogged);
                 }
                 Kind::Remove | Kind::Archive => {
                     tracing::info!(%key, "MDT has forgotten the request; resubmitting it");
-                    self.ask_now(cx, handle, Stage::Request);
+                    self.query_now(cx, handle, InvestigationStage::Resubmit);
                 }
             },
 
@@ -402,11 +416,11 @@ impl Mdt {
                         %key,
                         "request is still needed and the MDT may have delivered it again; checking with the MDT"
                     );
-                    self.ask_now(cx, handle, Stage::Confirm);
+                    self.query_now(cx, handle, InvestigationStage::Confirm);
                 } else {
                     cx.counts.forgotten_at_mdt += 1;
                     tracing::info!(%key, "request is still needed but unknown to the MDT; resubmitting it");
-                    self.ask_now(cx, handle, Stage::Request);
+                    self.query_now(cx, handle, InvestigationStage::Resubmit);
                 }
             }
         }
@@ -418,14 +432,16 @@ impl Mdt {
     pub(super) fn log_answered(
         &mut self,
         cx: &mut Context,
-        answer: Answer<Result<Option<Action>, i32>>,
+        reply: MdtReply<Result<Option<Action>, i32>>,
     ) -> Decision {
-        let Answer { key, number, value: logged } = answer;
-        if let Some(handle) = self.lost_answered(cx, key, number, Stage::StillLogged) {
+        let MdtReply { key, number, value: logged } = reply;
+        if let Some(handle) = self.lost_answered(cx, key, number, InvestigationStage::StillLogged) {
             return self.resubmit_if_logged(cx, handle, logged);
         }
 
-        let Some(handle) = self.lost_answered(cx, key, number, Stage::Logged) else { return Decision::Wait };
+        let Some(handle) = self.lost_answered(cx, key, number, InvestigationStage::Logged) else {
+            return Decision::Wait;
+        };
         let action = cx.table.at(handle).kind.action();
         match logged {
             // The request is real. Continue as for any request that the MDT has reported as unknown once.
@@ -433,7 +449,7 @@ impl Mdt {
                 cx.table.set(handle, LISTED, false);
                 self.confirm(cx, handle);
             }
-            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.ask_later(cx, handle),
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.query_later(cx, handle),
             _ => {
                 tracing::warn!(
                     %key, %action,
@@ -458,9 +474,9 @@ impl Mdt {
             // A deleted file cannot have a newer copy.
             Ok(Some(Action::Remove)) | Err(ENOENT) => {
                 tracing::info!(%key, "MDT has forgotten the REMOVE; resubmitting it");
-                self.ask_now(cx, handle, Stage::Request);
+                self.query_now(cx, handle, InvestigationStage::Resubmit);
             }
-            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.ask_later(cx, handle),
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.query_later(cx, handle),
             _ => {
                 tracing::warn!(%key, "dropping a REMOVE that is not in the MDT's log: it has probably completed");
                 cx.counts.late_deliveries += 1;
@@ -474,15 +490,17 @@ impl Mdt {
     pub(super) fn request_answered(
         &mut self,
         cx: &mut Context,
-        answer: Answer<i32>,
+        reply: MdtReply<i32>,
         effects: &mut Effects,
     ) -> Decision {
-        let Answer { key, number, value: errno } = answer;
-        if let Some(handle) = self.lost_answered(cx, key, number, Stage::Renew) {
+        let MdtReply { key, number, value: errno } = reply;
+        if let Some(handle) = self.lost_answered(cx, key, number, InvestigationStage::Renew) {
             return self.renewal_answered(cx, handle, errno, effects);
         }
 
-        let Some(handle) = self.lost_answered(cx, key, number, Stage::Request) else { return Decision::Wait };
+        let Some(handle) = self.lost_answered(cx, key, number, InvestigationStage::Resubmit) else {
+            return Decision::Wait;
+        };
         let was_redelivered = self.lost.of.get(&handle).is_some_and(|lost| lost.was_redelivered);
         let is_transient = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
 
@@ -502,7 +520,7 @@ impl Mdt {
 
             _ if is_transient && self.lost.may_keep_retrying(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
-                self.ask_later(cx, handle);
+                self.query_later(cx, handle);
                 Decision::Wait
             }
 
@@ -520,8 +538,8 @@ impl Mdt {
             _ => {
                 tracing::error!(%key, errno, "MDT rejected the resubmitted request; dropping it");
                 cx.counts.given_up += 1;
-                self.given_up(cx, handle, errno, effects);
-                Decision::Ended(handle, Outcome::Dropped, errno)
+                self.add_to_failed(cx, handle, errno, effects);
+                Decision::DropAs(handle, Outcome::Dropped, errno)
             }
         }
     }
@@ -538,15 +556,15 @@ impl Mdt {
             // ENOENT means that the file was deleted.
             0 | ENOENT => {}
             _ if TRANSIENT_ERRNOS.contains(&errno) && self.lost.may_keep_retrying(handle, cx.now.mono) => {
-                self.ask_later(cx, handle);
+                self.query_later(cx, handle);
                 return Decision::Wait;
             }
             _ => {
                 tracing::error!(key = %cx.table.at(handle).key(), errno, "MDT rejected the resubmitted ARCHIVE");
-                self.given_up(cx, handle, errno, effects);
+                self.add_to_failed(cx, handle, errno, effects);
             }
         }
-        Decision::End(handle, EALREADY)
+        Decision::Fail(handle, EALREADY)
     }
 
     /// Handles a repeated delivery of a known request with the data FID `dfid`.
@@ -565,7 +583,7 @@ impl Mdt {
 }
 
 /// Returns whether an action is still needed for a file in this state.
-fn is_wanted(kind: Kind, state: FileState) -> bool {
+fn is_action_needed(kind: Kind, state: FileState) -> bool {
     let has = |bit| state.states & bit != 0;
     match kind {
         Kind::Archive => !has(HS_RELEASED) && (!has(HS_ARCHIVED) || has(HS_DIRTY)),

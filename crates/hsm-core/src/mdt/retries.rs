@@ -14,8 +14,8 @@ use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT, TRANSIENT_ERRNOS};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
 use super::MdtTimer;
-use super::failed_request::{Failure, Stage};
-use super::questions::{Answer, Questions};
+use super::failed_request::{Failure, RetryStage};
+use super::queries::{MdtReply, OpenQueries};
 use super::superseded::{ANY_ARCHIVE, has_newer_archive, has_newer_remove};
 use super::{Completion, Mdt};
 use crate::collections::Deadlines;
@@ -72,22 +72,22 @@ pub struct Failures {
     pub unlisted: u64,
     next: u64,
     due: Deadlines<Target>,
-    /// The number of entries in [`Stage::Dead`]. `alive` counts those in [`Stage::Alive`].
-    pub dead: usize,
-    pub alive: usize,
+    /// The number of entries in [`RetryStage::GivenUp`]. `retrying` counts those in [`RetryStage::Retrying`].
+    pub given_up: usize,
+    pub retrying: usize,
     /// The resubmissions that await a reply.
-    asking: Questions<RequestKey, Target>,
+    resubmissions: OpenQueries<RequestKey, Target>,
     /// Restores that found no copy and whose files are being checked.
-    pub sought: Questions<RequestKey, Target>,
+    pub release_queries: OpenQueries<RequestKey, Target>,
 }
 
 impl Failures {
     /// Increments (`on`) or decrements the counter for `stage`.
-    fn count(&mut self, stage: Stage, on: bool) {
+    fn count(&mut self, stage: RetryStage, on: bool) {
         let count = match stage {
-            Stage::Dead => &mut self.dead,
-            Stage::Alive => &mut self.alive,
-            Stage::Waiting(_) | Stage::Asking => return,
+            RetryStage::GivenUp => &mut self.given_up,
+            RetryStage::Retrying => &mut self.retrying,
+            RetryStage::Waiting(_) | RetryStage::Resubmitting => return,
         };
         *count = if on { *count + 1 } else { *count - 1 };
     }
@@ -98,16 +98,16 @@ impl Failures {
         self.order.remove(&failure.order);
         self.expendable.remove(&failure.order);
         self.due.clear(target);
-        self.asking.retain(|other| other != target);
+        self.resubmissions.retain(|other| other != target);
         Some(failure)
     }
 
     /// Changes the stage of a failed request and updates its timer.
-    fn set_stage(&mut self, target: Target, stage: Stage) {
+    fn set_stage(&mut self, target: Target, stage: RetryStage) {
         let Some(failure) = self.all.get_mut(&target) else {
             return;
         };
-        self.due.arm(target, if let Stage::Waiting(due) = stage { Some(due) } else { None });
+        self.due.arm(target, if let RetryStage::Waiting(due) = stage { Some(due) } else { None });
         let old = std::mem::replace(&mut failure.stage, stage);
         self.count(old, false);
         self.count(stage, true);
@@ -121,9 +121,9 @@ impl Failures {
             self.expendable.insert(self.next);
         }
         let stage = failure.stage;
-        failure.stage = Stage::Dead;
+        failure.stage = RetryStage::GivenUp;
         self.all.insert(target, failure);
-        self.count(Stage::Dead, true);
+        self.count(RetryStage::GivenUp, true);
         self.set_stage(target, stage);
     }
 }
@@ -150,10 +150,10 @@ fn failed_attempt(cx: &Context, Completion { handle, mover, status }: Completion
 }
 
 /// Returns whether and when a request that has just failed is resubmitted.
-fn stage_after_failure(cx: &Context, failure: &Failure, then: FollowUp) -> Stage {
+fn stage_after_failure(cx: &Context, failure: &Failure, then: FollowUp) -> RetryStage {
     let counted_failures = failure.failures - failure.spared;
     let may_retry = match then {
-        FollowUp::Again | FollowUp::OtherMover => return Stage::Alive,
+        FollowUp::Again | FollowUp::OtherMover => return RetryStage::Retrying,
         FollowUp::Retry | FollowUp::Suspect => counted_failures <= cx.config.retry_limit,
         FollowUp::Resume => true,
         FollowUp::GiveUp | FollowUp::NoCopy => false,
@@ -161,22 +161,22 @@ fn stage_after_failure(cx: &Context, failure: &Failure, then: FollowUp) -> Stage
 
     // With truncated data, the retry would not be the request that the user made.
     if !may_retry || failure.truncated {
-        return Stage::Dead;
+        return RetryStage::GivenUp;
     }
 
     let backoff = cx.config.retry_backoff;
     let doubled = backoff.saturating_mul(1 << counted_failures.saturating_sub(1).min(20));
-    Stage::Waiting(cx.now.mono + doubled.min(MAX_BACKOFF.max(backoff)))
+    RetryStage::Waiting(cx.now.mono + doubled.min(MAX_BACKOFF.max(backoff)))
 }
 
 impl Mdt {
     /// Adds a request that failed without a mover to the failed requests, so that an operator can retry it.
-    pub fn given_up(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.keep_failed(cx, Completion { handle, mover: "", status: errno }, FollowUp::GiveUp, effects);
+    pub fn add_to_failed(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
+        self.record_failure(cx, Completion { handle, mover: "", status: errno }, FollowUp::GiveUp, effects);
     }
 
     /// Adds a failed attempt to the list of failed requests, and schedules the retry that `then` allows.
-    pub(super) fn keep_failed(
+    pub(super) fn record_failure(
         &mut self,
         cx: &mut Context,
         completion: Completion<'_>,
@@ -211,13 +211,13 @@ impl Mdt {
         let stage = stage_after_failure(cx, failure, then);
         match stage {
             // `decide_missing_copy` logs the result of the search for a copy.
-            Stage::Dead if then != FollowUp::NoCopy => {
+            RetryStage::GivenUp if then != FollowUp::NoCopy => {
                 tracing::warn!(
                     key = %failure.item.key(), errno, failures = failure.failures,
                     "request failed and will not be retried automatically; see `ctool request failed`"
                 );
             }
-            Stage::Waiting(_) => cx.counts.retries_planned += 1,
+            RetryStage::Waiting(_) => cx.counts.retries_planned += 1,
             _ => {}
         }
         self.move_failure(cx, target, stage, effects);
@@ -228,10 +228,11 @@ impl Mdt {
     pub fn retry_given_up(&mut self, cx: &Context, targets: &[Target], effects: &mut Effects) {
         let due = cx.now.mono + cx.config.retry_backoff;
         for target in targets {
-            let given_up = |failure: &&mut Failure| failure.stage == Stage::Dead && !failure.truncated;
+            let given_up =
+                |failure: &&mut Failure| failure.stage == RetryStage::GivenUp && !failure.truncated;
             if let Some(failure) = self.failed.all.get_mut(target).filter(given_up) {
                 failure.spared = failure.failures;
-                self.move_failure(cx, *target, Stage::Waiting(due), effects);
+                self.move_failure(cx, *target, RetryStage::Waiting(due), effects);
             }
         }
         self.arm_retries(cx);
@@ -239,7 +240,7 @@ impl Mdt {
 
     /// Resubmits a failed request without a delay.
     pub(super) fn retry_now(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
-        self.move_failure(cx, target, Stage::Waiting(cx.now.mono), effects);
+        self.move_failure(cx, target, RetryStage::Waiting(cx.now.mono), effects);
         self.arm_retries(cx);
     }
 
@@ -247,12 +248,12 @@ impl Mdt {
     /// `retry_backoff_ms`.
     pub fn archive_resumed(&mut self, cx: &mut Context, archive_id: u32, effects: &mut Effects) {
         let waiting =
-            self.failed.all.iter().filter(|(_, failure)| matches!(failure.stage, Stage::Waiting(_)));
+            self.failed.all.iter().filter(|(_, failure)| matches!(failure.stage, RetryStage::Waiting(_)));
         let targets = waiting.map(|(target, _)| *target);
         let targets: Vec<Target> =
             targets.filter(|&(_, kind, id)| kind == Kind::Archive && id == archive_id).collect();
         for target in targets {
-            self.move_failure(cx, target, Stage::Waiting(cx.now.mono), effects);
+            self.move_failure(cx, target, RetryStage::Waiting(cx.now.mono), effects);
         }
         self.retry_due(cx, effects);
     }
@@ -261,12 +262,13 @@ impl Mdt {
     /// request itself and has now completed.
     pub fn retry_was_not_started(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         let limit = cx.config.retry_limit;
-        let Some(failure) = self.failed.all.get(&target).filter(|failure| failure.stage == Stage::Alive)
+        let Some(failure) =
+            self.failed.all.get(&target).filter(|failure| failure.stage == RetryStage::Retrying)
         else {
             return;
         };
         let again = failure.failures - failure.spared <= limit && !failure.truncated;
-        let stage = if again { Stage::Waiting(cx.now.mono) } else { Stage::Dead };
+        let stage = if again { RetryStage::Waiting(cx.now.mono) } else { RetryStage::GivenUp };
         self.move_failure(cx, target, stage, effects);
         self.arm_retries(cx);
     }
@@ -298,7 +300,8 @@ impl Mdt {
             };
             let stage = self.failed.all.get(&oldest).map(|failure| failure.stage);
             // Dropping an entry that was waiting for a retry makes its failure permanent, so count it too.
-            self.failed.unlisted += u64::from(matches!(stage, Some(Stage::Dead | Stage::Waiting(_))));
+            self.failed.unlisted +=
+                u64::from(matches!(stage, Some(RetryStage::GivenUp | RetryStage::Waiting(_))));
             tracing::warn!(
                 fid = %oldest.0,
                 "list of failed requests is full (dead_letters); dropping the oldest entry"
@@ -308,7 +311,7 @@ impl Mdt {
         }
     }
 
-    fn move_failure(&mut self, cx: &Context, target: Target, stage: Stage, effects: &mut Effects) {
+    fn move_failure(&mut self, cx: &Context, target: Target, stage: RetryStage, effects: &mut Effects) {
         self.failed.set_stage(target, stage);
         self.store_failure(cx, &target, effects);
     }
@@ -346,14 +349,14 @@ impl Mdt {
 
     fn arm_retries(&mut self, cx: &Context) {
         // At the limit, the next reply from an MDT sets the timer again.
-        let has_room = self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS;
+        let has_room = self.failed.resubmissions.len() < MAX_RESUBMISSIONS_IN_PROGRESS;
         let due = if has_room { self.failed.due.next() } else { None };
         self.timers.arm(MdtTimer::Retry, due.map(|due| due.max(cx.now.mono)));
     }
 
     /// Resubmits the failed requests that are due.
     pub(super) fn retry_due(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS
+        while self.failed.resubmissions.len() < MAX_RESUBMISSIONS_IN_PROGRESS
             && let Some(target) = self.failed.due.pop(cx.now.mono)
         {
             self.resubmit_failed(cx, target, effects);
@@ -366,19 +369,19 @@ impl Mdt {
         let (fid, _, _) = target;
         let requests = cx.table.of_file(fid, MAX_REQUESTS_PER_FILE);
         if requests.into_iter().any(|handle| cx.table.target(handle) == target) {
-            return self.failed.set_stage(target, Stage::Alive);
+            return self.failed.set_stage(target, RetryStage::Retrying);
         }
 
         // The retry would get a new cookie, and undo the newer request. If that one succeeds, it deletes this
         // entry.
         if self.failed.all.get(&target).is_some_and(|failure| is_outdated(cx, target, failure.item.key())) {
-            return self.move_failure(cx, target, Stage::Dead, effects);
+            return self.move_failure(cx, target, RetryStage::GivenUp, effects);
         }
 
-        self.failed.set_stage(target, Stage::Asking);
+        self.failed.set_stage(target, RetryStage::Resubmitting);
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
-        failure.asks += 1;
-        let number = self.failed.asking.ask(&mut cx.table, failure.item.key(), target);
+        failure.resubmission_count += 1;
+        let number = self.failed.resubmissions.open(&mut cx.table, failure.item.key(), target);
         tracing::info!(
             key = %failure.item.key(), failures = failure.failures,
             "resubmitting a failed request to the MDT"
@@ -386,21 +389,21 @@ impl Mdt {
 
         let mut item = Box::new(failure.item.clone());
         self.prepare_resubmission(cx, &mut item, effects);
-        effects.ask(LustreCall::Request { item, number });
+        effects.call_mdt(LustreCall::Request { item, number });
     }
 
     /// Handles the MDT's reply to a resubmission. Returns `false` if it was not for a failed request.
     pub(super) fn retry_answered(
         &mut self,
         cx: &mut Context,
-        answer: Answer<i32>,
+        reply: MdtReply<i32>,
         effects: &mut Effects,
     ) -> bool {
-        let Answer { key, number, value: errno } = answer;
+        let MdtReply { key, number, value: errno } = reply;
 
         // Other code may resubmit the same request concurrently, so accept only the reply with this query's
         // own number.
-        let Some(target) = self.failed.asking.take_own(&key, number) else { return false };
+        let Some(target) = self.failed.resubmissions.take_own(&key, number) else { return false };
         let Some(failure) = self.failed.all.get_mut(&target) else {
             return true;
         };
@@ -409,21 +412,21 @@ impl Mdt {
         let stage = match errno {
             // The entry stays until the new request succeeds, so that its failures add up.
             0 => {
-                failure.asks = 0;
+                failure.resubmission_count = 0;
                 cx.counts.retried += 1;
-                Stage::Alive
+                RetryStage::Retrying
             }
-            _ if TRANSIENT_ERRNOS.contains(&errno) && failure.asks < MAX_RESUBMISSIONS => {
-                Stage::Waiting(cx.now.mono + RESUBMIT_INTERVAL)
+            _ if TRANSIENT_ERRNOS.contains(&errno) && failure.resubmission_count < MAX_RESUBMISSIONS => {
+                RetryStage::Waiting(cx.now.mono + RESUBMIT_INTERVAL)
             }
-            _ => Stage::Dead,
+            _ => RetryStage::GivenUp,
         };
 
         if errno == ENOENT {
             tracing::info!(%key, "not retrying the failed request: its file no longer exists");
             self.clear_failure(target, effects);
         } else {
-            if stage == Stage::Dead {
+            if stage == RetryStage::GivenUp {
                 tracing::warn!(%key, errno, "MDT rejected the retry of a failed request; giving up");
             }
             self.move_failure(cx, target, stage, effects);
@@ -436,7 +439,7 @@ impl Mdt {
     /// Returns the failed requests that match `select`, except those whose retry is in progress.
     fn failed_selected(&self, select: &Select) -> Vec<Target> {
         let all = self.failed.all.iter();
-        all.filter(|(target, failure)| failure.stage != Stage::Alive && failure.fits(target, select))
+        all.filter(|(target, failure)| failure.stage != RetryStage::Retrying && failure.fits(target, select))
             .map(|(target, _)| *target)
             .collect()
     }
@@ -449,10 +452,10 @@ impl Mdt {
             count += 1;
             // Reset the budget of automatic retries.
             failure.spared = failure.failures;
-            failure.asks = 0;
+            failure.resubmission_count = 0;
             failure.without_copy.clear();
-            if failure.stage != Stage::Asking {
-                self.failed.set_stage(target, Stage::Waiting(cx.now.mono));
+            if failure.stage != RetryStage::Resubmitting {
+                self.failed.set_stage(target, RetryStage::Waiting(cx.now.mono));
             }
             self.store_failure(cx, &target, effects);
         }

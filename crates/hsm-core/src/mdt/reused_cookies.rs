@@ -157,7 +157,7 @@ impl Mdt {
         match (cx.table.find(key).map(|handle| (handle, cx.table.at(handle).kind)), errno) {
             (Some((handle, Kind::Archive)), EINVAL) | (Some((handle, Kind::Remove)), 0 | ECANCELED) => {
                 self.reused_cookies.forget(handle);
-                effects.ask(LustreCall::KeepAlive { key, number });
+                effects.call_mdt(LustreCall::KeepAlive { key, number });
                 None
             }
             (_, 0 | ECANCELED | EINVAL) => {

@@ -17,7 +17,7 @@ use super::Mdt;
 use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::table::{CLAIMED, ENDED_BEFORE, RECOVERED, State};
+use crate::table::{CLAIMED, COMPLETED_BEFORE, RECOVERED, State};
 
 /// The name prefix of the store records for resubmitted removes.
 pub(super) const RECORD: &str = "resubmitted";
@@ -174,7 +174,7 @@ impl Mdt {
         }
         let Some(archive) = self.recent_changes.last_archive(remove.fid) else { return false };
 
-        let may_be_older = remove.has(RECOVERED | CLAIMED | ENDED_BEFORE)
+        let may_be_older = remove.has(RECOVERED | CLAIMED | COMPLETED_BEFORE)
             || remove.queued <= archive.stopped
             || !have_cookies_restarted(cx, archive.cookie, remove.cookie);
         may_be_older
@@ -226,7 +226,7 @@ impl Mdt {
     }
 
     /// Updates the state for a REMOVE that has left the table.
-    pub fn remove_ended(&mut self, cx: &Context, key: RequestKey, effects: &mut Effects) {
+    pub fn remove_completed(&mut self, cx: &Context, key: RequestKey, effects: &mut Effects) {
         self.recent_changes.file_changed(key.fid, cx.now.mono);
         self.resubmitted.forget_oldest(cx, effects);
     }

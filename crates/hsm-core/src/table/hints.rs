@@ -56,7 +56,7 @@ pub fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<
 
 /// The result of applying the host mappings to the data of an archive request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Mapped {
+pub enum MappedHosts {
     /// No mapping matches.
     No,
     /// Any host of the mapping with this index may run the request.
@@ -67,7 +67,7 @@ pub enum Mapped {
 
 /// Applies `mappings`, starting with the last. A value that may be incomplete because the data is `truncated`
 /// is neither hashed nor rewritten, because its hash would select the wrong host.
-pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> Mapped {
+pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> MappedHosts {
     let text = without_nuls(data);
     for (index, mapping) in mappings.iter().enumerate().rev() {
         if mapping.hosts.is_empty() {
@@ -77,9 +77,9 @@ pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> Mapp
 
         let modulus = match mapping.choice {
             HostChoice::Any if mapping.hosts.len() == 1 => {
-                return Mapped::Host { mapping: index, host: 0, sent: None };
+                return MappedHosts::Host { mapping: index, host: 0, sent: None };
             }
-            HostChoice::Any => return Mapped::Any(index),
+            HostChoice::Any => return MappedHosts::Any(index),
             HostChoice::Hash { modulus } => modulus,
         };
 
@@ -87,13 +87,17 @@ pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> Mapp
         let start = tag_start + mapping.tag.len();
         let end = memchr::memchr(b',', &text[start..]).map_or(text.len(), |len| start + len);
         if truncated && end == text.len() {
-            return Mapped::Any(index);
+            return MappedHosts::Any(index);
         }
 
         let (hash, sent) = hash_value(data, start..end, modulus);
-        return Mapped::Host { mapping: index, host: (hash % mapping.hosts.len() as u64) as usize, sent };
+        return MappedHosts::Host {
+            mapping: index,
+            host: (hash % mapping.hosts.len() as u64) as usize,
+            sent,
+        };
     }
-    Mapped::No
+    MappedHosts::No
 }
 
 /// Hashes the bytes of `data` in the range `value`. With a modulus, they are first replaced by their hash
@@ -186,25 +190,25 @@ mod tests {
             mapping("g2=", &["a0", "a1", "a2"], HostChoice::Hash { modulus: None }),
             mapping("tag=none", &[], HostChoice::Any),
         ];
-        assert_eq!(map_hosts(&mappings, b"tag=n0", false), Mapped::Any(1));
-        assert_eq!(map_hosts(&mappings, b"tag=none", false), Mapped::No);
+        assert_eq!(map_hosts(&mappings, b"tag=n0", false), MappedHosts::Any(1));
+        assert_eq!(map_hosts(&mappings, b"tag=none", false), MappedHosts::No);
         assert_eq!(
             map_hosts(&mappings, b"a,grouping=test0,b", false),
-            Mapped::Host { mapping: 2, host: 1, sent: Some((*b"a,grouping=7,b").into()) }
+            MappedHosts::Host { mapping: 2, host: 1, sent: Some((*b"a,grouping=7,b").into()) }
         );
         // Robinhood's trailing NUL must not change the hash, as it does in the C coordinatool.
         assert_eq!(
             map_hosts(&mappings, b"grouping=test1\0", false),
-            Mapped::Host { mapping: 2, host: 2, sent: Some((*b"grouping=8\0").into()) }
+            MappedHosts::Host { mapping: 2, host: 2, sent: Some((*b"grouping=8\0").into()) }
         );
         assert_eq!(
             map_hosts(&mappings, b"g2=test2", false),
-            Mapped::Host { mapping: 3, host: 2, sent: None }
+            MappedHosts::Host { mapping: 3, host: 2, sent: None }
         );
-        assert_eq!(map_hosts(&mappings, b"g2=te", true), Mapped::Any(3));
+        assert_eq!(map_hosts(&mappings, b"g2=te", true), MappedHosts::Any(3));
         assert_eq!(
             map_hosts(&mappings, b"g2=test2,x", true),
-            Mapped::Host { mapping: 3, host: 2, sent: None }
+            MappedHosts::Host { mapping: 3, host: 2, sent: None }
         );
     }
 }

@@ -21,10 +21,10 @@ use coordinatool_hsm_protocol::action::{ActionItem, Target};
 use data::DataTable;
 pub(super) use data::{NO_REPORT, Place};
 pub(super) use file_order::{FileWait, MAX_REQUESTS_PER_FILE};
-pub(super) use hints::{Mapped, find_tag, has_hint, hint_value, map_hosts, report_name, without_nuls};
+pub(super) use hints::{MappedHosts, find_tag, has_hint, hint_value, map_hosts, report_name, without_nuls};
 use lustreapi_sys::Fid;
 pub(super) use request::{
-    ASSIGNED, CANCELLING, CLAIMED, ENDED_BEFORE, LISTED, LOST_AT_MDT, MOVED, RECOVERED, REDELIVERED,
+    ASSIGNED, CANCELLING, CLAIMED, COMPLETED_BEFORE, LISTED, LOST_AT_MDT, MOVED, RECOVERED, REDELIVERED,
     REJOINED, REPORTED, Request, STORED, State, UNACKNOWLEDGED,
 };
 use request::{HandleList, RareFields};
@@ -160,10 +160,10 @@ impl Table {
 
     /// Sets the state of a request and gives it a new sequence number.
     pub fn enter(&mut self, handle: Handle, state: State) {
-        let linked = self.next_sequence();
+        let state_sequence = self.next_sequence();
         let request = self.slab.at_mut(handle);
         request.state = state;
-        request.linked = linked;
+        request.state_sequence = state_sequence;
     }
 
     /// Marks a waiting request as detached. If another part holds it in a queue, that part must remove it

@@ -62,7 +62,7 @@ pub const REJOINED: u16 = 0x400;
 pub const REPORTED: u16 = 256;
 /// The request has completed before and was delivered again, or it is an ARCHIVE whose file's copy has since
 /// been removed.
-pub const ENDED_BEFORE: u16 = 0x4000;
+pub const COMPLETED_BEFORE: u16 = 0x4000;
 /// The request came from a saved list, or is a REMOVE that only a mover has reported. Its MDT has not confirmed it yet.
 pub const LISTED: u16 = 0x8000;
 /// The request may predate the daemon's start, so earlier changes to its file are unknown.
@@ -84,7 +84,7 @@ pub struct Request {
     /// The time of admission on the monotonic clock, for ageing.
     pub queued: Mono,
     /// The sequence number at which the request entered its current state.
-    pub linked: u64,
+    pub state_sequence: u64,
     pub class: ClassId,
     pub next: Handle,
     pub prev: Handle,

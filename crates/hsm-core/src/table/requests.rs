@@ -83,7 +83,7 @@ impl Table {
             class,
             data,
             kind,
-            linked: 0,
+            state_sequence: 0,
             state: State::Detached,
             ..*request
         };

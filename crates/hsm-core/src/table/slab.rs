@@ -144,7 +144,7 @@ fn free_entry(next: Handle) -> Request {
         fid: Fid::default(),
         timestamp: 0,
         queued: Mono(0),
-        linked: 0,
+        state_sequence: 0,
         class: ClassId::NONE,
         next,
         prev: Handle::NONE,

@@ -11,10 +11,10 @@ use crate::ids::{Handle, Id};
 pub struct Cursor(pub u32);
 
 impl Cursor {
-    /// Returns the next request. Each examined slab entry, used or not, decrements the budget `left`.
-    pub fn next(&mut self, table: &Table, left: &mut usize) -> Option<Handle> {
-        while *left > 0 && self.0 < table.capacity() {
-            *left -= 1;
+    /// Returns the next request. Each examined slab entry, used or not, decrements `budget`.
+    pub fn next(&mut self, table: &Table, budget: &mut usize) -> Option<Handle> {
+        while *budget > 0 && self.0 < table.capacity() {
+            *budget -= 1;
             let handle = Handle::new(self.0);
             self.0 += 1;
             if table.at(handle).state != State::Free {
@@ -25,7 +25,7 @@ impl Cursor {
     }
 
     /// Returns the cursor, or `None` if the scan has reached the end.
-    pub fn rest(self, table: &Table) -> Option<Self> {
+    pub fn unless_finished(self, table: &Table) -> Option<Self> {
         (self.0 < table.capacity()).then_some(self)
     }
 }

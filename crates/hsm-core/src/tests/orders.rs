@@ -1,7 +1,7 @@
 //! Cancels by operators.
 
 use super::*;
-use crate::operator::OrderError;
+use crate::operator::CommandError;
 
 fn of(change: impl FnOnce(&mut Select)) -> Select {
     let mut select = Select::default();
@@ -106,7 +106,7 @@ fn invalid_commands_are_refused() {
     let cancel = |select| Order::Cancel { select, preview: false, examples: 0 };
     refused(&mut s, cancel(of(|s| s.hint = Some(String::new()))));
     refused(&mut s, cancel(of(|s| s.mover = Some(String::new()))));
-    assert_eq!(refused(&mut s, cancel(of(|s| s.user = Some(0)))), OrderError::OwnersUnknown.to_string());
+    assert_eq!(refused(&mut s, cancel(of(|s| s.user = Some(0)))), CommandError::OwnersUnknown.to_string());
     refused(&mut s, Order::Retry { select: of(|s| s.running = Some(true)) });
     refused(&mut s, Order::Forget { select: of(|s| s.user = Some(1)) });
     refused(&mut s, Order::Drain { mover: String::new(), on: true });

@@ -74,9 +74,9 @@ impl Inspector<'_> {
 
         // Estimate the position from the sequence numbers. They ascend along the queue, except for the few
         // requests that were put at the front.
-        let first = table.at(list.head).linked;
-        let span = table.at(list.tail).linked.saturating_sub(first).max(1);
-        let offset = table.at(handle).linked.saturating_sub(first).min(span);
+        let first = table.at(list.head).state_sequence;
+        let span = table.at(list.tail).state_sequence.saturating_sub(first).max(1);
+        let offset = table.at(handle).state_sequence.saturating_sub(first).min(span);
         let ahead = u128::from(of) * u128::from(offset) / u128::from(span);
 
         // The failed counts have shown that the request is not near an end.
@@ -176,7 +176,7 @@ impl Inspector<'_> {
     /// would serve it.
     fn why_archive_has_no_mover(&self, archive_id: u32, reasons: &mut Vec<Reason>) {
         reasons.push(Reason::NoMover { archive_id });
-        let refused = self.roster.refused_movers(self.cx.now).into_iter();
+        let refused = self.movers_view.refused_movers(self.cx.now).into_iter();
         let serves = |ids: &[u32]| ids.is_empty() || ids.contains(&archive_id);
         let refused = refused.filter(|refused| serves(&refused.archive_ids));
         reasons.extend(
@@ -193,7 +193,7 @@ impl Inspector<'_> {
             .into_iter()
             .partition(|&mover| self.movers.is_paused_for(mover, key.kind, key.archive_id));
         if !paused.is_empty() {
-            let mut pauses = self.roster.paused_archives(self.cx).into_iter();
+            let mut pauses = self.movers_view.paused_archives(self.cx).into_iter();
             reasons
                 .extend(pauses.find(|pause| pause.archive_id == key.archive_id).map(Reason::ArchivePaused));
         }

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::feed::RequestChange;
 use super::mover_views::Flow;
-use super::request_log::log_ended;
+use super::request_log::log_completed;
 use super::requests::{Ended, HistoryQuery};
 use super::{Inspector, Views};
 use crate::collections::{RATE_WINDOW, Window, key_or_overflow};
@@ -57,12 +57,12 @@ pub struct History {
     pub(super) paces: BTreeMap<(Kind, u32), Window>,
     errors: BTreeMap<i32, u64>,
     /// Completions by owner, if fair share is on.
-    pub owners: BTreeMap<Owner, Tally>,
+    pub owners: BTreeMap<Owner, OwnerStatistics>,
 }
 
 /// The completion statistics of one owner.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct OwnerStatistics {
     pub done: u64,
     pub failed: u64,
     pub pace: Window,
@@ -160,10 +160,10 @@ impl Views {
     }
 
     /// Logs, counts and adds to the history a request that is being removed.
-    pub fn ended(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
-        self.report_ended(cx, handle);
+    pub fn completed(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
+        self.report_completed(cx, handle);
         let result = std::mem::take(self.history.pending_outcome_of(handle));
-        log_ended(cx, handle, &result);
+        log_completed(cx, handle, &result);
         let mover = result.ran.as_ref().map(|(mover, _)| mover);
         self.request_changed(
             cx,
@@ -172,7 +172,7 @@ impl Views {
             RequestChange::Ended { outcome: result.outcome, status: result.status },
         );
 
-        self.count_ended(cx, handle, &result);
+        self.count_completed(cx, handle, &result);
         self.count_owner(cx, dispatch, handle, &result);
 
         // A reload may have turned the history off. The entry is then built only for the record files.
@@ -196,7 +196,7 @@ impl Views {
         }
     }
 
-    fn count_ended(&mut self, cx: &Context, handle: Handle, pending_outcome: &PendingOutcome) {
+    fn count_completed(&mut self, cx: &Context, handle: Handle, pending_outcome: &PendingOutcome) {
         let request = cx.table.at(handle);
         let at = self.history.flow_key(request.kind, cx.table.archive_id(handle));
         let good = (pending_outcome.outcome, pending_outcome.status) == (Outcome::Done, 0);
@@ -240,7 +240,7 @@ impl Views {
             if owners.len() >= MAX_COUNTED_KEYS {
                 return;
             }
-            owners.insert(owner.clone(), Tally::default());
+            owners.insert(owner.clone(), OwnerStatistics::default());
         }
         let Some(tally) = owners.get_mut(owner) else { return };
         tally.pace.add(RATE_WINDOW, cx.now.mono, pending_outcome.status == 0);

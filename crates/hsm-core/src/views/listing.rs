@@ -30,27 +30,27 @@ const MAX_SCANNED_ENTRIES: usize = 8192;
 impl Inspector<'_> {
     pub fn count_by_sequence(&self, from: ListCursor, counts: &mut BySequence) -> Option<ListCursor> {
         let mut cursor = from.0;
-        let mut left = MAX_SCANNED_ENTRIES;
-        while let Some(handle) = cursor.next(&self.cx.table, &mut left) {
+        let mut budget = MAX_SCANNED_ENTRIES;
+        while let Some(handle) = cursor.next(&self.cx.table, &mut budget) {
             let request = self.cx.table.at(handle);
             let of_sequence = counts.entry((request.fid.seq, request.kind.action())).or_default();
             *of_sequence.entry(request.state.view()).or_insert(0) += 1;
         }
-        cursor.rest(&self.cx.table).map(ListCursor)
+        cursor.unless_finished(&self.cx.table).map(ListCursor)
     }
 
     pub fn list_requests(&self, from: ListCursor, select: &Select, most: usize) -> ListPart {
         let mut cursor = from.0;
-        let mut left = MAX_SCANNED_ENTRIES;
+        let mut budget = MAX_SCANNED_ENTRIES;
         let mut requests = Vec::new();
         while requests.len() < most
-            && let Some(at) = cursor.next(&self.cx.table, &mut left)
+            && let Some(at) = cursor.next(&self.cx.table, &mut budget)
         {
             if self.selected(at, select) {
                 requests.push(self.request_view(at));
             }
         }
-        ListPart { requests, next: cursor.rest(&self.cx.table).map(ListCursor) }
+        ListPart { requests, next: cursor.unless_finished(&self.cx.table).map(ListCursor) }
     }
 }
 

@@ -22,7 +22,7 @@ pub use coordinatool_hsm_api::Position;
 pub use coordinatool_hsm_api::views::{Explanation, RequestState, RequestView, Select};
 use feed::Feed;
 use history::History;
-pub(super) use reporting::Line;
+pub(super) use reporting::ReportLine;
 use reporting::Reports;
 pub use requests::{Ended, Find, HistoryQuery};
 use status_runs::StatusRuns;
@@ -73,7 +73,7 @@ impl Views {
 pub(super) struct Inspector<'a> {
     pub cx: &'a Context,
     pub movers: &'a Movers,
-    pub roster: MoversView<'a>,
+    pub movers_view: MoversView<'a>,
     pub dispatch: &'a Dispatch,
     pub queues: QueuesView<'a>,
     pub mdt: MdtView<'a>,

@@ -17,7 +17,7 @@ use crate::table::{Bookmark, NO_REPORT, Place, REPORTED, report_name};
 
 /// An event that is written to a reporting file.
 #[derive(Debug, Clone, Copy)]
-pub enum Line {
+pub enum ReportLine {
     New,
     /// The request was queued. This is reported only if the queue belongs to a single mover.
     Assign,
@@ -31,7 +31,7 @@ pub enum Line {
 
 /// A reporting file in use.
 #[derive(Debug, Default)]
-struct File {
+struct ReportFile {
     name: String,
     /// The number of requests that report to this file.
     refs: u64,
@@ -42,7 +42,7 @@ struct File {
 
 /// A scan that writes `progress` lines for queued restores.
 #[derive(Debug, Default)]
-struct Walk {
+struct ProgressScan {
     /// The classes that remain to be scanned, each with the queue name to report.
     classes: VecDeque<(ClassId, String)>,
     name: String,
@@ -55,7 +55,7 @@ struct Walk {
     rearm: bool,
 }
 
-impl Walk {
+impl ProgressScan {
     /// Adds the classes of all queued restores to the scan.
     fn add_restore_queues(&mut self, dispatch: &Dispatch) {
         let queues = dispatch.view();
@@ -93,13 +93,13 @@ impl Walk {
 /// All reporting files.
 #[derive(Debug, Default)]
 pub struct Reports {
-    files: Interned<ReportId, String, File>,
+    files: Interned<ReportId, String, ReportFile>,
     /// Files that no request reports to.
     ended: BTreeSet<ReportId>,
     /// The number of files that at least one request reports to.
     in_use: u64,
     serial: u32,
-    walk: Option<Walk>,
+    scan: Option<ProgressScan>,
 }
 
 impl Reports {
@@ -108,13 +108,13 @@ impl Reports {
             self.serial = self.serial.wrapping_add(1);
             self.files.insert(
                 name.to_owned(),
-                File { name: name.to_owned(), serial: self.serial, ..File::default() },
+                ReportFile { name: name.to_owned(), serial: self.serial, ..ReportFile::default() },
             )
         });
         u64::from(id.raw()) << 32 | u64::from(self.files.at(id).serial)
     }
 
-    fn get(&mut self, report: u64) -> Option<(ReportId, &mut File)> {
+    fn get(&mut self, report: u64) -> Option<(ReportId, &mut ReportFile)> {
         if report == NO_REPORT {
             return None;
         }
@@ -164,15 +164,15 @@ impl Views {
 
     /// Starts the next interval, or arranges for it to start when the running scan ends.
     fn arm_report(&mut self, cx: &Context) {
-        if let Some(walk) = &mut self.reports.walk {
-            walk.rearm = true;
+        if let Some(scan) = &mut self.reports.scan {
+            scan.rearm = true;
         } else if !cx.config.reporting_interval.is_zero() && !self.timers.is_set(&ViewTimer::Report) {
             self.timers.set(ViewTimer::Report, cx.now.mono + cx.config.reporting_interval);
         }
     }
 
     /// Releases a completed request's reference to its reporting file.
-    pub(super) fn report_ended(&mut self, cx: &Context, handle: Handle) {
+    pub(super) fn report_completed(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
         if !request.has(REPORTED) {
             return;
@@ -201,7 +201,7 @@ impl Views {
         cx: &Context,
         dispatch: &Dispatch,
         handle: Handle,
-        line: Line,
+        line: ReportLine,
         effects: &mut Effects,
     ) {
         if !cx.table.at(handle).has(REPORTED) {
@@ -213,17 +213,19 @@ impl Views {
         let mut write = |line| self.write_report(cx, handle, line, effects);
 
         match (line, dispatch.key_of(cx, handle).place) {
-            (Line::New, _) => write(format!("new {dfid}")),
-            (Line::Assign, Place::Host(host)) => write(format!("assign {dfid} {}", movers.host(host).name)),
-            (Line::Assign, _) => {}
-            (Line::Sent(mover), place) => {
+            (ReportLine::New, _) => write(format!("new {dfid}")),
+            (ReportLine::Assign, Place::Host(host)) => {
+                write(format!("assign {dfid} {}", movers.host(host).name))
+            }
+            (ReportLine::Assign, _) => {}
+            (ReportLine::Sent(mover), place) => {
                 if let Place::Set(_) = place {
                     write(format!("assign {dfid} {}", movers.at(mover).id));
                 }
                 write(format!("sent {dfid} {}", movers.at(mover).id));
             }
-            (Line::Done(dfid, status), _) => write(format!("done {dfid} {status}")),
-            (Line::Cancel, _) => write(format!("cancel {dfid}")),
+            (ReportLine::Done(dfid, status), _) => write(format!("done {dfid} {status}")),
+            (ReportLine::Cancel, _) => write(format!("cancel {dfid}")),
         }
     }
 
@@ -255,34 +257,34 @@ impl Views {
 
         // Files that are still waiting for their removal need another interval.
         let rearm = !self.reports.ended.is_empty();
-        let mut walk = Walk { up_to: cx.table.sequence(), rearm, ..Walk::default() };
+        let mut scan = ProgressScan { up_to: cx.table.sequence(), rearm, ..ProgressScan::default() };
         if self.reports.in_use > 0 {
-            walk.add_restore_queues(dispatch);
+            scan.add_restore_queues(dispatch);
         }
-        self.reports.walk = Some(walk);
+        self.reports.scan = Some(scan);
     }
 
-    /// Continues to write `progress` lines, within the budget `left`.
+    /// Continues to write `progress` lines, within `budget`.
     pub fn report_slice(
         &mut self,
         cx: &mut Context,
         dispatch: &Dispatch,
-        left: &mut usize,
+        budget: &mut usize,
         effects: &mut Effects,
     ) {
-        let Some(mut walk) = self.reports.walk.take() else { return };
-        let mut next = walk.at.take().map_or(Handle::NONE, |bookmark| cx.table.resume(bookmark));
+        let Some(mut scan) = self.reports.scan.take() else { return };
+        let mut next = scan.at.take().map_or(Handle::NONE, |bookmark| cx.table.resume(bookmark));
 
-        while *left > 0 {
+        while *budget > 0 {
             if next.is_some() {
-                *left -= 1;
-                self.report_progress(cx, &mut walk, next, effects);
+                *budget -= 1;
+                self.report_progress(cx, &mut scan, next, effects);
                 next = cx.table.at(next).next;
-            } else if let Some(head) = walk.next_class(dispatch) {
+            } else if let Some(head) = scan.next_class(dispatch) {
                 next = head;
             } else {
                 // The scan is complete.
-                if walk.rearm {
+                if scan.rearm {
                     self.arm_report(cx);
                 }
                 return;
@@ -291,23 +293,29 @@ impl Views {
 
         // The budget is used up. A bookmark stays valid even if its request leaves the queue.
         if next.is_some() {
-            walk.at = Some(cx.table.bookmark(next));
+            scan.at = Some(cx.table.bookmark(next));
         }
-        self.reports.walk = Some(walk);
+        self.reports.scan = Some(scan);
     }
 
     /// Counts a queued restore, and writes its position to its reporting file if it has one.
-    fn report_progress(&mut self, cx: &Context, walk: &mut Walk, handle: Handle, effects: &mut Effects) {
+    fn report_progress(
+        &mut self,
+        cx: &Context,
+        scan: &mut ProgressScan,
+        handle: Handle,
+        effects: &mut Effects,
+    ) {
         let request = cx.table.at(handle);
-        if request.linked > walk.up_to {
+        if request.state_sequence > scan.up_to {
             return;
         }
 
-        walk.position += 1;
+        scan.position += 1;
         if request.has(REPORTED) {
-            walk.rearm = true;
-            let total = walk.totals.get(&walk.name).copied().unwrap_or(0);
-            let line = format!("progress {} {} {}/{total}", cx.table.dfid(handle), walk.name, walk.position);
+            scan.rearm = true;
+            let total = scan.totals.get(&scan.name).copied().unwrap_or(0);
+            let line = format!("progress {} {} {}/{total}", cx.table.dfid(handle), scan.name, scan.position);
             self.write_report(cx, handle, line, effects);
         }
     }

@@ -12,7 +12,7 @@ use coordinatool_hsm_protocol::message::Lock;
 use lustreapi_sys::Fid;
 
 use super::Inspector;
-use super::status_runs::{StatusRun, Step};
+use super::status_runs::{StatusRun, StatusStep};
 use crate::dispatch::movers::Mover;
 use crate::ids::{ClassId, Handle, HostSetId, Id, MoverId, TagId};
 use crate::table::Place;
@@ -21,7 +21,7 @@ use crate::table::Place;
 const MAX_SCANNED_REQUESTS: usize = 8192;
 
 /// The state for writing one chunk of a reply.
-struct Part<'a> {
+struct Chunk<'a> {
     now: Now,
     run: &'a mut StatusRun,
     out: &'a mut Vec<u8>,
@@ -30,17 +30,17 @@ struct Part<'a> {
     /// How many more requests may be examined for this chunk.
     scan_budget: usize,
     /// Steps that the current step has generated. They run before the remaining steps.
-    then: Vec<Step>,
+    then: Vec<StatusStep>,
 }
 
-impl Part<'_> {
+impl Chunk<'_> {
     fn is_full(&self) -> bool {
         self.out.len() >= self.end || self.scan_budget == 0
     }
 
     fn add_list(&mut self, head: Handle) {
         if head.is_some() {
-            self.then.push(Step::List(head));
+            self.then.push(StatusStep::List(head));
         }
     }
 
@@ -62,92 +62,94 @@ impl Inspector<'_> {
     /// Appends about `limit` bytes of a reply to `out`.
     pub fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
         let end = out.len().saturating_add(limit.max(1));
-        let mut part = Part { now, run, out, end, scan_budget: MAX_SCANNED_REQUESTS, then: Vec::new() };
-        while !part.is_full()
-            && let Some(step) = part.run.steps.pop_front()
+        let mut chunk = Chunk { now, run, out, end, scan_budget: MAX_SCANNED_REQUESTS, then: Vec::new() };
+        while !chunk.is_full()
+            && let Some(step) = chunk.run.steps.pop_front()
         {
-            self.status_step(&mut part, step);
-            while let Some(next) = part.then.pop() {
-                part.run.steps.push_front(next);
+            self.status_step(&mut chunk, step);
+            while let Some(next) = chunk.then.pop() {
+                chunk.run.steps.push_front(next);
             }
         }
     }
 
     /// Writes one part of the reply, or breaks it down into further steps.
-    fn status_step(&self, part: &mut Part<'_>, step: Step) {
+    fn status_step(&self, chunk: &mut Chunk<'_>, step: StatusStep) {
         let table = &self.cx.table;
         let queues = &self.queues;
         match step {
             // The structure of the JSON document.
-            Step::Text(text) => part.out.extend_from_slice(text.as_bytes()),
-            Step::Header => self.status_header(part),
-            Step::Array(key) => {
-                part.out.extend_from_slice(key.as_bytes());
-                part.out.extend_from_slice(b": [");
-                part.run.first = true;
+            StatusStep::Text(text) => chunk.out.extend_from_slice(text.as_bytes()),
+            StatusStep::Header => self.status_header(chunk),
+            StatusStep::Array(key) => {
+                chunk.out.extend_from_slice(key.as_bytes());
+                chunk.out.extend_from_slice(b": [");
+                chunk.run.first = true;
             }
-            Step::EndArray => {
-                part.out.push(b']');
-                part.run.first = false;
+            StatusStep::EndArray => {
+                chunk.out.push(b']');
+                chunk.run.first = false;
             }
 
             // One client.
-            Step::Client(mover, serial) => self.status_client(part, mover, serial),
-            Step::Active(mover, serial) => {
+            StatusStep::Client(mover, serial) => self.status_client(chunk, mover, serial),
+            StatusStep::Active(mover, serial) => {
                 if let Some(client) = self.client(mover, serial) {
-                    part.add_list(client.active.head);
+                    chunk.add_list(client.active.head);
                 }
             }
-            Step::Cancels(mover, serial) => self.status_cancels(part, mover, serial),
-            Step::Slot(mover, serial, slot) => self.status_slot(part, mover, serial, slot),
-            Step::ClientEnd(mover, serial) => self.status_client_end(part, mover, serial),
+            StatusStep::Cancels(mover, serial) => self.status_cancels(chunk, mover, serial),
+            StatusStep::Slot(mover, serial, slot) => self.status_slot(chunk, mover, serial, slot),
+            StatusStep::ClientEnd(mover, serial) => self.status_client_end(chunk, mover, serial),
 
             // Queued requests.
-            Step::List(first) => self.status_list(part, first),
-            Step::Class(class) => part.add_list(queues.classes.at(class).list.head),
-            Step::Classes(place, kind, from) => self.status_next_class(part, place, kind, from),
-            Step::Tag(tag) => self.status_tag(part, tag),
-            Step::Tags(place, from) => self.status_next_tag(part, place, from),
+            StatusStep::List(first) => self.status_list(chunk, first),
+            StatusStep::Class(class) => chunk.add_list(queues.classes.at(class).list.head),
+            StatusStep::Classes(place, kind, from) => self.status_next_class(chunk, place, kind, from),
+            StatusStep::Tag(tag) => self.status_tag(chunk, tag),
+            StatusStep::Tags(place, from) => self.status_next_tag(chunk, place, from),
 
             // Requests that are set aside, in ordered sets.
-            Step::OversizedAt(place, kind, from) => {
+            StatusStep::OversizedAt(place, kind, from) => {
                 let keys = queues.run_queue_at(place).oversized[kind.at()].by_time.range((from, Unbounded));
-                let set = keys.map(|&(due, linked, handle)| {
-                    (handle, Step::OversizedAt(place, kind, Excluded((due, linked, handle))))
+                let set = keys.map(|&(due, state_sequence, handle)| {
+                    (handle, StatusStep::OversizedAt(place, kind, Excluded((due, state_sequence, handle))))
                 });
-                self.status_set(part, kind, set);
+                self.status_set(chunk, kind, set);
             }
-            Step::OversizedOf(tag, from) => {
+            StatusStep::OversizedOf(tag, from) => {
                 let kind = Kind::Archive;
                 let keys =
                     queues.tags.at(tag).run_queue.oversized[kind.at()].by_time.range((from, Unbounded));
-                let set = keys.map(|&(due, linked, handle)| {
-                    (handle, Step::OversizedOf(tag, Excluded((due, linked, handle))))
+                let set = keys.map(|&(due, state_sequence, handle)| {
+                    (handle, StatusStep::OversizedOf(tag, Excluded((due, state_sequence, handle))))
                 });
-                self.status_set(part, kind, set);
+                self.status_set(chunk, kind, set);
             }
-            Step::WaitsForFile(kind, from) => {
+            StatusStep::WaitsForFile(kind, from) => {
                 let keys = table.file_waits_from(from);
-                let set =
-                    keys.map(|key @ (_, _, _, handle)| (handle, Step::WaitsForFile(kind, Excluded(key))));
-                self.status_set(part, kind, set);
+                let set = keys
+                    .map(|key @ (_, _, _, handle)| (handle, StatusStep::WaitsForFile(kind, Excluded(key))));
+                self.status_set(chunk, kind, set);
             }
-            Step::Checks(kind, from) => {
-                let set =
-                    self.mdt.checked_from(from).map(|handle| (handle, Step::Checks(kind, Excluded(handle))));
-                self.status_set(part, kind, set);
+            StatusStep::Checks(kind, from) => {
+                let set = self
+                    .mdt
+                    .checked_from(from)
+                    .map(|handle| (handle, StatusStep::Checks(kind, Excluded(handle))));
+                self.status_set(chunk, kind, set);
             }
 
             // Bound and settling requests are short-lived, so they are written without splitting them across
             // chunks.
-            Step::Bound(kind) => {
+            StatusStep::Bound(kind) => {
                 for handle in self.mdt.bound_restores() {
-                    self.status_entry(part, kind, handle);
+                    self.status_entry(chunk, kind, handle);
                 }
             }
-            Step::Settling(kind) => {
+            StatusStep::Settling(kind) => {
                 for handle in table.list_from(table.settling().head) {
-                    self.status_entry(part, kind, handle);
+                    self.status_entry(chunk, kind, handle);
                 }
             }
         }
@@ -159,85 +161,87 @@ impl Inspector<'_> {
         (entry.serial == serial).then_some(entry)
     }
 
-    fn status_cancels(&self, part: &mut Part<'_>, mover: MoverId, serial: u64) {
+    fn status_cancels(&self, chunk: &mut Chunk<'_>, mover: MoverId, serial: u64) {
         let Some(client) = self.client(mover, serial) else { return };
         for cancel in client.cancels.iter().filter_map(|&handle| self.movers.cancel_of(handle)) {
-            part.request(cancel.item.dfid, cancel.item.cookie, &cancel.item.data);
+            chunk.request(cancel.item.dfid, cancel.item.cookie, &cancel.item.data);
         }
     }
 
-    fn status_client_end(&self, part: &mut Part<'_>, mover: MoverId, serial: u64) {
-        part.out.push(b']');
+    fn status_client_end(&self, chunk: &mut Chunk<'_>, mover: MoverId, serial: u64) {
+        chunk.out.push(b']');
         let since = match self.client(mover, serial) {
             Some(client) if !client.is_connected() => client.disconnected_at.0,
             _ => 0,
         };
-        ObjectWriter::inside(part.out, true).int_or_nothing("disconnected_timestamp", since).end();
+        ObjectWriter::inside(chunk.out, true).int_or_nothing("disconnected_timestamp", since).end();
     }
 
     /// Writes the requests of a list from `first` onward, until the chunk is full.
-    fn status_list(&self, part: &mut Part<'_>, first: Handle) {
+    fn status_list(&self, chunk: &mut Chunk<'_>, first: Handle) {
         for handle in self.cx.table.list_from(first) {
-            if part.is_full() {
-                return part.then.push(Step::List(handle));
+            if chunk.is_full() {
+                return chunk.then.push(StatusStep::List(handle));
             }
-            part.scan_budget -= 1;
-            self.status_entry(part, self.cx.table.at(handle).kind, handle);
+            chunk.scan_budget -= 1;
+            self.status_entry(chunk, self.cx.table.at(handle).kind, handle);
         }
     }
 
     /// Adds the steps for the next class of a place, and for the classes after it.
-    fn status_next_class(&self, part: &mut Part<'_>, place: Place, kind: Kind, from: ClassId) {
+    fn status_next_class(&self, chunk: &mut Chunk<'_>, place: Place, kind: Kind, from: ClassId) {
         let range = (place, kind as u8, from)..=(place, kind as u8, ClassId::NONE);
         if let Some(&(_, _, class)) = self.queues.shown.range(range).next() {
-            part.scan_budget -= 1;
-            part.then.extend([Step::Class(class), Step::Classes(place, kind, class.advanced(1))]);
+            chunk.scan_budget -= 1;
+            chunk
+                .then
+                .extend([StatusStep::Class(class), StatusStep::Classes(place, kind, class.advanced(1))]);
         }
     }
 
     /// Adds the steps for the requests of a batch. A batch whose slots have changed since the reply started is
     /// omitted, because it may already have been written elsewhere.
-    fn status_tag(&self, part: &mut Part<'_>, tag: TagId) {
+    fn status_tag(&self, chunk: &mut Chunk<'_>, tag: TagId) {
         let entry = self.queues.tags.at(tag);
-        if entry.moved <= part.run.up_to {
-            part.then.extend(entry.classes.iter().map(|&class| Step::Class(class)));
-            part.then.push(Step::OversizedOf(tag, Unbounded));
+        if entry.moved <= chunk.run.up_to {
+            chunk.then.extend(entry.classes.iter().map(|&class| StatusStep::Class(class)));
+            chunk.then.push(StatusStep::OversizedOf(tag, Unbounded));
         }
     }
 
     /// Adds the steps for the next batch that waits for a slot, and for the batches after it.
-    fn status_next_tag(&self, part: &mut Part<'_>, place: Place, from: Bound<(u64, TagId)>) {
+    fn status_next_tag(&self, chunk: &mut Chunk<'_>, place: Place, from: Bound<(u64, TagId)>) {
         let mut waiting = self.queues.run_queue_at(place).tags.range((from, Unbounded));
         let Some(&(since, tag)) = waiting.next() else { return };
-        part.scan_budget -= 1;
+        chunk.scan_budget -= 1;
 
         // A batch that already holds a slot is written there.
         if self.queues.tags.at(tag).slots.is_empty() {
-            part.then.push(Step::Tag(tag));
+            chunk.then.push(StatusStep::Tag(tag));
         }
-        part.then.push(Step::Tags(place, Excluded((since, tag))));
+        chunk.then.push(StatusStep::Tags(place, Excluded((since, tag))));
     }
 
     /// Writes the requests of an ordered set. Each comes with the step that resumes the scan after it.
-    fn status_set(&self, part: &mut Part<'_>, kind: Kind, set: impl Iterator<Item = (Handle, Step)>) {
+    fn status_set(&self, chunk: &mut Chunk<'_>, kind: Kind, set: impl Iterator<Item = (Handle, StatusStep)>) {
         for (handle, rest) in set {
-            part.scan_budget -= 1;
-            self.status_entry(part, kind, handle);
-            if part.is_full() {
-                return part.then.push(rest);
+            chunk.scan_budget -= 1;
+            self.status_entry(chunk, kind, handle);
+            if chunk.is_full() {
+                return chunk.then.push(rest);
             }
         }
     }
 
-    fn status_entry(&self, part: &mut Part<'_>, kind: Kind, handle: Handle) {
+    fn status_entry(&self, chunk: &mut Chunk<'_>, kind: Kind, handle: Handle) {
         let request = self.cx.table.at(handle);
-        if request.kind == kind && request.linked <= part.run.up_to {
-            part.request(self.cx.table.dfid(handle), request.cookie, self.cx.table.sent_data(handle));
+        if request.kind == kind && request.state_sequence <= chunk.run.up_to {
+            chunk.request(self.cx.table.dfid(handle), request.cookie, self.cx.table.sent_data(handle));
         }
     }
 
     /// Writes the counters, and adds the steps for the rest of the reply.
-    fn status_header(&self, Part { run, then, out, .. }: &mut Part<'_>) {
+    fn status_header(&self, Chunk { run, then, out, .. }: &mut Chunk<'_>) {
         let mut object = ObjectWriter::new(out, true);
         object.string("command", b"status");
         write_counts(&mut object, "running", self.cx.counts.running);
@@ -245,7 +249,7 @@ impl Inspector<'_> {
         object.int_or_nothing("pending_cancel", self.cx.counts.pending_cancel as i64);
         write_counts(&mut object, "done", self.cx.counts.done);
         object.int_or_nothing("done_cancel", self.cx.counts.done_cancel as i64);
-        object.int_or_nothing("clients_connected", self.roster.connected.len() as i64);
+        object.int_or_nothing("clients_connected", self.movers_view.connected.len() as i64);
         let locked = match self.cx.effective_lock() {
             Lock::Unlocked => 0,
             Lock::Locked => 1,
@@ -258,44 +262,44 @@ impl Inspector<'_> {
         }
 
         // Connected clients come first, and within each group the newest.
-        then.push(Step::Array(", \"clients\""));
-        let connected = self.roster.connected.values().rev();
-        let clients = connected.chain(self.roster.absent.values().rev());
-        then.extend(clients.map(|&mover| Step::Client(mover, self.movers.at(mover).serial)));
-        then.push(Step::EndArray);
+        then.push(StatusStep::Array(", \"clients\""));
+        let connected = self.movers_view.connected.values().rev();
+        let clients = connected.chain(self.movers_view.absent.values().rev());
+        then.extend(clients.map(|&mover| StatusStep::Client(mover, self.movers.at(mover).serial)));
+        then.push(StatusStep::EndArray);
 
         // The waiting requests that are not listed under a client.
         if run.verbose {
             for (kind, key) in waiting_keys() {
-                then.push(Step::Array(key));
+                then.push(StatusStep::Array(key));
                 self.status_place(Place::Any, kind, then);
                 for (set, entry) in self.queues.sets.iter().enumerate() {
                     if entry.shown_at.is_none() && entry.moved <= run.up_to {
                         self.status_place(Place::Set(HostSetId::new(set as u32)), kind, then);
                     }
                 }
-                then.push(Step::WaitsForFile(kind, Unbounded));
-                then.push(Step::Settling(kind));
-                then.push(Step::Checks(kind, Unbounded));
-                then.push(Step::Bound(kind));
-                then.push(Step::EndArray);
+                then.push(StatusStep::WaitsForFile(kind, Unbounded));
+                then.push(StatusStep::Settling(kind));
+                then.push(StatusStep::Checks(kind, Unbounded));
+                then.push(StatusStep::Bound(kind));
+                then.push(StatusStep::EndArray);
             }
         }
 
-        then.push(Step::Text("}"));
+        then.push(StatusStep::Text("}"));
     }
 
     /// Adds the steps that write all requests which wait at a place and hold no batch slot.
-    fn status_place(&self, place: Place, kind: Kind, then: &mut Vec<Step>) {
-        then.push(Step::Classes(place, kind, ClassId::FIRST));
-        then.push(Step::OversizedAt(place, kind, Unbounded));
+    fn status_place(&self, place: Place, kind: Kind, then: &mut Vec<StatusStep>) {
+        then.push(StatusStep::Classes(place, kind, ClassId::FIRST));
+        then.push(StatusStep::OversizedAt(place, kind, Unbounded));
         if kind == Kind::Archive {
-            then.push(Step::Tags(place, Unbounded));
+            then.push(StatusStep::Tags(place, Unbounded));
         }
     }
 
     /// Writes the state of a client, and adds the steps for its requests and its batch slots.
-    fn status_client(&self, Part { run, then, out, .. }: &mut Part<'_>, mover: MoverId, serial: u64) {
+    fn status_client(&self, Chunk { run, then, out, .. }: &mut Chunk<'_>, mover: MoverId, serial: u64) {
         let Some(entry) = self.client(mover, serial) else { return };
 
         out.extend_from_slice(if run.first { b"{\"client_id\": " } else { b", {\"client_id\": " });
@@ -313,13 +317,13 @@ impl Inspector<'_> {
         object.string("status", status.as_bytes());
 
         if run.verbose {
-            then.push(Step::Array(", \"active_requests\""));
-            then.push(Step::Active(mover, serial));
-            then.push(Step::EndArray);
+            then.push(StatusStep::Array(", \"active_requests\""));
+            then.push(StatusStep::Active(mover, serial));
+            then.push(StatusStep::EndArray);
 
             // The requests for this host alone, and those of the host sets that are shown under it.
             for (kind, key) in waiting_keys() {
-                then.push(Step::Array(key));
+                then.push(StatusStep::Array(key));
                 if entry.host.is_some() {
                     self.status_place(Place::Host(entry.host), kind, then);
                     for &set in &self.queues.hosts.at(entry.host).sets {
@@ -329,28 +333,29 @@ impl Inspector<'_> {
                         }
                     }
                 }
-                then.push(Step::EndArray);
+                then.push(StatusStep::EndArray);
             }
 
-            then.push(Step::Array(", \"cancels\""));
-            then.push(Step::Cancels(mover, serial));
-            then.push(Step::EndArray);
+            then.push(StatusStep::Array(", \"cancels\""));
+            then.push(StatusStep::Cancels(mover, serial));
+            then.push(StatusStep::EndArray);
         }
 
-        then.push(Step::Text(", \"batches\": ["));
+        then.push(StatusStep::Text(", \"batches\": ["));
         then.extend(
-            (0..self.queues.capacities.at(mover).slots.len()).map(|slot| Step::Slot(mover, serial, slot)),
+            (0..self.queues.capacities.at(mover).slots.len())
+                .map(|slot| StatusStep::Slot(mover, serial, slot)),
         );
-        then.push(Step::ClientEnd(mover, serial));
+        then.push(StatusStep::ClientEnd(mover, serial));
     }
 
     /// Writes one batch slot of a client. The object is empty if the slot is free or the client is gone.
-    fn status_slot(&self, part: &mut Part<'_>, mover: MoverId, serial: u64, slot: usize) {
+    fn status_slot(&self, chunk: &mut Chunk<'_>, mover: MoverId, serial: u64, slot: usize) {
         if slot > 0 {
-            part.out.extend_from_slice(b", ");
+            chunk.out.extend_from_slice(b", ");
         }
 
-        let mut object = ObjectWriter::new(part.out, true);
+        let mut object = ObjectWriter::new(chunk.out, true);
         let capacity = self.queues.capacities.at(mover);
         let exists = self.client(mover, serial).is_some();
         let slot = capacity.slots.get(slot).filter(|slot| exists && slot.tag.is_some());
@@ -360,23 +365,25 @@ impl Inspector<'_> {
                 object.string("hint", until_nul(label));
             }
             object.int_or_nothing("current_count", capacity.running_of(slot.tag).into());
-            object.int_or_nothing("expire_idle_s", part.now.wall_at(slot.idle_at).seconds());
-            object
-                .int_or_nothing("expire_max_s", slot.max_at.map_or(0, |max| part.now.wall_at(max).seconds()));
+            object.int_or_nothing("expire_idle_s", chunk.now.wall_at(slot.idle_at).seconds());
+            object.int_or_nothing(
+                "expire_max_s",
+                slot.max_at.map_or(0, |max| chunk.now.wall_at(max).seconds()),
+            );
         }
 
-        if part.run.verbose {
-            let key = if part.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
-            part.then.push(Step::Array(key));
+        if chunk.run.verbose {
+            let key = if chunk.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
+            chunk.then.push(StatusStep::Array(key));
             // A tag that holds several slots lists its requests only in the first.
             if let Some(slot) = slot
                 && self.queues.tags.at(slot.tag).slots.keys().next() == Some(&mover)
             {
-                part.then.push(Step::Tag(slot.tag));
+                chunk.then.push(StatusStep::Tag(slot.tag));
             }
-            part.then.push(Step::EndArray);
+            chunk.then.push(StatusStep::EndArray);
         }
-        part.then.push(Step::Text("}"));
+        chunk.then.push(StatusStep::Text("}"));
     }
 }
 

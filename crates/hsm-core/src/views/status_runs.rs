@@ -18,7 +18,7 @@ const LIST_REQUESTS_VERBOSITY: i64 = 6;
 
 /// A part of a reply that remains to be written.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum StatusStep {
     Text(&'static str),
     Header,
     /// A client, identified by its mover id and serial number.
@@ -55,7 +55,7 @@ pub(crate) struct StatusRun {
     pub(super) verbose: bool,
     /// Requests that entered their list after this sequence number are omitted.
     pub(super) up_to: u64,
-    pub(super) steps: VecDeque<Step>,
+    pub(super) steps: VecDeque<StatusStep>,
     /// Whether the next entry is the first of the current JSON array.
     pub(super) first: bool,
     /// The position at which to resume, if the reply is suspended inside a list.
@@ -76,7 +76,7 @@ impl Views {
         let run = StatusRun {
             verbose: verbose >= LIST_REQUESTS_VERBOSITY,
             up_to: cx.table.sequence(),
-            steps: VecDeque::from([Step::Header]),
+            steps: VecDeque::from([StatusStep::Header]),
             first: true,
             bookmark: None,
         };
@@ -90,7 +90,7 @@ impl Views {
         if let Some(bookmark) = run.bookmark.take() {
             // The request may have left the list while the reply was suspended. The bookmark has moved on in
             // that case.
-            run.steps[0] = Step::List(cx.table.resume(bookmark));
+            run.steps[0] = StatusStep::List(cx.table.resume(bookmark));
         }
         Some(run)
     }
@@ -99,7 +99,7 @@ impl Views {
     pub fn suspend_status(&mut self, cx: &mut Context, cursor: StatusCursor, mut run: StatusRun) -> bool {
         match run.steps.front() {
             None => return true,
-            Some(&Step::List(at)) => run.bookmark = Some(cx.table.bookmark(at)),
+            Some(&StatusStep::List(at)) => run.bookmark = Some(cx.table.bookmark(at)),
             Some(_) => {}
         }
         self.status.runs.insert(cursor.0, run);

@@ -28,7 +28,7 @@ fn rate(pace: Window, now: Now) -> f64 {
 
 /// The next stage of a scan.
 #[derive(Debug)]
-enum Stage {
+enum ScanStage {
     /// Find the busiest batches, starting at this tag.
     Tags(TagId),
     /// Scan the classes for their oldest requests and the load of each owner, starting at this class.
@@ -48,7 +48,7 @@ enum Stage {
 #[derive(Debug, Default)]
 pub struct TopWalk {
     most: usize,
-    stage: Option<Stage>,
+    stage: Option<ScanStage>,
     /// The busiest batches, as (number of requests, tag).
     busiest_tags: BTreeSet<(u64, Reverse<TagId>)>,
     tags_with_work: usize,
@@ -69,13 +69,13 @@ pub struct TopWalk {
 impl TopWalk {
     /// Starts a scan that reports at most `most` batches and `most` owners.
     pub fn new(most: usize) -> Self {
-        Self { most, stage: Some(Stage::Tags(TagId::FIRST)), ..Self::default() }
+        Self { most, stage: Some(ScanStage::Tags(TagId::FIRST)), ..Self::default() }
     }
 
-    fn pick_owners(&mut self) -> Stage {
+    fn pick_owners(&mut self) -> ScanStage {
         for _ in 0..MAX_SCANNED_PER_STEP {
             let Some((owner, owner_load)) = self.owners.pop_first() else {
-                return Stage::Movers(true, Bound::Unbounded);
+                return ScanStage::Movers(true, Bound::Unbounded);
             };
             let work = owner_load.waiting + owner_load.running;
             if work == 0 {
@@ -87,7 +87,7 @@ impl TopWalk {
                 self.busiest_owners.pop_first();
             }
         }
-        Stage::Owners
+        ScanStage::Owners
     }
 }
 
@@ -101,12 +101,12 @@ impl Inspector<'_> {
             return true;
         };
         let next = match stage {
-            Stage::Tags(from) => self.walk_tags(walk, from),
-            Stage::Classes(from) => self.walk_classes(walk, from, now),
-            Stage::Owners => walk.pick_owners(),
-            Stage::Movers(connected, after) => self.walk_movers(walk, connected, after, now),
-            Stage::Awaited(after) => self.walk_awaited(walk, after, now),
-            Stage::Done => {
+            ScanStage::Tags(from) => self.walk_tags(walk, from),
+            ScanStage::Classes(from) => self.walk_classes(walk, from, now),
+            ScanStage::Owners => walk.pick_owners(),
+            ScanStage::Movers(connected, after) => self.walk_movers(walk, connected, after, now),
+            ScanStage::Awaited(after) => self.walk_awaited(walk, after, now),
+            ScanStage::Done => {
                 self.finish_top(walk, now);
                 return true;
             }
@@ -116,7 +116,7 @@ impl Inspector<'_> {
     }
 
     /// Scans some batches, and keeps the busiest. After the last one, copies the load of those that were kept.
-    fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> Stage {
+    fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> ScanStage {
         let end = self.queues.tags.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
         for id in from.until(stop) {
@@ -132,7 +132,7 @@ impl Inspector<'_> {
             }
         }
         if stop < end {
-            return Stage::Tags(stop);
+            return ScanStage::Tags(stop);
         }
 
         for &(_, Reverse(id)) in &walk.busiest_tags {
@@ -151,11 +151,11 @@ impl Inspector<'_> {
             };
             walk.tags.insert(id, (entry.key, load));
         }
-        Stage::Classes(ClassId::FIRST)
+        ScanStage::Classes(ClassId::FIRST)
     }
 
     /// Scans some classes, and adds each to the lines of its archive, mover, batch and owner.
-    fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> Stage {
+    fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> ScanStage {
         let end = self.queues.classes.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
         for id in from.until(stop).filter(|&id| self.queues.classes.in_use(id)) {
@@ -192,12 +192,12 @@ impl Inspector<'_> {
             }
         }
 
-        if stop < end { Stage::Classes(stop) } else { Stage::Owners }
+        if stop < end { ScanStage::Classes(stop) } else { ScanStage::Owners }
     }
 
     /// Copies the state of some connected or disconnected movers.
-    fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> Stage {
-        let movers = if connected { self.roster.connected } else { self.roster.absent };
+    fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> ScanStage {
+        let movers = if connected { self.movers_view.connected } else { self.movers_view.absent };
         let mut last = None;
         for (&order, &mover) in movers.range((after, Bound::Unbounded)).take(MAX_MOVERS_PER_STEP) {
             last = Some(order);
@@ -221,22 +221,22 @@ impl Inspector<'_> {
 
         // The disconnected movers follow the connected ones.
         match last {
-            Some(order) => Stage::Movers(connected, Bound::Excluded(order)),
-            None if connected => Stage::Movers(false, Bound::Unbounded),
-            None => Stage::Awaited(None),
+            Some(order) => ScanStage::Movers(connected, Bound::Excluded(order)),
+            None if connected => ScanStage::Movers(false, Bound::Unbounded),
+            None => ScanStage::Awaited(None),
         }
     }
 
-    fn walk_awaited(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> Stage {
+    fn walk_awaited(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> ScanStage {
         let mut last = None;
-        for (name, policy) in self.roster.policies.after(after.as_deref()).take(MAX_MOVERS_PER_STEP) {
+        for (name, policy) in self.movers_view.policies.after(after.as_deref()).take(MAX_MOVERS_PER_STEP) {
             last = Some(name.into());
             if policy.is_restrictive() && self.movers.mover_named(name).is_none() {
                 let view = MoverView { id: name.to_owned(), is_mover: true, ..MoverView::default() };
                 walk.movers.push(self.with_policy(view, Some(policy), now));
             }
         }
-        if last.is_some() { Stage::Awaited(last) } else { Stage::Done }
+        if last.is_some() { ScanStage::Awaited(last) } else { ScanStage::Done }
     }
 
     /// Combines the results of the scan with the statistics of completed requests.

@@ -45,7 +45,7 @@ impl Inspector<'_> {
             }
         }
 
-        let pauses = self.roster.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
+        let pauses = self.movers_view.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
         let mut paused: BTreeSet<u32> = pauses.map(|pause| pause.archive_id).collect();
 
         // Movers report destinations, not archive ids. Without such a report, an id that has no mover may be a

@@ -4,7 +4,7 @@ use coordinatool_base::time::Mono;
 
 use super::MoverTimer;
 use super::Movers;
-use super::sessions::Hello;
+use super::sessions::AcceptedEhlo;
 use super::silence::Liveness;
 use crate::context::Context;
 use crate::dispatch::Dispatch;
@@ -13,7 +13,7 @@ use crate::event::ConnId;
 use crate::ids::{Handle, MoverId};
 
 /// The next cleanup step for a mover that is gone, or that reconnected without claiming its requests.
-pub enum Retired {
+pub enum Cleanup {
     /// This request must be taken from its mover.
     Request(Handle),
     /// This mover is disconnected and has no requests left.
@@ -43,13 +43,13 @@ impl Movers {
     }
 
     /// Replaces a disconnected mover with the connection that was waiting to use its id, if there is one.
-    pub fn successor(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) -> Option<Hello> {
+    pub fn successor(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) -> Option<AcceptedEhlo> {
         let host = self.entries.at(mover).host;
         let (conn, ehlo, _) = self.claims.remove(&host)?;
         self.timers.clear(&MoverTimer::Probe(host));
-        let hello = self.adopt(self.peer(conn)?, host, ehlo);
-        self.record_movable(cx, hello.peer.mover, effects);
-        Some(hello)
+        let accepted = self.adopt(self.peer(conn)?, host, ehlo);
+        self.record_movable(cx, accepted.peer.mover, effects);
+        Some(accepted)
     }
 
     /// Marks the requests that the mover received up to the sequence number `up_to` for requeuing. Returns
@@ -64,17 +64,17 @@ impl Movers {
         true
     }
 
-    pub fn next_retired(&mut self, cx: &Context) -> Option<Retired> {
+    pub fn next_cleanup(&mut self, cx: &Context) -> Option<Cleanup> {
         loop {
             let mover = *self.retiring.first()?;
             let entry = self.entries.at(mover);
             let head = entry.active.head;
-            if head.is_some() && cx.table.at(head).linked <= entry.retire_up_to {
-                return Some(Retired::Request(head));
+            if head.is_some() && cx.table.at(head).state_sequence <= entry.retire_up_to {
+                return Some(Cleanup::Request(head));
             }
             self.retiring.remove(&mover);
             if !entry.is_connected() && head.is_none() && !self.timers.is_set(&MoverTimer::Grace(mover)) {
-                return Some(Retired::Mover(mover));
+                return Some(Cleanup::Mover(mover));
             }
         }
     }

@@ -49,7 +49,7 @@ impl Movers {
     /// Returns whether a mover's requests should get keepalives. A connected mover qualifies unless its lease
     /// has expired. A disconnected mover always qualifies, because its requests are requeued when its grace
     /// period ends.
-    pub fn lives(&self, mover: MoverId, now: Mono) -> bool {
+    pub fn is_alive(&self, mover: MoverId, now: Mono) -> bool {
         let mover = self.entries.at(mover);
         !mover.is_connected() || mover.lease_until.is_none_or(|until| until > now)
     }

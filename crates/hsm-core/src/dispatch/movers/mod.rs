@@ -21,7 +21,7 @@ mod slow_start;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(crate) use absence::Retired;
+pub(crate) use absence::Cleanup;
 use cancels::Cancel;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
@@ -38,7 +38,7 @@ pub(crate) use registry::Mover;
 pub use registry::MoverChange;
 use rustc_hash::FxHashMap;
 pub(super) use sessions::MIN_BUFFER_BYTES;
-pub(crate) use sessions::{Answer, EHLO_TWICE, Hello, Peer};
+pub(crate) use sessions::{AcceptedEhlo, EHLO_TWICE, Peer, RecvReply};
 pub use silence::UnresponsiveMover;
 
 use crate::collections::{Deadlines, Interned, RATE_WINDOW, Slab};
@@ -164,7 +164,7 @@ impl Movers {
         cx.table.unlink(&mut entry.active, handle);
         entry.running[cx.table.at(handle).kind.at()] -= 1;
         entry.blocked_archives.remove(&handle);
-        self.abort_try(handle);
+        self.abort_trial(handle);
     }
 
     /// Records a mover's `done` for a request, with any status. A pending cancel is dropped, because it is

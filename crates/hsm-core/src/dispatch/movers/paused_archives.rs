@@ -29,7 +29,7 @@ use crate::dispatch::capacity::AvailableMovers;
 use crate::effect::Effects;
 use crate::errno::{EACCES, EDQUOT, ENODEV, ENOSPC, ENOTCONN, ENXIO, EPERM, EROFS, ESTALE};
 use crate::ids::{Handle, MoverId};
-use crate::operator::OrderError;
+use crate::operator::CommandError;
 use crate::outcome::Blame;
 
 /// Errors that always point to the archive.
@@ -53,7 +53,7 @@ pub fn is_archive_error(errno: i32) -> bool {
 
 /// A mover that failed to write to the archive.
 #[derive(Debug, Default)]
-struct Failed {
+struct PausedMover {
     /// The sequence number of its last trial.
     tried: u64,
     /// Whether it may take one trial request now.
@@ -73,7 +73,7 @@ struct Pause {
     due: Option<Mono>,
     /// The trial request that is running, or `NONE`.
     trial: Handle,
-    movers: BTreeMap<Box<str>, Failed>,
+    movers: BTreeMap<Box<str>, PausedMover>,
     /// Whether a connected mover that has not failed serves the archive.
     has_healthy_mover: bool,
 }
@@ -159,7 +159,7 @@ impl Movers {
         let archive_id = cx.table.archive_id(handle);
         let mover: Box<str> = (*self.entries.at(request.owner).id).into();
         let pause = self.pauses.of.get_mut(&archive_id).filter(|pause| pause.movers.contains_key(&mover));
-        let started_after_pause = pause.as_ref().is_some_and(|pause| request.linked > pause.began);
+        let started_after_pause = pause.as_ref().is_some_and(|pause| request.state_sequence > pause.began);
 
         // Only a request that started after the failure proves that the archive works again.
         if errno == 0 {
@@ -231,7 +231,7 @@ impl Movers {
         let pause = self.pauses.of.entry(archive_id).or_insert_with(new);
         pause.errno = errno;
         pause.began = began;
-        pause.movers.insert(mover, Failed { tried: began, may_try: false });
+        pause.movers.insert(mover, PausedMover { tried: began, may_try: false });
         pause.close(now.mono, cx.config.archive_pause);
         cx.counts.archive_pauses += 1;
         self.pause_changed(archive_id);
@@ -304,12 +304,12 @@ impl Movers {
     }
 
     /// Makes a dispatched ARCHIVE the trial request if its mover has failed to write to the archive before.
-    pub fn try_archive(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
+    pub fn mark_if_trial(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
         if self.pauses.of.is_empty() || cx.table.at(handle).kind != Kind::Archive {
             return;
         }
         let archive_id = cx.table.archive_id(handle);
-        let given = cx.table.at(handle).linked;
+        let given = cx.table.at(handle).state_sequence;
         let now = cx.now.mono;
         let first = cx.config.archive_pause;
         let Some(pause) = self.pauses.of.get_mut(&archive_id) else { return };
@@ -322,7 +322,7 @@ impl Movers {
     }
 
     /// Allows another trial if `handle` was a trial request that left its mover without a result.
-    pub(super) fn abort_try(&mut self, handle: Handle) {
+    pub(super) fn abort_trial(&mut self, handle: Handle) {
         let tried = self.pauses.of.iter_mut().find(|(_, pause)| pause.trial == handle);
         if let Some((&archive_id, pause)) = tried {
             pause.trial = Handle::NONE;
@@ -434,7 +434,7 @@ impl Movers {
             times: record.times,
             due: Some(cx.now.mono + left),
             trial: Handle::NONE,
-            movers: record.movers.into_iter().map(|mover| (mover.into(), Failed::default())).collect(),
+            movers: record.movers.into_iter().map(|mover| (mover.into(), PausedMover::default())).collect(),
             has_healthy_mover: false,
         };
         self.pauses.of.insert(archive_id, pause);
@@ -459,9 +459,9 @@ impl MoversView<'_> {
 
 impl Dispatch {
     /// Ends the pause of an archive at an operator's request.
-    pub fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), OrderError> {
+    pub fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), CommandError> {
         if !self.movers.pauses.of.contains_key(&archive_id) {
-            return Err(OrderError::NotPaused(archive_id));
+            return Err(CommandError::NotPaused(archive_id));
         }
         let movers = self.movers.end_pause(archive_id);
         self.capacities_changed(cx, movers);

@@ -137,7 +137,7 @@ impl Policies {
     }
 
     /// Returns how many movers an operator has drained or limited.
-    pub(super) fn named(&self) -> usize {
+    pub(super) fn count_set_by_operators(&self) -> usize {
         self.after(None).filter(|(_, policy)| policy.drained || policy.most.is_some()).count()
     }
 

@@ -12,7 +12,7 @@ use super::{MoverChange, Movers};
 use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::operator::OrderError;
+use crate::operator::CommandError;
 
 /// Prefixes of the store records, which are named `PREFIX/MOVER`.
 const DRAIN: &str = "drain";
@@ -141,19 +141,19 @@ impl Movers {
 
     /// Applies an operator's command to drain, limit or unquarantine a mover. Returns whether the policy
     /// changed.
-    pub fn order(
+    pub fn apply_command(
         &mut self,
         cx: &Context,
         name: &str,
         change: MoverChange,
         effects: &mut Effects,
-    ) -> Result<bool, OrderError> {
+    ) -> Result<bool, CommandError> {
         match change {
             MoverChange::Drained(drained) => self.set_drained(cx, name, drained, effects),
             MoverChange::Limited(most) => self.set_limit(name, most, effects),
             MoverChange::Released => {
                 if self.policies.get(name).is_none_or(|policy| policy.quarantine.is_none()) {
-                    return Err(OrderError::NotQuarantined(name.to_owned()));
+                    return Err(CommandError::NotQuarantined(name.to_owned()));
                 }
                 self.end_quarantine(name);
                 Ok(true)
@@ -168,9 +168,9 @@ impl Movers {
         name: &str,
         drained: bool,
         effects: &mut Effects,
-    ) -> Result<bool, OrderError> {
+    ) -> Result<bool, CommandError> {
         if name.is_empty() {
-            return Err(OrderError::DrainAnonymous);
+            return Err(CommandError::DrainAnonymous);
         }
         if self.policies.get(name).is_some_and(|policy| policy.drained) == drained {
             return Ok(false);
@@ -189,9 +189,9 @@ impl Movers {
         name: &str,
         most: Option<u32>,
         effects: &mut Effects,
-    ) -> Result<bool, OrderError> {
+    ) -> Result<bool, CommandError> {
         if name.is_empty() {
-            return Err(OrderError::LimitAnonymous);
+            return Err(CommandError::LimitAnonymous);
         }
         if self.policies.get(name).and_then(|policy| policy.most) == most {
             return Ok(false);
@@ -205,9 +205,9 @@ impl Movers {
         Ok(true)
     }
 
-    fn check_room_for_policy(&self) -> Result<(), OrderError> {
-        if self.policies.named() >= MAX_OPERATOR_POLICIES {
-            return Err(OrderError::TooManyPolicies(MAX_OPERATOR_POLICIES));
+    fn check_room_for_policy(&self) -> Result<(), CommandError> {
+        if self.policies.count_set_by_operators() >= MAX_OPERATOR_POLICIES {
+            return Err(CommandError::TooManyPolicies(MAX_OPERATOR_POLICIES));
         }
         Ok(())
     }

@@ -34,7 +34,7 @@ pub struct Peer {
 }
 
 /// An `ehlo` that has been accepted but not answered yet.
-pub struct Hello {
+pub struct AcceptedEhlo {
     pub peer: Peer,
     /// The requests that the mover claims to be running.
     pub running: Vec<ActionItem>,
@@ -43,7 +43,7 @@ pub struct Hello {
 }
 
 /// The initial state of a reply to `recv`.
-pub struct Answer {
+pub struct RecvReply {
     pub conn: ConnId,
     pub max_bytes: u64,
     /// The sequence number at which the mover started to wait.
@@ -60,7 +60,13 @@ impl Movers {
 
     /// Handles an `ehlo`. Returns `None` if it was refused, or if it must wait for the probe of another
     /// connection with the same id.
-    pub fn ehlo(&mut self, cx: &Context, peer: Peer, ehlo: Ehlo, effects: &mut Effects) -> Option<Hello> {
+    pub fn ehlo(
+        &mut self,
+        cx: &Context,
+        peer: Peer,
+        ehlo: Ehlo,
+        effects: &mut Effects,
+    ) -> Option<AcceptedEhlo> {
         let Peer { conn, mover } = peer;
         if self.entries.at(mover).sent_ehlo {
             effects.refuse(conn, "ehlo", EINVAL, EHLO_TWICE);
@@ -77,9 +83,9 @@ impl Movers {
         let first = self.host(host).mover;
         let first_conn = if first.is_some() { self.entries.at(first).conn } else { None };
         let Some(first_conn) = first_conn else {
-            let hello = self.adopt(peer, host, ehlo);
-            self.record_movable(cx, hello.peer.mover, effects);
-            return Some(hello);
+            let accepted = self.adopt(peer, host, ehlo);
+            self.record_movable(cx, accepted.peer.mover, effects);
+            return Some(accepted);
         };
 
         if self.claims.contains_key(&host) {
@@ -122,7 +128,7 @@ impl Movers {
     }
 
     /// Copies the archive ids and features from an `ehlo` into the peer's record.
-    fn introduce(&mut self, peer: Peer, ehlo: Ehlo) -> Hello {
+    fn introduce(&mut self, peer: Peer, ehlo: Ehlo) -> AcceptedEhlo {
         let mut ids = ehlo.archive_ids;
         ids.sort_unstable();
         ids.dedup();
@@ -131,11 +137,11 @@ impl Movers {
         entry.report = None;
         entry.features = ehlo.features;
         entry.sent_ehlo = true;
-        Hello { peer, running: ehlo.hai_list.unwrap_or_default(), refused: Vec::new() }
+        AcceptedEhlo { peer, running: ehlo.hai_list.unwrap_or_default(), refused: Vec::new() }
     }
 
     /// Makes a connection the mover for `host`. It inherits the state of a disconnected mover with that name.
-    pub(super) fn adopt(&mut self, peer: Peer, host: HostId, ehlo: Ehlo) -> Hello {
+    pub(super) fn adopt(&mut self, peer: Peer, host: HostId, ehlo: Ehlo) -> AcceptedEhlo {
         let Peer { conn, mover: fresh } = peer;
         let old = self.host(host).mover;
         let mover = if old.is_none() {
@@ -187,8 +193,8 @@ impl Movers {
 
     /// Replies to an `ehlo` with the requests that the mover must abandon. Its unclaimed requests up to the
     /// sequence number `before` are requeued.
-    pub fn welcome(&mut self, cx: &Context, hello: Hello, before: u64, effects: &mut Effects) {
-        let Hello { peer: Peer { conn, mover }, refused, .. } = hello;
+    pub fn finish_ehlo(&mut self, cx: &Context, accepted: AcceptedEhlo, before: u64, effects: &mut Effects) {
+        let AcceptedEhlo { peer: Peer { conn, mover }, refused, .. } = accepted;
         self.retire(mover, before);
         let lease_ms = self.grant_lease(cx, mover);
 
@@ -217,12 +223,12 @@ impl Movers {
     }
 
     /// Clears a mover's waiting state and starts its reply. Returns `None` if it is not waiting in `recv`.
-    pub fn stop_waiting(&mut self, cx: &mut Context, mover: MoverId) -> Option<Answer> {
+    pub fn stop_waiting(&mut self, cx: &mut Context, mover: MoverId) -> Option<RecvReply> {
         let entry = self.entries.at_mut(mover);
         let conn = entry.conn?;
         let max_bytes = entry.recv?.max_bytes;
         let since = entry.waiting.take()?;
-        Some(Answer { conn, max_bytes, since, cancels: self.take_cancels(cx, mover, max_bytes) })
+        Some(RecvReply { conn, max_bytes, since, cancels: self.take_cancels(cx, mover, max_bytes) })
     }
 
     /// Restores the waiting state of a mover for which there was no work, so that it keeps its position.

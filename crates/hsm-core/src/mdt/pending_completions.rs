@@ -39,7 +39,7 @@ const VERSION: &str = "1";
 
 /// A completion that the MDT has not accepted yet.
 #[derive(Debug)]
-struct PendingEnd {
+struct PendingCompletion {
     item: ActionItem,
     errno: i32,
     /// Whether the request was cancelled.
@@ -51,8 +51,8 @@ struct PendingEnd {
 
 /// All pending completions.
 #[derive(Debug, Default)]
-pub struct PendingEnds {
-    of: BTreeMap<RequestKey, PendingEnd>,
+pub struct PendingCompletions {
+    of: BTreeMap<RequestKey, PendingCompletion>,
     /// The completions to send when the timer expires, because they failed or were recovered from the store.
     again: BTreeSet<RequestKey>,
     /// Recovered records of pending completions that are to be deleted. Their requests were still in the store,
@@ -63,7 +63,7 @@ pub struct PendingEnds {
     harmful: BTreeSet<(Fid, u64)>,
 }
 
-impl PendingEnd {
+impl PendingCompletion {
     /// Returns whether the completion could mark an archived file dirty. A cancel counts too, because it may
     /// refer to an ARCHIVE. So does a REMOVE: until the MDT accepts the error, an earlier mover can still report
     /// success, which clears the flag `exists`.
@@ -72,7 +72,7 @@ impl PendingEnd {
     }
 }
 
-impl PendingEnds {
+impl PendingCompletions {
     pub(super) fn len(&self) -> usize {
         self.of.len()
     }
@@ -86,14 +86,14 @@ impl PendingEnds {
         !self.harmful.is_empty() && self.harmful.range((fid, 0)..=(fid, u64::MAX)).next().is_some()
     }
 
-    fn insert(&mut self, key: RequestKey, end: PendingEnd) {
-        if end.is_harmful() {
+    fn insert(&mut self, key: RequestKey, completion: PendingCompletion) {
+        if completion.is_harmful() {
             self.harmful.insert((key.fid, key.cookie));
         }
-        self.of.insert(key, end);
+        self.of.insert(key, completion);
     }
 
-    fn remove(&mut self, key: &RequestKey) -> Option<PendingEnd> {
+    fn remove(&mut self, key: &RequestKey) -> Option<PendingCompletion> {
         self.again.remove(key);
         self.harmful.remove(&(key.fid, key.cookie));
         self.of.remove(key)
@@ -106,7 +106,7 @@ impl PendingEnds {
             self.again.iter().all(|key| self.of.contains_key(key)),
             "every completion to be resent must be pending"
         );
-        let harmful = self.of.iter().filter(|(_, end)| end.is_harmful());
+        let harmful = self.of.iter().filter(|(_, completion)| completion.is_harmful());
         let harmful: BTreeSet<_> = harmful.map(|(key, _)| (key.fid, key.cookie)).collect();
         assert_eq!(harmful, self.harmful, "index of harmful completions");
     }
@@ -143,27 +143,33 @@ fn key_of(name: &str) -> Option<RequestKey> {
 
 impl Mdt {
     /// Fails a request at its MDT. Call this before the request is removed.
-    pub fn end(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
+    pub fn fail_at_mdt(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
         // The error would end the restore that has the cookie now.
         if self.reused_cookies.is_taken(cx, item.key()) {
             return;
         }
 
-        let recorded = self.record_end(cx, &item, errno, effects);
-        self.end_at_lustre(item, errno, recorded, effects);
+        let recorded = self.store_completion(cx, &item, errno, effects);
+        self.send_completion(item, errno, recorded, effects);
     }
 
     /// Fails a waiting request at its MDT with `errno`, or with EALREADY if `errno` could damage its file.
     pub fn fail_waiting(&mut self, cx: &Context, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.end(cx, cx.table.item(handle), self.harmless_error(cx, handle, errno), effects);
+        self.fail_at_mdt(cx, cx.table.item(handle), self.harmless_error(cx, handle, errno), effects);
     }
 
     /// Completes a cancelled request at its MDT. `errno` comes from [`Self::cancel_error`].
-    pub fn end_cancelled(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
+    pub fn complete_cancelled_at_mdt(
+        &mut self,
+        cx: &Context,
+        item: ActionItem,
+        errno: i32,
+        effects: &mut Effects,
+    ) {
         let key = item.key();
-        self.end(cx, item, errno, effects);
-        if let Some(end) = self.pending_ends.of.get_mut(&key) {
-            end.cancelled = true;
+        self.fail_at_mdt(cx, item, errno, effects);
+        if let Some(completion) = self.pending_completions.of.get_mut(&key) {
+            completion.cancelled = true;
         }
     }
 
@@ -183,7 +189,7 @@ impl Mdt {
 
     /// Writes the store record for a pending completion. Call this before the request is removed. Returns
     /// `false` if the store is full, because a full store accepts only removals.
-    pub(super) fn record_end(
+    pub(super) fn store_completion(
         &self,
         cx: &Context,
         item: &ActionItem,
@@ -199,13 +205,13 @@ impl Mdt {
     }
 
     /// Sends an error completion to the MDT and retries until the MDT replies conclusively. `recorded` is the
-    /// result of [`Self::record_end`].
+    /// result of [`Self::store_completion`].
     ///
     /// # Panics
     /// If `errno` is not positive. Only the mover that did the work may report success; for a restore, the
     /// MDT would otherwise treat the file's data as restored. The success of an already removed copy is
     /// reported by [`super::removed_copies`].
-    pub(super) fn end_at_lustre(
+    pub(super) fn send_completion(
         &mut self,
         item: ActionItem,
         errno: i32,
@@ -214,17 +220,18 @@ impl Mdt {
     ) {
         assert!(errno > 0, "the coordinator must not report success for a request");
         let key = item.key();
-        if let Some(end) = self.pending_ends.of.get_mut(&key) {
-            end.recorded |= recorded;
+        if let Some(completion) = self.pending_completions.of.get_mut(&key) {
+            completion.recorded |= recorded;
             return;
         }
         effects.visible.push(Effect::EndAtLustre { item: Box::new(item.clone()), errno });
         let cancelled = errno == ECANCELED;
-        self.pending_ends.insert(key, PendingEnd { item, errno, cancelled, recorded, tries: 1 });
+        self.pending_completions
+            .insert(key, PendingCompletion { item, errno, cancelled, recorded, tries: 1 });
     }
 
     /// Handles the MDT's reply to a completion.
-    pub fn lustre_ended(
+    pub fn completion_answered(
         &mut self,
         cx: &mut Context,
         key: RequestKey,
@@ -232,20 +239,20 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         // The only other completion is the success of a REMOVE whose copy was already gone.
-        let Some(end) = self.pending_ends.of.get(&key) else {
-            return self.removal_ended(cx, key, errno, effects);
+        let Some(completion) = self.pending_completions.of.get(&key) else {
+            return self.removal_report_answered(cx, key, errno, effects);
         };
 
-        if TRANSIENT_ERRNOS.contains(&errno) && end.tries < MAX_ATTEMPTS {
-            self.pending_ends.again.insert(key);
-            if !self.timers.is_set(&MdtTimer::PendingEnd) {
-                self.timers.set(MdtTimer::PendingEnd, cx.now.mono + RETRY_AFTER);
+        if TRANSIENT_ERRNOS.contains(&errno) && completion.tries < MAX_ATTEMPTS {
+            self.pending_completions.again.insert(key);
+            if !self.timers.is_set(&MdtTimer::PendingCompletion) {
+                self.timers.set(MdtTimer::PendingCompletion, cx.now.mono + RETRY_AFTER);
             }
             return Decision::Wait;
         }
 
-        let cancelled = end.cancelled || end.item.action == Action::Cancel;
-        self.remove_end(key, effects);
+        let cancelled = completion.cancelled || completion.item.action == Action::Cancel;
+        self.remove_completion(key, effects);
         match errno {
             0 => cx.counts.done_cancel += u64::from(cancelled),
             ENOENT => tracing::info!(%key, "MDT no longer knew the request when its completion was reported"),
@@ -253,33 +260,33 @@ impl Mdt {
         }
 
         // If this was the failure of a bound restore, its resubmission follows.
-        self.bound_ended(cx, key, errno, effects)
+        self.bound_restore_failed(cx, key, errno, effects)
     }
 
-    fn remove_end(&mut self, key: RequestKey, effects: &mut Effects) {
-        if self.pending_ends.remove(&key).is_some_and(|end| end.recorded) {
+    fn remove_completion(&mut self, key: RequestKey, effects: &mut Effects) {
+        if self.pending_completions.remove(&key).is_some_and(|completion| completion.recorded) {
             effects.record(record_name(key), None);
         }
     }
 
     /// Resends pending completions and deletes obsolete records.
-    pub(super) fn ends_due(&mut self, cx: &Context, effects: &mut Effects) {
+    pub(super) fn completions_due(&mut self, cx: &Context, effects: &mut Effects) {
         let forget = |key| StoreOp::Note { name: record_name(key), value: None };
-        effects.store.extend(self.pending_ends.obsolete_records.drain(..).map(forget));
+        effects.store.extend(self.pending_completions.obsolete_records.drain(..).map(forget));
         for _ in 0..SLICE_SIZE {
-            let Some(key) = self.pending_ends.again.pop_first() else { return };
-            let Some(end) = self.pending_ends.of.get_mut(&key) else { continue };
-            end.tries += 1;
-            let item = Box::new(end.item.clone());
-            effects.visible.push(Effect::EndAtLustre { item, errno: end.errno });
+            let Some(key) = self.pending_completions.again.pop_first() else { return };
+            let Some(completion) = self.pending_completions.of.get_mut(&key) else { continue };
+            completion.tries += 1;
+            let item = Box::new(completion.item.clone());
+            effects.visible.push(Effect::EndAtLustre { item, errno: completion.errno });
         }
-        if !self.pending_ends.again.is_empty() {
-            self.timers.set(MdtTimer::PendingEnd, cx.now.mono);
+        if !self.pending_completions.again.is_empty() {
+            self.timers.set(MdtTimer::PendingCompletion, cx.now.mono);
         }
     }
 
     /// Loads the store record of a pending completion. It is sent as soon as the store has been read.
-    pub(super) fn recovered_end(&mut self, cx: &Context, name: &str, value: &str) {
+    pub(super) fn recovered_completion(&mut self, cx: &Context, name: &str, value: &str) {
         let Some((item, errno)) = key_of(name).and_then(|key| from_record(key, value)) else {
             tracing::error!(
                 name,
@@ -289,12 +296,12 @@ impl Mdt {
             return;
         };
         let key = item.key();
-        self.timers.set(MdtTimer::PendingEnd, cx.now.mono);
+        self.timers.set(MdtTimer::PendingCompletion, cx.now.mono);
 
         if cx.table.find(key).is_some() {
             // The daemon crashed before the request's removal was durable, so the completion was never sent
             // and the request is still valid.
-            self.pending_ends.obsolete_records.push(key);
+            self.pending_completions.obsolete_records.push(key);
             return;
         }
 
@@ -306,7 +313,8 @@ impl Mdt {
         // Reject the claim of a mover that reconnects with this request.
         self.tombstones.add(key, ());
         let cancelled = errno == ECANCELED;
-        self.pending_ends.insert(key, PendingEnd { item, errno, cancelled, recorded: true, tries: 0 });
-        self.pending_ends.again.insert(key);
+        self.pending_completions
+            .insert(key, PendingCompletion { item, errno, cancelled, recorded: true, tries: 0 });
+        self.pending_completions.again.insert(key);
     }
 }

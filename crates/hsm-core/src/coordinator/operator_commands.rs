@@ -8,31 +8,31 @@ use crate::dispatch::movers::MoverChange;
 use crate::effect::{Effect, Effects};
 use crate::errno::EINVAL;
 use crate::event::ConnId;
-use crate::operator::{AskId, OperatorReply, Order, OrderError};
+use crate::operator::{AskId, CommandError, OperatorReply, Order};
 
 /// The name of the store record that exists while dispatch is locked.
 pub(super) const LOCKED: &str = "locked";
 
 impl Coordinator {
-    pub(super) fn operator(&mut self, ask: AskId, who: &str, order: Order, effects: &mut Effects) {
+    pub(super) fn handle_command(&mut self, ask: AskId, who: &str, order: Order, effects: &mut Effects) {
         if matches!(&order, Order::Hold { name, .. } if self.holds.contains_key(name)) {
             tracing::debug!(who, ?order, "renewing a hold");
         } else {
             tracing::info!(who, ?order, "received an operator command");
         }
-        if let Some(reply) = self.execute_order(ask, order, effects).transpose() {
+        if let Some(reply) = self.execute_command(ask, order, effects).transpose() {
             let reply = reply.unwrap_or_else(OperatorReply::from);
             effects.visible.push(Effect::Operator { ask, reply });
         }
     }
 
     /// Executes a command. Returns its reply, or `None` if the reply is sent later.
-    fn execute_order(
+    fn execute_command(
         &mut self,
         ask: AskId,
         order: Order,
         effects: &mut Effects,
-    ) -> Result<Option<OperatorReply>, OrderError> {
+    ) -> Result<Option<OperatorReply>, CommandError> {
         let mut reply = OperatorReply::Done;
         match order {
             // The lock and the holds.
@@ -48,10 +48,10 @@ impl Coordinator {
 
             // Failed requests. They are neither waiting nor running, and their owners are not recorded.
             Order::Retry { select } | Order::Forget { select } if select.running.is_some() => {
-                return Err(OrderError::FailedByState);
+                return Err(CommandError::FailedByState);
             }
             Order::Retry { select } | Order::Forget { select } if select.user.is_some() => {
-                return Err(OrderError::FailedByUser);
+                return Err(CommandError::FailedByUser);
             }
             Order::Retry { select } => {
                 reply = OperatorReply::Letters(self.mdt.retry_failed(&mut self.cx, &select, effects))
@@ -61,9 +61,13 @@ impl Coordinator {
             }
 
             // Movers and archives.
-            Order::Drain { mover, on } => self.order_mover(&mover, MoverChange::Drained(on), effects)?,
-            Order::Limit { mover, most } => self.order_mover(&mover, MoverChange::Limited(most), effects)?,
-            Order::Release { mover } => self.order_mover(&mover, MoverChange::Released, effects)?,
+            Order::Drain { mover, on } => {
+                self.change_mover_policy(&mover, MoverChange::Drained(on), effects)?
+            }
+            Order::Limit { mover, most } => {
+                self.change_mover_policy(&mover, MoverChange::Limited(most), effects)?
+            }
+            Order::Release { mover } => self.change_mover_policy(&mover, MoverChange::Released, effects)?,
             Order::Resume { archive_id } => {
                 self.dispatch.resume(&mut self.cx, archive_id)?;
                 self.mdt.archive_resumed(&mut self.cx, archive_id, effects);
@@ -72,13 +76,13 @@ impl Coordinator {
         Ok(Some(reply))
     }
 
-    fn order_mover(
+    fn change_mover_policy(
         &mut self,
         name: &str,
         change: MoverChange,
         effects: &mut Effects,
-    ) -> Result<(), OrderError> {
-        if self.dispatch.movers.order(&self.cx, name, change, effects)? {
+    ) -> Result<(), CommandError> {
+        if self.dispatch.movers.apply_command(&self.cx, name, change, effects)? {
             self.policy_changed(name, Some(change));
             if let MoverChange::Drained(_) = change {
                 self.review_quarantines();

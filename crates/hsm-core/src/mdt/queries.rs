@@ -12,7 +12,7 @@ use crate::table::Table;
 
 /// An MDT's reply to a query about a request.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Answer<T> {
+pub(super) struct MdtReply<T> {
     pub key: RequestKey,
     /// The sequence number of the query.
     pub number: u64,
@@ -21,17 +21,17 @@ pub(super) struct Answer<T> {
 
 /// Holds at most one open query per key, with a value that the caller needs when the reply arrives.
 #[derive(Debug)]
-pub(super) struct Questions<K, V = ()>(BTreeMap<K, (u64, V)>);
+pub(super) struct OpenQueries<K, V = ()>(BTreeMap<K, (u64, V)>);
 
-impl<K, V> Default for Questions<K, V> {
+impl<K, V> Default for OpenQueries<K, V> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<K: Ord, V> Questions<K, V> {
+impl<K: Ord, V> OpenQueries<K, V> {
     /// Opens a query and returns the number to send with it.
-    pub(super) fn ask(&mut self, table: &mut Table, key: K, value: V) -> u64 {
+    pub(super) fn open(&mut self, table: &mut Table, key: K, value: V) -> u64 {
         let number = table.next_sequence();
         self.0.insert(key, (number, value));
         number

@@ -4,7 +4,7 @@
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 
-use super::lost_requests::{LostRequest, Stage};
+use super::lost_requests::{InvestigationStage, LostRequest};
 use super::missing_copies::{CopySearch, is_restore_without_copy};
 use super::retries::FollowUp;
 use super::{Decision, Mdt};
@@ -13,7 +13,9 @@ use crate::effect::Effects;
 use crate::errno::{EIO, ENOTCONN, ESHUTDOWN};
 use crate::ids::Handle;
 use crate::outcome::Blame;
-use crate::table::{CLAIMED, ENDED_BEFORE, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED};
+use crate::table::{
+    CLAIMED, COMPLETED_BEFORE, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED,
+};
 
 /// The errors of operations that an MDT restart interrupted. A restarting MDT evicts clients that do not
 /// recover in time. It always evicts clients on its own node that are mounted without `localrecov` (Lustre
@@ -34,15 +36,15 @@ pub struct Completion<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acknowledgement {
     /// The mover reported a rejection.
-    Refused,
+    Rejected,
     /// The mover uses our library, and would have reported a rejection.
-    NotRefused,
+    NotRejected,
     /// The mover cannot distinguish a rejection from an error of its copytool.
     Unknown,
 }
 
 /// The next step for a request that a mover has finished.
-pub enum AfterEnd {
+pub enum AfterCompletion {
     /// The request is complete.
     Final,
     /// Investigate the request, because the MDT may still be waiting for it.
@@ -55,18 +57,18 @@ pub enum AfterEnd {
 
 impl Mdt {
     /// Records the result of a request that was not cancelled, and decides its next step.
-    pub fn ended_by_mover(
+    pub fn completed_by_mover(
         &mut self,
         cx: &mut Context,
         completion: Completion<'_>,
         blame: Blame,
         effects: &mut Effects,
-    ) -> AfterEnd {
+    ) -> AfterCompletion {
         let Completion { handle, mover, status } = completion;
         if status == 0 {
             self.clear_failure(cx.table.target(handle), effects);
             self.clear_opposite_failure(cx.table.target(handle), effects);
-            return AfterEnd::Final;
+            return AfterCompletion::Final;
         }
 
         let request = cx.table.at(handle);
@@ -80,30 +82,34 @@ impl Mdt {
         };
         // `check_missing_copy` records such a failure once it is clear that the error did not come from the MDT.
         if !is_restore_without_copy(cx, handle, status) {
-            self.keep_failed(cx, completion, then, effects);
+            self.record_failure(cx, completion, then, effects);
         }
 
         // Readers stay blocked if the MDT has not received the error.
         if kind == Kind::Restore
-            && let Some(lost) = self.unacknowledged_restore(cx, handle, status)
+            && let Some(lost) = self.investigation_for_failed_restore(cx, handle, status)
         {
-            return AfterEnd::Investigate(LostRequest { mover: mover.to_owned(), ..lost });
+            return AfterCompletion::Investigate(LostRequest { mover: mover.to_owned(), ..lost });
         }
 
         if was_redelivered {
             cx.table.set(handle, REDELIVERED, false);
             // An archive or remove may have been delivered twice although it is needed only once, so have it
             // checked first. A restore is delivered again after an MDT restart, and is still needed.
-            cx.table.set(handle, ENDED_BEFORE, kind != Kind::Restore);
-            return AfterEnd::Requeue;
+            cx.table.set(handle, COMPLETED_BEFORE, kind != Kind::Restore);
+            return AfterCompletion::Requeue;
         }
 
-        if self.was_refused_as_bound(cx, handle, status) { AfterEnd::Unbind } else { AfterEnd::Final }
+        if self.was_rejected_as_bound(cx, handle, status) {
+            AfterCompletion::Unbind
+        } else {
+            AfterCompletion::Final
+        }
     }
 
     /// Returns an investigation for an archive or remove whose error may have come from the MDT. This applies
     /// to ENOENT, to eviction errors, and to any error after the MDT had forgotten the request.
-    pub fn unacknowledged_end(
+    pub fn investigation_for_error(
         &mut self,
         cx: &Context,
         handle: Handle,
@@ -114,9 +120,9 @@ impl Mdt {
         let key = request.key();
         let kind = request.kind;
         let lost_at_mdt = request.has(LOST_AT_MDT);
-        let was_rejected = acknowledgement == Acknowledgement::Refused;
+        let was_rejected = acknowledgement == Acknowledgement::Rejected;
         let may_be_evicted =
-            EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRefused;
+            EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRejected;
 
         // A copytool's own error never reaches an MDT that has forgotten the request.
         let may_have_missed_mdt =
@@ -142,7 +148,11 @@ impl Mdt {
             "request failed; checking whether the MDT received the completion"
         );
         // An MDT that was only briefly unreachable still has the request, so send a keepalive first.
-        Some(LostRequest::new(if may_be_evicted && !lost_at_mdt { Stage::Confirm } else { Stage::CheckFile }))
+        Some(LostRequest::new(if may_be_evicted && !lost_at_mdt {
+            InvestigationStage::Confirm
+        } else {
+            InvestigationStage::CheckFile
+        }))
     }
 
     /// Returns an investigation for a failed restore that the MDT may still be waiting for.
@@ -155,7 +165,7 @@ impl Mdt {
     ///
     /// If the MDT still has the restore, it is run once more. If the MDT is still waiting after that, the
     /// coordinator reports the error itself, so that readers do not have to wait for the MDT's timeout.
-    fn unacknowledged_restore(
+    fn investigation_for_failed_restore(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -170,7 +180,7 @@ impl Mdt {
         let request = cx.table.at(handle);
         let key = request.key();
         let may_have_missed_delivery = request.has(RECOVERED | CLAIMED | REJOINED);
-        let has_next_step = request.has(REDELIVERED) || self.was_refused_as_bound(cx, handle, status);
+        let has_next_step = request.has(REDELIVERED) || self.was_rejected_as_bound(cx, handle, status);
         if has_next_step && !may_have_missed_delivery {
             return None;
         }
@@ -186,7 +196,7 @@ impl Mdt {
         Some(LostRequest {
             status,
             is_last_attempt: is_second_attempt,
-            ..LostRequest::new(Stage::Acknowledged)
+            ..LostRequest::new(InvestigationStage::Acknowledged)
         })
     }
 
@@ -195,8 +205,8 @@ impl Mdt {
         self.lost.of.get(&handle).map_or((None, ENOENT), |lost| (Some(lost.mover.clone()), lost.status))
     }
 
-    fn was_refused(&self, handle: Handle) -> bool {
-        self.lost.of.get(&handle).is_some_and(|lost| lost.was_refused)
+    fn was_rejected(&self, handle: Handle) -> bool {
+        self.lost.of.get(&handle).is_some_and(|lost| lost.was_rejected)
     }
 
     /// Handles a successful keepalive, which shows that the MDT knows the request.
@@ -209,8 +219,10 @@ impl Mdt {
     ) -> Decision {
         let lost = self.lost.of.get(&handle);
         let has_failed_twice =
-            lost.is_some_and(|lost| lost.stage == Stage::Acknowledged && lost.is_last_attempt);
-        if !has_failed_twice || self.lost.answered(handle, number, &[Stage::Acknowledged]).is_none() {
+            lost.is_some_and(|lost| lost.stage == InvestigationStage::Acknowledged && lost.is_last_attempt);
+        if !has_failed_twice
+            || self.lost.answered(handle, number, &[InvestigationStage::Acknowledged]).is_none()
+        {
             return self.known_at_mdt(cx, handle);
         }
 
@@ -223,17 +235,17 @@ impl Mdt {
              directly"
         );
 
-        let recorded = self.record_end(cx, &item, status, effects);
-        if !self.was_refused(handle) {
+        let recorded = self.store_completion(cx, &item, status, effects);
+        if !self.was_rejected(handle) {
             self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
         }
-        self.end_at_lustre(item, status, recorded, effects);
-        Decision::Failed(handle, status)
+        self.send_completion(item, status, recorded, effects);
+        Decision::ErrorIsFinal(handle, status)
     }
 
     /// Handles a reply that the MDT no longer knows a failed restore, which indicates that it received the
     /// completion.
-    pub(super) fn end_acknowledged(
+    pub(super) fn completion_acknowledged(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -245,17 +257,17 @@ impl Mdt {
             // Require a second such reply: the first may belong to a query from before the MDT delivered the
             // restore again.
             lost.was_unknown_once = true;
-            self.ask_later(cx, handle);
+            self.query_later(cx, handle);
             return Decision::Wait;
         }
-        if self.was_refused(handle) {
+        if self.was_rejected(handle) {
             // The MDT has forgotten the restore instead, and delivers it again if a restart was the cause.
-            self.ask_now(cx, handle, Stage::Wanted);
+            self.query_now(cx, handle, InvestigationStage::StillNeeded);
             return Decision::Wait;
         }
 
         let (mover, status) = self.reported_failure(handle);
         self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
-        Decision::Failed(handle, status)
+        Decision::ErrorIsFinal(handle, status)
     }
 }
