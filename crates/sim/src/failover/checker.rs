@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_core::failover::Epoch;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 
@@ -93,7 +94,7 @@ impl Checker {
         sent: u64,
         epoch: Epoch,
         report: &mut Report,
-    ) -> Result<TermId, String> {
+    ) -> Result<TermId> {
         self.check_epoch(now, node, master, epoch)?;
 
         report.terms += 1;
@@ -123,7 +124,8 @@ impl Checker {
             if epoch < self.shown[node] {
                 return Err(format!(
                     "daemon{node} begins a term with epoch {epoch}, although it has seen a later one"
-                ));
+                )
+                .into());
             }
         }
 
@@ -131,13 +133,15 @@ impl Checker {
             if earlier.master == master {
                 Check::EpochGrowsOnOneMaster.reached();
                 if epoch <= earlier.epoch {
-                    return Err(format!("epoch {epoch} is not the highest on its redis master"));
+                    return Err(format!("epoch {epoch} is not the highest on its redis master").into());
                 }
             }
             if !self.scenario.has_wrong_clocks && earlier.began + TIMEOUT < now {
                 Check::EpochFollowsTheClock.reached();
                 if epoch <= earlier.epoch {
-                    return Err(format!("epoch {epoch} is not the highest, although the clocks are right"));
+                    return Err(
+                        format!("epoch {epoch} is not the highest, although the clocks are right").into()
+                    );
                 }
             }
         }
@@ -198,7 +202,7 @@ impl Checker {
         } else {
             return Ok(());
         };
-        Err(format!("term {} sends a message {problem}", id.0))
+        Err(format!("term {} sends a message {problem}", id.0).into())
     }
 
     /// Records and checks a coordinator's decision to dispatch a request.
@@ -211,7 +215,8 @@ impl Checker {
                 return Err(format!(
                     "term {} dispatches a REMOVE without a recent test for higher epochs",
                     term.0
-                ));
+                )
+                .into());
             }
         }
 
@@ -220,12 +225,7 @@ impl Checker {
     }
 
     /// Returns the dispatch of a request that a mover has received.
-    pub fn received(
-        &self,
-        mover: usize,
-        sender: Option<TermId>,
-        key: RequestKey,
-    ) -> Result<Dispatch, String> {
+    pub fn received(&self, mover: usize, sender: Option<TermId>, key: RequestKey) -> Result<Dispatch> {
         let matches = |dispatch: &&Dispatch| {
             (dispatch.mover, Some(dispatch.term), dispatch.key) == (mover, sender, key)
         };
@@ -238,7 +238,7 @@ impl Checker {
             Check::RequestHasCurrentEpoch.reached();
         }
         if self.is_outdated_for(mover, dispatch.term) {
-            return Err(format!("mover{mover} receives {key} under an old epoch"));
+            return Err(format!("mover{mover} receives {key} under an old epoch").into());
         }
         Ok(*dispatch)
     }
@@ -257,7 +257,7 @@ impl Checker {
             Check::DaemonHasCurrentEpoch.reached();
         }
         if self.is_outdated_for(mover, term) {
-            return Err(format!("mover{mover} accepts term {}, which has an old epoch", term.0));
+            return Err(format!("mover{mover} accepts term {}, which has an old epoch", term.0).into());
         }
 
         // The C library ignores epochs.

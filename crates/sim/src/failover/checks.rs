@@ -1,7 +1,8 @@
 //! The list of the checks of the failover simulator.
 
 crate::coverage::checks! {
-    /// After the faults have stopped, one daemon is active, all movers work for it, and every request succeeds.
+    /// After the faults have stopped, one daemon is active, all movers work for it, and every request
+    /// succeeds.
     AllWorkCompletes: Common,
 
     /// A term begins only after a reply from redis, and not within another term of the same daemon.
@@ -10,7 +11,8 @@ crate::coverage::checks! {
     EpochIsNotBelowSeenOnes: Common,
     /// A term's epoch is higher than those of the earlier terms on the same redis master.
     EpochGrowsOnOneMaster: Common,
-    /// If the clocks are right, a term's epoch is higher than those of the terms that began a timeout earlier.
+    /// If the clocks are right, a term's epoch is higher than those of the terms that began a timeout
+    /// earlier.
     EpochFollowsTheClock: Common,
 
     /// A term sends nothing after its lease has expired or was granted again.

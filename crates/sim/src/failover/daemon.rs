@@ -1,6 +1,7 @@
 //! The daemons' nodes and processes, and the shell of the election.
 //!
-//! It follows `failover/elector.rs` and `daemon/failover.rs` in `hsm-daemon/src`, and `lustre/src/witness.rs`.
+//! It follows `failover/elector.rs` and `daemon/failover.rs` in `hsm-daemon/src`, and
+//! `lustre/src/witness.rs`.
 
 use std::time::Duration;
 
@@ -163,7 +164,9 @@ impl World {
         match (&event, process.last_exchange) {
             (Event::Exchanged(Ok(observation)), Some((_, sent, epoch))) => {
                 self.checker.shown(node, epoch);
-                if let Some(term) = process.term.as_ref().filter(|_| observation.swapped) {
+                if observation.swapped
+                    && let Some(term) = &process.term
+                {
                     self.checker.renewed(term.id, sent);
                 }
             }
@@ -202,10 +205,13 @@ impl World {
             }
             (Effect::CheckWitness(epoch), _) => self.check_witness(id, self.now, epoch),
             (Effect::Lead(elected), None) => return self.begin_term(node, elected),
-            (Effect::Lead(_), Some(_)) => return Err(format!("daemon{node} begins a term within a term")),
+            (Effect::Lead(_), Some(_)) => {
+                return Err(format!("daemon{node} begins a term within a term").into());
+            }
             (Effect::Extend(until), _) => {
-                let is_valid = self.may_act(node);
-                if let Some(term) = self.nodes[node].term_mut().filter(|_| is_valid) {
+                if self.may_act(node)
+                    && let Some(term) = self.nodes[node].term_mut()
+                {
                     term.valid_until = Some(until);
                 }
             }

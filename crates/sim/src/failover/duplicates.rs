@@ -26,8 +26,8 @@ pub struct Dispatch {
     pub at: u64,
 }
 
-/// A recovery that may have lacked earlier writes: the first on a master, or one from a snapshot that was made
-/// with another master.
+/// A recovery that may have lacked earlier writes: the first on a master, or one from a snapshot that was
+/// made with another master.
 #[derive(Debug)]
 pub struct Takeover {
     master: MasterId,
@@ -79,8 +79,8 @@ impl Checker {
     }
 
     /// Checks that a daemon's call to the MDT does not resubmit a remove. The MDT forgets no request in this
-    /// simulator, so the original one has completed, and a new remove would delete a later copy. `is_wanted` means
-    /// that the user's last request for the file is a remove too.
+    /// simulator, so the original one has completed, and a new remove would delete a later copy. `is_wanted`
+    /// means that the user's last request for the file is a remove too.
     pub fn check_not_resubmitted(&self, call: &LustreCall, is_wanted: bool) -> Step {
         let key = match call {
             LustreCall::Request { item, .. } => item.key(),
@@ -97,7 +97,7 @@ impl Checker {
             Check::FinishedRemoveIsNotResubmitted.reached();
         }
         if matches!(call, LustreCall::Request { item, .. } if item.action == Action::Remove) {
-            return Err(format!("REMOVE {key} is resubmitted after it has completed"));
+            return Err(format!("REMOVE {key} is resubmitted after it has completed").into());
         }
         Ok(())
     }
@@ -142,15 +142,16 @@ impl Checker {
             return Err(format!(
                 "{action} {} runs twice: on mover{} for term {}, and on mover{} for term {}",
                 first.key, first.mover, first.term.0, second.mover, second.term.0
-            ));
+            )
+            .into());
         };
         *counter += 1;
         self.excused.insert(first.key);
         Ok(())
     }
 
-    /// Returns the terms on another master for which the first mover has worked, and that were active after the
-    /// master of the second dispatch had granted its first lease.
+    /// Returns the terms on another master for which the first mover has worked, and that were active after
+    /// the master of the second dispatch had granted its first lease.
     fn rivals(&self, first: &Dispatch, second: &Dispatch) -> Vec<&TermFacts> {
         let master = self.terms[second.term.0].master;
         let since = self.terms.iter().find(|term| term.master == master).map_or(0, |term| term.began);
@@ -162,8 +163,8 @@ impl Checker {
         self.terms.iter().filter(is_rival).collect()
     }
 
-    /// Returns whether the first mover missed the term of the second dispatch, and then reconnected to a term whose
-    /// redis may have lost that dispatch.
+    /// Returns whether the first mover missed the term of the second dispatch, and then reconnected to a term
+    /// whose redis may have lost that dispatch.
     fn was_claimed_late(&self, first: &Dispatch, second: &Dispatch) -> bool {
         let missed = &self.terms[second.term.0];
         let has_accepted = |term: &TermFacts| {

@@ -1,4 +1,5 @@
-//! Injects the faults. Most of them hit an active daemon, and a redis failover often comes with a second fault.
+//! Injects the faults. Most of them hit an active daemon, and a redis failover often comes with a second
+//! fault.
 
 use super::daemon::wall_error;
 use super::redis::{Data, MasterId};
@@ -175,7 +176,8 @@ impl World {
         ));
     }
 
-    /// Cuts the busiest mover off from the daemons that could take over, so that it cannot claim its requests.
+    /// Cuts the busiest mover off from the daemons that could take over, so that it cannot claim its
+    /// requests.
     fn hide_mover_from_standbys(&mut self) {
         let Some(mover) = (0..self.movers.len()).max_by_key(|mover| self.movers[*mover].shim.in_flight())
         else {
@@ -207,8 +209,12 @@ impl World {
         let clock = self.nodes[node].clock(self.now);
         let Some(process) = &self.nodes[node].process else { return };
         let Some(term) = &process.term else { return };
-        let successor =
-            process.election.successor(clock.mono, None).ok().filter(|_| !self.fault_rng.one_in(3));
+
+        // One time in three, the operator names no successor.
+        let mut successor = process.election.successor(clock.mono, None).ok();
+        if successor.is_some() && self.fault_rng.one_in(3) {
+            successor = None;
+        }
         self.note(format_args!("operator: daemon{node} hands over to {successor:?}"));
         self.after(0, Task::Term(term.id, TermTask::HandOver(successor)));
     }

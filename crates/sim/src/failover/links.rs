@@ -193,7 +193,9 @@ impl World {
             );
             link.to_mover.push_back(reply);
             link.closed_by_daemon = true;
-        } else if let Some(target) = target.filter(|_| link.forwarded.is_none()) {
+        } else if link.forwarded.is_none()
+            && let Some(target) = target
+        {
             self.report.forwarded += 1;
             link.forwarded = Some(active.epoch);
             link.target = target;

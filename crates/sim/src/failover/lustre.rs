@@ -96,7 +96,8 @@ impl World {
         self.deliver_lists();
     }
 
-    /// Writes the MDT's action lists to the daemons' pipes. A list is lost if its term ends before reading it.
+    /// Writes the MDT's action lists to the daemons' pipes. A list is lost if its term ends before reading
+    /// it.
     fn deliver_lists(&mut self) {
         while let Some(effect) = self.lustre.effects.pop() {
             let mdt::Effect::Deliver { delivery, client, frame } = effect else { continue };
@@ -173,7 +174,7 @@ impl World {
                 }
             }
             Effect::Operator { .. } => return Ok(()),
-            other => return Err(format!("unexpected effect from daemon{node}: {other:?}")),
+            other => return Err(format!("unexpected effect from daemon{node}: {other:?}").into()),
         };
         let delay = self.rng.below(2 * MILLI);
         self.after(delay, Task::Term(id, TermTask::Feed(Box::new(event))));
@@ -186,7 +187,10 @@ impl World {
     /// its predecessors. After `settle_ms` it adopts all requests.
     pub fn reconcile(&mut self, node: usize) -> Step {
         let state = &self.nodes[node];
-        let Some(term) = state.term().filter(|_| state.lustre_cut_until <= self.now) else { return Ok(()) };
+        if self.now < state.lustre_cut_until {
+            return Ok(());
+        }
+        let Some(term) = state.term() else { return Ok(()) };
         let Phase::Serving { since } = term.phase else { return Ok(()) };
         let is_known = |record: &mdt::Record| {
             term.queue.requests.contains_key(&RequestKey { cookie: record.cookie, fid: record.fid })
@@ -238,7 +242,7 @@ impl World {
         self.lustre.files[number].request = Some((action, self.lustre.fs.ledger().count()));
         let request = UserRequest { archive_id: 1, ..UserRequest::new(action, [fid], b"") };
         let result = self.call(USERS, Call::Request(request));
-        result.map(drop).map_err(|errno| format!("the MDT rejects {action:?} {fid}: {errno}"))
+        result.map(drop).map_err(|errno| format!("the MDT rejects {action:?} {fid}: {errno}").into())
     }
 
     /// Returns whether the user's last request, or a resubmission of it, has succeeded.

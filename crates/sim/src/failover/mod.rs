@@ -29,5 +29,5 @@ use crate::lustre_version::LustreVersion;
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
-    world::World::new(seed, lustre, trace).run()
+    world::World::new(seed, lustre, trace).run().map_err(|violation| violation.to_string())
 }

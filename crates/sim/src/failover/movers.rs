@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_base::error::Context;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::message::{Features, Message};
@@ -122,7 +123,10 @@ impl World {
         self.hash(bytes.len() as u64);
         self.shim(mover, Event::Received { conn, bytes })?;
         let state = &self.movers[mover];
-        let Some(term) = sender.filter(|_| !was_ready) else { return Ok(()) };
+        if was_ready {
+            return Ok(());
+        }
+        let Some(term) = sender else { return Ok(()) };
         if state.shim.is_ready() {
             self.note(format_args!("mover{mover}: works for term {}", term.0));
             let earlier = state.attempts.values().filter(|attempt| attempt.dispatch.term != term);
@@ -143,7 +147,7 @@ impl World {
             self.shim_effect(mover, effect)?;
         }
         while let Some(list) = self.movers[mover].shim.take_list(Mono(self.now)) {
-            let list = ActionList::parse(&list).map_err(|error| format!("invalid action list: {error}"))?;
+            let list = ActionList::parse(&list).context("invalid action list")?;
             for item in list.items.iter().filter_map(|item| ActionItem::from_list(&list, item)) {
                 self.begin(mover, item)?;
             }
@@ -171,7 +175,7 @@ impl World {
             Effect::Log { text, .. } => self.note(format_args!("mover{mover}: {text}")),
             Effect::Revived { .. } => {}
             Effect::Probe { .. } | Effect::EndAtLustre { .. } => {
-                return Err(format!("mover{mover} treats a request as never begun: {effect:?}"));
+                return Err(format!("mover{mover} treats a request as never begun: {effect:?}").into());
             }
         }
         Ok(())
@@ -184,8 +188,8 @@ impl World {
             return Ok(());
         };
         state.decoder.push(bytes);
-        while let Some(object) = state.decoder.next_object().map_err(|error| error.to_string())? {
-            let mut message = parse_message(object).map_err(|error| error.to_string())?;
+        while let Some(object) = state.decoder.next_object()? {
+            let mut message = parse_message(object)?;
             if let (Message::Ehlo(ehlo), Some(_)) = (&mut message, state.only_host) {
                 // The C library announces no features, so it gets neither a lease nor an epoch.
                 ehlo.features = Features::default();

@@ -1,7 +1,7 @@
 //! Tracks the movers that a term must list in its store, so that a successor waits for their claims.
 //!
-//! A request may run twice if redis has lost the listing of its mover. The checker must not read the listing from
-//! the daemon's records, because a daemon that lists no mover would then excuse every duplicate.
+//! A request may run twice if redis has lost the listing of its mover. The checker must not read the listing
+//! from the daemon's records, because a daemon that lists no mover would then excuse every duplicate.
 
 use std::collections::{BTreeMap, BTreeSet};
 

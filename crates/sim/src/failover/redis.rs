@@ -1,4 +1,5 @@
-//! A model of redis with Sentinel: a series of masters, each of which starts from an outdated copy of another.
+//! A model of redis with Sentinel: a series of masters, each of which starts from an outdated copy of
+//! another.
 //!
 //! The exchange follows `hsm-store/src/redis/lease.rs`.
 
@@ -107,8 +108,14 @@ impl World {
     /// Returns the master to which a new connection from this node would lead.
     pub fn master_of(&self, node: usize) -> Option<MasterId> {
         let node = &self.nodes[node];
-        let master = self.redis.replaced.filter(|_| node.uses_replaced_master).or(self.redis.current);
-        master.filter(|_| node.redis_cut_until <= self.now)
+        if self.now < node.redis_cut_until {
+            return None;
+        }
+        if node.uses_replaced_master {
+            self.redis.replaced.or(self.redis.current)
+        } else {
+            self.redis.current
+        }
     }
 
     /// Executes an exchange, and schedules its result.

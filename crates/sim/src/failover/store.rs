@@ -41,7 +41,8 @@ impl World {
         let is_valid = self.may_act(node);
         let Some(term) = self.nodes[node].term() else { return Ok(()) };
         let (id, master, epoch, intact) = (term.id, term.master, term.elected.epoch, term.elected.intact);
-        let Some(data) = self.redis.data(master).filter(|_| is_valid && reached == Some(master)) else {
+        let data = if is_valid && reached == Some(master) { self.redis.data(master) } else { None };
+        let Some(data) = data else {
             let failed = Finish::Failed("cannot read the queue".to_owned());
             return self
                 .finish_term(node, if is_valid && reached.is_none() { failed } else { Finish::Interrupted });
@@ -87,10 +88,11 @@ impl World {
         let is_valid = self.may_act(node);
         let reached_at = self.nodes[node].redis_cut_until.max(self.now);
         let Some(term) = self.nodes[node].term_mut() else { return };
-        let Some(expected) = term.stamp.filter(|_| is_valid && !term.is_writing && !term.unsent.is_empty())
-        else {
+        if !is_valid || term.is_writing || term.unsent.is_empty() {
             return;
-        };
+        }
+        let Some(expected) = term.stamp else { return };
+
         term.is_writing = true;
         let id = term.id;
         let stamp = Stamp { commit: term.gate.last(), ..expected };

@@ -1,6 +1,7 @@
 //! The shell of one term: its coordinator, its tenure, and its start and end.
 //!
-//! It follows `daemon/{failover,term,stop}.rs` and `shell` in `hsm-daemon/src`, and `hsm-store/src/tenure.rs`.
+//! It follows `daemon/{failover,term,stop}.rs` and `shell` in `hsm-daemon/src`, and
+//! `hsm-store/src/tenure.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -115,7 +116,7 @@ impl World {
 
         Check::TermBeginsWithLease.reached();
         let Some((master, sent, _)) = process.last_exchange else {
-            return Err(format!("daemon{node} begins a term without a reply from redis"));
+            return Err(format!("daemon{node} begins a term without a reply from redis").into());
         };
         let id = self.checker.term_began(self.now, node, master, sent, elected.epoch, &mut self.report)?;
         if let Some(data) = self.redis.data(master) {
@@ -279,8 +280,9 @@ impl World {
         let id = term.id;
         let may_send = term.valid_until.is_some_and(|until| clock.mono < until);
         for effect in effects.visible {
-            if let Effect::Work { conn, list } = &effect
-                && let Some(link) = self.links.get(&LinkId(conn.0)).filter(|_| may_send)
+            if may_send
+                && let Effect::Work { conn, list } = &effect
+                && let Some(link) = self.links.get(&LinkId(conn.0))
             {
                 for item in &list.items {
                     self.checker.dispatched(self.now, id, link.mover, item)?;
@@ -299,8 +301,11 @@ impl World {
 
     /// Releases the messages and calls whose commits are stored, if the tenure is valid.
     pub fn flush(&mut self, node: usize) -> Step {
-        let is_valid = self.may_act(node);
-        let Some(term) = self.nodes[node].term_mut().filter(|_| is_valid) else { return Ok(()) };
+        if !self.may_act(node) {
+            return Ok(());
+        }
+        let Some(term) = self.nodes[node].term_mut() else { return Ok(()) };
+
         let id = term.id;
         let mut messages = Vec::new();
         let mut closed = Vec::new();
@@ -314,7 +319,7 @@ impl World {
                     }
                     Next::Wait => break,
                     Next::Close(_) => break closed.push(*link),
-                    Next::Produce(_) => return Err(format!("daemon{node} sends a status to a mover")),
+                    Next::Produce(_) => return Err(format!("daemon{node} sends a status to a mover").into()),
                 }
             }
         }

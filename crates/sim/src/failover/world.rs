@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_core::failover::{self, Epoch};
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use coordinatool_hsm_protocol::failover::Exchange;
@@ -32,7 +33,7 @@ const LIVENESS_LIMIT: u64 = 300 * SECOND;
 const MAX_EVENTS: u64 = 1_000_000;
 
 /// The result of a step. An error is a violated invariant.
-pub type Step = Result<(), String>;
+pub type Step = Result;
 
 /// The number of a term within the run, in the order in which the terms began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -161,7 +162,7 @@ impl World {
     }
 
     /// Runs the event loop until all work has completed or a check fails.
-    pub fn run(mut self) -> Result<Report, String> {
+    pub fn run(mut self) -> Result<Report> {
         let mut next_review = self.scenario.faults_end;
         loop {
             let (at, due) = self.next_due();
@@ -176,7 +177,7 @@ impl World {
                 Due::Mdt => self.tick_mdt(),
             }
             if self.report.events > MAX_EVENTS {
-                return Err("the run exceeded the event limit".to_owned());
+                return Err("the run exceeded the event limit".into());
             }
             if self.now >= next_review {
                 next_review = self.now + SECOND / 2;
@@ -189,7 +190,8 @@ impl World {
                     return Err(format!(
                         "work is unfinished long after the last fault: {}",
                         self.outstanding()
-                    ));
+                    )
+                    .into());
                 }
             }
         }
@@ -223,7 +225,7 @@ impl World {
 
     fn perform_next(&mut self) -> Step {
         let Some((_, task)) = self.schedule.pop_first() else {
-            return Err("the simulation is stuck: no event is scheduled".to_owned());
+            return Err("the simulation is stuck: no event is scheduled".into());
         };
         let node = match &task {
             Task::Election(id, _) => self.node_of_process(*id),
@@ -259,8 +261,8 @@ impl World {
 
     /// Returns whether one daemon is active, all movers work for it, and all requests have completed.
     ///
-    /// The queue may keep a restore whose completion redis has lost. If the file was released again, the daemon
-    /// waits for a redelivery until the MDT's timeout, which is after the end of an overdue run.
+    /// The queue may keep a restore whose completion redis has lost. If the file was released again, the
+    /// daemon waits for a redelivery until the MDT's timeout, which is after the end of an overdue run.
     fn is_finished(&self, is_overdue: bool) -> bool {
         let mut terms = self.nodes.iter().filter_map(Node::term);
         let (Some(term), None) = (terms.next(), terms.next()) else { return false };

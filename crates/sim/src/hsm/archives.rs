@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use libc::{EACCES, ENOSPC};
 
@@ -106,7 +107,7 @@ impl World {
 
     /// Checks that a mover receives no request for an archive that it has just reported as full. This applies
     /// only to runs without other faults.
-    pub(super) fn check_archive_not_full(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
+    pub(super) fn check_archive_not_full(&mut self, mover: usize, item: &ActionItem) -> Result {
         let quiet = self.scenario.fault_every == 0 && self.scenario.orders.mean_interval == 0;
         let reported_at = self.archives.full.get(&(mover, item.archive_id)).copied();
         let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
@@ -131,6 +132,7 @@ impl World {
             item.key(),
             (dispatched - reported_at) / SECOND,
             item.archive_id
-        ))
+        )
+        .into())
     }
 }

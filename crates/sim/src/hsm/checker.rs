@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::RequestKey;
 use lustre_sim::mdt::{Action, LedgerEntry, RecordStatus};
 
@@ -51,8 +52,8 @@ impl World {
             && mdt.is_some_and(|mdt| mdt.is_up() && mdt.running().all(|r| r.record.cookie != entry.cookie))
     }
 
-    /// Returns whether a reader hangs because a user cancelled a restore that the MDT had not started. The MDT then
-    /// accepts no completion for it, and keeps the layout locked until its coordinator is shut down.
+    /// Returns whether a reader hangs because a user cancelled a restore that the MDT had not started. The
+    /// MDT then accepts no completion for it, and keeps the layout locked until its coordinator is shut down.
     fn hangs_in_lustre(&self, file: &UserFile) -> bool {
         let Some(fid) = file.fid else { return false };
         let is_abandoned = |restore: &LedgerEntry| {
@@ -103,7 +104,7 @@ impl World {
     }
 
     /// Checks the result of the run against the MDTs' ledger and the state of the files.
-    pub(super) fn check_final_state(&mut self) -> Result<(), String> {
+    pub(super) fn check_final_state(&mut self) -> Result {
         for entry in self.fs.ledger() {
             self.report.requests += 1;
             let forgotten = self.forgotten.contains(&(entry.mdt, entry.cookie));
@@ -125,17 +126,22 @@ impl World {
                         return Err(format!(
                             "{} timed out at the MDT because it made no progress",
                             describe_entry(entry)
-                        ));
+                        )
+                        .into());
                     }
                 }
-                status => return Err(format!("the request for {} has not completed: {status:?}", entry.fid)),
+                status => {
+                    return Err(format!("the request for {} has not completed: {status:?}", entry.fid).into());
+                }
             }
 
             self.check_keepalive_interval(entry)?;
 
             Check::OneCompletionPerStart.reached();
             if entry.accepted_ends > entry.started.max(1) {
-                return Err(format!("{} cookie {:#x} was completed more than once", entry.fid, entry.cookie));
+                return Err(
+                    format!("{} cookie {:#x} was completed more than once", entry.fid, entry.cookie).into()
+                );
             }
         }
 
@@ -148,7 +154,7 @@ impl World {
             let Some(state) = self.fs.file(fid) else { continue };
             Check::ReadersGetTheirData.reached();
             if state.released() {
-                return Err(format!("{fid} is still released although its user tried to read it"));
+                return Err(format!("{fid} is still released although its user tried to read it").into());
             }
         }
         Ok(())

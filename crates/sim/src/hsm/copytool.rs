@@ -1,5 +1,6 @@
 //! Drives the simulated movers: their connections and the steps of each copy.
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::errno::NO_COPY;
 use coordinatool_hsm_protocol::shim::{Effect, End as EndOf, Event};
@@ -45,7 +46,7 @@ pub(super) fn mdt_action(action: Action) -> mdt::Action {
 }
 
 /// Checks that mover `number` serves the archive of a request that it has received.
-fn check_serves_archive(number: usize, mover: &Mover, item: &ActionItem) -> Result<(), String> {
+fn check_serves_archive(number: usize, mover: &Mover, item: &ActionItem) -> Result {
     // An empty list stands for all archives.
     if mover.plan.archives.is_empty() {
         return Ok(());
@@ -57,13 +58,15 @@ fn check_serves_archive(number: usize, mover: &Mover, item: &ActionItem) -> Resu
             "mover{number} received {} for archive {}, which it does not serve",
             item.key(),
             item.archive_id
-        ));
+        )
+        .into());
     }
     Ok(())
 }
 
-/// Checks the number of requests of one kind that mover `number` has got from daemon process `since` or later.
-fn check_limit(number: usize, mover: &Mover, action: Action, since: u64) -> Result<(), String> {
+/// Checks the number of requests of one kind that mover `number` has got from daemon process `since` or
+/// later.
+fn check_limit(number: usize, mover: &Mover, action: Action, since: u64) -> Result {
     let [max_archive, max_restore, max_remove] = mover.plan.limits;
     let limit = match action {
         Action::Archive => max_archive,
@@ -77,13 +80,14 @@ fn check_limit(number: usize, mover: &Mover, action: Action, since: u64) -> Resu
     if holding > limit as usize {
         return Err(format!(
             "mover{number} holds {holding} {action} requests, more than its limit of {limit}"
-        ));
+        )
+        .into());
     }
     Ok(())
 }
 
 impl World {
-    pub(super) fn start_mover(&mut self, mover: usize) -> Result<(), String> {
+    pub(super) fn start_mover(&mut self, mover: usize) -> Result {
         let client = self.mount("mover");
         let state = &mut self.movers[mover];
         if state.shim.is_some() {
@@ -95,7 +99,7 @@ impl World {
         self.shim(mover, Event::WorkWanted)
     }
 
-    pub(super) fn crash_mover(&mut self, mover: usize) -> Result<(), String> {
+    pub(super) fn crash_mover(&mut self, mover: usize) -> Result {
         let Some(state) = self.movers.get_mut(mover).filter(|m| m.shim.is_some()) else { return Ok(()) };
         self.report.mover_crash_busy += u64::from(!state.attempts.is_empty());
         let links: Vec<_> = state.links.values().copied().collect();
@@ -119,7 +123,7 @@ impl World {
     }
 
     /// Passes an event to a mover's state machine and executes the effects.
-    pub(super) fn shim(&mut self, mover: usize, event: Event<'_>) -> Result<(), String> {
+    pub(super) fn shim(&mut self, mover: usize, event: Event<'_>) -> Result {
         let mut effects = Vec::new();
         let now = self.clock().mono;
         let Some(shim) = &mut self.movers[mover].shim else { return Ok(()) };
@@ -135,7 +139,7 @@ impl World {
         Ok(())
     }
 
-    fn shim_effect(&mut self, mover: usize, effect: Effect) -> Result<(), String> {
+    fn shim_effect(&mut self, mover: usize, effect: Effect) -> Result {
         let state = &mut self.movers[mover];
         let incarnation = state.incarnation;
         match effect {
@@ -182,7 +186,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn connecting(&mut self, mover: usize, incarnation: u64, conn: u64) -> Result<(), String> {
+    pub(super) fn connecting(&mut self, mover: usize, incarnation: u64, conn: u64) -> Result {
         if self.daemon.is_none() {
             return self.shim(mover, Event::Disconnected { conn, reason: "connection refused" });
         }
@@ -197,9 +201,9 @@ impl World {
     }
 
     /// Starts one copytool thread for each item of an action list.
-    fn begin_list(&mut self, mover: usize, bytes: &[u8]) -> Result<(), String> {
+    fn begin_list(&mut self, mover: usize, bytes: &[u8]) -> Result {
         let list = ActionList::parse(bytes)
-            .map_err(|error| format!("mover{mover} received an invalid action list: {error}"))?;
+            .with_context(|| format!("mover{mover} received an invalid action list"))?;
         for item in &list.items {
             let Some(item) = ActionItem::from_list(&list, item) else { continue };
             self.note(format_args!("mover{mover}: receives {} {}", item.action, item.key()));
@@ -239,7 +243,8 @@ impl World {
             check_limit(mover, state, action, since)?;
 
             if silent {
-                // lhsmtool_posix: the MDT index cannot be looked up, so the thread returns without begin and end.
+                // lhsmtool_posix: the MDT index cannot be looked up, so the thread returns without begin and
+                // end.
                 state.attempts.remove(&number);
                 self.note(format_args!("mover{mover}: silently drops the request"));
                 continue;
@@ -252,7 +257,7 @@ impl World {
     }
 
     /// Executes the next step of a copytool thread: begin, copy or end.
-    pub(super) fn step(&mut self, mover: usize, number: u64) -> Result<(), String> {
+    pub(super) fn step(&mut self, mover: usize, number: u64) -> Result {
         let now = self.clock().mono;
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number).cloned() else { return Ok(()) };
@@ -302,7 +307,7 @@ impl World {
             if progress && item.action != Action::Remove {
                 // Our library reports restore progress under the file's own FID, so that the MDT does not
                 // bind the restore to this mover.
-                let fid = attempt.volatile.filter(|_| c_library).unwrap_or(item.fid);
+                let fid = if c_library { attempt.volatile.unwrap_or(item.fid) } else { item.fid };
                 let extent = Extent { offset: attempt.steps * 10, length: 10 };
                 let report = Progress { extent, ..Progress::keepalive(fid, item.cookie) };
                 self.call(
@@ -328,7 +333,8 @@ impl World {
                 return Err(format!(
                     "mover{mover} executes REMOVE {} after it acknowledged the cancel",
                     item.key()
-                ));
+                )
+                .into());
             }
         }
 
@@ -345,7 +351,7 @@ impl World {
     }
 
     /// Executes the last step of a copy, which moves the data. Returns an errno, or 0.
-    pub(super) fn copy(&mut self, attempt: &Attempt) -> Result<i32, String> {
+    pub(super) fn copy(&mut self, attempt: &Attempt) -> Result<i32> {
         let fid = attempt.item.fid;
         Ok(match attempt.item.action {
             Action::Archive => match self.contents.get(&fid).copied() {
@@ -399,7 +405,7 @@ impl World {
         self.plan_step(mover, number);
     }
 
-    pub(super) fn volatile(&mut self, mover: usize, number: u64, fid: Option<Fid>) -> Result<(), String> {
+    pub(super) fn volatile(&mut self, mover: usize, number: u64, fid: Option<Fid>) -> Result {
         let state = &mut self.movers[mover];
         let incarnation = state.incarnation;
         let client = state.client;
@@ -419,7 +425,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns the error that our library reports for an ARCHIVE. This follows `preload/src/archive_error.rs`.
+    /// Returns the error that our library reports for an ARCHIVE. This follows
+    /// `preload/src/archive_error.rs`.
     pub(super) fn archive_error(&self, fid: Fid, errno: i32) -> i32 {
         let has_current_copy =
             self.fs.file(fid).is_some_and(|file| file.has(HS_ARCHIVED) && !file.has(HS_DIRTY));
@@ -427,13 +434,16 @@ impl World {
     }
 
     /// Sends the completion of an action to the MDT.
-    fn end(&mut self, mover: usize, number: u64) -> Result<(), String> {
+    fn end(&mut self, mover: usize, number: u64) -> Result {
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number) else { return Ok(()) };
         if self.withholds_error(mover, &attempt.item, attempt.error) {
             return self.withhold_error(mover, number);
         }
-        let fid = attempt.volatile.filter(|_| attempt.error == 0).unwrap_or(attempt.item.fid);
+        let fid = match attempt.volatile {
+            Some(volatile) if attempt.error == 0 => volatile,
+            _ => attempt.item.fid,
+        };
         let may_substitute = !state.plan.c_library && attempt.item.action == Action::Archive;
         let errno = if may_substitute { self.archive_error(fid, attempt.error) } else { attempt.error };
         let end = end_of(&attempt.item, fid, errno, attempt.data_version);
@@ -442,7 +452,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn ended(&mut self, mover: usize, number: u64, errno: i32) -> Result<(), String> {
+    pub(super) fn ended(&mut self, mover: usize, number: u64, errno: i32) -> Result {
         let state = &mut self.movers[mover];
         let client = state.client;
         let c_library = state.plan.c_library;
@@ -489,7 +499,7 @@ impl World {
 
     /// Abandons an attempt that may no longer continue. Its descriptors are closed, and nothing is reported
     /// to the MDT.
-    fn abandon(&mut self, mover: usize, number: u64) -> Result<(), String> {
+    fn abandon(&mut self, mover: usize, number: u64) -> Result {
         let state = &mut self.movers[mover];
         let client = state.client;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
@@ -504,7 +514,7 @@ impl World {
         self.shim(mover, Event::Abandoned { key: attempt.item.key() })
     }
 
-    fn cancel(&mut self, mover: usize, item: ActionItem) -> Result<(), String> {
+    fn cancel(&mut self, mover: usize, item: ActionItem) -> Result {
         self.excuse_if_cancelled(item.key());
         let state = &mut self.movers[mover];
         for attempt in state.attempts.values_mut().filter(|a| a.item.key() == item.key()) {
@@ -548,7 +558,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn cancel_ended(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
+    pub(super) fn cancel_ended(&mut self, mover: usize, item: &ActionItem) -> Result {
         let status =
             if self.movers[mover].plan.cancels == OnCancel::Acknowledge { ECANCELED } else { ENOSYS };
         let end = EndOf { key: item.key(), dfid: item.dfid, status, unheard: false, cancel: true };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coordinatool_base::commit::Gate;
+use coordinatool_base::error::{Context, Result};
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::commit::Peers;
 use coordinatool_hsm_core::{AskId, ConnId, Coordinator, Effect, Effects, Event, HsmConfig, Order};
@@ -82,7 +83,8 @@ pub struct Daemon {
     asks: u64,
     /// Which mover holds each request, according to the messages.
     pub(super) holders: Holders,
-    /// Requests sent to movers since the simulator last drained this list, each with the commit that stored it.
+    /// Requests sent to movers since the simulator last drained this list, each with the commit that stored
+    /// it.
     pub sent: Vec<(RequestKey, u64)>,
     /// Requests completed since the simulator last drained this list.
     pub ended: Vec<RequestKey>,
@@ -104,22 +106,22 @@ impl Daemon {
         seed: u64,
         now: Now,
         mut store: Option<Backend>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self> {
         let mut core = Coordinator::new(config.clone(), seed, now);
         let mut effects = Effects::default();
         let mut put = BTreeMap::new();
         let mut reports = BTreeSet::new();
         if let Some(store) = store.as_mut().map(Backend::store) {
             let mut found = Vec::new();
-            let recovery = store
-                .recover(&mut |item, mover| found.push((item, mover)))
-                .map_err(|error| format!("recovery failed: {error}"))?;
+            let recovery =
+                store.recover(&mut |item, mover| found.push((item, mover))).context("recovery failed")?;
             Check::NothingIsQuarantined.reached();
             if !recovery.quarantined.is_empty() {
                 return Err(format!(
                     "the store quarantined records after an ordinary crash: {:?}",
                     recovery.quarantined
-                ));
+                )
+                .into());
             }
             put.extend(found.iter().map(|(item, _)| (item.key(), 0)));
             // The report files of recovered requests still exist.
@@ -164,9 +166,9 @@ impl Daemon {
     }
 
     /// Syncs the store and releases the outputs that were waiting for it.
-    pub fn sync(&mut self, now: Now) -> Result<(), String> {
+    pub fn sync(&mut self, now: Now) -> Result {
         if let Some(store) = self.store.as_mut().map(Backend::store) {
-            store.sync().map_err(|error| format!("sync failed: {error}"))?;
+            store.sync().context("sync failed")?;
         }
         self.synced = self.appended;
         self.gate.stored(self.synced);
@@ -175,7 +177,7 @@ impl Daemon {
 
     /// Runs redis maintenance between commits, including one part of a snapshot. Returns whether redis is
     /// still behind.
-    pub fn maintain_store(&mut self) -> Result<bool, String> {
+    pub fn maintain_store(&mut self) -> Result<bool> {
         let Some(Backend::Redis(redis)) = &mut self.store else { return Ok(false) };
         redis.maintain();
         let from = match (redis.wants_snapshot(), self.snapshot) {
@@ -187,7 +189,7 @@ impl Daemon {
             let next = self.core.stored_slice(from, 3, &mut requests);
             self.snapshot = next.map(|next| (number, next));
             let part = Snapshot { number, requests, last: next.is_none() };
-            redis.snapshot(&part).map_err(|error| error.to_string())?;
+            redis.snapshot(&part)?;
         }
         Ok(redis.is_behind())
     }
@@ -201,10 +203,10 @@ impl Daemon {
     }
 
     /// Stops the daemon cleanly after syncing all changes, and returns its store.
-    pub fn stop(mut self, now: Now) -> Result<Option<Backend>, String> {
+    pub fn stop(mut self, now: Now) -> Result<Option<Backend>> {
         self.sync(now)?;
         if let Some(store) = self.store.as_mut().map(Backend::store) {
-            store.close().map_err(|error| format!("close failed: {error}"))?;
+            store.close().context("close failed")?;
         }
         Ok(self.leave())
     }
@@ -215,7 +217,7 @@ impl Daemon {
     }
 
     /// Accepts a connection from a peer.
-    pub fn accept(&mut self, now: Now, link: LinkId, peer: String) -> Result<(), String> {
+    pub fn accept(&mut self, now: Now, link: LinkId, peer: String) -> Result {
         let conn =
             Conn { decoder: Decoder::new(Limits::default()), outbox: Outbox::default(), replies: None };
         self.conns.insert(link, conn);
@@ -223,7 +225,7 @@ impl Daemon {
     }
 
     /// Handles a closed or broken connection.
-    pub fn gone(&mut self, now: Now, link: LinkId) -> Result<(), String> {
+    pub fn gone(&mut self, now: Now, link: LinkId) -> Result {
         let Some(conn) = self.conns.remove(&link) else { return Ok(()) };
         for cursor in conn.outbox.statuses() {
             self.core.status_drop(cursor);
@@ -237,15 +239,12 @@ impl Daemon {
     }
 
     /// Handles bytes from a peer.
-    pub fn receive(&mut self, now: Now, link: LinkId, bytes: &[u8]) -> Result<(), String> {
+    pub fn receive(&mut self, now: Now, link: LinkId, bytes: &[u8]) -> Result {
         let Some(conn) = self.conns.get_mut(&link) else { return Ok(()) };
         conn.decoder.push(bytes);
         loop {
             let Some(conn) = self.conns.get_mut(&link) else { return Ok(()) };
-            let object = conn
-                .decoder
-                .next_object()
-                .map_err(|error| format!("cannot decode the stream from a mover: {error}"))?;
+            let object = conn.decoder.next_object().context("cannot decode the stream from a mover")?;
             let Some(object) = object else { return Ok(()) };
             let message = parse_message(object).map_err(|error| {
                 format!("cannot parse a message from a mover: {error}: {}", String::from_utf8_lossy(object))
@@ -268,13 +267,13 @@ impl Daemon {
     }
 
     /// Handles bytes from the KUC pipe.
-    pub fn read_pipe(&mut self, now: Now, bytes: &[u8]) -> Result<(), String> {
+    pub fn read_pipe(&mut self, now: Now, bytes: &[u8]) -> Result {
         self.pipe.extend_from_slice(bytes);
         let pipe = std::mem::take(&mut self.pipe);
         let mut rest = &pipe[..];
-        while let Some((frame, len)) = kuc::next_frame(rest).map_err(|error| error.to_string())? {
+        while let Some((frame, len)) = kuc::next_frame(rest)? {
             if let Frame::ActionList(list) = frame {
-                let list = ActionList::parse(list).map_err(|error| error.to_string())?;
+                let list = ActionList::parse(list)?;
                 let items = list.items.iter().filter_map(|item| ActionItem::from_list(&list, item)).collect();
                 self.feed(now, Event::Lustre { items })?;
             }
@@ -285,14 +284,14 @@ impl Daemon {
     }
 
     /// Handles an operator command.
-    pub fn order(&mut self, now: Now, order: Order) -> Result<(), String> {
+    pub fn order(&mut self, now: Now, order: Order) -> Result {
         self.asks += 1;
         let ask = AskId(self.asks);
         self.feed(now, Event::Operator { ask, who: "operator".to_owned(), order })
     }
 
     /// Reconciles the queue with a listing from the MDTs.
-    pub fn reconcile(&mut self, now: Now, steps: Vec<Reconcile>) -> Result<(), String> {
+    pub fn reconcile(&mut self, now: Now, steps: Vec<Reconcile>) -> Result {
         self.asks += 1;
         let ask = AskId(self.asks);
         for step in steps {
@@ -302,7 +301,7 @@ impl Daemon {
     }
 
     /// Passes an event to the coordinator and processes the effects.
-    pub fn feed(&mut self, now: Now, event: Event) -> Result<(), String> {
+    pub fn feed(&mut self, now: Now, event: Event) -> Result {
         self.core.handle(now, event, &mut self.effects);
         // The invariant check scans all state, so run it only for every 64th event.
         self.fed += 1;
@@ -313,12 +312,12 @@ impl Daemon {
     }
 
     /// Appends changes to the store, and holds back visible effects until those changes are durable.
-    fn settle(&mut self, now: Now) -> Result<(), String> {
+    fn settle(&mut self, now: Now) -> Result {
         let commit = if self.effects.store.is_empty() { 0 } else { self.gate.begin() };
         if commit > 0 {
             self.appended = commit;
             if let Some(store) = self.store.as_mut().map(Backend::store) {
-                store.append(&self.effects.store).map_err(|error| format!("append failed: {error}"))?;
+                store.append(&self.effects.store).context("append failed")?;
             } else {
                 self.synced = commit;
                 self.gate.stored(commit);
@@ -341,7 +340,7 @@ impl Daemon {
                 for item in list.items.iter().filter(|item| item.action != Action::Cancel) {
                     Check::StoredBeforeDispatch.reached();
                     if !self.put.contains_key(&item.key()) {
-                        return Err(format!("{} is dispatched but was never stored", item.key()));
+                        return Err(format!("{} is dispatched but was never stored", item.key()).into());
                     }
                     self.dispatched.push(item.clone());
                 }
@@ -393,16 +392,16 @@ impl Daemon {
 
     /// Checks the messages that the daemon sends to a mover.
     ///
-    /// This must happen when they are sent. When a paused mover reads them, another process may be running, whose
-    /// store is in another state.
-    fn check_outgoing(&mut self, link: LinkId, bytes: &[u8]) -> Result<(), String> {
+    /// This must happen when they are sent. When a paused mover reads them, another process may be running,
+    /// whose store is in another state.
+    fn check_outgoing(&mut self, link: LinkId, bytes: &[u8]) -> Result {
         let Some(decoder) = self.conns.get_mut(&link).and_then(|conn| conn.replies.as_mut()) else {
             return Ok(());
         };
         decoder.push(bytes);
         let mut messages = Vec::new();
-        while let Some(object) = decoder.next_object().map_err(|error| error.to_string())? {
-            messages.push(parse_reply(object).map_err(|error| format!("cannot parse a reply: {error}"))?);
+        while let Some(object) = decoder.next_object()? {
+            messages.push(parse_reply(object).context("cannot parse a reply")?);
         }
 
         for message in messages {
@@ -425,7 +424,7 @@ impl Daemon {
     }
 
     /// Checks that a request that is sent to a mover would survive a crash.
-    fn check_durable(&mut self, key: RequestKey) -> Result<(), String> {
+    fn check_durable(&mut self, key: RequestKey) -> Result {
         // The request may have completed while the message waited for the store.
         let Some(&commit) = self.put.get(&key) else { return Ok(()) };
 
@@ -433,14 +432,14 @@ impl Daemon {
             Check::DurableBeforeSending.reached();
         }
         if !self.has_synced(commit) {
-            return Err(format!("{key} is dispatched before it is durable"));
+            return Err(format!("{key} is dispatched before it is durable").into());
         }
         self.sent.push((key, commit));
         Ok(())
     }
 
     /// Releases the messages and effects whose commits are durable.
-    fn flush(&mut self, now: Now) -> Result<(), String> {
+    fn flush(&mut self, now: Now) -> Result {
         let mut written = Vec::new();
         for (link, conn) in &mut self.conns {
             loop {
@@ -474,7 +473,7 @@ impl Daemon {
                 Effect::RemoveReport { name } => {
                     Check::RemovedReportExists.reached();
                     if !self.reports.remove(&name) {
-                        return Err(format!("report {name} is removed but does not exist"));
+                        return Err(format!("report {name} is removed but does not exist").into());
                     }
                 }
                 other => self.outputs.push_back(Output::Effect(other)),

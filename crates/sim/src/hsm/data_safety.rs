@@ -1,6 +1,7 @@
 //! Checks the rules that prevent data loss: which requests may be dispatched, and what movers may do to the
 //! archive.
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_core::Counters;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use lustre_sim::mdt::{LedgerEntry, mdt_index_of};
@@ -29,7 +30,7 @@ impl World {
     }
 
     /// Checks a request that the daemon has decided to dispatch.
-    pub(super) fn check_dispatch(&mut self, item: &ActionItem) -> Result<(), String> {
+    pub(super) fn check_dispatch(&mut self, item: &ActionItem) -> Result {
         self.dispatched_at.insert(item.key(), self.now);
         self.check_not_completed(item)?;
         self.check_newer_copy_is_kept(item)?;
@@ -45,14 +46,15 @@ impl World {
             return Err(format!(
                 "REMOVE {} is dispatched although the file was released {seconds} s ago",
                 item.key()
-            ));
+            )
+            .into());
         }
         Ok(())
     }
 
     /// Checks that a request is not dispatched again after a mover completed it and the MDT accepted the
     /// result. Restores are exempt, because repeating one only wastes work.
-    fn check_not_completed(&self, item: &ActionItem) -> Result<(), String> {
+    fn check_not_completed(&self, item: &ActionItem) -> Result {
         let Some(daemon) = &self.daemon else { return Ok(()) };
         if item.action == Action::Restore || !daemon.holders.has_done_reports() {
             return Ok(());
@@ -70,26 +72,26 @@ impl World {
         let same = |e: &&LedgerEntry| e.fid == item.fid && e.cookie == item.cookie && e.action == action;
         let last = self.fs.ledger().filter(same).last();
         if last.is_some_and(|entry| entry.status.is_final() && entry.accepted_ends > 0) {
-            return Err(format!("{} {} is dispatched after it has completed", item.action, item.key()));
+            return Err(format!("{} {} is dispatched after it has completed", item.action, item.key()).into());
         }
         Ok(())
     }
 
     fn released_since(&self, fid: Fid) -> Option<u64> {
         let released = self.fs.file(fid).is_some_and(|file| file.released());
-        self.released_at.get(&fid).copied().filter(|_| released)
+        if released { self.released_at.get(&fid).copied() } else { None }
     }
 
     /// Checks that a mover does not remove the only copy of a file.
     ///
     /// A release between the daemon's state query and the removal is tolerated. Only Lustre could prevent it,
     /// and Lustre does not check pending requests on release.
-    pub(super) fn check_remove(&mut self, item: &ActionItem) -> Result<(), String> {
+    pub(super) fn check_remove(&mut self, item: &ActionItem) -> Result {
         Check::OnlyCopyIsKept.reached();
         if let Some(since) = self.released_since(item.fid) {
             let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
             if since + MAX_FILE_STATE_AGE_NS < dispatched {
-                return Err(format!("REMOVE {} destroys the only copy", item.key()));
+                return Err(format!("REMOVE {} destroys the only copy", item.key()).into());
             }
             self.lost_to_a_release(item.fid);
         }
@@ -99,7 +101,7 @@ impl World {
 
     /// Checks a completion that the daemon sends itself. It may report success only for a REMOVE that a mover
     /// has executed.
-    pub(super) fn check_daemon_completion(&mut self, item: &ActionItem, errno: i32) -> Result<(), String> {
+    pub(super) fn check_daemon_completion(&mut self, item: &ActionItem, errno: i32) -> Result {
         if errno != 0 {
             return Ok(());
         }
@@ -107,11 +109,14 @@ impl World {
         Check::DaemonReportsTrueSuccess.reached();
         self.report.removes_told += 1;
         if item.action != Action::Remove {
-            return Err(format!("the daemon itself reports {} {} as succeeded", item.action, item.key()));
+            return Err(
+                format!("the daemon itself reports {} {} as succeeded", item.action, item.key()).into()
+            );
         }
 
-        // A frozen mover can report a removal after a newer copy was written. A daemon that has started since cannot tell
-        // which came first, and only this completion prevents the release of a file without a copy.
+        // A frozen mover can report a removal after a newer copy was written. A daemon that has started since
+        // cannot tell which came first, and only this completion prevents the release of a file without a
+        // copy.
         let is_reported =
             self.daemon.as_ref().is_some_and(|daemon| daemon.holders.has_unheard_report(item.fid));
         let is_order_unknown = is_reported && self.is_copy_older_than_daemon(item.fid);
@@ -119,16 +124,17 @@ impl World {
             return Err(format!(
                 "the daemon reports REMOVE {} as succeeded, but the archive copy still exists",
                 item.key()
-            ));
+            )
+            .into());
         }
         Ok(())
     }
 
     /// Checks the file after the MDT has processed a completion.
     ///
-    /// After Lustre 2.17.0, a failed ARCHIVE marks an archived file dirty. A file that is both dirty and released
-    /// can no longer be restored. Only a mover with the C library may cause this.
-    pub(super) fn check_completion_reply(&mut self, then: &Continuation) -> Result<(), String> {
+    /// After Lustre 2.17.0, a failed ARCHIVE marks an archived file dirty. A file that is both dirty and
+    /// released can no longer be restored. Only a mover with the C library may cause this.
+    pub(super) fn check_completion_reply(&mut self, then: &Continuation) -> Result {
         let (fid, mover) = match then {
             Continuation::DaemonEnd { key, .. } | Continuation::OrphanEnded { key, .. } => (key.fid, None),
             Continuation::Ended { mover, attempt, .. } => {
@@ -150,7 +156,7 @@ impl World {
             return Ok(());
         }
         if !by_c_library {
-            return Err(format!("a completion marked the released file {fid} dirty"));
+            return Err(format!("a completion marked the released file {fid} dirty").into());
         }
         self.report.locked_by_lustre += 1;
         self.retire(fid);
@@ -163,7 +169,7 @@ impl World {
     /// One case is unavoidable. A restarted MDT may reuse cookies. A query about the earlier request with
     /// that cookie then binds the new restore to the wrong FID, because the MDT binds before it compares the
     /// FIDs.
-    pub(super) fn check_not_bound(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
+    pub(super) fn check_not_bound(&mut self, mover: usize, item: &ActionItem) -> Result {
         if item.action != Action::Restore {
             return Ok(());
         }
@@ -190,14 +196,15 @@ impl World {
             return Err(format!(
                 "mover{mover} begins RESTORE {}, which is bound to another mover",
                 item.key()
-            ));
+            )
+            .into());
         }
         Ok(())
     }
 
-    /// Checks and records that the MDT gives a released file the data of `source`, which should be the volatile
-    /// file of its restore.
-    pub(super) fn check_restore(&mut self, fid: Fid, source: Fid) -> Result<(), String> {
+    /// Checks and records that the MDT gives a released file the data of `source`, which should be the
+    /// volatile file of its restore.
+    pub(super) fn check_restore(&mut self, fid: Fid, source: Fid) -> Result {
         let restored = self.contents.remove(&source);
         let expected = self.released.remove(&fid);
 
@@ -212,7 +219,7 @@ impl World {
             return Ok(());
         }
 
-        Err(format!("{fid} was restored with contents {restored:?} instead of {expected:?}"))
+        Err(format!("{fid} was restored with contents {restored:?} instead of {expected:?}").into())
     }
 
     /// Records the loss of a file that a user released while its archive copy was being removed.

@@ -1,5 +1,6 @@
 //! Checks durability: a request that was acknowledged or dispatched must survive a crash.
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::RequestKey;
 
 use super::Check;
@@ -10,12 +11,12 @@ use crate::network::LinkId;
 impl World {
     /// Checks the requests whose queuing is acknowledged to an operator. The acknowledgement does not cover a
     /// request that has since completed and was queued again by another client.
-    pub(super) fn acknowledged(&mut self, link: LinkId) -> Result<(), String> {
+    pub(super) fn acknowledged(&mut self, link: LinkId) -> Result {
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         for (key, commit) in daemon.acknowledges(link) {
             Check::DurableBeforeAcknowledgement.reached();
             if !daemon.has_synced(commit) {
-                return Err(format!("{key} is acknowledged before it is durable"));
+                return Err(format!("{key} is acknowledged before it is durable").into());
             }
             // The request may have completed in the meantime.
             if daemon.has_stored_since(&key, commit) {
@@ -26,8 +27,8 @@ impl World {
         Ok(())
     }
 
-    /// Records that the requests that the daemon has sent to movers must survive a crash. Each request comes with
-    /// the commit that stored it.
+    /// Records that the requests that the daemon has sent to movers must survive a crash. Each request comes
+    /// with the commit that stored it.
     pub(super) fn record_sent(&mut self, sent: Vec<(RequestKey, u64)>) {
         let Some(daemon) = &self.daemon else { return };
         for (key, commit) in sent {
@@ -54,11 +55,13 @@ impl World {
     }
 
     /// Checks the requests that a daemon has recovered from its store.
-    pub(super) fn check_recovery(&mut self, daemon: &Daemon) -> Result<(), String> {
+    pub(super) fn check_recovery(&mut self, daemon: &Daemon) -> Result {
         for key in &self.must_survive {
             Check::RequestSurvivesRestart.reached();
             if !daemon.has_stored(key) {
-                return Err(format!("{key} was acknowledged or dispatched but is missing after a restart"));
+                return Err(
+                    format!("{key} was acknowledged or dispatched but is missing after a restart").into()
+                );
             }
         }
         self.report.kept_over_crashes += self.must_survive.len() as u64;
@@ -72,7 +75,8 @@ impl World {
             return Err(format!(
                 "the store held {} requests, but the daemon recovered {known}",
                 daemon.stored()
-            ));
+            )
+            .into());
         }
         Ok(())
     }

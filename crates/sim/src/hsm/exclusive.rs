@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 
 use super::Check;
@@ -30,7 +31,7 @@ impl World {
     }
 
     /// Checks that no mover with a valid lease is doing conflicting work when `mover` begins `item`.
-    pub(super) fn check_exclusive_begin(&self, mover: usize, item: &ActionItem) -> Result<(), String> {
+    pub(super) fn check_exclusive_begin(&self, mover: usize, item: &ActionItem) -> Result {
         let now = self.clock().mono;
         let since = self.known_since();
         for (number, other) in self.movers.iter().enumerate() {
@@ -46,7 +47,8 @@ impl World {
                     "mover{mover} begins {} {} while mover{number} works on {key}",
                     item.action,
                     item.key()
-                ));
+                )
+                .into());
             }
 
             if number != mover {
@@ -65,7 +67,7 @@ impl World {
 
     /// Checks that after redis lost the assignments, the daemon gives movers time to claim a recovered
     /// request before it dispatches the request again.
-    fn check_settle_time(&self, mover: usize, other: usize, item: &ActionItem) -> Result<(), String> {
+    fn check_settle_time(&self, mover: usize, other: usize, item: &ActionItem) -> Result {
         let key = item.key();
         let dispatched = self.dispatched_at.get(&key).copied().unwrap_or(0);
         let is_recovered_from_redis = self.scenario.redis && self.boot_state.held.contains(&key);
@@ -83,11 +85,12 @@ impl World {
                  recovered from the store and dispatched only {} ms after the daemon started",
             item.action,
             (dispatched - self.boot_state.at) / 1_000_000
-        ))
+        )
+        .into())
     }
 
     /// Checks that no other mover has begun a request that `mover` continues to work on.
-    pub(super) fn check_exclusive_progress(&self, mover: usize, attempt: &Attempt) -> Result<(), String> {
+    pub(super) fn check_exclusive_progress(&self, mover: usize, attempt: &Attempt) -> Result {
         let now = self.clock().mono;
         let since = self.known_since();
         if !attempt.begun || attempt.cancel_acked || attempt.boot < since {
@@ -108,7 +111,8 @@ impl World {
                 return Err(format!(
                     "mover{mover} continues {} {key}, which mover{number} has begun",
                     item.action
-                ));
+                )
+                .into());
             }
         }
         Ok(())

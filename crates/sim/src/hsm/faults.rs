@@ -1,5 +1,6 @@
 //! Fault injection for the HSM simulator.
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::message::Lock;
 use lustre_sim::mdt::FsEvent;
 
@@ -11,7 +12,7 @@ use super::world::{Owner, World};
 
 impl World {
     /// Injects one random fault and schedules the next.
-    pub(super) fn fault(&mut self) -> Result<(), String> {
+    pub(super) fn fault(&mut self) -> Result {
         if self.faults_over {
             return Ok(());
         }
@@ -103,7 +104,7 @@ impl World {
     }
 
     /// Ends fault injection and restarts all components. Every request must complete from here on.
-    pub(super) fn end_faults(&mut self) -> Result<(), String> {
+    pub(super) fn end_faults(&mut self) -> Result {
         self.note(format_args!("fault injection ends"));
         self.faults_over = true;
         self.redis_back(Loss::Nothing);

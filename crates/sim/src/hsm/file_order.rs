@@ -1,9 +1,11 @@
 //! Checks that the archives and removes of one file take effect in the order in which users requested them.
 //!
-//! A daemon can order only the requests that it knows. These checks therefore end when a daemon has lost its store.
+//! A daemon can order only the requests that it knows. These checks therefore end when a daemon has lost its
+//! store.
 
 use std::collections::BTreeMap;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
 use lustre_sim::mdt::{Action, File, LedgerEntry, RecordStatus};
 use lustreapi_sys::Fid;
@@ -66,7 +68,7 @@ impl World {
     }
 
     /// Checks a request that the daemon dispatches.
-    pub(super) fn check_newer_copy_is_kept(&self, item: &ActionItem) -> Result<(), String> {
+    pub(super) fn check_newer_copy_is_kept(&self, item: &ActionItem) -> Result {
         if item.action != action::Action::Remove || !self.has_kept_its_store() {
             return Ok(());
         }
@@ -75,7 +77,8 @@ impl World {
         else {
             return Ok(());
         };
-        // A request that was lost in the kernel's pipe can be adopted at any later time, even by a later daemon.
+        // A request that was lost in the kernel's pipe can be adopted at any later time, even by a later
+        // daemon.
         if self.report.frames_lost + self.report.lost_unseen > 0 {
             return Ok(());
         }
@@ -91,8 +94,8 @@ impl World {
             return Ok(());
         };
 
-        // The MDT can hold a REMOVE back until a newer ARCHIVE has ended. A daemon that starts in between never learns
-        // of that ARCHIVE.
+        // The MDT can hold a REMOVE back until a newer ARCHIVE has ended. A daemon that starts in between
+        // never learns of that ARCHIVE.
         let remove = self.requests_of(item.fid).take(older).find(|entry| key_of(entry) == item.key());
         let first_sent = remove.and_then(|remove| remove.sent.first());
         let was_held_back =
@@ -101,18 +104,18 @@ impl World {
             return Ok(());
         }
 
-        Err(format!("REMOVE {} is dispatched after the newer ARCHIVE {writer}", item.key()))
+        Err(format!("REMOVE {} is dispatched after the newer ARCHIVE {writer}", item.key()).into())
     }
 
     /// Checks a file after the MDT has processed a completion.
-    pub(super) fn check_can_become_dirty(&self, fid: Fid, file: &File) -> Result<(), String> {
+    pub(super) fn check_can_become_dirty(&self, fid: Fid, file: &File) -> Result {
         if !file.has(HS_ARCHIVED) || !self.has_kept_its_store() {
             return Ok(());
         }
 
         Check::ArchivedFileCanBecomeDirty.reached();
         if !file.has(HS_EXISTS) {
-            return Err(format!("{fid} is archived without the flag `exists`"));
+            return Err(format!("{fid} is archived without the flag `exists`").into());
         }
         Ok(())
     }

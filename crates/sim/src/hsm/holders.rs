@@ -1,7 +1,7 @@
 //! Tracks which mover holds each request, from the messages on the connections of one daemon process.
 //!
-//! The daemon may ignore a `done` from a mover that has lost the request. The checker must not ask the daemon which
-//! messages those are, because a daemon that ignores too many would then switch the check off.
+//! The daemon may ignore a `done` from a mover that has lost the request. The checker must not ask the daemon
+//! which messages those are, because a daemon that ignores too many would then switch the check off.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +76,8 @@ impl Holders {
         self.done.contains(&short_key(key))
     }
 
-    /// Moves the claimed requests to a new connection, except those that another mover has got in the meantime.
+    /// Moves the claimed requests to a new connection, except those that another mover has got in the
+    /// meantime.
     fn claim(&mut self, link: LinkId, ehlo: &Ehlo) {
         self.movers.insert(link, ehlo.id.clone());
         for item in ehlo.hai_list.iter().flatten() {

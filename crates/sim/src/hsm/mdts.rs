@@ -1,5 +1,6 @@
 //! Connects the MDT model to the simulator: client mounts, calls and the effects of the MDTs.
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use lustre_sim::mdt::{self, Call, ClientId, FsEvent, Outcome};
@@ -40,7 +41,7 @@ impl World {
         self.after(delay, Task::Call { client, call, then });
     }
 
-    pub(super) fn mdt_effect(&mut self, effect: mdt::Effect) -> Result<(), String> {
+    pub(super) fn mdt_effect(&mut self, effect: mdt::Effect) -> Result {
         match effect {
             mdt::Effect::Reply { id, result, .. } => {
                 let Some(then) = self.waiting.remove(&id) else { return Ok(()) };
@@ -65,7 +66,8 @@ impl World {
                 self.after(delay, Task::Answer { then, result });
             }
             mdt::Effect::Deliver { delivery, client, frame } => {
-                let boot = self.daemon.as_ref().filter(|_| client == DAEMON).map(|d| d.boot);
+                let boot =
+                    if client == DAEMON { self.daemon.as_ref().map(|daemon| daemon.boot) } else { None };
                 let outcome = match (self.stale_pipe, boot) {
                     (Some(StalePipe::Closed), _) => {
                         self.stale_pipe = Some(StalePipe::Discarding);
@@ -105,7 +107,8 @@ impl World {
                 } else if content.is_none() || content != copy {
                     return Err(format!(
                         "{fid} is released with contents {content:?} while the archive holds {copy:?}"
-                    ));
+                    )
+                    .into());
                 }
                 self.released_at.insert(fid, self.now);
                 if let Some(content) = content {
@@ -121,7 +124,7 @@ impl World {
     }
 
     /// Passes a frame from the kernel's pipe to the daemon.
-    pub(super) fn read_frame(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub(super) fn read_frame(&mut self, bytes: &[u8]) -> Result {
         self.with_daemon(|daemon, clock| daemon.read_pipe(clock, bytes))?;
         self.note(format_args!("daemon: {} bytes from the pipe", bytes.len()));
         Ok(())

@@ -3,6 +3,7 @@
 //!
 //! This module has its own random number stream.
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::HostRule;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::shim::{End, Event};
@@ -67,7 +68,7 @@ impl World {
     }
 
     /// Reports a failed attempt to the daemon but not to the MDT.
-    pub(super) fn withhold_error(&mut self, mover: usize, number: u64) -> Result<(), String> {
+    pub(super) fn withhold_error(&mut self, mover: usize, number: u64) -> Result {
         let state = &mut self.movers[mover];
         let client = state.client;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
@@ -86,9 +87,9 @@ impl World {
     /// Checks that a copy that the first mover can restore is never reported as lost. This applies only to
     /// runs without other faults.
     ///
-    /// It is called when the daemon is about to report a loss, and when a file is restored after a mover has missed
-    /// its copy.
-    pub(super) fn check_no_false_loss(&self, fid: Fid) -> Result<(), String> {
+    /// It is called when the daemon is about to report a loss, and when a file is restored after a mover has
+    /// missed its copy.
+    pub(super) fn check_no_false_loss(&self, fid: Fid) -> Result {
         let scenario = &self.scenario;
         let first = &self.movers[0].plan;
         let is_quiet = scenario.fault_every == 0 && scenario.orders.mean_interval == 0;
@@ -104,7 +105,7 @@ impl World {
 
         Check::NoFalseLoss.reached();
         if daemon.core.dead_letters().iter().any(|failed| failed.key.fid == fid && failed.missing.is_some()) {
-            return Err(format!("{fid} is reported as lost, although mover0 can restore it"));
+            return Err(format!("{fid} is reported as lost, although mover0 can restore it").into());
         }
         Ok(())
     }

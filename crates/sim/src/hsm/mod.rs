@@ -50,5 +50,7 @@ pub struct Options {
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, options: Options) -> Result<Report, String> {
-    world::World::new(seed, scenario::Scenario::generate(seed, options.lustre), options.trace).run()
+    world::World::new(seed, scenario::Scenario::generate(seed, options.lustre), options.trace)
+        .run()
+        .map_err(|violation| violation.to_string())
 }

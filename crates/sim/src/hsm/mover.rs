@@ -117,8 +117,8 @@ impl Mover {
 
     /// Returns whether the mover is running and has either a valid lease or no lease.
     ///
-    /// The copytool continues for as long as its library considers the lease valid. So this tells whether the mover
-    /// really works, even if the library is wrong.
+    /// The copytool continues for as long as its library considers the lease valid. So this tells whether the
+    /// mover really works, even if the library is wrong.
     pub fn lease_holds(&self, now: Mono) -> bool {
         self.shim.as_ref().is_some_and(|shim| shim.lease_until().is_none_or(|until| until > now))
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::message::Lock;
 use coordinatool_hsm_protocol::wire::client::{
@@ -39,7 +40,7 @@ pub struct Operator {
 
 impl World {
     /// Starts a client command, or retries it later if the daemon is down.
-    pub(super) fn run_command(&mut self, command: ClientCommand) -> Result<(), String> {
+    pub(super) fn run_command(&mut self, command: ClientCommand) -> Result {
         if self.daemon.is_none() {
             self.after(1_000_000_000, Task::Operator(command));
             return Ok(());
@@ -76,7 +77,7 @@ impl World {
     }
 
     /// Handles data or a disconnect on an operator's connection.
-    pub(super) fn operator_arrival(&mut self, link: LinkId, arrival: Arrival) -> Result<(), String> {
+    pub(super) fn operator_arrival(&mut self, link: LinkId, arrival: Arrival) -> Result {
         let Some((command, decoder)) = self.operator.sessions.get_mut(&link) else { return Ok(()) };
         let command = *command;
         let Arrival::Bytes(bytes) = arrival else {
@@ -86,18 +87,18 @@ impl World {
             return Ok(());
         };
         decoder.push(&bytes);
-        let Some(object) = decoder.next_object().map_err(|error| error.to_string())? else { return Ok(()) };
-        let reply = parse_reply(object).map_err(|error| format!("{command:?}: {error}"))?;
+        let Some(object) = decoder.next_object()? else { return Ok(()) };
+        let reply = parse_reply(object).with_context(|| format!("{command:?}"))?;
 
         Check::ReplyMatchesCommand.reached();
         match (command, &reply) {
             (ClientCommand::Status, ServerMessage::Status(_)) => {
-                serde_json::from_slice::<serde::de::IgnoredAny>(object).map_err(|error| error.to_string())?;
+                serde_json::from_slice::<serde::de::IgnoredAny>(object)?;
                 self.report.statuses += 1;
             }
             (ClientCommand::Lock(_), ServerMessage::Lock(Ok(())))
             | (ClientCommand::Requeue, ServerMessage::Queue { .. }) => {}
-            _ => return Err(format!("unexpected reply to {command:?}: {reply:?}")),
+            _ => return Err(format!("unexpected reply to {command:?}: {reply:?}").into()),
         }
         self.note(format_args!("operator: {command:?} is done"));
         self.acknowledged(link)?;

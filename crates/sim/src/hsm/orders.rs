@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::{Limit, QuarantineConfig, Rate};
 use coordinatool_hsm_core::views::Select;
 use coordinatool_hsm_core::{OperatorReply, Order};
@@ -77,7 +78,7 @@ impl World {
     }
 
     /// Sends one random operator command and schedules the next.
-    pub(super) fn run_orders(&mut self) -> Result<(), String> {
+    pub(super) fn run_orders(&mut self) -> Result {
         if self.faults_over {
             return self.undo_orders();
         }
@@ -124,8 +125,8 @@ impl World {
         self.operator.cancelled.extend(selected.map(key_of));
     }
 
-    /// Handles a request that the daemon treats as cancelled. It need not be resubmitted if a user or an operator
-    /// has really cancelled it.
+    /// Handles a request that the daemon treats as cancelled. It need not be resubmitted if a user or an
+    /// operator has really cancelled it.
     pub(super) fn excuse_if_cancelled(&mut self, key: RequestKey) {
         let is_cancelled_by_user =
             self.fs.ledger().any(|entry| key_of(entry) == key && self.is_cancelled(entry));
@@ -134,7 +135,7 @@ impl World {
         }
     }
 
-    fn order(&mut self, order: Order) -> Result<(), String> {
+    fn order(&mut self, order: Order) -> Result {
         let clock = self.clock();
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         self.report.orders += 1;
@@ -160,7 +161,7 @@ impl World {
     }
 
     /// Undrains all movers.
-    pub(super) fn undo_orders(&mut self) -> Result<(), String> {
+    pub(super) fn undo_orders(&mut self) -> Result {
         let drained = self.daemon.as_ref().map(|daemon| daemon.core.drained()).unwrap_or_default();
         for mover in drained {
             self.order(Order::Drain { mover, on: false })?;

@@ -4,6 +4,7 @@
 //! A new process with the same mover id may connect much earlier and claim nothing, so the daemon dispatches
 //! the work again. The checker tolerates the concurrent work but still verifies its results.
 
+use coordinatool_base::error::Result;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Action;
 use libc::EBUSY;
@@ -67,7 +68,7 @@ impl World {
     }
 
     /// Executes the next step of an orphaned child.
-    pub(super) fn orphan_step(&mut self, number: u64) -> Result<(), String> {
+    pub(super) fn orphan_step(&mut self, number: u64) -> Result {
         let now = self.now;
         let Some(orphan) = self.orphans.get_mut(&number) else { return Ok(()) };
         let item = orphan.attempt.item.clone();
@@ -91,7 +92,7 @@ impl World {
             if attempt.error == 0 {
                 attempt.error = self.copy(&attempt)?;
             }
-            let fid = volatile.filter(|_| attempt.error == 0).unwrap_or(item.fid);
+            let fid = if attempt.error == 0 { volatile.unwrap_or(item.fid) } else { item.fid };
             let is_archive = item.action == Action::Archive;
             let errno = if is_archive { self.archive_error(fid, attempt.error) } else { attempt.error };
             let end = end_of(&item, fid, errno, attempt.data_version);

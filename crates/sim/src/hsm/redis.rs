@@ -92,8 +92,8 @@ pub struct Redis {
     behind: Option<Behind>,
     snapshots: u64,
     notes: BTreeMap<String, String>,
-    /// An earlier daemon died before its snapshot was complete. `needs_rewrite` is set instead if the snapshot was in
-    /// the spill but not yet on the server.
+    /// An earlier daemon died before its snapshot was complete. `needs_rewrite` is set instead if the
+    /// snapshot was in the spill but not yet on the server.
     unknown: bool,
     needs_rewrite: bool,
     /// Data was lost and cannot be recovered.

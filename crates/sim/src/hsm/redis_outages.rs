@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::RequestKey;
 
 use super::redis::{Backend, Loss, Redis};
@@ -55,7 +56,7 @@ impl World {
 
     /// Cuts the power of the host that runs both the daemon and redis. Unsynced redis data is lost, and no
     /// daemon survives that could rewrite it.
-    pub(super) fn lose_host(&mut self) -> Result<(), String> {
+    pub(super) fn lose_host(&mut self) -> Result {
         if self.faults_over {
             return Ok(());
         }
@@ -70,7 +71,7 @@ impl World {
     }
 
     /// Stops the redis server and schedules its return with a random data loss.
-    pub(super) fn lose_redis(&mut self) -> Result<(), String> {
+    pub(super) fn lose_redis(&mut self) -> Result {
         if self.outage_rng.one_in(3) {
             self.lose_host_soon = true;
             return Ok(());
@@ -104,7 +105,7 @@ impl World {
     }
 
     /// Runs the periodic disk sync, backup and store maintenance for redis.
-    pub(super) fn maintain_redis(&mut self) -> Result<(), String> {
+    pub(super) fn maintain_redis(&mut self) -> Result {
         if let Some(redis) = self.redis() {
             redis.sync_disk();
         }

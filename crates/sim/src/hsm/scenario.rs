@@ -177,8 +177,8 @@ fn mappings(movers: &[MoverPlan], rng: &mut Rng) -> Vec<HostMapping> {
 }
 
 impl MoverPlan {
-    /// Generates a mover. The C library is used only with `long_grace`, because a live mover without a lease must
-    /// reconnect within the grace period.
+    /// Generates a mover. The C library is used only with `long_grace`, because a live mover without a lease
+    /// must reconnect within the grace period.
     fn generate(number: u64, long_grace: bool, rng: &mut Rng) -> Self {
         let limit = |rng: &mut Rng| (!rng.one_in(3)).then(|| rng.between(1, 4) as u32);
         let c_library = long_grace && rng.one_in(3);

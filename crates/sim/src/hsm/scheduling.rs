@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::{HostRule, Locating, Priorities, ShareBy, TapeRules};
 use coordinatool_hsm_core::{Attributes, Event, Located, Location, Sought, Wanted};
 use coordinatool_hsm_protocol::action::RequestKey;
@@ -108,7 +109,7 @@ impl World {
     }
 
     /// Reports a random file system usage to the daemon.
-    pub(super) fn measure_space(&mut self) -> Result<(), String> {
+    pub(super) fn measure_space(&mut self) -> Result {
         let percent = if self.faults_over { 50 } else { self.site_rng.between(80, 100) as u8 };
         let clock = self.clock();
         if let Some(daemon) = &mut self.daemon {

@@ -1,7 +1,7 @@
 //! Runs the sequences of events that only one seed in tens of thousands produces.
 //!
-//! A seed leads to another run after almost any change to the simulator. These tests inject the faults themselves,
-//! so they keep their meaning.
+//! A seed leads to another run after almost any change to the simulator. These tests inject the faults
+//! themselves, so they keep their meaning.
 
 use std::time::Duration;
 
@@ -91,7 +91,8 @@ impl World {
 
     #[track_caller]
     fn wait(&mut self, time: u64) {
-        // The clock moves only from one event to the next. This event has no effect while the daemon is running.
+        // The clock moves only from one event to the next. This event has no effect while the daemon is
+        // running.
         let end = self.now + time;
         self.after(time, Task::DaemonStart);
         self.wait_until(|world| world.now >= end);
@@ -272,7 +273,8 @@ fn a_reused_cookie_does_not_give_a_file_the_data_of_another() {
     world.stop_mover(1, 300 * SECOND);
     world.request(UserRequest { archive_id: 2, ..UserRequest::new(Action::Archive, [waiting], b"") });
 
-    // Redis is backed up while it holds an ARCHIVE. The MDT purges that request a minute after its completion.
+    // Redis is backed up while it holds an ARCHIVE. The MDT purges that request a minute after its
+    // completion.
     let other = world.create_file();
     world.request(UserRequest::new(Action::Archive, [other], b""));
     world.pause_mover_at_work(SECOND);

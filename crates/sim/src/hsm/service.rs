@@ -1,6 +1,7 @@
-//! Drives the incarnation cycle of the simulated daemon (start, registration, stop and crash) and executes its
-//! outputs.
+//! Drives the incarnation cycle of the simulated daemon (start, registration, stop and crash) and executes
+//! its outputs.
 
+use coordinatool_base::error::Result;
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::{Effect, Event};
 use coordinatool_hsm_protocol::action::Action;
@@ -70,20 +71,17 @@ pub(crate) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errn
 
 impl World {
     /// Calls `act` on the daemon if it is running.
-    pub(super) fn with_daemon(
-        &mut self,
-        act: impl FnOnce(&mut Daemon, Now) -> Result<(), String>,
-    ) -> Result<(), String> {
+    pub(super) fn with_daemon(&mut self, act: impl FnOnce(&mut Daemon, Now) -> Result) -> Result {
         let clock = self.clock();
         self.daemon.as_mut().map_or(Ok(()), |daemon| act(daemon, clock))
     }
 
     /// Passes an event to the daemon if process number `boot` is still running.
-    pub(super) fn notify_daemon(&mut self, boot: u64, event: Event) -> Result<(), String> {
+    pub(super) fn notify_daemon(&mut self, boot: u64, event: Event) -> Result {
         self.with_daemon(|daemon, clock| if daemon.boot == boot { daemon.feed(clock, event) } else { Ok(()) })
     }
 
-    pub(super) fn daemon_output(&mut self, output: Output) -> Result<(), String> {
+    pub(super) fn daemon_output(&mut self, output: Output) -> Result {
         let boot = self.boots;
         match output {
             Output::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
@@ -112,12 +110,14 @@ impl World {
             Output::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
             Output::Effect(Effect::Locate(sought)) => self.locate(boot, sought),
             Output::Effect(Effect::Operator { reply, .. }) => self.order_answered(&reply),
-            Output::Effect(other) => return Err(format!("unexpected effect from the daemon: {other:?}")),
+            Output::Effect(other) => {
+                return Err(format!("unexpected effect from the daemon: {other:?}").into());
+            }
         }
         Ok(())
     }
 
-    pub(super) fn start_daemon(&mut self) -> Result<(), String> {
+    pub(super) fn start_daemon(&mut self) -> Result {
         if self.daemon.is_some() {
             return Ok(());
         }
@@ -174,7 +174,7 @@ impl World {
     ///
     /// This follows `Term::stop` in `hsm-daemon/src/daemon/stop.rs`, which closes the store only after
     /// `Copytool::stop` in `lustre/src/kuc.rs` has unregistered and read the pipe until it is empty.
-    fn drain_pipe(&mut self) -> Result<(), String> {
+    fn drain_pipe(&mut self) -> Result {
         let Some(boot) = self.daemon.as_ref().map(|daemon| daemon.boot) else { return Ok(()) };
         for frame in self.take_unread_frames(boot) {
             self.read_frame(&frame)?;
@@ -184,7 +184,7 @@ impl World {
     }
 
     /// Stops the daemon cleanly or crashes it, and schedules its restart.
-    pub(super) fn end_daemon(&mut self, cleanly: bool) -> Result<(), String> {
+    pub(super) fn end_daemon(&mut self, cleanly: bool) -> Result {
         if cleanly {
             self.drain_pipe()?;
         }

@@ -1,5 +1,6 @@
 //! The scheduled events of the HSM simulator and their dispatch.
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
@@ -182,7 +183,7 @@ impl World {
         self.movers.get(mover).map(|mover| mover.paused_until).filter(|until| *until > self.now)
     }
 
-    pub(super) fn perform(&mut self, task: Task) -> Result<(), String> {
+    pub(super) fn perform(&mut self, task: Task) -> Result {
         if let Some(until) = self.frozen_until(&task) {
             self.after(until - self.now, task);
             return Ok(());
@@ -289,7 +290,7 @@ impl World {
         self.fs.mdts().get(index).is_none_or(|mdt| mdt.is_up())
     }
 
-    fn answer(&mut self, then: Continuation, result: Result<mdt::Answer, mdt::Errno>) -> Result<(), String> {
+    fn answer(&mut self, then: Continuation, result: Result<mdt::Answer, mdt::Errno>) -> Result {
         let errno = result.as_ref().err().map_or(0, |errno| i32::from(errno.0));
         match then {
             Continuation::DaemonEnd { boot, key } => {

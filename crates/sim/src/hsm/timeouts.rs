@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
 use coordinatool_lustre::feed::Feed;
@@ -80,7 +81,7 @@ impl World {
     }
 
     /// Reconciles the daemon's queue with a listing from the MDTs.
-    pub(super) fn compare(&mut self) -> Result<(), String> {
+    pub(super) fn compare(&mut self) -> Result {
         let clock = self.clock();
         let parameter = if self.watch_rng.one_in(2) { "actions" } else { "active_requests" };
         let text = self.fs.get_param(&format!("mdt.*.hsm.{parameter}")).map_err(|e| e.to_string())?;
@@ -99,8 +100,8 @@ impl World {
         Ok(())
     }
 
-    /// Handles a request that the daemon completes itself. It need not be resubmitted if the reason is true: it
-    /// was cancelled, or its file makes it harmful or needless.
+    /// Handles a request that the daemon completes itself. It need not be resubmitted if the reason is true:
+    /// it was cancelled, or its file makes it harmful or needless.
     pub(super) fn excuse_if_unwanted(&mut self, item: &ActionItem) {
         let is_unwanted = match item.action {
             action::Action::Remove => self.released_at.contains_key(&item.fid),
@@ -113,7 +114,8 @@ impl World {
         self.excuse_if_cancelled(item.key());
     }
 
-    /// Records whether the file of a request is archived at the moment when the MDT answers the daemon's query.
+    /// Records whether the file of a request is archived at the moment when the MDT answers the daemon's
+    /// query.
     pub(super) fn record_state_query(&mut self, key: RequestKey) {
         if self.fs.file(key.fid).is_some_and(has_current_copy) {
             self.found_archived.insert(key);
@@ -122,7 +124,7 @@ impl World {
 
     /// Checks that a request that its MDT lost was submitted again, unless that was unnecessary or
     /// impossible. Returns whether it was submitted again.
-    pub(super) fn check_resubmitted(&self, entry: &LedgerEntry) -> Result<bool, String> {
+    pub(super) fn check_resubmitted(&self, entry: &LedgerEntry) -> Result<bool> {
         let later = |other: &LedgerEntry| other.created.mono > entry.created.mono;
         let same = |other: &LedgerEntry| {
             other.fid == entry.fid && other.mdt == entry.mdt && other.action == entry.action
@@ -169,9 +171,9 @@ impl World {
             && self.fs.ledger().any(|other| {
                 other.fid == entry.fid && other.mdt == entry.mdt && other.action != entry.action
             });
-        // After a completion with ENOENT or EIO, the daemon investigates a file at most once a day. Otherwise a
-        // copytool that always returns the error would cause endless resubmissions. Only C movers cannot report
-        // that the error came from the MDT.
+        // After a completion with ENOENT or EIO, the daemon investigates a file at most once a day. Otherwise
+        // a copytool that always returns the error would cause endless resubmissions. Only C movers cannot
+        // report that the error came from the MDT.
         let twice = self.unreported_refusals.contains(&key)
             && self.fs.ledger().any(|other| {
                 let errno = other.end.as_ref().and_then(|end| end.errno);
@@ -193,11 +195,11 @@ impl World {
         if done || excused || hidden || twice || unwanted {
             return Ok(false);
         }
-        Err(format!("{} was lost by the MDT and never resubmitted", describe_entry(entry)))
+        Err(format!("{} was lost by the MDT and never resubmitted", describe_entry(entry)).into())
     }
 
     /// Checks the keepalive interval of a request in a run without faults.
-    pub(super) fn check_keepalive_interval(&self, entry: &LedgerEntry) -> Result<(), String> {
+    pub(super) fn check_keepalive_interval(&self, entry: &LedgerEntry) -> Result {
         if self.scenario.fault_every != 0 || entry.status == RecordStatus::Canceled {
             return Ok(());
         }
@@ -209,7 +211,8 @@ impl World {
             return Err(format!(
                 "{}: the MDT received no keepalive or progress for {seconds} s",
                 describe_entry(entry)
-            ));
+            )
+            .into());
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Simulated users. They write, archive, release, read and remove files, and cancel requests.
 
+use coordinatool_base::error::Result;
 use lustre_sim::mdt::{Action, Call, NewFile, UserRequest};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_RELEASED};
@@ -27,7 +28,7 @@ impl World {
             self.after(delay, Task::User { file: number });
         }
         let Some(file) = self.users.get(number).cloned() else { return };
-        let Some(fid) = file.fid.filter(|_| !file.retired) else {
+        let (Some(fid), false) = (file.fid, file.retired) else {
             if self.faults_over {
                 return;
             }
@@ -112,7 +113,7 @@ impl World {
     }
 
     /// Handles the completion of a blocked read.
-    pub(super) fn has_read(&mut self, number: usize, fid: Fid, errno: i32) -> Result<(), String> {
+    pub(super) fn has_read(&mut self, number: usize, fid: Fid, errno: i32) -> Result {
         if let Some(file) = self.users.get_mut(number).filter(|f| f.fid == Some(fid)) {
             file.reading = false;
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use coordinatool_base::error::Result;
 use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::action::RequestKey;
@@ -292,7 +293,8 @@ impl World {
         self.schedule.insert((self.now + delay, self.tasks), task);
     }
 
-    /// Removes the frames that daemon process `boot` has not read from its pipe yet, and returns them in order.
+    /// Removes the frames that daemon process `boot` has not read from its pipe yet, and returns them in
+    /// order.
     pub(super) fn take_unread_frames(&mut self, boot: u64) -> Vec<Vec<u8>> {
         let mut frames = Vec::new();
         self.schedule.retain(|_, task| match task {
@@ -306,7 +308,7 @@ impl World {
     }
 
     /// Runs the event loop until all work has completed or a check fails.
-    pub(super) fn run(mut self) -> Result<Report, String> {
+    pub(super) fn run(mut self) -> Result<Report> {
         self.run_until(|world| world.faults_over && world.finished())?;
         Check::AllWorkCompletes.reached();
 
@@ -319,7 +321,7 @@ impl World {
     }
 
     /// Handles events until `is_done` returns true or a check fails.
-    pub(super) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<(), String> {
+    pub(super) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result {
         loop {
             self.settle()?;
             if is_done(self) {
@@ -330,7 +332,8 @@ impl World {
                 return Err(format!(
                     "the simulation is stuck: no event is scheduled:\n{}",
                     self.outstanding()
-                ));
+                )
+                .into());
             };
             self.now = self.now.max(next);
 
@@ -338,10 +341,11 @@ impl World {
                 return Err(format!(
                     "work is still unfinished four hours after the last fault:\n{}",
                     self.outstanding()
-                ));
+                )
+                .into());
             }
             if self.report.events > 3_000_000 {
-                return Err(format!("the run exceeded the event limit:\n{}", self.outstanding()));
+                return Err(format!("the run exceeded the event limit:\n{}", self.outstanding()).into());
             }
 
             self.advance()?;
@@ -360,7 +364,7 @@ impl World {
     }
 
     /// Handles the next due arrivals, task or timer.
-    fn advance(&mut self) -> Result<(), String> {
+    fn advance(&mut self) -> Result {
         if self.net.next_arrival().is_some_and(|at| at <= self.now) {
             while let Some((link, end, arrival)) = self.net.take(self.now) {
                 self.arrival(link, end, arrival)?;
@@ -393,7 +397,7 @@ impl World {
             self.note(format_args!("mover{mover}: timer"));
             self.shim(mover, coordinatool_hsm_protocol::shim::Event::Tick)?;
             if due(&self.movers[mover]) {
-                return Err(format!("mover{mover}: the deadline is still due after it was handled"));
+                return Err(format!("mover{mover}: the deadline is still due after it was handled").into());
             }
             return Ok(());
         }
@@ -401,7 +405,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn arrival(&mut self, link: LinkId, end: End, arrival: Arrival) -> Result<(), String> {
+    pub(super) fn arrival(&mut self, link: LinkId, end: End, arrival: Arrival) -> Result {
         match (end, arrival) {
             (End::Daemon, Arrival::Bytes(bytes)) => {
                 self.note(format_args!("daemon: {} bytes from {link:?}", bytes.len()));
@@ -424,8 +428,8 @@ impl World {
                         Arrival::Bytes(bytes) => {
                             self.note(format_args!("mover{mover}: {} bytes", bytes.len()));
                             self.trace_bytes(&bytes);
-                            // Data in transit belongs to the daemon process that sent it, even if that process
-                            // has died since.
+                            // Data in transit belongs to the daemon process that sent it, even if that
+                            // process has died since.
                             self.movers[mover].connection_boot = boot;
                             self.shim(
                                 mover,
@@ -458,7 +462,7 @@ impl World {
 
     /// Executes the effects of the MDTs and the daemon until none are left, and schedules a sync if one is
     /// needed.
-    pub(super) fn settle(&mut self) -> Result<(), String> {
+    pub(super) fn settle(&mut self) -> Result {
         loop {
             if !self.fs_effects.is_empty() {
                 for effect in std::mem::take(&mut self.fs_effects) {
