@@ -109,8 +109,8 @@ impl Failover {
         }
 
         if !self.standbys().any(|standby| standby.healthy) {
-            let text = "no healthy standby is left, so HSM stops if the active daemon fails; start the daemon \
-                        on another node";
+            let text = "no healthy standby is left, so HSM stops if the active daemon fails; start the \
+                        daemon on another node";
             alerts.push(alert::new(Severity::Warning, AlertKind::NoStandby, "", text.to_owned(), None));
         }
         alerts
@@ -154,10 +154,12 @@ mod tests {
         for (active, role) in [(None, DaemonRole::Standby), (Some("a".to_owned()), DaemonRole::Active)] {
             let failing = Daemon { name: "a".into(), role, problem: Some("OOM".into()), ..Daemon::default() };
             let standby = Daemon { name: "b".into(), healthy: true, ..Daemon::default() };
-            let alerts = Failover { active, daemons: vec![failing, standby], ..Failover::default() }.alerts();
-            assert!(
-                matches!(&alerts[..], [alert] if alert.kind == "no_active_daemon" && alert.text.ends_with("a: OOM"))
-            );
+            let alerts =
+                Failover { active, daemons: vec![failing, standby], ..Failover::default() }.hsm_alerts();
+
+            assert_eq!(alerts.len(), 1);
+            assert_eq!(alerts[0].kind, AlertKind::NoActiveDaemon);
+            assert!(alerts[0].text.contains("OOM"));
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The ids of the entries of the coordinator's tables.
 //!
-//! An id is an index that is reused after its entry was removed. Ids never leave the crate and are never stored. Each kind has
-//! a value `NONE` in place of an `Option`, which would double the size of an id in every request and every class key.
+//! An id is an index that is reused after its entry was removed. Ids never leave the crate and are never
+//! stored. Each kind has a value `NONE` in place of an `Option`, which would double the size of an id in
+//! every request and every class key.
 
 use coordinatool_hsm_protocol::index::NIL;
 
@@ -24,7 +25,8 @@ pub trait Id: Copy + Ord {
     }
 }
 
-// `inline(always)` also applies to unoptimized builds, in which tests and simulations call these methods most often.
+// `inline(always)` also applies to unoptimized builds, in which tests and simulations call these methods most
+// often.
 macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident,)*) => {$(
         $(#[$doc])*

@@ -63,7 +63,8 @@ pub fn daemon_note(failover: &Failover, daemon: &Daemon) -> String {
     }
 }
 
-/// Explains the state of the requests of a file. `moment` formats a time, given in nanoseconds since the epoch.
+/// Explains the state of the requests of a file. `moment` formats a time, given in nanoseconds since the
+/// epoch.
 pub fn report(report: &FileReport, name: &str, moment: fn(i64) -> String) -> String {
     let mut out = String::new();
     let fid = report.fid.to_string();

@@ -122,7 +122,9 @@ impl Coordinator {
         }
 
         // Set a blocked request aside now, so that movers do not have to skip it at the head of the queue.
-        if !self.set_aside_for_file(handle, effects) && !self.dispatch.joins_limited(&mut self.cx, handle) {
+        if !self.set_aside_for_file(handle, effects)
+            && !self.dispatch.set_aside_behind_limited(&mut self.cx, handle)
+        {
             self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::Back);
         }
     }

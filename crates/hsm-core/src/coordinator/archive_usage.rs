@@ -1,7 +1,7 @@
 //! Records which archive ids have ever held a copy, for [`UsedArchives`].
 //!
-//! The evidence is a successful ARCHIVE, or any RESTORE or REMOVE. A queued ARCHIVE is no evidence, because it
-//! may be the first request for a new archive.
+//! The evidence is a successful ARCHIVE, or any RESTORE or REMOVE. A queued ARCHIVE is no evidence, because
+//! it may be the first request for a new archive.
 
 use coordinatool_hsm_protocol::report::UsedArchives;
 

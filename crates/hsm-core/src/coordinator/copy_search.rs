@@ -115,8 +115,8 @@ impl Coordinator {
         }
 
         let tried = self.tried_movers(handle);
-        // A request that arrived while no untried mover was available was not redirected, so `tried` alone can lack the
-        // movers of earlier attempts. The search would then never end.
+        // A request that arrived while no untried mover was available was not redirected, so `tried` alone
+        // can lack the movers of earlier attempts. The search would then never end.
         let all_tried = [self.mdt.movers_without_copy(&self.cx, handle), &tried].concat();
         if !self.can_try_another(handle, &all_tried) {
             return None;

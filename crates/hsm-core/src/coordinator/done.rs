@@ -94,9 +94,9 @@ impl Coordinator {
         }
     }
 
-    /// Ends a REMOVE that deleted a copy either before or after a newer ARCHIVE wrote one. It is kept as a failed
-    /// request, which raises an alert and keeps the policy engine from releasing the file. `rejection` is the MDT's
-    /// reply to the mover.
+    /// Ends a REMOVE that deleted a copy either before or after a newer ARCHIVE wrote one. It is kept as a
+    /// failed request, which raises an alert and keeps the policy engine from releasing the file. `rejection`
+    /// is the MDT's reply to the mover.
     fn fail_overtaken_remove(&mut self, handle: Handle, rejection: i32, effects: &mut Effects) {
         let item = self.cx.table.item(handle);
         tracing::error!(

@@ -44,15 +44,16 @@ struct Expiry {
 impl Coordinator {
     /// Returns the progress of a drain.
     pub fn drain(&self) -> Drain {
-        let hold = |(name, hold): (&String, &ActiveHold)| Hold {
+        let holds = self.holds.iter().map(|(name, hold)| Hold {
             name: name.clone(),
             reason: hold.record.reason.clone(),
             until: hold.record.expiry.map(|expiry| expiry.until),
-        };
+        });
+
         Drain {
             running: self.cx.counts.running.iter().sum::<u64>() + u64::from(self.cx.table.settling().len),
             lock: self.cx.lock.into(),
-            holds: self.holds.iter().map(hold).collect(),
+            holds: holds.collect(),
         }
     }
 

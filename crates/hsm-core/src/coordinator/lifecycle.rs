@@ -65,8 +65,8 @@ impl Coordinator {
         self.dispatch.release_file(&mut self.cx, fid);
     }
 
-    /// Removes a completed, detached request from all state and from the store, and releases the requests that
-    /// wait for the same file.
+    /// Removes a completed, detached request from all state and from the store, and releases the requests
+    /// that wait for the same file.
     pub(super) fn remove_request(&mut self, handle: Handle, effects: &mut Effects) {
         self.cx.table.clear_released(handle);
         self.views.completed(&self.cx, &self.dispatch, self.mdt.view(), handle);

@@ -118,8 +118,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Handles the claim to a request that is not in the table, because it has completed or the store has lost
-    /// it. Returns whether the mover may continue it.
+    /// Handles the claim to a request that is not in the table, because it has completed or the store has
+    /// lost it. Returns whether the mover may continue it.
     fn claim_unknown(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
         let key = item.key();
         if self.mdt.has_completed(key) {

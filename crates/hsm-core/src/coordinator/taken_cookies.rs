@@ -1,7 +1,7 @@
 //! Stops a request whose cookie a restarted MDT has given to a restore.
 //!
-//! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is treated like any that
-//! the MDT has forgotten. A running one is first taken from its mover.
+//! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is treated like
+//! any that the MDT has forgotten. A running one is first taken from its mover.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
 
@@ -71,8 +71,8 @@ impl Coordinator {
         self.mdt.taken_cookie(handle).is_some_and(|taken| taken.is_interrupted)
     }
 
-    /// Ends a request whose success the MDT has accepted, maybe as that of the restore. It is kept as a failed request,
-    /// which raises an alert.
+    /// Ends a request whose success the MDT has accepted, maybe as that of the restore. It is kept as a
+    /// failed request, which raises an alert.
     pub(super) fn fail_as_maybe_swapped(
         &mut self,
         handle: Handle,
@@ -81,8 +81,9 @@ impl Coordinator {
     ) {
         let (file, restored_file) = (self.cx.table.at(handle).fid, taken.restored_file);
         tracing::error!(
-            "a restarted MDT may have given {restored_file} the data of {file}, because it has reused a cookie; their \
-             archived copies are not affected, so release {restored_file} again, and check both files"
+            "a restarted MDT may have given {restored_file} the data of {file}, because it has reused a \
+             cookie; their archived copies are not affected, so release {restored_file} again, and check \
+             both files"
         );
         self.mdt.add_to_failed(&mut self.cx, handle, ESTALE, effects);
 

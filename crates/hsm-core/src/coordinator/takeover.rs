@@ -1,8 +1,8 @@
 //! The coordinator's part in a takeover (`failover on`): it holds only the requests that a mover may have.
 //!
-//! Each mover that asks for work is listed in the store. If the store may have lost assignments, the recovered
-//! requests are held until every listed mover has reconnected and claimed its requests, and at most for
-//! `settle_ms`.
+//! Each mover that asks for work is listed in the store. If the store may have lost assignments, the
+//! recovered requests are held until every listed mover has reconnected and claimed its requests, and at most
+//! for `settle_ms`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -38,8 +38,8 @@ enum Timer {
 }
 
 impl Timer {
-    /// Of timers with equal deadlines, the lowest rank fires first. The ranks of one part must ascend in the order of its
-    /// enum, because only the first timer of each part is compared.
+    /// Of timers with equal deadlines, the lowest rank fires first. The ranks of one part must ascend in the
+    /// order of its enum, because only the first timer of each part is compared.
     fn rank(self) -> u8 {
         match self {
             Self::Slice => 0,

@@ -302,14 +302,14 @@ impl Dispatch {
 
     /// Returns the tag that has waited longest for a slot and can use this mover.
     fn tag_for_mover(&self, mover: MoverId) -> Option<TagId> {
-        let mut without = self.movers.paused_archives_for(mover);
-        without.retain(|&archive_id| self.movers.should_yield_batches(mover, archive_id));
-        let run_queues = self.run_queues_except(mover, &without);
-        let first = |run_queue: &RunQueue| {
-            let tags = run_queue.tags.iter().take(MAX_SEARCH_CANDIDATES);
-            tags.copied().find(|&(_, tag)| !self.tags.at(tag).slots.contains_key(&mover))
-        };
-        run_queues.into_iter().filter_map(first).min().map(|(_, tag)| tag)
+        let mut left_to_others = self.movers.paused_archives_for(mover);
+        left_to_others.retain(|&archive_id| self.movers.should_yield_batches(mover, archive_id));
+
+        let firsts = self.run_queues_except(mover, &left_to_others).into_iter().filter_map(|run_queue| {
+            let mut waiting = run_queue.tags.iter().take(MAX_SEARCH_CANDIDATES);
+            waiting.find(|&&(_, tag)| !self.tags.at(tag).slots.contains_key(&mover))
+        });
+        firsts.min().map(|&(_, tag)| tag)
     }
 
     /// Assigns the free slots of a mover to waiting tags.

@@ -75,10 +75,10 @@ impl Dispatch {
 
     /// Returns the tags that hold a slot on this mover and are below their concurrency limit there.
     fn open_tags(&self, mover: MoverId) -> Vec<TagId> {
-        let entry = self.capacities.at(mover);
+        let capacity = self.capacities.at(mover);
         let limit = self.slot_limit(mover);
-        let open = |tag: &TagId| tag.is_some() && entry.running_of(*tag) < limit;
-        entry.slots.iter().map(|slot| slot.tag).filter(open).collect()
+        let tags = capacity.slots.iter().map(|slot| slot.tag);
+        tags.filter(|&tag| tag.is_some() && capacity.running_of(tag) < limit).collect()
     }
 
     /// Returns the most urgent work that the mover may take and has capacity for, and which priority classes
@@ -158,7 +158,8 @@ impl Dispatch {
         run_queues
     }
 
-    /// Returns the queues of the tapes that the mover holds, and of those in `run_queues` if it may mount one.
+    /// Returns the queues of the tapes that the mover holds, and of those in `run_queues` if it may mount
+    /// one.
     fn tape_queues<'a>(
         &'a self,
         cx: &Context,
@@ -182,15 +183,17 @@ impl Dispatch {
         queue: &PriorityQueue,
         blocked: &impl Blocked,
     ) -> Option<(SortKey, ClassId)> {
-        let open = |&&(_, class): &&(SortKey, ClassId)| {
-            let entry = self.classes.at(class);
-            let next = match entry.key.tape {
-                TapeId::NONE => None,
-                tape => self.tapes.next(tape, entry.key.list_key()),
-            };
-            !blocked(cx, next.unwrap_or(entry.list.head))
-        };
-        queue.by_turn.iter().take(MAX_SEARCH_CLASSES).find(open).copied()
+        let mut classes = queue.by_turn.iter().take(MAX_SEARCH_CLASSES);
+        classes.find(|&&(_, class)| !blocked(cx, self.next_request(class))).copied()
+    }
+
+    /// Returns the request that a mover would get for a class: the next one on its tape, or else its first.
+    fn next_request(&self, class: ClassId) -> Handle {
+        let class = self.classes.at(class);
+        if class.key.tape.is_none() {
+            return class.list.head;
+        }
+        self.tapes.next(class.key.tape, class.key.list_key()).unwrap_or(class.list.head)
     }
 
     /// Returns how many movers could take the requests of this class; at least 1.
@@ -368,15 +371,20 @@ pub(super) fn tape_source(tape: TapeId, kind: Kind, archive_id: u32, flags: u64)
 /// Returns the run queues for a mover that serves the archive `ids` (all if empty), excluding those in
 /// `without`. With `include_zero`, the queue for archive id 0 is included.
 fn served<'a>(queues: &'a RunQueues, ids: &[u32], include_zero: bool, without: &[u32]) -> Vec<&'a RunQueue> {
-    let open = |id: &&u32| !without.contains(id);
     if ids.is_empty() && without.is_empty() {
         return vec![&queues.all];
     }
     if ids.is_empty() {
-        return queues.by_id.iter().filter(|(id, _)| open(id)).map(|(_, run_queue)| run_queue).collect();
+        return queues
+            .by_id
+            .iter()
+            .filter(|(id, _)| !without.contains(id))
+            .map(|(_, run_queue)| run_queue)
+            .collect();
     }
+
     let mut run_queues: Vec<&RunQueue> =
-        ids.iter().filter(open).filter_map(|id| queues.by_id.get(id)).collect();
+        ids.iter().filter(|id| !without.contains(id)).filter_map(|id| queues.by_id.get(id)).collect();
     if include_zero && !ids.contains(&0) {
         run_queues.extend(queues.by_id.get(&0));
     }

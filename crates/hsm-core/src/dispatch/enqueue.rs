@@ -19,23 +19,32 @@ pub enum QueuePosition {
     InOrder(u32),
 }
 
+/// Returns the first request from `head` onward that is newer than `timestamp`, or that has `max_ahead`
+/// requests before it. Returns `NONE` if the list ends first.
+fn first_newer(cx: &Context, head: Handle, timestamp: i64, max_ahead: u32) -> Handle {
+    for (handle, ahead) in cx.table.list_from(head).zip(0..) {
+        if ahead == max_ahead || cx.table.at(handle).timestamp > timestamp {
+            return handle;
+        }
+    }
+    Handle::NONE
+}
+
 impl Dispatch {
     /// Puts a detached request into its queue.
     pub fn enqueue(&mut self, cx: &mut Context, handle: Handle, at: QueuePosition) {
         let Request { state, class, timestamp, .. } = *cx.table.at(handle);
         assert_eq!(state, State::Detached, "only a detached request can be queued");
+
+        // Find the request before which this one is inserted. `NONE` stands for the end of the queue.
         let head = self.classes.at(class).list.head;
         let before = match at {
             QueuePosition::Front => head,
             QueuePosition::ByAge if head.is_some() && cx.table.due(handle) < cx.table.due(head) => head,
             QueuePosition::Back | QueuePosition::ByAge => Handle::NONE,
-            QueuePosition::InOrder(max_ahead) => {
-                let stops = |&(other, steps): &(Handle, u32)| {
-                    steps == max_ahead || cx.table.at(other).timestamp > timestamp
-                };
-                cx.table.list_from(head).zip(0..).find(stops).map_or(Handle::NONE, |(other, _)| other)
-            }
+            QueuePosition::InOrder(max_ahead) => first_newer(cx, head, timestamp, max_ahead),
         };
+
         cx.table.enter(handle, State::Queued);
         cx.table.link(&mut self.classes.at_mut(class).list, before, handle);
         self.count_in_share(cx, class, 1);

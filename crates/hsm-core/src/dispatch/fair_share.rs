@@ -211,6 +211,7 @@ impl Shares {
                 "restore count of {:?}",
                 share.owner
             );
+
             for (priority, active) in active.iter_mut().enumerate() {
                 let known = queued.get(&(id, priority)).copied().unwrap_or(0);
                 assert_eq!(
@@ -220,8 +221,10 @@ impl Shares {
                 );
                 *active += if known > 0 { share.weight } else { 0 };
             }
+
             assert!(share.refs > 0 || share.idle, "share {:?} must be referenced or idle", share.owner);
         }
+
         assert_eq!(active, self.active, "total weight of the shares with queued requests");
     }
 

@@ -131,14 +131,16 @@ impl Dispatch {
     fn intern_set(&mut self, mut hosts: Vec<HostId>) -> HostSetId {
         hosts.sort_unstable();
         hosts.dedup();
-        let is_it = |set: &HostSetId| self.sets[set.index()].hosts == hosts;
+
+        let has_these_hosts = |set: &HostSetId| self.sets[set.index()].hosts == hosts;
         let found = match hosts.first() {
-            Some(&host) => self.hosts.at(host).sets.iter().copied().find(is_it),
-            None => (0..self.sets.len() as u32).map(HostSetId::new).find(is_it),
+            Some(&host) => self.hosts.at(host).sets.iter().copied().find(has_these_hosts),
+            None => (0..self.sets.len() as u32).map(HostSetId::new).find(has_these_hosts),
         };
         if let Some(set) = found {
             return set;
         }
+
         let set = HostSetId::new(self.sets.len() as u32);
         for &host in &hosts {
             self.hosts.at_mut(host).sets.push(set);

@@ -183,20 +183,19 @@ impl Dispatch {
 
     /// Sets a new, detached request aside if other requests already wait for one of its limits. Returns
     /// whether it did.
-    pub fn joins_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
+    pub fn set_aside_behind_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
         if self.limited.waiting.is_empty() {
             return false;
         }
-        let waits = |group: &LimitGroup| {
-            self.limited.usage.get(group).is_some_and(|usage| !usage.waiting.is_empty())
-                && self.obstacle(cx, group).is_some()
-        };
-        let Some(group) = self.groups_of(cx, handle).into_iter().find(waits) else {
-            return false;
-        };
-        let until = self.obstacle(cx, &group).and_then(Obstacle::until);
-        self.set_aside(cx, handle, group, until);
-        true
+
+        for group in self.groups_of(cx, handle) {
+            let has_waiting = self.limited.usage.get(&group).is_some_and(|usage| !usage.waiting.is_empty());
+            if has_waiting && let Some(obstacle) = self.obstacle(cx, &group) {
+                self.set_aside(cx, handle, group, obstacle.until());
+                return true;
+            }
+        }
+        false
     }
 
     fn set_aside(&mut self, cx: &mut Context, handle: Handle, group: LimitGroup, until: Option<Mono>) {
@@ -294,8 +293,8 @@ impl Dispatch {
         }
     }
 
-    /// Releases the charges of the file's running archives if it has a RESTORE. An ARCHIVE of a released file blocks
-    /// until the file is restored, so it must not occupy the capacity that the RESTORE needs.
+    /// Releases the charges of the file's running archives if it has a RESTORE. An ARCHIVE of a released file
+    /// blocks until the file is restored, so it must not occupy the capacity that the RESTORE needs.
     pub fn exempt_blocked_archives(&mut self, cx: &mut Context, fid: Fid) {
         for archive in cx.table.archives_awaiting_restore(fid) {
             let mover = cx.table.at(archive).owner;

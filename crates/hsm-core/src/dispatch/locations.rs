@@ -198,8 +198,8 @@ impl Dispatch {
         Some((handle, Rank { priority: key.priority, share: key.share, tape, place }))
     }
 
-    /// Applies `locator_host` to the host that the locator has named. Returns the host to which the request is
-    /// restricted, and pins its name.
+    /// Applies `locator_host` to the host that the locator has named. Returns the host to which the request
+    /// is restricted, and pins its name.
     fn required_host(&mut self, cx: &Context, name: &str, archive_id: u32) -> Option<HostId> {
         let is_required = match cx.config.locating.as_ref()?.host {
             HostRule::Ignore => false,
@@ -234,7 +234,8 @@ impl Dispatch {
                 let key = cx.table.at(handle).key();
                 tracing::warn!(
                     %key,
-                    "the tape locator did not reply within locator_wait_ms; queuing the request without a location"
+                    "the tape locator did not reply within locator_wait_ms; queuing the request without a \
+                     location"
                 );
                 if let Some((handle, rank)) = self.settle_location(cx, handle, &Location::default()) {
                     return Some(Overdue::Unlocated(handle, rank));

@@ -1,8 +1,9 @@
-//! Decides which request goes to which mover: queues, priorities, fair share, batches, tapes, limits and host mapping.
+//! Decides which request goes to which mover: queues, priorities, fair share, batches, tapes, limits and host
+//! mapping.
 //!
-//! The movers belong to this part ([`movers`]), because almost every scheduling decision reads or changes a mover. The
-//! scheduling code receives no effects, so only a mover's session can send replies or write records. This part has no
-//! access to the MDTs.
+//! The movers belong to this part ([`movers`]), because almost every scheduling decision reads or changes a
+//! mover. The scheduling code receives no effects, so only a mover's session can send replies or write
+//! records. This part has no access to the MDTs.
 
 mod attributes;
 mod batches;

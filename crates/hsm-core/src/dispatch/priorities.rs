@@ -203,19 +203,14 @@ impl<P> Candidates<P> {
     /// Returns the winning candidate. Priority classes that are behind their guaranteed percentage go first;
     /// otherwise the earliest due time wins.
     pub(super) fn best(mut self, cx: &Context, dispatch: &Dispatch) -> Option<P> {
-        let due = |priority: &Priority| {
-            let due = self.by_priority[priority.at()].as_ref().map_or(u64::MAX, |candidate| candidate.due);
-            (
-                !dispatch.is_behind(*priority),
-                due.saturating_add(dispatch.due_delay_ns(cx, *priority)),
-                *priority,
-            )
-        };
-        let first = ALL_PRIORITIES
-            .into_iter()
-            .filter(|priority| self.by_priority[priority.at()].is_some())
-            .min_by_key(due)?;
-        self.by_priority[first.at()].take().map(|candidate| candidate.pick)
+        let ranks = ALL_PRIORITIES.into_iter().filter_map(|priority| {
+            let candidate = self.by_priority[priority.at()].as_ref()?;
+            let due = candidate.due.saturating_add(dispatch.due_delay_ns(cx, priority));
+            // `false` sorts first.
+            Some((!dispatch.is_behind(priority), due, priority))
+        });
+        let (_, _, winner) = ranks.min()?;
+        self.by_priority[winner.at()].take().map(|candidate| candidate.pick)
     }
 }
 

@@ -98,7 +98,8 @@ pub struct Oversized {
 }
 
 impl Oversized {
-    /// Returns a request of at most `max_bytes`: the one that is due first if all fit, otherwise the smallest.
+    /// Returns a request of at most `max_bytes`: the one that is due first if all fit, otherwise the
+    /// smallest.
     pub(super) fn first_within(&self, max_bytes: u64) -> Option<Handle> {
         let &(largest, _, _) = self.by_cost.last()?;
         if largest <= max_bytes {

@@ -152,8 +152,8 @@ impl Dispatch {
         heads
     }
 
-    /// Detaches and returns the mover's next request of `kind`. The caller must dispatch it ([`Self::account_dispatch`])
-    /// or set it aside before the next call.
+    /// Detaches and returns the mover's next request of `kind`. The caller must dispatch it
+    /// ([`Self::account_dispatch`]) or set it aside before the next call.
     pub fn next_for(
         &mut self,
         cx: &mut Context,

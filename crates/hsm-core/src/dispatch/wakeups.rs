@@ -138,8 +138,8 @@ impl Dispatch {
             && self.movers.at(mover).recv.is_some_and(|recv| recv.max_bytes >= offer.bytes)
     }
 
-    /// Returns the least loaded of `movers` that is waiting and can take the request. On a tie, the mover that
-    /// has waited longest wins.
+    /// Returns the least loaded of `movers` that is waiting and can take the request. On a tie, the mover
+    /// that has waited longest wins.
     fn least_loaded(
         &self,
         cx: &Context,

@@ -12,7 +12,8 @@ use super::removes::{RemovePermit, Timing};
 use super::{Config, Effect, Event, Finish, Interruption, Predecessor, Term};
 
 /// A daemon that learns of an epoch that its redis does not have waits this many timeouts before it takes the
-/// lease. Its redis is probably a replaced master, and the two daemons would otherwise keep deposing each other.
+/// lease. Its redis is probably a replaced master, and the two daemons would otherwise keep deposing each
+/// other.
 const YIELD_TIMEOUTS: u32 = 10;
 /// An active daemon hands over when a standby has reached Lustre for this many timeouts and it has not.
 const HAND_OVER_TIMEOUTS: u32 = 3;
@@ -237,7 +238,8 @@ impl Election {
 
         let released = Lease { released: true, serving: false, ..lease };
         let released = match finish {
-            // Only this daemon's disk has all requests, so it does not release the lease, and soon takes it again.
+            // Only this daemon's disk has all requests, so it does not release the lease, and soon takes it
+            // again.
             Finish::Interrupted => {
                 self.hold_off_until = now + self.config.write_interval();
                 return;
@@ -333,8 +335,8 @@ impl Election {
         let is_active = matches!(self.role, Role::Active(_));
         let mut exchange = Exchange::default();
 
-        // The swap succeeds only if the same redis process still has the record that was last read. Of several
-        // daemons that have read the same lease, only one can therefore replace it.
+        // The swap succeeds only if the same redis process still has the record that was last read. Of
+        // several daemons that have read the same lease, only one can therefore replace it.
         let (new_lease, mut purpose) = self.prepare_lease(now);
         if let (Some(lease), Some(seen)) = (new_lease, &self.seen) {
             let new = records::to_text(&lease);
@@ -364,7 +366,8 @@ impl Election {
         effects.push(Effect::Exchange(exchange));
     }
 
-    /// Returns the lease record that the next exchange should write, if any, and the purpose of that exchange.
+    /// Returns the lease record that the next exchange should write, if any, and the purpose of that
+    /// exchange.
     fn prepare_lease(&mut self, now: Now) -> (Option<Lease>, Purpose) {
         match &mut self.role {
             Role::Active(term) => {
@@ -474,27 +477,28 @@ impl Election {
     /// Returns the other processes whose terms have not ended cleanly.
     fn predecessors(&self) -> Vec<Predecessor> {
         let last = self.last_lease.as_ref();
-        let crashed = last.filter(|lease| !lease.clean && lease.run != self.config.run);
-        let crashed = crashed.map(|lease| (&lease.holder, &lease.lustre_client));
+        let mut predecessors = Vec::new();
+        if let Some(lease) = last
+            && !lease.clean
+            && lease.run != self.config.run
+        {
+            predecessors.push(self.predecessor(&lease.holder, lease.lustre_client.clone()));
+        }
 
         // A daemon that hangs stays registered while any number of later terms come and go.
-        let hung = self
-            .members
-            .iter()
-            .filter(|(name, peer)| peer.record.in_term && last.is_none_or(|lease| lease.holder != **name));
-        let hung = hung.map(|(name, peer)| (name, &peer.record.identity.lustre_client));
+        for (name, peer) in self.members.iter() {
+            if peer.record.in_term && last.is_none_or(|lease| lease.holder != *name) {
+                predecessors.push(self.predecessor(name, peer.record.identity.lustre_client.clone()));
+            }
+        }
+        predecessors
+    }
 
-        let address = |name| {
-            let identity = &self.members.get(name)?.record.identity;
-            identity.mover_address.clone().or_else(|| identity.tls_address.clone())
-        };
-        let all = crashed.into_iter().chain(hung);
-        all.map(|(name, client)| Predecessor {
-            name: name.clone(),
-            lustre_client: client.clone(),
-            address: address(name),
-        })
-        .collect()
+    fn predecessor(&self, name: &str, lustre_client: Option<String>) -> Predecessor {
+        let identity = self.members.get(name).map(|peer| &peer.record.identity);
+        let address =
+            identity.and_then(|identity| identity.mover_address.as_ref().or(identity.tls_address.as_ref()));
+        Predecessor { name: name.to_owned(), lustre_client, address: address.cloned() }
     }
 
     fn exchanged(&mut self, now: Mono, result: Result<Observation, String>, effects: &mut Vec<Effect>) {
@@ -596,7 +600,8 @@ impl Election {
             }
             effects.push(Effect::Extend(term.valid_until));
         } else if self.redis_error.is_none() {
-            // An earlier renewal was executed although its reply was lost, so the expected record was outdated.
+            // An earlier renewal was executed although its reply was lost, so the expected record was
+            // outdated.
             self.next_exchange = now;
         }
     }

@@ -72,8 +72,10 @@ impl Members {
 
     /// Returns the first daemon that has been healthy for at least `minimum`.
     pub fn first_healthy(&self, now: Mono, timeout: Duration, minimum: Duration) -> Option<&String> {
-        let qualifies = |peer: &Peer| peer.healthy_for(now, timeout).is_some_and(|time| time >= minimum);
-        self.iter().find(|(_, peer)| qualifies(peer)).map(|(name, _)| name)
+        let (name, _) = self
+            .iter()
+            .find(|(_, peer)| peer.healthy_for(now, timeout).is_some_and(|time| time >= minimum))?;
+        Some(name)
     }
 
     /// Returns the names of the records to delete.

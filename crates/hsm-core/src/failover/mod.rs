@@ -104,8 +104,8 @@ pub enum Finish {
     /// The lease was lost, or the store could not keep redis up to date. The daemon has saved its requests on
     /// its own disk, and takes the lease again unless another daemon has taken it.
     Interrupted,
-    /// The term could not start, because redis did not accept the queue for this reason. As after `Interrupted`, the
-    /// lease is not released: only this daemon's disk has all requests.
+    /// The term could not start, because redis did not accept the queue for this reason. As after
+    /// `Interrupted`, the lease is not released: only this daemon's disk has all requests.
     NotStored(String),
     /// The term could not start, for this reason. The lease is released, so that a standby can try.
     Failed(String),
@@ -137,7 +137,8 @@ pub struct Term {
     pub epoch: Epoch,
     /// No message may be sent after this time, unless [`Effect::Extend`] moves it.
     pub valid_until: Mono,
-    /// The redis master that granted the lease, as in [`Observation::process`]. The term must keep its queue there.
+    /// The redis master that granted the lease, as in [`Observation::process`]. The term must keep its queue
+    /// there.
     pub redis_process: String,
     /// Whether redis is known to have every assignment that a mover has received.
     pub intact: bool,

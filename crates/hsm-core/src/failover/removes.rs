@@ -6,8 +6,8 @@
 //! 1. A term dispatches removes only while the witness has recently shown that no higher epoch exists. A
 //!    superseded term therefore stops dispatching them within one timeout, even if it keeps its lease on a
 //!    second redis master.
-//! 2. After locking its own epoch, a term waits until the other term has stopped and the leases of that term's
-//!    movers have expired. Those movers have then either claimed their requests or stopped them.
+//! 2. After locking its own epoch, a term waits until the other term has stopped and the leases of that
+//!    term's movers have expired. Those movers have then either claimed their requests or stopped them.
 //!
 //! The wait is skipped if the predecessor was allowed to dispatch removes a moment ago and redis has lost
 //! nothing since: no third term can have completed its own wait in between.

@@ -81,7 +81,8 @@ impl Election {
         };
         let daemons = self.daemons(now, active.as_deref());
 
-        // A new daemon needs some time to see its peers. It already knows enough once it has replaced a silent one.
+        // A new daemon needs some time to see its peers. It already knows enough once it has replaced a
+        // silent one.
         let has_taken_over =
             term.is_some() && self.members.iter().any(|(_, peer)| peer.is_silent(now, self.config.timeout));
 

@@ -79,10 +79,11 @@ impl BoundRestores {
     }
 
     pub(super) fn check(&self) {
-        let is_due = |handle, bound: &Bound| {
-            bound.stage != UnbindStage::Failing && self.open_queries.get(handle).is_none()
-        };
-        assert!(self.of.iter().all(|(handle, bound)| is_due(handle, bound) == self.due.is_set(handle)));
+        for (handle, bound) in &self.of {
+            let needs_timer = bound.stage != UnbindStage::Failing && self.open_queries.get(handle).is_none();
+            assert_eq!(needs_timer, self.due.is_set(handle));
+        }
+
         let open = self.of.values().filter(|bound| bound.stage != UnbindStage::Failing).count();
         assert_eq!(
             open,

@@ -15,7 +15,7 @@ use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall
 
 use super::MdtTimer;
 use super::dispatch_rules::{CheckResult, RequestFacts, RequiredQueries};
-use super::lost_requests::{InvestigationStage, LostRequest};
+use super::lost_requests::{LostRequest, LostStage};
 use super::queries::OpenQueries;
 use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
@@ -171,8 +171,8 @@ impl Mdt {
         let is_archive = request.kind == Kind::Archive;
         let is_copy_gone = self.is_copy_gone(cx, handle);
 
-        // One request in an MDT's log rules out a purge for its whole FID sequence. The removal of a copy must
-        // be reported even after a purge.
+        // One request in an MDT's log rules out a purge for its whole FID sequence. The removal of a copy
+        // must be reported even after a purge.
         let may_be_purged = request.has(RECOVERED)
             && !is_copy_gone
             && self.checks.unpurged.len() < MAX_SEQUENCES
@@ -295,8 +295,8 @@ impl Mdt {
         cx.config.ask_lustre && self.is_superseded(cx, handle) && !self.checks.is_full()
     }
 
-    /// Starts the check of a detached REMOVE immediately if it is superseded, because it needs no mover. Returns
-    /// whether it did.
+    /// Starts the check of a detached REMOVE immediately if it is superseded, because it needs no mover.
+    /// Returns whether it did.
     pub fn check_if_superseded(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
         let superseded = self.can_check_superseded(cx, handle);
         if superseded {
@@ -416,14 +416,17 @@ impl Mdt {
                     %key,
                     "copy has already been removed; completing the REMOVE successfully without a mover"
                 );
-                Decision::Investigate(handle, LostRequest::new(InvestigationStage::ReportRemoval))
+                Decision::Investigate(handle, LostRequest::new(LostStage::ReportRemoval))
             }
 
             // A resubmission gets a new cookie, which would put the ARCHIVE behind a newer REMOVE.
             CheckResult::Renew if has_newer_remove(cx, key) => Decision::Fail(handle, EALREADY),
             CheckResult::Renew => {
-                tracing::info!(%key, "a REMOVE has completed since the ARCHIVE arrived; resubmitting the ARCHIVE");
-                Decision::Investigate(handle, LostRequest::new(InvestigationStage::Renew))
+                tracing::info!(
+                    %key,
+                    "a REMOVE has completed since the ARCHIVE arrived; resubmitting the ARCHIVE"
+                );
+                Decision::Investigate(handle, LostRequest::new(LostStage::Renew))
             }
         }
     }

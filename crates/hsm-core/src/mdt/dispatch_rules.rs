@@ -7,9 +7,10 @@
 //! - A second ARCHIVE of an archived file overwrites or duplicates its copy in the back end. If it fails, it
 //!   can also leave a released file dirty, which cannot be restored.
 //! - A REMOVE that is older than an ARCHIVE of its file deletes a copy that the user has asked for.
-//! - The MDT sets the flag `exists` when it sends an ARCHIVE, and a successful REMOVE clears it (`mdt_hsm_add_hal`,
-//!   `hsm_cdt_request_completed`). If the ARCHIVE succeeds after that, the file is archived without the flag. Lustre
-//!   then never marks it dirty (`mdt_add_dirty_flag`), so it is never archived again.
+//! - The MDT sets the flag `exists` when it sends an ARCHIVE, and a successful REMOVE clears it
+//!   (`mdt_hsm_add_hal`, `hsm_cdt_request_completed`). If the ARCHIVE succeeds after that, the file is
+//!   archived without the flag. Lustre then never marks it dirty (`mdt_add_dirty_flag`), so it is never
+//!   archived again.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS};

@@ -195,7 +195,8 @@ impl Mdt {
         self.timers.set(MdtTimer::KeepAlive, next_step);
     }
 
-    /// Advances the cursor toward the table entry `target`, and sends keepalives for the entries that it passes.
+    /// Advances the cursor toward the table entry `target`, and sends keepalives for the entries that it
+    /// passes.
     fn sweep(
         &mut self,
         cx: &mut Context,
@@ -203,8 +204,8 @@ impl Mdt {
         is_mover_alive: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) -> Sweep {
-        // The rate limit is a budget of time, of which each keepalive costs a fixed amount. Allow at least one
-        // keepalive, however little time has passed.
+        // The rate limit is a budget of time, of which each keepalive costs a fixed amount. Allow at least
+        // one keepalive, however little time has passed.
         let now = cx.now.mono;
         let cost_ns = 1_000_000_000u64.checked_div(u64::from(cx.config.keepalive_rate)).unwrap_or(0);
         let gained_ns =
@@ -340,7 +341,8 @@ impl Mdt {
         }
     }
 
-    /// Uses up the one warning that is allowed per [`WARNING_INTERVAL`]. Returns `false` if it is already used.
+    /// Uses up the one warning that is allowed per [`WARNING_INTERVAL`]. Returns `false` if it is already
+    /// used.
     fn take_warning_turn(&mut self, cx: &Context) -> bool {
         let now = cx.now.mono;
         let is_due = self.keepalive.logged.is_none_or(|at| now.since(at) >= WARNING_INTERVAL);

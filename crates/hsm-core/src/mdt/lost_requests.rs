@@ -19,7 +19,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
 /// The current step in the investigation of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InvestigationStage {
+pub enum LostStage {
     /// The MDT did not know the request. Query the file's state to see whether the action is still needed.
     First,
     /// The MDT did not know a request from a saved list. Check whether it is in the MDT's log.
@@ -47,17 +47,17 @@ pub enum InvestigationStage {
 }
 
 /// The stages whose query is a keepalive.
-pub(super) const KEEPALIVE_STAGES: [InvestigationStage; 3] =
-    [InvestigationStage::Confirm, InvestigationStage::Redelivery, InvestigationStage::Acknowledged];
+pub(super) const KEEPALIVE_STAGES: [LostStage; 3] =
+    [LostStage::Confirm, LostStage::Redelivery, LostStage::Acknowledged];
 
 /// The stages whose query is for the file's HSM state.
-pub(super) const FILE_STATE_STAGES: [InvestigationStage; 3] =
-    [InvestigationStage::First, InvestigationStage::StillNeeded, InvestigationStage::CheckFile];
+pub(super) const FILE_STATE_STAGES: [LostStage; 3] =
+    [LostStage::First, LostStage::StillNeeded, LostStage::CheckFile];
 
 /// The investigation of one request.
 #[derive(Debug)]
 pub struct LostRequest {
-    pub(super) stage: InvestigationStage,
+    pub(super) stage: LostStage,
     pub(super) since: Mono,
     pub(super) tries: u32,
     /// The MDT delivered the request again during a resubmission or a state query.
@@ -78,10 +78,10 @@ pub struct LostRequest {
 impl LostRequest {
     /// Starts the investigation of a request that the MDT has probably forgotten.
     pub fn forgotten() -> Self {
-        Self::new(InvestigationStage::First)
+        Self::new(LostStage::First)
     }
 
-    pub(super) fn new(stage: InvestigationStage) -> Self {
+    pub(super) fn new(stage: LostStage) -> Self {
         Self {
             stage,
             since: Mono(0),
@@ -186,16 +186,15 @@ impl LostRequests {
         &mut self,
         handle: Handle,
         number: u64,
-        stages: &[InvestigationStage],
-    ) -> Option<InvestigationStage> {
+        stages: &[LostStage],
+    ) -> Option<LostStage> {
         let stage = self.of.get(&handle).map(|lost| lost.stage).filter(|stage| stages.contains(stage))?;
         self.open_queries.take(&handle, number).map(|()| stage)
     }
 
     pub(super) fn check(&self) {
-        let is_followed = |handle| self.due.is_set(handle) != self.open_queries.get(handle).is_some();
         assert!(
-            self.of.keys().all(is_followed),
+            self.of.keys().all(|handle| self.due.is_set(handle) != self.open_queries.get(handle).is_some()),
             "each investigated request must have either a timer or an open query"
         );
         assert_eq!(

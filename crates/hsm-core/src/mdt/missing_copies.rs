@@ -1,11 +1,12 @@
 //! Restores and removes for which a mover found no usable copy.
 //!
-//! A copytool reports a missing copy with ENOENT (`lhsmtool_posix.c`, `ct_restore` and `ct_remove`). It reports the same error if
-//! the archive is not mounted on its host, so one report proves nothing. The record of the failed request lists the movers that
-//! have been tried, and the request is repeated until one mover finds the copy or none is left.
+//! A copytool reports a missing copy with ENOENT (`lhsmtool_posix.c`, `ct_restore` and `ct_remove`). It
+//! reports the same error if the archive is not mounted on its host, so one report proves nothing. The record
+//! of the failed request lists the movers that have been tried, and the request is repeated until one mover
+//! finds the copy or none is left.
 //!
-//! ENOENT can also mean that the file was deleted. A copy therefore counts as lost only if the file still exists and is released.
-//! That record is kept until the file is restored or an operator forgets it.
+//! ENOENT can also mean that the file was deleted. A copy therefore counts as lost only if the file still
+//! exists and is released. That record is kept until the file is restored or an operator forgets it.
 
 use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
@@ -89,7 +90,8 @@ impl Mdt {
             failure.without_copy.clear();
             failure.unconfirmed = None;
         } else if failure.item.cookie == cx.table.at(handle).cookie {
-            // The MDT restarted and sent the request again: the last ENOENT may have come from the MDT, not from the archive.
+            // The MDT restarted and sent the request again: the last ENOENT may have come from the MDT, not
+            // from the archive.
             failure.without_copy.pop();
         }
     }
@@ -140,7 +142,7 @@ impl Mdt {
             return None;
         }
         self.record_tried_movers(cx, CopySearch { handle, tried, status: ENOENT }, effects);
-        Some(LostRequest::new(lost_requests::InvestigationStage::CheckFile))
+        Some(LostRequest::new(lost_requests::LostStage::CheckFile))
     }
 
     /// Drops the record of a search whose request is no longer needed.
@@ -238,8 +240,9 @@ impl Mdt {
         }
     }
 
-    /// Continues stopped searches for which a mover has become available. With `mover_forgotten`, also reports the loss of the
-    /// copies whose last untried mover is gone. Takes time in proportion to the number of failed requests.
+    /// Continues stopped searches for which a mover has become available. With `mover_forgotten`, also
+    /// reports the loss of the copies whose last untried mover is gone. Takes time in proportion to the
+    /// number of failed requests.
     pub fn review_missing_copies(
         &mut self,
         cx: &Context,

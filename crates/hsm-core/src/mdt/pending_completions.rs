@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
 use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS, TRANSIENT_ERRNOS};
-use coordinatool_hsm_protocol::store_op::StoreOp;
 use lustreapi_sys::Fid;
 
 use super::MdtTimer;
@@ -55,8 +54,8 @@ pub struct PendingCompletions {
     of: BTreeMap<RequestKey, PendingCompletion>,
     /// The completions to send when the timer expires, because they failed or were recovered from the store.
     again: BTreeSet<RequestKey>,
-    /// Recovered records of pending completions that are to be deleted. Their requests were still in the store,
-    /// so they continue as ordinary requests.
+    /// Recovered records of pending completions that are to be deleted. Their requests were still in the
+    /// store, so they continue as ordinary requests.
     obsolete_records: Vec<RequestKey>,
     /// The (file, cookie) of each completion that would damage its file if the file were archived before the
     /// MDT accepts it.
@@ -65,8 +64,8 @@ pub struct PendingCompletions {
 
 impl PendingCompletion {
     /// Returns whether the completion could mark an archived file dirty. A cancel counts too, because it may
-    /// refer to an ARCHIVE. So does a REMOVE: until the MDT accepts the error, an earlier mover can still report
-    /// success, which clears the flag `exists`.
+    /// refer to an ARCHIVE. So does a REMOVE: until the MDT accepts the error, an earlier mover can still
+    /// report success, which clears the flag `exists`.
     fn is_harmful(&self) -> bool {
         self.item.action != Action::Restore && self.errno != EALREADY
     }
@@ -271,8 +270,10 @@ impl Mdt {
 
     /// Resends pending completions and deletes obsolete records.
     pub(super) fn completions_due(&mut self, cx: &Context, effects: &mut Effects) {
-        let forget = |key| StoreOp::Note { name: record_name(key), value: None };
-        effects.store.extend(self.pending_completions.obsolete_records.drain(..).map(forget));
+        for key in self.pending_completions.obsolete_records.drain(..) {
+            effects.record(record_name(key), None);
+        }
+
         for _ in 0..SLICE_SIZE {
             let Some(key) = self.pending_completions.again.pop_first() else { return };
             let Some(completion) = self.pending_completions.of.get_mut(&key) else { continue };

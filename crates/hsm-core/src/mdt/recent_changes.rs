@@ -27,8 +27,8 @@ pub(super) struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// Returns whether the file may have changed after `after`. The result is not valid for times before the daemon
-    /// started.
+    /// Returns whether the file may have changed after `after`. The result is not valid for times before the
+    /// daemon started.
     pub(super) fn may_have_changed(&self, fid: Fid, after: Mono) -> bool {
         after < self.since || self.changed_at(fid).is_some()
     }

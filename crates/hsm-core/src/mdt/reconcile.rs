@@ -382,7 +382,8 @@ fn compare_known(cx: &Context, run: &mut Reconciliation, handle: Handle, record:
     if action != record.item.action || archive_id != record.item.archive_id {
         run.report.different += 1;
         run.add_example(format_args!(
-            "{key}: the coordinator has {action} for archive {archive_id}, but the MDT lists {} for archive {}",
+            "{key}: the coordinator has {action} for archive {archive_id}, but the MDT lists {} for archive \
+             {}",
             record.item.action, record.item.archive_id
         ));
     }

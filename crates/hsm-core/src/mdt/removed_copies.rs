@@ -16,7 +16,7 @@ use coordinatool_hsm_protocol::action::{Kind, RequestKey};
 use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, TRANSIENT_ERRNOS};
 use lustreapi_sys::Fid;
 
-use super::lost_requests::{InvestigationStage, LostRequest};
+use super::lost_requests::{LostRequest, LostStage};
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
@@ -144,11 +144,7 @@ impl Mdt {
         if self.lost.is_full() {
             return None;
         }
-        Some(LostRequest::new(if errno == ENOENT {
-            InvestigationStage::CheckFile
-        } else {
-            InvestigationStage::ReportRemoval
-        }))
+        Some(LostRequest::new(if errno == ENOENT { LostStage::CheckFile } else { LostStage::ReportRemoval }))
     }
 
     /// Handles the MDT's reply to the successful completion of a REMOVE.
@@ -159,7 +155,7 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        let Some(handle) = self.lost_answered(cx, key, u64::MAX, InvestigationStage::ReportRemoval) else {
+        let Some(handle) = self.lost_answered(cx, key, u64::MAX, LostStage::ReportRemoval) else {
             return Decision::Wait;
         };
         let is_transient = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
@@ -173,7 +169,7 @@ impl Mdt {
             }
 
             // The MDT has forgotten the request, so a new REMOVE may be needed to clear the file's flags.
-            ENOENT => self.query_now(cx, handle, InvestigationStage::CheckFile),
+            ENOENT => self.query_now(cx, handle, LostStage::CheckFile),
             _ if is_transient && self.lost.may_keep_retrying(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
                 self.query_later(cx, handle);

@@ -1,9 +1,9 @@
 //! Decides whether the MDT of a queued ARCHIVE may have restarted since the request arrived.
 //!
-//! A restarted MDT has forgotten its ARCHIVEs and rejects their completion, so a mover would copy the file for nothing. Nothing
-//! announces a restart, and the next keepalive can be a quarter of an hour away. One keepalive before each ARCHIVE would be
-//! expensive, and is not needed: an MDT forgets all requests at once. If it still knows one request, it also knows every request
-//! that arrived later.
+//! A restarted MDT has forgotten its ARCHIVEs and rejects their completion, so a mover would copy the file
+//! for nothing. Nothing announces a restart, and the next keepalive can be a quarter of an hour away. One
+//! keepalive before each ARCHIVE would be expensive, and is not needed: an MDT forgets all requests at once.
+//! If it still knows one request, it also knows every request that arrived later.
 
 use std::collections::BTreeMap;
 
@@ -37,11 +37,17 @@ impl RestartChecks {
     /// Returns whether the MDT is known not to have restarted between the arrival of a request and at most
     /// [`CHECK_LIFETIME`] ago.
     pub(super) fn is_confirmed(&self, request: &Request, now: Mono) -> bool {
-        let is_recent = |at: Mono| {
-            at + CHECK_LIFETIME >= now && self.suspected_at.is_none_or(|suspected| at >= suspected)
-        };
-        let covers = |uptime: &Uptime| uptime.from <= request.queued && is_recent(uptime.until);
-        is_recent(request.queued) || self.uptimes.get(&request.fid.seq).is_some_and(covers)
+        // The arrival of the request is itself evidence that the MDT knew it.
+        if self.is_valid_evidence(request.queued, now) {
+            return true;
+        }
+        let Some(uptime) = self.uptimes.get(&request.fid.seq) else { return false };
+        uptime.from <= request.queued && self.is_valid_evidence(uptime.until, now)
+    }
+
+    /// Returns whether evidence from the time `at` is recent, and no restart has been suspected since.
+    fn is_valid_evidence(&self, at: Mono, now: Mono) -> bool {
+        at + CHECK_LIFETIME >= now && self.suspected_at.is_none_or(|suspected| at >= suspected)
     }
 
     /// Records that the MDT knew this ARCHIVE when it was queried at `asked`.

@@ -22,7 +22,7 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 use super::MdtTimer;
-use super::lost_requests::{FILE_STATE_STAGES, InvestigationStage, KEEPALIVE_STAGES, LostRequest};
+use super::lost_requests::{FILE_STATE_STAGES, KEEPALIVE_STAGES, LostRequest, LostStage};
 use super::queries::MdtReply;
 use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
@@ -60,7 +60,7 @@ impl Mdt {
     pub fn investigate_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let has_room = !self.lost.is_full();
         if has_room {
-            self.investigate(cx, handle, LostRequest::new(InvestigationStage::First));
+            self.investigate(cx, handle, LostRequest::new(LostStage::First));
         }
         has_room
     }
@@ -101,7 +101,7 @@ impl Mdt {
         self.arm_investigations(cx);
     }
 
-    pub(super) fn query_now(&mut self, cx: &Context, handle: Handle, stage: InvestigationStage) {
+    pub(super) fn query_now(&mut self, cx: &Context, handle: Handle, stage: LostStage) {
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             lost.stage = stage;
             lost.tries = 0;
@@ -117,29 +117,27 @@ impl Mdt {
             let Some(lost) = self.lost.of.get(&handle) else { continue };
 
             // The success would complete the restore that has the cookie now.
-            if lost.stage == InvestigationStage::ReportRemoval && self.taken_cookie(handle).is_some() {
-                self.query_now(cx, handle, InvestigationStage::CheckFile);
+            if lost.stage == LostStage::ReportRemoval && self.taken_cookie(handle).is_some() {
+                self.query_now(cx, handle, LostStage::CheckFile);
                 continue;
             }
 
             let number = self.lost.open_queries.open(&mut cx.table, handle, ());
             let key = cx.table.at(handle).key();
             let call = match lost.stage {
-                InvestigationStage::ReportRemoval => {
+                LostStage::ReportRemoval => {
                     let item = Box::new(cx.table.item(handle));
                     effects.visible.push(Effect::EndAtLustre { item, errno: 0 });
                     continue;
                 }
-                InvestigationStage::Confirm
-                | InvestigationStage::Redelivery
-                | InvestigationStage::Acknowledged => self.reused_cookies.keepalive(cx, key, number),
-                InvestigationStage::First
-                | InvestigationStage::StillNeeded
-                | InvestigationStage::CheckFile => LustreCall::State { key, number },
-                InvestigationStage::Logged | InvestigationStage::StillLogged => {
-                    LustreCall::Logged { key, number }
+                LostStage::Confirm | LostStage::Redelivery | LostStage::Acknowledged => {
+                    self.reused_cookies.keepalive(cx, key, number)
                 }
-                InvestigationStage::Resubmit | InvestigationStage::Renew => {
+                LostStage::First | LostStage::StillNeeded | LostStage::CheckFile => {
+                    LustreCall::State { key, number }
+                }
+                LostStage::Logged | LostStage::StillLogged => LustreCall::Logged { key, number },
+                LostStage::Resubmit | LostStage::Renew => {
                     let mut item = Box::new(cx.table.item(handle));
                     self.prepare_resubmission(cx, &mut item, effects);
                     LustreCall::Request { item, number }
@@ -153,31 +151,26 @@ impl Mdt {
     /// Handles evidence that the MDT knows a request: a successful keepalive or a repeated delivery.
     pub(super) fn known_at_mdt(&mut self, cx: &mut Context, handle: Handle) -> Decision {
         cx.table.set(handle, LISTED, false);
-        match cx.table.at(handle).state {
-            State::Running => cx.table.set(handle, LOST_AT_MDT, false),
-            State::Lost => match self.lost.of.get_mut(&handle) {
-                // A resubmission is in progress and may create a second request. Wait for its reply.
-                Some(lost)
-                    if lost.stage == InvestigationStage::Resubmit
-                        && self.lost.open_queries.get(&handle).is_some() =>
-                {
-                    lost.was_redelivered = true
-                }
-                // The MDT is expected to know the old request.
-                Some(lost) if lost.stage == InvestigationStage::Renew => {}
-                // A mover has completed the request, so this evidence may be outdated. Remember it, because
-                // it may also be a new delivery.
-                Some(lost)
-                    if matches!(
-                        lost.stage,
-                        InvestigationStage::CheckFile | InvestigationStage::ReportRemoval
-                    ) =>
-                {
-                    lost.was_redelivered = true
-                }
-                _ => return Decision::Requeue(handle),
-            },
-            _ => {}
+        let state = cx.table.at(handle).state;
+        if state == State::Running {
+            cx.table.set(handle, LOST_AT_MDT, false);
+        }
+        if state != State::Lost {
+            return Decision::Wait;
+        }
+
+        // In most stages, the evidence ends the investigation.
+        let has_open_query = self.lost.open_queries.get(&handle).is_some();
+        let Some(lost) = self.lost.of.get_mut(&handle) else { return Decision::Requeue(handle) };
+        match lost.stage {
+            // A resubmission is in progress and may create a second request. Wait for its reply.
+            LostStage::Resubmit if has_open_query => lost.was_redelivered = true,
+            // The MDT is expected to know the old request.
+            LostStage::Renew => {}
+            // A mover has completed the request, so this evidence may be outdated. Remember it, because it
+            // may also be a new delivery.
+            LostStage::CheckFile | LostStage::ReportRemoval => lost.was_redelivered = true,
+            _ => return Decision::Requeue(handle),
         }
         Decision::Wait
     }
@@ -235,11 +228,11 @@ impl Mdt {
         let key = cx.table.at(handle).key();
 
         match stage {
-            InvestigationStage::Acknowledged => self.completion_acknowledged(cx, handle, effects),
-            InvestigationStage::Confirm => {
+            LostStage::Acknowledged => self.completion_acknowledged(cx, handle, effects),
+            LostStage::Confirm => {
                 cx.counts.forgotten_at_mdt += 1;
                 tracing::info!(%key, "MDT confirmed that it does not know the request");
-                self.query_now(cx, handle, InvestigationStage::StillNeeded);
+                self.query_now(cx, handle, LostStage::StillNeeded);
                 Decision::Wait
             }
 
@@ -266,7 +259,7 @@ impl Mdt {
     /// Waits for the MDT to deliver a restore again, as it does after a restart.
     fn await_redelivery(&mut self, cx: &Context, handle: Handle) {
         if let Some(lost) = self.lost.of.get_mut(&handle) {
-            lost.stage = InvestigationStage::Redelivery;
+            lost.stage = LostStage::Redelivery;
         }
         self.query_later(cx, handle);
     }
@@ -285,7 +278,7 @@ impl Mdt {
         cx: &Context,
         key: RequestKey,
         number: u64,
-        stage: InvestigationStage,
+        stage: LostStage,
     ) -> Option<Handle> {
         cx.table.find(key).filter(|&handle| self.lost.answered(handle, number, &[stage]).is_some())
     }
@@ -294,7 +287,7 @@ impl Mdt {
     fn confirm(&mut self, cx: &Context, handle: Handle) {
         let after = cx.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
         if let Some(lost) = self.lost.of.get_mut(&handle) {
-            lost.stage = InvestigationStage::Confirm;
+            lost.stage = LostStage::Confirm;
             self.lost.due.set(handle, cx.now.mono + after);
         }
         self.arm_investigations(cx);
@@ -328,7 +321,7 @@ impl Mdt {
             // The copy of a deleted file may still have to be removed.
             Err(ENOENT) => kind == Kind::Remove && !is_copy_gone,
             // Without evidence that the action was done, assume that it is still needed.
-            Err(_) if stage != InvestigationStage::CheckFile => true,
+            Err(_) if stage != LostStage::CheckFile => true,
             // A mover has already run the request, so it is repeated only with evidence that it is needed.
             Err(errno) => {
                 cx.counts.unanswered += 1;
@@ -346,7 +339,7 @@ impl Mdt {
         };
 
         // Our mover has failed, and yet the action is done.
-        if stage == InvestigationStage::CheckFile && state.is_ok() && !is_needed && !is_copy_gone {
+        if stage == LostStage::CheckFile && state.is_ok() && !is_needed && !is_copy_gone {
             self.lost.second_copytool.count_request_done_elsewhere(cx.now.mono);
         }
 
@@ -364,7 +357,7 @@ impl Mdt {
         // A resubmission would put the request behind a newer one that undoes it.
         let is_outdated = match kind {
             Kind::Remove => self.is_superseded(cx, handle),
-            Kind::Archive => stage != InvestigationStage::First && has_newer_remove(cx, key),
+            Kind::Archive => stage != LostStage::First && has_newer_remove(cx, key),
             Kind::Restore => false,
         };
         if is_outdated {
@@ -379,19 +372,17 @@ impl Mdt {
 
     /// Starts the next stage of an investigation, after the query of `stage` has shown that the action is
     /// still needed.
-    fn continue_with_needed_request(&mut self, cx: &mut Context, handle: Handle, stage: InvestigationStage) {
+    fn continue_with_needed_request(&mut self, cx: &mut Context, handle: Handle, stage: LostStage) {
         let request = cx.table.at(handle);
         let key = request.key();
 
         match stage {
             // One reply does not prove the loss. A request from a saved list may not even belong to this MDT.
-            InvestigationStage::First if request.has(LISTED) => {
-                self.query_now(cx, handle, InvestigationStage::Logged)
-            }
-            InvestigationStage::First => self.confirm(cx, handle),
+            LostStage::First if request.has(LISTED) => self.query_now(cx, handle, LostStage::Logged),
+            LostStage::First => self.confirm(cx, handle),
 
             // The MDT has confirmed the loss.
-            InvestigationStage::StillNeeded => match request.kind {
+            LostStage::StillNeeded => match request.kind {
                 Kind::Restore => {
                     tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
                     self.await_redelivery(cx, handle);
@@ -399,11 +390,11 @@ impl Mdt {
                 // The REMOVE may have completed in another term, and the file may have been archived again
                 // since.
                 Kind::Remove if cx.leadership.is_some() && !self.is_copy_gone(cx, handle) => {
-                    self.query_now(cx, handle, InvestigationStage::StillLogged);
+                    self.query_now(cx, handle, LostStage::StillLogged);
                 }
                 Kind::Remove | Kind::Archive => {
                     tracing::info!(%key, "MDT has forgotten the request; resubmitting it");
-                    self.query_now(cx, handle, InvestigationStage::Resubmit);
+                    self.query_now(cx, handle, LostStage::Resubmit);
                 }
             },
 
@@ -414,13 +405,14 @@ impl Mdt {
                 if may_be_redelivered {
                     tracing::info!(
                         %key,
-                        "request is still needed and the MDT may have delivered it again; checking with the MDT"
+                        "request is still needed and the MDT may have delivered it again; checking with the \
+                         MDT"
                     );
-                    self.query_now(cx, handle, InvestigationStage::Confirm);
+                    self.query_now(cx, handle, LostStage::Confirm);
                 } else {
                     cx.counts.forgotten_at_mdt += 1;
                     tracing::info!(%key, "request is still needed but unknown to the MDT; resubmitting it");
-                    self.query_now(cx, handle, InvestigationStage::Resubmit);
+                    self.query_now(cx, handle, LostStage::Resubmit);
                 }
             }
         }
@@ -435,11 +427,11 @@ impl Mdt {
         reply: MdtReply<Result<Option<Action>, i32>>,
     ) -> Decision {
         let MdtReply { key, number, value: logged } = reply;
-        if let Some(handle) = self.lost_answered(cx, key, number, InvestigationStage::StillLogged) {
+        if let Some(handle) = self.lost_answered(cx, key, number, LostStage::StillLogged) {
             return self.resubmit_if_logged(cx, handle, logged);
         }
 
-        let Some(handle) = self.lost_answered(cx, key, number, InvestigationStage::Logged) else {
+        let Some(handle) = self.lost_answered(cx, key, number, LostStage::Logged) else {
             return Decision::Wait;
         };
         let action = cx.table.at(handle).kind.action();
@@ -474,11 +466,16 @@ impl Mdt {
             // A deleted file cannot have a newer copy.
             Ok(Some(Action::Remove)) | Err(ENOENT) => {
                 tracing::info!(%key, "MDT has forgotten the REMOVE; resubmitting it");
-                self.query_now(cx, handle, InvestigationStage::Resubmit);
+                self.query_now(cx, handle, LostStage::Resubmit);
             }
             Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.query_later(cx, handle),
+
+            // Without evidence that the REMOVE is still open, a resubmission could delete a newer copy.
             _ => {
-                tracing::warn!(%key, "dropping a REMOVE that is not in the MDT's log: it has probably completed");
+                tracing::warn!(
+                    %key,
+                    "dropping a REMOVE that is not in the MDT's log: it has probably completed"
+                );
                 cx.counts.late_deliveries += 1;
                 return Decision::Drop(handle);
             }
@@ -494,11 +491,11 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let MdtReply { key, number, value: errno } = reply;
-        if let Some(handle) = self.lost_answered(cx, key, number, InvestigationStage::Renew) {
+        if let Some(handle) = self.lost_answered(cx, key, number, LostStage::Renew) {
             return self.renewal_answered(cx, handle, errno, effects);
         }
 
-        let Some(handle) = self.lost_answered(cx, key, number, InvestigationStage::Resubmit) else {
+        let Some(handle) = self.lost_answered(cx, key, number, LostStage::Resubmit) else {
             return Decision::Wait;
         };
         let was_redelivered = self.lost.of.get(&handle).is_some_and(|lost| lost.was_redelivered);
@@ -560,10 +557,15 @@ impl Mdt {
                 return Decision::Wait;
             }
             _ => {
-                tracing::error!(key = %cx.table.at(handle).key(), errno, "MDT rejected the resubmitted ARCHIVE");
+                tracing::error!(
+                    key = %cx.table.at(handle).key(), errno,
+                    "MDT rejected the resubmitted ARCHIVE"
+                );
                 self.add_to_failed(cx, handle, errno, effects);
             }
         }
+
+        // The old request must not run in any case. EALREADY is the only error that leaves the file as it is.
         Decision::Fail(handle, EALREADY)
     }
 
@@ -583,13 +585,13 @@ impl Mdt {
 }
 
 /// Returns whether an action is still needed for a file in this state.
-fn is_action_needed(kind: Kind, state: FileState) -> bool {
-    let has = |bit| state.states & bit != 0;
+fn is_action_needed(kind: Kind, file: FileState) -> bool {
+    let is_released = file.states & HS_RELEASED != 0;
     match kind {
-        Kind::Archive => !has(HS_RELEASED) && (!has(HS_ARCHIVED) || has(HS_DIRTY)),
+        Kind::Archive => !is_released && file.states & (HS_ARCHIVED | HS_DIRTY) != HS_ARCHIVED,
         // Never remove the copy of a released file, because it is the only data.
-        Kind::Remove => !has(HS_RELEASED) && (has(HS_ARCHIVED) || has(HS_EXISTS)),
-        Kind::Restore => has(HS_RELEASED),
+        Kind::Remove => !is_released && file.states & (HS_ARCHIVED | HS_EXISTS) != 0,
+        Kind::Restore => is_released,
     }
 }
 

@@ -1,16 +1,16 @@
 //! Keeps a request away from its cookie, once that belongs to another request.
 //!
-//! A restarted MDT continues after the highest cookie in its log (Lustre `hsm_restore_cb`), so it repeats the cookies of
-//! requests that were purged, have expired, or were not yet on its disk. It finds a request by the cookie alone, and
-//! takes the FID of a restore's first progress report for the file that holds the restored data
-//! (`mdt_hsm_update_request_state`). If a RESTORE has the cookie, a keepalive of the old request therefore succeeds, and
-//! its completion swaps the data of the two files.
+//! A restarted MDT continues after the highest cookie in its log (Lustre `hsm_restore_cb`), so it repeats the
+//! cookies of requests that were purged, have expired, or were not yet on its disk. It finds a request by the
+//! cookie alone, and takes the FID of a restore's first progress report for the file that holds the restored
+//! data (`mdt_hsm_update_request_state`). If a RESTORE has the cookie, a keepalive of the old request
+//! therefore succeeds, and its completion swaps the data of the two files.
 //!
-//! The MDT delivers that RESTORE to the coordinator, which then knows that the old request's cookie is *taken*, and
-//! never names it again.
+//! The MDT delivers that RESTORE to the coordinator, which then knows that the old request's cookie is
+//! *taken*, and never names it again.
 //!
-//! An outdated store can also return a request after another daemon has received the RESTORE. The first keepalive of
-//! such a request therefore names a *decoy*: a FID on the same MDT that belongs to no file.
+//! An outdated store can also return a request after another daemon has received the RESTORE. The first
+//! keepalive of such a request therefore names a *decoy*: a FID on the same MDT that belongs to no file.
 //!
 //! | The cookie belongs to | Reply for the decoy | Reply for the file |
 //! |---|---|---|
@@ -31,8 +31,8 @@ use crate::effect::Effects;
 use crate::errno::EINVAL;
 use crate::ids::Handle;
 
-/// An MDT gives out at most 0x20000 object ids per sequence (`LUSTRE_METADATA_SEQ_MAX_WIDTH`), and the sequence alone
-/// selects the MDT.
+/// An MDT gives out at most 0x20000 object ids per sequence (`LUSTRE_METADATA_SEQ_MAX_WIDTH`), and the
+/// sequence alone selects the MDT.
 const DECOY_OBJECT_BIT: u32 = 1 << 31;
 /// Cookies start at the time in seconds, and grow by one for each request.
 const DECOY_COOKIE_BIT: u64 = 1 << 63;
@@ -116,8 +116,8 @@ impl ReusedCookies {
 }
 
 impl Mdt {
-    /// Marks a request from a store that may be outdated. A RESTORE needs no decoy: its own keepalive binds another
-    /// restore with that cookie to its file, so the MDT rejects the FID of its volatile file.
+    /// Marks a request from a store that may be outdated. A RESTORE needs no decoy: its own keepalive binds
+    /// another restore with that cookie to its file, so the MDT rejects the FID of its volatile file.
     pub fn distrust_cookie(&mut self, cx: &Context, handle: Handle) {
         if cx.config.ask_lustre && cx.table.at(handle).kind != Kind::Restore {
             self.reused_cookies.doubts.insert(handle, Doubt::Unverified);
@@ -135,8 +135,8 @@ impl Mdt {
         self.reused_cookies.doubts.insert(handle, Doubt::Taken(taken));
     }
 
-    /// Converts a reply for a cookie that belongs to another request into ENOENT. Returns `None` if the reply was for
-    /// a decoy, and the keepalive for the file follows.
+    /// Converts a reply for a cookie that belongs to another request into ENOENT. Returns `None` if the reply
+    /// was for a decoy, and the keepalive for the file follows.
     pub fn verify_cookie(
         &mut self,
         cx: &Context,
@@ -150,10 +150,14 @@ impl Mdt {
         if self.reused_cookies.is_taken(cx, key) {
             return reply(ENOENT);
         }
+
+        // The keepalive named no decoy. EINVAL then means that the cookie belongs to a request for another
+        // file.
         if key == named {
             return reply(if errno == EINVAL { ENOENT } else { errno });
         }
 
+        // Interpret the reply for the decoy with the table in the module's documentation.
         match (cx.table.find(key).map(|handle| (handle, cx.table.at(handle).kind)), errno) {
             (Some((handle, Kind::Archive)), EINVAL) | (Some((handle, Kind::Remove)), 0 | ECANCELED) => {
                 self.reused_cookies.forget(handle);
@@ -161,7 +165,10 @@ impl Mdt {
                 None
             }
             (_, 0 | ECANCELED | EINVAL) => {
-                tracing::info!(%key, "the MDT has given the cookie of a recovered request to another request");
+                tracing::info!(
+                    %key,
+                    "the MDT has given the cookie of a recovered request to another request"
+                );
                 reply(ENOENT)
             }
             (_, errno) => reply(errno),

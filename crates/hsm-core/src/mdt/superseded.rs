@@ -1,11 +1,11 @@
 //! Decides whether a newer ARCHIVE of its file supersedes a REMOVE.
 //!
-//! The user's last request was then to have a copy, and the REMOVE would delete it. Age is compared by cookie, which
-//! the file's MDT assigns in ascending order.
+//! The user's last request was then to have a copy, and the REMOVE would delete it. Age is compared by
+//! cookie, which the file's MDT assigns in ascending order.
 //!
-//! A resubmitted REMOVE gets a new cookie, so it looks newer than an ARCHIVE that the MDT has accepted but not
-//! delivered yet. A store record therefore keeps its original cookie. The new request is marked, because it can
-//! arrive more than once, and before or after a REMOVE from a user.
+//! A resubmitted REMOVE gets a new cookie, so it looks newer than an ARCHIVE that the MDT has accepted but
+//! not delivered yet. A store record therefore keeps its original cookie. The new request is marked, because
+//! it can arrive more than once, and before or after a REMOVE from a user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,10 +23,12 @@ use crate::table::{CLAIMED, COMPLETED_BEFORE, RECOVERED, State};
 pub(super) const RECORD: &str = "resubmitted";
 /// The format version, which is the first word of a record's value.
 const VERSION: &str = "1";
-/// A resubmitted REMOVE must not follow a newer ARCHIVE to any archive, because its success clears the file's flags.
+/// A resubmitted REMOVE must not follow a newer ARCHIVE to any archive, because its success clears the file's
+/// flags.
 pub(super) const ANY_ARCHIVE: u32 = 0;
-/// The extent length that marks a REMOVE as resubmitted. A REMOVE always concerns the whole file. The MDT delivers the extent
-/// unchanged (`mdt_hsm_request`), whereas it gives all requests of a list the flags of the first (`mdt_cdt_waiting_cb`).
+/// The extent length that marks a REMOVE as resubmitted. A REMOVE always concerns the whole file. The MDT
+/// delivers the extent unchanged (`mdt_hsm_request`), whereas it gives all requests of a list the flags of
+/// the first (`mdt_cdt_waiting_cb`).
 pub const RESUBMITTED_LENGTH: u64 = u64::MAX - 1;
 /// How long a record is valid. The new request can wait at the MDT for hours, behind `max_requests`.
 const RETENTION: Duration = Duration::from_secs(86_400);
@@ -115,7 +117,8 @@ impl ResubmittedRemoves {
     }
 }
 
-/// Returns whether a REMOVE and an ARCHIVE concern the same copy. A REMOVE with archive id 0 deletes all copies.
+/// Returns whether a REMOVE and an ARCHIVE concern the same copy. A REMOVE with archive id 0 deletes all
+/// copies.
 fn is_same_copy(remove_archive_id: u32, archive_id: u32) -> bool {
     remove_archive_id == 0 || remove_archive_id == archive_id
 }
@@ -126,17 +129,19 @@ pub(super) fn has_newer_archive(cx: &Context, remove: RequestKey, archive_id: u3
     archives.any(|archive| is_same_copy(archive_id, cx.table.archive_id(archive)))
 }
 
-/// Returns whether the table has a REMOVE that is newer than this ARCHIVE. Such an ARCHIVE must not be resubmitted,
-/// because its new cookie would reverse their order.
+/// Returns whether the table has a REMOVE that is newer than this ARCHIVE. Such an ARCHIVE must not be
+/// resubmitted, because its new cookie would reverse their order.
 pub(super) fn has_newer_remove(cx: &Context, archive: RequestKey) -> bool {
     cx.table.newer_requests(archive, Kind::Remove).next().is_some()
 }
 
-/// Returns whether a request that arrived later has a lower cookie because its MDT has started to count again.
+/// Returns whether a request that arrived later has a lower cookie because its MDT has started to count
+/// again.
 ///
-/// The other cause is that the MDT has passed over the request to make room for a restore (`mdt_cdt_waiting_cb`).
-/// That cookie is close to the earlier one. An MDT that starts with an empty log counts from the time in seconds
-/// instead (`cdt_last_cookie` in mdt_coordinator.c), which the cookies of a busy MDT have left far behind.
+/// The other cause is that the MDT has passed over the request to make room for a restore
+/// (`mdt_cdt_waiting_cb`). That cookie is close to the earlier one. An MDT that starts with an empty log
+/// counts from the time in seconds instead (`cdt_last_cookie` in mdt_coordinator.c), which the cookies of a
+/// busy MDT have left far behind.
 fn have_cookies_restarted(cx: &Context, earlier_cookie: u64, later_cookie: u64) -> bool {
     let seconds = Duration::from_nanos(cx.now.wall.0.max(0).unsigned_abs()).as_secs();
     later_cookie.abs_diff(seconds) < earlier_cookie.saturating_sub(later_cookie)
@@ -161,8 +166,8 @@ impl Mdt {
             && cx.table.item(handle).extent_length == RESUBMITTED_LENGTH
     }
 
-    /// Returns whether an ARCHIVE that is newer than this REMOVE has already been on a mover. This happens if the
-    /// MDT delivered the REMOVE late, if the daemon had lost it, or if the ARCHIVE's mover claimed it.
+    /// Returns whether an ARCHIVE that is newer than this REMOVE has already been on a mover. This happens if
+    /// the MDT delivered the REMOVE late, if the daemon had lost it, or if the ARCHIVE's mover claimed it.
     pub fn was_overtaken(&self, cx: &Context, handle: Handle) -> bool {
         let remove = cx.table.at(handle);
         let mut newer = cx.table.newer_requests(remove.key(), Kind::Archive);
@@ -182,7 +187,8 @@ impl Mdt {
             && is_same_copy(cx.table.archive_id(handle), archive.archive_id)
     }
 
-    /// Call this before a request is resubmitted. A REMOVE is marked, and keeps its place among its file's requests.
+    /// Call this before a request is resubmitted. A REMOVE is marked, and keeps its place among its file's
+    /// requests.
     pub(super) fn prepare_resubmission(
         &mut self,
         cx: &Context,

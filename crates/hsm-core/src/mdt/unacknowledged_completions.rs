@@ -4,7 +4,7 @@
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 
-use super::lost_requests::{InvestigationStage, LostRequest};
+use super::lost_requests::{LostRequest, LostStage};
 use super::missing_copies::{CopySearch, is_restore_without_copy};
 use super::retries::FollowUp;
 use super::{Decision, Mdt};
@@ -80,7 +80,8 @@ impl Mdt {
             Blame::Perhaps => FollowUp::Suspect,
             Blame::Yes => FollowUp::Resume,
         };
-        // `check_missing_copy` records such a failure once it is clear that the error did not come from the MDT.
+        // `check_missing_copy` records such a failure once it is clear that the error did not come from the
+        // MDT.
         if !is_restore_without_copy(cx, handle, status) {
             self.record_failure(cx, completion, then, effects);
         }
@@ -149,9 +150,9 @@ impl Mdt {
         );
         // An MDT that was only briefly unreachable still has the request, so send a keepalive first.
         Some(LostRequest::new(if may_be_evicted && !lost_at_mdt {
-            InvestigationStage::Confirm
+            LostStage::Confirm
         } else {
-            InvestigationStage::CheckFile
+            LostStage::CheckFile
         }))
     }
 
@@ -196,7 +197,7 @@ impl Mdt {
         Some(LostRequest {
             status,
             is_last_attempt: is_second_attempt,
-            ..LostRequest::new(InvestigationStage::Acknowledged)
+            ..LostRequest::new(LostStage::Acknowledged)
         })
     }
 
@@ -219,10 +220,8 @@ impl Mdt {
     ) -> Decision {
         let lost = self.lost.of.get(&handle);
         let has_failed_twice =
-            lost.is_some_and(|lost| lost.stage == InvestigationStage::Acknowledged && lost.is_last_attempt);
-        if !has_failed_twice
-            || self.lost.answered(handle, number, &[InvestigationStage::Acknowledged]).is_none()
-        {
+            lost.is_some_and(|lost| lost.stage == LostStage::Acknowledged && lost.is_last_attempt);
+        if !has_failed_twice || self.lost.answered(handle, number, &[LostStage::Acknowledged]).is_none() {
             return self.known_at_mdt(cx, handle);
         }
 
@@ -262,7 +261,7 @@ impl Mdt {
         }
         if self.was_rejected(handle) {
             // The MDT has forgotten the restore instead, and delivers it again if a restart was the cause.
-            self.query_now(cx, handle, InvestigationStage::StillNeeded);
+            self.query_now(cx, handle, LostStage::StillNeeded);
             return Decision::Wait;
         }
 

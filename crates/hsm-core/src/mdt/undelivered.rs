@@ -11,7 +11,8 @@ type Group = (u64, Action);
 #[derive(Debug, Default)]
 pub(super) struct Undelivered {
     counts: BTreeMap<Group, u64>,
-    /// The highest cookie that was counted. An MDT counts cookies up, so a request with a higher one was not in the listing.
+    /// The highest cookie that was counted. An MDT counts cookies up, so a request with a higher one was not
+    /// in the listing.
     last_cookies: BTreeMap<Group, u64>,
 }
 

@@ -1,7 +1,7 @@
 //! An index of the requests by MDT and cookie.
 //!
-//! A cookie is unique only on its MDT, and only until that MDT restarts. If two requests have the same one, the index
-//! keeps the later request.
+//! A cookie is unique only on its MDT, and only until that MDT restarts. If two requests have the same one,
+//! the index keeps the later request.
 
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::index::{Index, near};
@@ -11,8 +11,8 @@ use crate::ids::{Handle, Id};
 
 /// `FID_SEQ_NORMAL`, the first sequence that Lustre gives to a server.
 const FIRST_SEQUENCE: u64 = 0x2_0000_0400;
-/// `LUSTRE_SEQ_SUPER_WIDTH`. A server gets its sequences in ranges of this size (`__seq_server_alloc_super`), and needs
-/// a second range only after a billion client mounts.
+/// `LUSTRE_SEQ_SUPER_WIDTH`. A server gets its sequences in ranges of this size (`__seq_server_alloc_super`),
+/// and needs a second range only after a billion client mounts.
 const SEQUENCES_PER_RANGE: u64 = 1 << 30;
 
 /// A cookie, with the range of FID sequences that stands for its MDT.

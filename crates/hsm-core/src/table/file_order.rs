@@ -51,22 +51,23 @@ impl Table {
         opposite.into_iter().flat_map(|kind| self.requests_of(request.fid, kind, 0..=request.cookie))
     }
 
-    /// Iterates over the requests of this kind that the MDT has accepted for the file after the request `key`. A
-    /// request from a saved list does not count until its MDT has confirmed it.
+    /// Iterates over the requests of this kind that the MDT has accepted for the file after the request
+    /// `key`. A request from a saved list does not count until its MDT has confirmed it.
     pub fn newer_requests(&self, key: RequestKey, kind: Kind) -> impl Iterator<Item = Handle> {
         let newer = self.requests_of(key.fid, kind, key.cookie.saturating_add(1)..=u64::MAX);
         newer.filter(|&handle| !self.at(handle).has(LISTED))
     }
 
-    /// Returns whether an ARCHIVE of the request's file may be on a mover. A waiting one counts if it is not the request
-    /// itself, because a mover that has not reconnected yet may be running it.
+    /// Returns whether an ARCHIVE of the request's file may be on a mover. A waiting one counts if it is not
+    /// the request itself, because a mover that has not reconnected yet may be running it.
     pub fn may_have_running_archive(&self, handle: Handle) -> bool {
         let fid = self.at(handle).fid;
         self.running_for(fid).any(|request| request.kind == Kind::Archive)
             || self.requests_of(fid, Kind::Archive, 0..=u64::MAX).any(|archive| archive != handle)
     }
 
-    /// Returns the running archives of a file that also has a RESTORE. They block when they read the released file.
+    /// Returns the running archives of a file that also has a RESTORE. They block when they read the released
+    /// file.
     pub fn archives_awaiting_restore(&self, fid: Fid) -> Vec<Handle> {
         if !self.by_file.has_several(fid)
             || self.requests_of(fid, Kind::Restore, 0..=u64::MAX).next().is_none()
@@ -108,7 +109,8 @@ impl Table {
                 .range((fid, class, i64::MIN, Handle::FIRST)..=(fid, ClassId::NONE, i64::MAX, Handle::NONE));
             let &(_, next_class, _, _) = waiting.clone().next()?;
 
-            // Requests can arrive in another order than that of their cookies, so the first may wait for a later one.
+            // Requests can arrive in another order than that of their cookies, so the first may wait for a
+            // later one.
             let ready = waiting
                 .take_while(|wait| wait.1 == next_class)
                 .take(MAX_REQUESTS_PER_FILE)

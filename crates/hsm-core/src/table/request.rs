@@ -63,7 +63,8 @@ pub const REPORTED: u16 = 256;
 /// The request has completed before and was delivered again, or it is an ARCHIVE whose file's copy has since
 /// been removed.
 pub const COMPLETED_BEFORE: u16 = 0x4000;
-/// The request came from a saved list, or is a REMOVE that only a mover has reported. Its MDT has not confirmed it yet.
+/// The request came from a saved list, or is a REMOVE that only a mover has reported. Its MDT has not
+/// confirmed it yet.
 pub const LISTED: u16 = 0x8000;
 /// The request may predate the daemon's start, so earlier changes to its file are unknown.
 pub const RECOVERED: u16 = 0x2000;

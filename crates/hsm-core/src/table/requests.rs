@@ -42,24 +42,25 @@ impl Table {
 
     /// Returns the request that `owner` is running, given the cookie and data FID that the mover reported.
     pub fn find_running(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
-        let own = |handle: &Handle| {
-            let request = self.at(*handle);
-            request.state == State::Running && request.owner == owner
-        };
         self.find_any(cookie, dfid)
-            .filter(own)
-            .or_else(|| self.find_alias(cookie, dfid).filter(own))
+            .filter(|&handle| self.runs_on(handle, owner))
+            .or_else(|| self.find_alias(cookie, dfid).filter(|&handle| self.runs_on(handle, owner)))
             .or_else(|| self.find_truncated(cookie, dfid, owner))
+    }
+
+    fn runs_on(&self, handle: Handle, owner: MoverId) -> bool {
+        let request = self.at(handle);
+        request.state == State::Running && request.owner == owner
     }
 
     /// Returns the request that `owner` is running under this FID or data FID, comparing only the low 32 bits
     /// of the cookie. Movers with the C library truncate cookies.
     fn find_truncated(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
-        let same = |handle: &Handle| {
-            let request = self.at(*handle);
+        let mut running = self.busy.get(&dfid).into_iter().chain(self.running.get(&dfid)).flatten().copied();
+        running.find(|&handle| {
+            let request = self.at(handle);
             request.owner == owner && request.cookie as u32 == cookie as u32
-        };
-        self.busy.get(&dfid).into_iter().chain(self.running.get(&dfid)).flatten().copied().find(same)
+        })
     }
 
     /// Adds a new request and leaves it detached.
@@ -116,12 +117,14 @@ impl Table {
         if dfid == fid {
             return;
         }
+
         request.set(RARE, true);
         let usual = || RareFields::of(&ActionItem::new(kind.action(), fid, cookie, 0));
         let rare = self.rare.entry(handle).or_insert_with(usual);
         if rare.dfid == dfid || rare.aliases.contains(&dfid) || rare.aliases.len() >= MAX_ALIASES {
             return;
         }
+
         rare.aliases.push(dfid);
         self.aliases.entry((cookie, dfid)).or_insert(handle);
         if state == State::Running {

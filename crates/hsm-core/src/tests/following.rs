@@ -35,8 +35,10 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..40u8).prop_map(Step::Cancel),
         5 => (mover.clone(), proptest::bool::ANY).prop_map(|(mover, some)| Step::Connect(mover, some)),
         2 => mover.clone().prop_map(Step::Disconnect),
-        8 => (mover.clone(), 0..4u8, proptest::bool::ANY).prop_map(|(mover, most, small)| Step::Recv(mover, most, small)),
-        6 => (mover.clone(), prop_oneof![3 => Just(0u8), 2 => Just(5), 1 => Just(2), 2 => Just(28), 1 => Just(13)])
+        8 => (mover.clone(), 0..4u8, proptest::bool::ANY)
+            .prop_map(|(mover, most, small)| Step::Recv(mover, most, small)),
+        6 => (mover.clone(),
+              prop_oneof![3 => Just(0u8), 2 => Just(5), 1 => Just(2), 2 => Just(28), 1 => Just(13)])
             .prop_map(|(mover, errno)| Step::Done(mover, errno)),
         3 => (0..20_000u32).prop_map(Step::Pass),
         1 => proptest::bool::ANY.prop_map(Step::Lock),

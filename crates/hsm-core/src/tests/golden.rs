@@ -31,8 +31,8 @@ fn t0_both_sides() {
     s.connect(53308);
     assert_eq!(
         s.status(53308, 4),
-        "{\"command\": \"status\", \"clients_connected\": 1, \"clients\": [{\"client_id\": \"localhost:53308\", \
-         \"status\": \"init\", \"batches\": [{}, {}]}]}"
+        "{\"command\": \"status\", \"clients_connected\": 1, \"clients\": [{\"client_id\": \
+         \"localhost:53308\", \"status\": \"init\", \"batches\": [{}, {}]}]}"
     );
     s.mover_for(1, "mover1", &[1, 2]);
     let items = vec![
@@ -58,18 +58,19 @@ fn t0_both_sides() {
         "{\"command\": \"status\", \"running_restore\": 1, \"running_archive\": 1, \"pending_archive\": 2, \
          \"pending_remove\": 1, \"clients_connected\": 2, \"clients\": [{\"client_id\": \"mover1\", \
          \"current_restore\": 1, \"current_archive\": 1, \"status\": \"ready\", \"active_requests\": \
-         [{\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 4, \"f_ver\": 0}, \"hai_cookie\": 4, \"hai_data\": \"\"}, \
-         {\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 1, \"f_ver\": 0}, \"hai_cookie\": 1, \"hai_data\": \
-         \"tag=a\"}], \"waiting_restore\": [], \"waiting_remove\": [], \"waiting_archive\": [], \"cancels\": [], \
-         \"batches\": [{\"hint\": \"tag=a\", \"current_count\": 1, \"expire_idle_s\": TIME, \"expire_max_s\": \
-         TIME, \"waiting_archive\": [{\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 2, \"f_ver\": 0}, \
-         \"hai_cookie\": 2, \"hai_data\": \"tag=a\"}]}, {\"hint\": \"tag=b\", \"expire_idle_s\": TIME, \
-         \"expire_max_s\": TIME, \"waiting_archive\": [{\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 3, \
-         \"f_ver\": 0}, \"hai_cookie\": 3, \"hai_data\": \"tag=b\"}]}]}, {\"client_id\": \"localhost:53308\", \
-         \"status\": \"init\", \"active_requests\": [], \"waiting_restore\": [], \"waiting_remove\": [], \
-         \"waiting_archive\": [], \"cancels\": [], \"batches\": [{\"waiting_archive\": []}, \
-         {\"waiting_archive\": []}]}], \"waiting_restore\": [], \"waiting_remove\": [{\"hai_fid\": {\"f_seq\": \
-         8589935617, \"f_oid\": 5, \"f_ver\": 0}, \"hai_cookie\": 5, \"hai_data\": \"\"}], \"waiting_archive\": []}",
+         [{\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 4, \"f_ver\": 0}, \"hai_cookie\": 4, \
+         \"hai_data\": \"\"}, {\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 1, \"f_ver\": 0}, \
+         \"hai_cookie\": 1, \"hai_data\": \"tag=a\"}], \"waiting_restore\": [], \"waiting_remove\": [], \
+         \"waiting_archive\": [], \"cancels\": [], \"batches\": [{\"hint\": \"tag=a\", \"current_count\": 1, \
+         \"expire_idle_s\": TIME, \"expire_max_s\": TIME, \"waiting_archive\": [{\"hai_fid\": {\"f_seq\": \
+         8589935617, \"f_oid\": 2, \"f_ver\": 0}, \"hai_cookie\": 2, \"hai_data\": \"tag=a\"}]}, {\"hint\": \
+         \"tag=b\", \"expire_idle_s\": TIME, \"expire_max_s\": TIME, \"waiting_archive\": [{\"hai_fid\": \
+         {\"f_seq\": 8589935617, \"f_oid\": 3, \"f_ver\": 0}, \"hai_cookie\": 3, \"hai_data\": \
+         \"tag=b\"}]}]}, {\"client_id\": \"localhost:53308\", \"status\": \"init\", \"active_requests\": [], \
+         \"waiting_restore\": [], \"waiting_remove\": [], \"waiting_archive\": [], \"cancels\": [], \
+         \"batches\": [{\"waiting_archive\": []}, {\"waiting_archive\": []}]}], \"waiting_restore\": [], \
+         \"waiting_remove\": [{\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 5, \"f_ver\": 0}, \
+         \"hai_cookie\": 5, \"hai_data\": \"\"}], \"waiting_archive\": []}",
     );
 
     let effects = s.done(1, 1, 1, 0);
@@ -78,10 +79,11 @@ fn t0_both_sides() {
     assert_like(
         &s.status(53308, 4),
         "{\"command\": \"status\", \"running_restore\": 1, \"pending_archive\": 2, \"pending_remove\": 1, \
-         \"done_archive\": 1, \"clients_connected\": 2, \"locked\": 1, \"clients\": [{\"client_id\": \"mover1\", \
-         \"current_restore\": 1, \"done_archive\": 1, \"status\": \"ready\", \"batches\": [{\"hint\": \"tag=a\", \
-         \"expire_idle_s\": TIME, \"expire_max_s\": TIME}, {\"hint\": \"tag=b\", \"expire_idle_s\": TIME, \
-         \"expire_max_s\": TIME}]}, {\"client_id\": \"localhost:53308\", \"status\": \"init\", \"batches\": [{}, {}]}]}",
+         \"done_archive\": 1, \"clients_connected\": 2, \"locked\": 1, \"clients\": [{\"client_id\": \
+         \"mover1\", \"current_restore\": 1, \"done_archive\": 1, \"status\": \"ready\", \"batches\": \
+         [{\"hint\": \"tag=a\", \"expire_idle_s\": TIME, \"expire_max_s\": TIME}, {\"hint\": \"tag=b\", \
+         \"expire_idle_s\": TIME, \"expire_max_s\": TIME}]}, {\"client_id\": \"localhost:53308\", \
+         \"status\": \"init\", \"batches\": [{}, {}]}]}",
     );
     s.disconnect(1);
     s.lock(53308, Lock::Unlocked);
@@ -90,9 +92,9 @@ fn t0_both_sides() {
         "{\"command\": \"status\", \"running_restore\": 1, \"pending_archive\": 2, \"pending_remove\": 1, \
          \"done_archive\": 1, \"clients_connected\": 1, \"clients\": [{\"client_id\": \"localhost:53308\", \
          \"status\": \"init\", \"batches\": [{}, {}]}, {\"client_id\": \"mover1\", \"current_restore\": 1, \
-         \"done_archive\": 1, \"status\": \"disconnected\", \"batches\": [{\"hint\": \"tag=a\", \"expire_idle_s\": \
-         TIME, \"expire_max_s\": TIME}, {\"hint\": \"tag=b\", \"expire_idle_s\": TIME, \"expire_max_s\": TIME}], \
-         \"disconnected_timestamp\": TIME}]}",
+         \"done_archive\": 1, \"status\": \"disconnected\", \"batches\": [{\"hint\": \"tag=a\", \
+         \"expire_idle_s\": TIME, \"expire_max_s\": TIME}, {\"hint\": \"tag=b\", \"expire_idle_s\": TIME, \
+         \"expire_max_s\": TIME}], \"disconnected_timestamp\": TIME}]}",
     );
     let effects = s.recv(53308, ANY);
     let text = "Client must send EHLO first and not already be in RECV";
@@ -152,14 +154,15 @@ fn t1_protocol_status_cancel_queue() {
         "{\"command\": \"status\", \"running_restore\": 1, \"running_archive\": 2, \"pending_archive\": 1, \
          \"clients_connected\": 2, \"clients\": [{\"client_id\": \"localhost:2\", \"status\": \"init\", \
          \"active_requests\": [], \"waiting_restore\": [], \"waiting_remove\": [], \"waiting_archive\": [], \
-         \"cancels\": [], \"batches\": []}, {\"client_id\": \"m0\", \"current_restore\": 1, \"current_archive\": 2, \
-         \"status\": \"ready\", \"active_requests\": [{\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 4, \"f_ver\": \
-         0}, \"hai_cookie\": 1764690168, \"hai_data\": \"cr=job1\"}, {\"hai_fid\": {\"f_seq\": 8589935617, \
-         \"f_oid\": 1, \"f_ver\": 0}, \"hai_cookie\": 1764690165, \"hai_data\": \"tag=n0,cr=job1\"}, {\"hai_fid\": \
-         {\"f_seq\": 8589935617, \"f_oid\": -2147483647, \"f_ver\": 0}, \"hai_cookie\": 66189199606, \"hai_data\": \
-         \"x\"}], \"waiting_restore\": [], \"waiting_remove\": [], \"waiting_archive\": [], \"cancels\": [], \
-         \"batches\": []}], \"waiting_restore\": [], \"waiting_remove\": [], \"waiting_archive\": [{\"hai_fid\": \
-         {\"f_seq\": 8589935617, \"f_oid\": 3, \"f_ver\": 0}, \"hai_cookie\": 1764690167, \"hai_data\": \"\"}]}"
+         \"cancels\": [], \"batches\": []}, {\"client_id\": \"m0\", \"current_restore\": 1, \
+         \"current_archive\": 2, \"status\": \"ready\", \"active_requests\": [{\"hai_fid\": {\"f_seq\": \
+         8589935617, \"f_oid\": 4, \"f_ver\": 0}, \"hai_cookie\": 1764690168, \"hai_data\": \"cr=job1\"}, \
+         {\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 1, \"f_ver\": 0}, \"hai_cookie\": 1764690165, \
+         \"hai_data\": \"tag=n0,cr=job1\"}, {\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": -2147483647, \
+         \"f_ver\": 0}, \"hai_cookie\": 66189199606, \"hai_data\": \"x\"}], \"waiting_restore\": [], \
+         \"waiting_remove\": [], \"waiting_archive\": [], \"cancels\": [], \"batches\": []}], \
+         \"waiting_restore\": [], \"waiting_remove\": [], \"waiting_archive\": [{\"hai_fid\": {\"f_seq\": \
+         8589935617, \"f_oid\": 3, \"f_ver\": 0}, \"hai_cookie\": 1764690167, \"hai_data\": \"\"}]}"
     );
 
     assert_eq!(replies(&s.done(1, 0x692f_08f8, 4, 0), 1), [&Reply::Done]);
@@ -198,9 +201,9 @@ fn t1_protocol_status_cancel_queue() {
     assert_eq!(
         s.status(2, 4),
         "{\"command\": \"status\", \"running_archive\": 1, \"pending_archive\": 1, \"done_restore\": 1, \
-         \"done_cancel\": 2, \"clients_connected\": 2, \"locked\": 1, \"clients\": [{\"client_id\": \"localhost:2\", \
-         \"status\": \"init\", \"batches\": []}, {\"client_id\": \"m0\", \"current_archive\": 1, \"done_restore\": 1, \
-         \"status\": \"waiting\", \"batches\": []}]}"
+         \"done_cancel\": 2, \"clients_connected\": 2, \"locked\": 1, \"clients\": [{\"client_id\": \
+         \"localhost:2\", \"status\": \"init\", \"batches\": []}, {\"client_id\": \"m0\", \
+         \"current_archive\": 1, \"done_restore\": 1, \"status\": \"waiting\", \"batches\": []}]}"
             .replace("waiting", "ready")
     );
     s.disconnect(1);
@@ -212,12 +215,12 @@ fn t1_protocol_status_cancel_queue() {
     assert_eq!(
         s.status(2, 6),
         "{\"command\": \"status\", \"pending_archive\": 2, \"done_restore\": 1, \"done_cancel\": 2, \
-         \"clients_connected\": 1, \"locked\": 1, \"clients\": [{\"client_id\": \"localhost:2\", \"status\": \"init\", \
-         \"active_requests\": [], \"waiting_restore\": [], \"waiting_remove\": [], \"waiting_archive\": [], \"cancels\": \
-         [], \"batches\": []}], \"waiting_restore\": [], \"waiting_remove\": [], \"waiting_archive\": [{\"hai_fid\": \
-         {\"f_seq\": 1, \"f_oid\": 2, \"f_ver\": 0}, \"hai_cookie\": 77, \"hai_data\": \"\"}, {\"hai_fid\": \
-         {\"f_seq\": 8589935617, \"f_oid\": -2147483647, \"f_ver\": 0}, \"hai_cookie\": 66189199606, \"hai_data\": \
-         \"x\"}]}"
+         \"clients_connected\": 1, \"locked\": 1, \"clients\": [{\"client_id\": \"localhost:2\", \"status\": \
+         \"init\", \"active_requests\": [], \"waiting_restore\": [], \"waiting_remove\": [], \
+         \"waiting_archive\": [], \"cancels\": [], \"batches\": []}], \"waiting_restore\": [], \
+         \"waiting_remove\": [], \"waiting_archive\": [{\"hai_fid\": {\"f_seq\": 1, \"f_oid\": 2, \"f_ver\": \
+         0}, \"hai_cookie\": 77, \"hai_data\": \"\"}, {\"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": \
+         -2147483647, \"f_ver\": 0}, \"hai_cookie\": 66189199606, \"hai_data\": \"x\"}]}"
     );
 }
 

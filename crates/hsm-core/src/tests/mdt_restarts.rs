@@ -320,8 +320,8 @@ fn a_new_configuration_reaches_lost_requests() {
     assert_eq!(s.work(1, ANY), [1]);
 }
 
-/// After a completion with ENOENT, the daemon checks whether the MDT has lost the request, at most once per day
-/// for each file and action. It always checks if the copy succeeded and the MDT rejected the completion.
+/// After a completion with ENOENT, the daemon checks whether the MDT has lost the request, at most once per
+/// day for each file and action. It always checks if the copy succeeded and the MDT rejected the completion.
 #[test]
 fn an_archive_that_the_mdt_forgot_twice_is_requested_twice() {
     for told in [true, false] {

@@ -249,7 +249,8 @@ fn redelivery_runs_a_failed_attempt_again() {
     }
 }
 
-/// While the daemon is stopped, a mover gives up one connection after another. They all wait in the listen queue.
+/// While the daemon is stopped, a mover gives up one connection after another. They all wait in the listen
+/// queue.
 #[test]
 fn abandoned_connections_of_one_mover_are_not_reported_as_duplicate_ids() {
     let mut s = Session::with_mover(config());

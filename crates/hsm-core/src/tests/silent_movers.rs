@@ -4,7 +4,8 @@ use coordinatool_hsm_protocol::report::MoverReport;
 
 use super::*;
 
-/// Returns a session in which the mover `frozen` runs one request of each kind and waits for more. Mover m1 waits too.
+/// Returns a session in which the mover `frozen` runs one request of each kind and waits for more. Mover m1
+/// waits too.
 fn working() -> Session {
     let mut s = Session::new(config());
     s.join(1, ours("frozen", None));

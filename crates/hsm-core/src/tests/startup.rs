@@ -78,9 +78,7 @@ fn a_second_connection_with_the_same_id_waits() {
     assert!(answered(&s.message(1, ehlo("m0", None, false)), 1));
     assert!(!answered(&s.message(2, ehlo("m0", None, false)), 2));
     let twice = s.message(1, ehlo("m0", None, false));
-    assert!(
-        matches!(&twice[..], [Effect::Reply { reply: Reply::Error { error, .. }, .. }] if *error == EHLO_TWICE)
-    );
+    assert!(matches!(&twice[..], [Effect::Reply { reply: Reply::Error { error: EHLO_TWICE, .. }, .. }]));
     s.event(Event::Disconnected { conn: ConnId(1) });
     assert!(!answered(&s.message(3, ehlo("m0", None, false)), 3));
     read(&mut s, &[(1, Some("m0"))]);

@@ -176,12 +176,13 @@ impl Inspector<'_> {
     /// would serve it.
     fn why_archive_has_no_mover(&self, archive_id: u32, reasons: &mut Vec<Reason>) {
         reasons.push(Reason::NoMover { archive_id });
+
         let refused = self.movers_view.refused_movers(self.cx.now).into_iter();
-        let serves = |ids: &[u32]| ids.is_empty() || ids.contains(&archive_id);
-        let refused = refused.filter(|refused| serves(&refused.archive_ids));
-        reasons.extend(
-            refused.take(MAX_LISTED).map(|refused| Reason::Refused { mover: refused.id, peer: refused.peer }),
-        );
+        let would_serve =
+            refused.filter(|mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(&archive_id));
+        for mover in would_serve.take(MAX_LISTED) {
+            reasons.push(Reason::Refused { mover: mover.id, peer: mover.peer });
+        }
     }
 
     /// Adds the reasons why no mover is taking the request. Each step narrows down the movers that could, and

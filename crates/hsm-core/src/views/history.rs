@@ -256,16 +256,18 @@ impl Views {
     }
 }
 
+fn matches(query: &HistoryQuery, entry: &Ended) -> bool {
+    query.fid.is_none_or(|fid| entry.key.fid == fid)
+        && query.mover.as_deref().is_none_or(|mover| entry.mover.as_deref() == Some(mover))
+        && query.status.is_none_or(|status| entry.outcome == Outcome::Done && entry.status == status)
+        && (!query.failed || entry.outcome != Outcome::Done || entry.status != 0)
+}
+
 impl Inspector<'_> {
     pub fn history(&self, query: &HistoryQuery) -> Vec<Ended> {
-        let fits = |ended: &&Ended| {
-            query.fid.is_none_or(|fid| ended.key.fid == fid)
-                && query.mover.as_deref().is_none_or(|mover| ended.mover.as_deref() == Some(mover))
-                && query.status.is_none_or(|status| ended.outcome == Outcome::Done && ended.status == status)
-                && (!query.failed || ended.outcome != Outcome::Done || ended.status != 0)
-        };
         let most = if query.most == 0 { usize::MAX } else { query.most };
-        self.views.history.ring.iter().rev().filter(fits).take(most).cloned().collect()
+        let newest_first = self.views.history.ring.iter().rev();
+        newest_first.filter(|entry| matches(query, entry)).take(most).cloned().collect()
     }
 
     pub fn history_kept(&self) -> (usize, usize) {

@@ -199,8 +199,8 @@ impl Inspector<'_> {
         }
     }
 
-    /// Adds the steps for the requests of a batch. A batch whose slots have changed since the reply started is
-    /// omitted, because it may already have been written elsewhere.
+    /// Adds the steps for the requests of a batch. A batch whose slots have changed since the reply started
+    /// is omitted, because it may already have been written elsewhere.
     fn status_tag(&self, chunk: &mut Chunk<'_>, tag: TagId) {
         let entry = self.queues.tags.at(tag);
         if entry.moved <= chunk.run.up_to {

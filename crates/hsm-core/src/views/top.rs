@@ -115,7 +115,8 @@ impl Inspector<'_> {
         false
     }
 
-    /// Scans some batches, and keeps the busiest. After the last one, copies the load of those that were kept.
+    /// Scans some batches, and keeps the busiest. After the last one, copies the load of those that were
+    /// kept.
     fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> ScanStage {
         let end = self.queues.tags.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));

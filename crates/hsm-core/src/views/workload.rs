@@ -1,5 +1,5 @@
-//! The queries that a policy engine makes several times per second. Their cost does not depend on the length of
-//! the queue.
+//! The queries that a policy engine makes several times per second. Their cost does not depend on the length
+//! of the queue.
 
 use std::collections::BTreeSet;
 
@@ -48,8 +48,8 @@ impl Inspector<'_> {
         let pauses = self.movers_view.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
         let mut paused: BTreeSet<u32> = pauses.map(|pause| pause.archive_id).collect();
 
-        // Movers report destinations, not archive ids. Without such a report, an id that has no mover may be a
-        // user's typing error.
+        // Movers report destinations, not archive ids. Without such a report, an id that has no mover may be
+        // a user's typing error.
         if has_unavailable_destination {
             let ids = self.views.history.flows.keys().map(|&(_, id)| id);
             paused.extend(ids.filter(|&id| !usable.iter().any(|mover| mover.serves(id))));
@@ -82,7 +82,8 @@ impl Inspector<'_> {
     fn file_activity(&self, fid: Fid, history: &FileHistory<'_>) -> FileActivity {
         let pending = self.cx.table.of_file(fid, usize::MAX);
         let is_pending = |kind| pending.iter().any(|&handle| self.cx.table.at(handle).kind == kind);
-        // A mover can fail after it has deleted the copy. Failed requests survive a restart, unlike the history.
+        // A mover can fail after it has deleted the copy. Failed requests survive a restart, unlike the
+        // history.
         let has_failed_remove = match history.last_change_of_copy {
             Some(request) => !has_succeeded(request),
             None => self.mdt.has_failed_remove(fid),

@@ -121,7 +121,8 @@ pub fn step() -> impl Strategy<Value = Step> {
         2 => mover.clone().prop_map(Step::Disconnect),
         12 => (mover.clone(), prop::option::of(0..3u8), prop::option::of(0..3u8), 100..600u16)
             .prop_map(|(mover, archive, restore, bytes)| Step::Recv { mover, archive, restore, bytes }),
-        12 => (mover.clone(), any::<u8>(), prop_oneof![3 => Just(0u8), 1 => Just(2), 1 => Just(5), 1 => Just(125), 1 => Just(38)],
+        12 => (mover.clone(), any::<u8>(),
+               prop_oneof![3 => Just(0u8), 1 => Just(2), 1 => Just(5), 1 => Just(125), 1 => Just(38)],
                any::<bool>())
             .prop_map(|(mover, which, status, truncated)| Step::Done { mover, which, status, truncated }),
         1 => (mover.clone(), 0..30u8, 0..12u8)
@@ -133,8 +134,10 @@ pub fn step() -> impl Strategy<Value = Step> {
         1 => (0..CONFIGS).prop_map(Step::Reconfigure),
         2 => (1..400u16, any::<bool>()).prop_map(|(chunk, drop)| Step::Status { chunk, drop }),
         2 => (1..400u16).prop_map(Step::StatusOn),
-        2 => prop_oneof![Just(0u8), Just(2), Just(11), Just(22)].prop_map(|errno| Step::EndAtLustre { errno }),
-        4 => (any::<u8>(), prop_oneof![3 => Just(0u8), 3 => Just(2), 1 => Just(11), 1 => Just(125), 1 => Just(1)])
+        2 => prop_oneof![Just(0u8), Just(2), Just(11), Just(22)]
+            .prop_map(|errno| Step::EndAtLustre { errno }),
+        4 => (any::<u8>(),
+              prop_oneof![3 => Just(0u8), 3 => Just(2), 1 => Just(11), 1 => Just(125), 1 => Just(1)])
             .prop_map(|(which, errno)| Step::Answer { which, errno }),
         4 => (1..20u8, any::<bool>()).prop_map(|(most, known)| Step::LookUp { most, known }),
         1 => (80..100u8).prop_map(Step::SpaceUsed),

@@ -209,7 +209,7 @@ impl World {
                 return Err(format!("daemon{node} begins a term within a term").into());
             }
             (Effect::Extend(until), _) => {
-                if self.may_act(node)
+                if self.enforce_tenure(node)
                     && let Some(term) = self.nodes[node].term_mut()
                 {
                     term.valid_until = Some(until);

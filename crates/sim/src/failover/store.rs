@@ -38,7 +38,7 @@ impl World {
     /// Reads the queue and takes over the keys.
     pub fn recover(&mut self, node: usize) -> Step {
         let reached = self.master_of(node);
-        let is_valid = self.may_act(node);
+        let is_valid = self.enforce_tenure(node);
         let Some(term) = self.nodes[node].term() else { return Ok(()) };
         let (id, master, epoch, intact) = (term.id, term.master, term.elected.epoch, term.elected.intact);
         let data = if is_valid && reached == Some(master) { self.redis.data(master) } else { None };
@@ -85,7 +85,7 @@ impl World {
 
     /// Sends the term's changes to redis, unless a transaction is in flight.
     pub fn begin_write(&mut self, node: usize) {
-        let is_valid = self.may_act(node);
+        let is_valid = self.enforce_tenure(node);
         let reached_at = self.nodes[node].redis_cut_until.max(self.now);
         let Some(term) = self.nodes[node].term_mut() else { return };
         if !is_valid || term.is_writing || term.unsent.is_empty() {

@@ -161,8 +161,9 @@ impl World {
         node.term().and_then(|term| term.valid_until).is_some_and(|until| node.clock(self.now).mono < until)
     }
 
-    /// Checks the tenure against the clock, as the daemon does before each write.
-    pub fn may_act(&mut self, node: usize) -> bool {
+    /// Checks the tenure against the clock, as the daemon does before each write, and ends it if it has
+    /// expired. Returns whether it is still valid.
+    pub fn enforce_tenure(&mut self, node: usize) -> bool {
         let is_valid = self.is_valid(node);
         if !is_valid {
             self.end_tenure(node);
@@ -207,7 +208,7 @@ impl World {
 
     /// Continues a start or a clean stop once all changes are stored.
     pub fn advance_phase(&mut self, node: usize) -> Step {
-        let is_valid = self.may_act(node);
+        let is_valid = self.enforce_tenure(node);
         let Some(term) = self.nodes[node].term_mut().filter(|term| is_valid && term.gate.all_stored()) else {
             return Ok(());
         };
@@ -301,7 +302,7 @@ impl World {
 
     /// Releases the messages and calls whose commits are stored, if the tenure is valid.
     pub fn flush(&mut self, node: usize) -> Step {
-        if !self.may_act(node) {
+        if !self.enforce_tenure(node) {
             return Ok(());
         }
         let Some(term) = self.nodes[node].term_mut() else { return Ok(()) };

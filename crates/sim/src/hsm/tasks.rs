@@ -344,7 +344,7 @@ impl World {
                 }
             }
             Continuation::OrphanEnded { key, failed } => self.orphan_ended(key, failed, errno),
-            Continuation::Read { file, fid } => self.has_read(file, fid, errno)?,
+            Continuation::Read { file, fid } => self.read_finished(file, fid, errno)?,
             _ => {}
         }
         Ok(())

@@ -113,7 +113,7 @@ impl World {
     }
 
     /// Handles the completion of a blocked read.
-    pub(super) fn has_read(&mut self, number: usize, fid: Fid, errno: i32) -> Result {
+    pub(super) fn read_finished(&mut self, number: usize, fid: Fid, errno: i32) -> Result {
         if let Some(file) = self.users.get_mut(number).filter(|f| f.fid == Some(fid)) {
             file.reading = false;
         }

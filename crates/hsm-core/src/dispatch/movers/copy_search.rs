@@ -11,7 +11,8 @@ use crate::dispatch::Dispatch;
 use crate::ids::MoverId;
 use crate::outcome::UntriedMover;
 
-/// How many copies a mover may miss in a row if `quarantine_errors` is not set. One miss can be a stale cache on its host.
+/// How many copies a mover may miss in a row if `quarantine_errors` is not set. One miss can be a stale cache
+/// on its host.
 const DEFAULT_MAX_MISSES: u32 = 3;
 
 /// A mover's reports of missing copies since it last found one, or since its quarantine changed.

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinatool_base::time::{Mono, Wall};
+use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_hsm_api::views::PausedArchive;
 use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS};
@@ -92,6 +92,17 @@ impl Pause {
         let time = first.saturating_mul(1 << self.times.min(20)).min(MAX_PAUSE.max(first));
         self.due = Some(now + time);
         self.movers.values_mut().for_each(|failed| failed.may_try = false);
+    }
+
+    fn to_record(&self, now: Now) -> Record {
+        Record {
+            version: 1,
+            errno: self.errno,
+            since: self.since.0,
+            until: self.due.map_or(now.wall, |at| now.wall_at(at)).0,
+            times: self.times,
+            movers: self.movers.keys().map(ToString::to_string).collect(),
+        }
     }
 
     /// Allows a trial for whichever failed mover requests work first.
@@ -171,7 +182,8 @@ impl Movers {
             return ArchiveHealth::Unchanged(Blame::No);
         }
 
-        // These errors say nothing about the archive. EBUSY means that the file changed while it was archived.
+        // These errors say nothing about the archive. EBUSY means that the file changed while it was
+        // archived.
         if [ECANCELED, EBUSY, ENOSYS].contains(&errno) {
             return ArchiveHealth::Unchanged(Blame::No);
         }
@@ -225,6 +237,7 @@ impl Movers {
             "mover cannot write to the archive; pausing its ARCHIVE requests and retrying \
                  periodically with a single request"
         );
+
         let began = cx.table.sequence();
         let now = cx.now;
         let new = || Pause { since: now.wall, trial: Handle::NONE, ..Pause::default() };
@@ -233,6 +246,7 @@ impl Movers {
         pause.began = began;
         pause.movers.insert(mover, PausedMover { tried: began, may_try: false });
         pause.close(now.mono, cx.config.archive_pause);
+
         cx.counts.archive_pauses += 1;
         self.pause_changed(archive_id);
     }
@@ -258,6 +272,7 @@ impl Movers {
         if !std::mem::take(&mut self.pauses.review) || self.pauses.of.is_empty() {
             return None;
         }
+
         let mut pauses = std::mem::take(&mut self.pauses.of);
         for (&archive_id, pause) in &mut pauses {
             pause.has_healthy_mover = self.connected_movers().any(|mover| {
@@ -269,8 +284,9 @@ impl Movers {
             });
         }
         self.pauses.of = pauses;
-        let failed = |name: &str| self.pauses.of.values().any(|pause| pause.movers.contains_key(name));
-        Some(self.connected_movers().filter(|&mover| failed(&self.entries.at(mover).id)).collect())
+
+        let has_failed = |name: &str| self.pauses.of.values().any(|pause| pause.movers.contains_key(name));
+        Some(self.connected_movers().filter(|&mover| has_failed(&self.entries.at(mover).id)).collect())
     }
 
     /// Schedules a review of the pauses after a mover's availability has changed.
@@ -382,17 +398,10 @@ impl Movers {
             return;
         }
         for archive_id in std::mem::take(&mut self.pauses.changed) {
-            let record = |pause: &Pause| Record {
-                version: 1,
-                errno: pause.errno,
-                since: pause.since.0,
-                until: pause.due.map_or(cx.now.wall, |at| cx.now.wall_at(at)).0,
-                times: pause.times,
-                movers: pause.movers.keys().map(ToString::to_string).collect(),
-            };
             // Serializing this plain struct cannot fail.
             let value = self.pauses.of.get(&archive_id);
-            let value = value.map(|pause| serde_json::to_string(&record(pause)).unwrap_or_default());
+            let value =
+                value.map(|pause| serde_json::to_string(&pause.to_record(cx.now)).unwrap_or_default());
             effects.record(format!("{RECORD}{archive_id}"), value);
         }
     }
@@ -445,15 +454,15 @@ impl Movers {
 
 impl MoversView<'_> {
     pub fn paused_archives(&self, cx: &Context) -> Vec<PausedArchive> {
-        let view = |(&archive_id, pause): (&u32, &Pause)| PausedArchive {
+        let paused = self.movers.pauses.of.iter().map(|(&archive_id, pause)| PausedArchive {
             archive_id,
             errno: pause.errno,
             since: pause.since,
             until: if pause.is_closed() { pause.due.map(|at| cx.now.wall_at(at)) } else { None },
             movers: pause.movers.keys().map(ToString::to_string).collect(),
             whole: !pause.has_healthy_mover,
-        };
-        self.movers.pauses.of.iter().map(view).collect()
+        });
+        paused.collect()
     }
 }
 

@@ -162,8 +162,8 @@ impl Movers {
         self.policies.get(&self.entries.at(mover).id)
     }
 
-    /// Returns whether a mover is drained, in quarantine or unresponsive. All of these can last long, so batches
-    /// should not wait for the mover.
+    /// Returns whether a mover is drained, in quarantine or unresponsive. All of these can last long, so
+    /// batches should not wait for the mover.
     pub(in crate::dispatch) fn is_out_of_service(&self, mover: MoverId) -> bool {
         let is_barred =
             |policy: &Policy| policy.drained || matches!(policy.quarantine, Some(Quarantine::Until(_)));

@@ -13,7 +13,7 @@ use coordinatool_hsm_protocol::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS, NO_COPY
 
 use super::Movers;
 use super::copy_search::CopyMisses;
-use super::registry::MoverChange;
+use super::registry::{Mover, MoverChange};
 use crate::context::Context;
 use crate::dispatch::Dispatch;
 use crate::ids::{Handle, MoverId};
@@ -101,6 +101,16 @@ impl Movers {
         }
     }
 
+    /// Returns the other connected movers that respond, and are neither drained nor in quarantine.
+    fn other_healthy_movers(&self, mover: MoverId) -> impl Iterator<Item = &Mover> {
+        self.connected_movers().filter_map(move |other| {
+            let entry = self.entries.at(other);
+            let is_barred =
+                self.policy(other).is_some_and(|policy| policy.drained || policy.quarantine.is_some());
+            (other != mover && entry.is_mover && entry.is_responsive() && !is_barred).then_some(entry)
+        })
+    }
+
     /// Returns the connected movers that are in quarantine.
     pub fn quarantined(&self) -> Vec<MoverId> {
         let known = self.policies.quarantined.iter().filter_map(|name| self.mover_named(name));
@@ -164,21 +174,14 @@ impl Dispatch {
         if entry.host.is_none() || self.own_queue(mover) > 0 {
             return false;
         }
-        let healthy = |&other: &MoverId| {
-            other != mover
-                && self.movers.entries.at(other).is_mover
-                && self.movers.entries.at(other).is_responsive()
-                && self
-                    .movers
-                    .policy(other)
-                    .is_none_or(|policy| !policy.drained && policy.quarantine.is_none())
-        };
-        let others =
-            || self.movers.connected_movers().filter(healthy).map(|other| self.movers.entries.at(other));
+
         if entry.archive_ids.is_empty() {
-            others().any(|other| other.archive_ids.is_empty())
+            self.movers.other_healthy_movers(mover).any(|other| other.archive_ids.is_empty())
         } else {
-            entry.archive_ids.iter().all(|&id| others().any(|other| other.serves(id)))
+            entry
+                .archive_ids
+                .iter()
+                .all(|&id| self.movers.other_healthy_movers(mover).any(|other| other.serves(id)))
         }
     }
 

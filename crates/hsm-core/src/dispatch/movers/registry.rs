@@ -35,7 +35,8 @@ pub struct Mover {
     pub is_mover: bool,
     /// The limits from the latest `recv` on the mover's current connection.
     pub recv: Option<Recv>,
-    /// The same on any connection. It shows what a mover accepts that has reconnected, but not asked for work yet.
+    /// The same on any connection. It shows what a mover accepts that has reconnected, but not asked for work
+    /// yet.
     pub last_recv: Option<Recv>,
     /// The sequence number of the `recv` in which the mover is waiting, if any.
     pub waiting: Option<u64>,

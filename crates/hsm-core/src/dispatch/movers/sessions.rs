@@ -89,8 +89,8 @@ impl Movers {
         };
 
         if self.claims.contains_key(&host) {
-            // This is no proof of a second copytool: while the daemon is stopped, one mover leaves several abandoned connections
-            // in the listen queue. The running probe decides.
+            // This is no proof of a second copytool: while the daemon is stopped, one mover leaves several
+            // abandoned connections in the listen queue. The running probe decides.
             effects.refuse(conn, "ehlo", EEXIST, "id already used by another client");
             return None;
         }

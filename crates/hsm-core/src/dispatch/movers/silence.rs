@@ -1,7 +1,8 @@
 //! Movers that stay connected but stop renewing their lease, for example because their process is frozen.
 //!
-//! Such a mover gets no more work once it has missed a renewal, and loses its requests when the lease expires. Its
-//! connection stays open until it sends again, because that shows that the process can still resume.
+//! Such a mover gets no more work once it has missed a renewal, and loses its requests when the lease
+//! expires. Its connection stays open until it sends again, because that shows that the process can still
+//! resume.
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
@@ -34,8 +35,8 @@ pub struct UnresponsiveMover {
 }
 
 impl Movers {
-    /// Starts to wait for the next renewal of a lease that lasts until `lease_until`. A mover renews after each third
-    /// of its lease.
+    /// Starts to wait for the next renewal of a lease that lasts until `lease_until`. A mover renews after
+    /// each third of its lease.
     pub(super) fn await_renewal(&mut self, cx: &Context, mover: MoverId, lease_until: Mono) {
         self.timers.set(MoverTimer::Silence(mover), lease_until - cx.lease() / 3);
     }
@@ -47,10 +48,14 @@ impl Movers {
             self.evict(cx, mover);
             return false;
         }
-        tracing::warn!(mover = %entry.id, "mover is connected but does not renew its lease; it gets no more requests");
+        tracing::warn!(
+            mover = %entry.id,
+            "mover is connected but does not renew its lease; it gets no more requests"
+        );
         entry.liveness = Liveness::Silent;
 
-        // If the daemon itself was suspended, the lease may have expired while a renewal was waiting to be read.
+        // If the daemon itself was suspended, the lease may have expired while a renewal was waiting to be
+        // read.
         let earliest = cx.now.mono + cx.lease() / 3;
         self.timers.set(MoverTimer::Silence(mover), earliest.max(entry.lease_until.unwrap_or(earliest)));
         true
@@ -61,8 +66,8 @@ impl Movers {
         let entry = self.entries.at(mover);
         let up_to = cx.table.sequence();
 
-        // The mover may be frozen just before it deletes a copy by name. If the REMOVE went to another mover, the file
-        // could be archived again and released, and this mover would then delete its only copy.
+        // The mover may be frozen just before it deletes a copy by name. If the REMOVE went to another mover,
+        // the file could be archived again and released, and this mover would then delete its only copy.
         let mut kept: Vec<Handle> = Vec::new();
         if !entry.report.as_ref().is_some_and(|report| report.keeps_removed_copies) {
             let active = cx.table.list_from(entry.active.head);
@@ -73,7 +78,10 @@ impl Movers {
             return;
         }
 
-        tracing::warn!(mover = %entry.id, requests = taken, "mover's lease has expired; requeuing its requests");
+        tracing::warn!(
+            mover = %entry.id, requests = taken,
+            "mover's lease has expired; requeuing its requests"
+        );
         for handle in kept {
             self.relink_active(cx, handle, mover);
         }
@@ -92,10 +100,11 @@ impl Movers {
         true
     }
 
-    /// Closes the connection of an evicted mover that has sent a message. Returns whether to ignore the message.
+    /// Closes the connection of an evicted mover that has sent a message. Returns whether to ignore the
+    /// message.
     ///
-    /// A renewed lease would let the mover continue requests that other movers have. Only the reply to an `ehlo` can
-    /// tell it which ones to abandon.
+    /// A renewed lease would let the mover continue requests that other movers have. Only the reply to an
+    /// `ehlo` can tell it which ones to abandon.
     pub fn close_if_evicted(&mut self, Peer { conn, mover }: Peer, effects: &mut Effects) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.liveness == Liveness::Evicted {
