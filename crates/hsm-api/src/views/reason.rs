@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use coordinatool_base::duration;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 
@@ -306,23 +307,13 @@ struct Text<'a> {
     now: Wall,
 }
 
-/// Formats a duration in a single unit, such as `42 s`, `5 min`, `3 h` or `2 d`.
-fn format_duration(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..=119 => format!("{seconds} s"),
-        seconds @ 120..=7199 => format!("{} min", seconds / 60),
-        seconds @ 7200..=172_799 => format!("{} h", seconds / 3600),
-        seconds => format!("{} d", seconds / 86_400),
-    }
-}
-
 impl Text<'_> {
     fn ago(&self, then: Wall) -> String {
-        format_duration(Duration::from_nanos(self.now.0.saturating_sub(then.0).max(0) as u64))
+        duration::rough(Duration::from_nanos(self.now.0.saturating_sub(then.0).max(0) as u64))
     }
 
     fn left(&self, then: Wall) -> String {
-        format_duration(Duration::from_nanos(then.0.saturating_sub(self.now.0).max(0) as u64))
+        duration::rough(Duration::from_nanos(then.0.saturating_sub(self.now.0).max(0) as u64))
     }
 
     /// Appends when a rate limit allows the next request, if a rate limit applies.
