@@ -58,7 +58,7 @@ pub struct Location {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Located {
     /// The location of the copy. An empty location is treated as if there were no locator.
-    QueuePosition(Location),
+    At(Location),
     /// The locator failed or timed out.
     Failed,
 }

@@ -156,7 +156,7 @@ impl Dispatch {
         self.locations.in_progress = self.locations.in_progress.saturating_sub(1);
         let handle = cx.table.find(key).filter(|&handle| self.locations.is_pending(handle))?;
         match located {
-            Located::QueuePosition(location) => self.settle_location(cx, handle, &location),
+            Located::At(location) => self.settle_location(cx, handle, &location),
             Located::Failed if cx.config.locating.as_ref().is_some_and(|locating| locating.retry) => {
                 let at = cx.now.mono + cx.config.client_grace;
                 self.locations.again.push_back((at, handle, cx.table.at(handle).generation));
