@@ -43,7 +43,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub fn new(config: HsmConfig, seed: u64, now: Now) -> Self {
+    pub(crate) fn new(config: HsmConfig, seed: u64, now: Now) -> Self {
         Self {
             config,
             config_version: 1,
@@ -64,27 +64,27 @@ impl Context {
     }
 
     /// Returns the operator's lock, or [`Lock::Locked`] if only a hold suspends dispatch.
-    pub fn effective_lock(&self) -> Lock {
+    pub(crate) fn effective_lock(&self) -> Lock {
         if self.is_held && self.lock == Lock::Unlocked { Lock::Locked } else { self.lock }
     }
 
     /// Requests an immediate tick, so that sliced work continues.
-    pub fn slice_later(&mut self) {
+    pub(crate) fn slice_later(&mut self) {
         self.next_slice = Some(self.now.mono);
     }
 
     /// Returns when [`Self::slice_later`] was last called, if its tick is still pending.
-    pub fn next_slice(&self) -> Option<Mono> {
+    pub(crate) fn next_slice(&self) -> Option<Mono> {
         self.next_slice
     }
 
     /// Clears the pending tick that [`Self::slice_later`] requested.
-    pub fn begin_slice(&mut self) {
+    pub(crate) fn begin_slice(&mut self) {
         self.next_slice = None;
     }
 
     /// Returns the effective `active_request_timeout`, or zero if keepalives are disabled.
-    pub fn request_timeout(&self) -> Duration {
+    pub(crate) fn request_timeout(&self) -> Duration {
         if self.config.request_timeout.is_zero() {
             return Duration::ZERO;
         }
@@ -92,29 +92,29 @@ impl Context {
     }
 
     /// Returns the length of the lease that movers get.
-    pub fn lease(&self) -> Duration {
+    pub(crate) fn lease(&self) -> Duration {
         self.config.lease.min(self.config.client_grace)
     }
 
     /// Returns the time between two keepalives for a request, or `None` if keepalives are disabled.
-    pub fn keepalive_interval(&self) -> Option<Duration> {
+    pub(crate) fn keepalive_interval(&self) -> Option<Duration> {
         let interval = self.request_timeout() / 4;
         (!interval.is_zero()).then_some(interval)
     }
 
     /// Returns the wall-clock time in nanoseconds, raised if necessary so that timestamps strictly increase.
-    pub fn next_timestamp(&mut self) -> i64 {
+    pub(crate) fn next_timestamp(&mut self) -> i64 {
         self.last_timestamp = self.now.wall.0.max(self.last_timestamp.saturating_add(1));
         self.last_timestamp
     }
 
     /// Returns the latest timestamp that was issued or recovered.
-    pub fn last_timestamp(&self) -> i64 {
+    pub(crate) fn last_timestamp(&self) -> i64 {
         self.last_timestamp
     }
 
     /// Ensures that new timestamps are later than one recovered from the store.
-    pub fn recovered_timestamp(&mut self, timestamp: i64) {
+    pub(crate) fn recovered_timestamp(&mut self, timestamp: i64) {
         // Accept at most one day in the future. Otherwise a timestamp from a wrong clock would freeze all
         // later timestamps.
         const DAY: i64 = 86_400_000_000_000;
@@ -123,7 +123,7 @@ impl Context {
     }
 
     /// Returns a pseudo-random number below `limit` (splitmix64).
-    pub fn random(&mut self, limit: usize) -> usize {
+    pub(crate) fn random(&mut self, limit: usize) -> usize {
         self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random_state;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -7,7 +7,7 @@
 use coordinatool_hsm_protocol::index::NIL;
 
 /// An index into one table.
-pub trait Id: Copy + Ord {
+pub(crate) trait Id: Copy + Ord {
     fn new(raw: u32) -> Self;
 
     fn raw(self) -> u32;
@@ -31,22 +31,22 @@ macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident,)*) => {$(
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-        pub struct $name(u32);
+        pub(crate) struct $name(u32);
 
         #[allow(dead_code, reason = "not every kind of id needs every item")]
         impl $name {
             /// The lowest id. It is also the default.
-            pub const FIRST: Self = Self(0);
+            pub(crate) const FIRST: Self = Self(0);
             /// Refers to no entry. It sorts after all other ids.
-            pub const NONE: Self = Self(NIL);
+            pub(crate) const NONE: Self = Self(NIL);
 
             #[inline(always)]
-            pub fn is_none(self) -> bool {
+            pub(crate) fn is_none(self) -> bool {
                 self.0 == NIL
             }
 
             #[inline(always)]
-            pub fn is_some(self) -> bool {
+            pub(crate) fn is_some(self) -> bool {
                 self.0 != NIL
             }
         }
@@ -93,7 +93,7 @@ ids! {
 
 impl TapeId {
     /// Placeholder for requests that the locator has not located yet.
-    pub const PENDING: Self = Self::FIRST;
+    pub(crate) const PENDING: Self = Self::FIRST;
     /// Placeholder for a request whose location is outdated, for example after a configuration change.
-    pub const LAPSED: Self = Self(NIL - 1);
+    pub(crate) const LAPSED: Self = Self(NIL - 1);
 }

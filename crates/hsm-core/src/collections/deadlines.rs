@@ -6,7 +6,7 @@ use coordinatool_base::time::Mono;
 
 /// Holds at most one deadline per key. Keys with equal deadlines expire in key order.
 #[derive(Debug)]
-pub struct Deadlines<K> {
+pub(crate) struct Deadlines<K> {
     by_time: BTreeSet<(Mono, K)>,
     by_key: BTreeMap<K, Mono>,
 }
@@ -19,7 +19,7 @@ impl<K> Default for Deadlines<K> {
 
 impl<K: Ord + Clone> Deadlines<K> {
     /// Sets or moves a deadline.
-    pub fn set(&mut self, key: K, at: Mono) {
+    pub(crate) fn set(&mut self, key: K, at: Mono) {
         if let Some(old) = self.by_key.insert(key.clone(), at) {
             self.by_time.remove(&(old, key.clone()));
         }
@@ -28,7 +28,7 @@ impl<K: Ord + Clone> Deadlines<K> {
 
     /// Sets a deadline, or clears it if `at` is `None`. This lets one timer track the [`Self::next`] of
     /// another queue.
-    pub fn arm(&mut self, key: K, at: Option<Mono>) {
+    pub(crate) fn arm(&mut self, key: K, at: Option<Mono>) {
         if let Some(at) = at {
             self.set(key, at);
         } else {
@@ -37,34 +37,34 @@ impl<K: Ord + Clone> Deadlines<K> {
     }
 
     /// Removes the deadline of `key`. Returns whether it had one.
-    pub fn clear(&mut self, key: &K) -> bool {
+    pub(crate) fn clear(&mut self, key: &K) -> bool {
         self.by_key.remove_entry(key).is_some_and(|(key, at)| self.by_time.remove(&(at, key)))
     }
 
-    pub fn is_set(&self, key: &K) -> bool {
+    pub(crate) fn is_set(&self, key: &K) -> bool {
         self.by_key.contains_key(key)
     }
 
-    pub fn at(&self, key: &K) -> Option<Mono> {
+    pub(crate) fn at(&self, key: &K) -> Option<Mono> {
         self.by_key.get(key).copied()
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.by_key.len()
     }
 
     /// Returns the earliest deadline.
-    pub fn next(&self) -> Option<Mono> {
+    pub(crate) fn next(&self) -> Option<Mono> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
     /// Returns the earliest deadline and its key.
-    pub fn first(&self) -> Option<(Mono, K)> {
+    pub(crate) fn first(&self) -> Option<(Mono, K)> {
         self.by_time.first().cloned()
     }
 
     /// Removes and returns the key with the earliest deadline, if that has expired.
-    pub fn pop(&mut self, now: Mono) -> Option<K> {
+    pub(crate) fn pop(&mut self, now: Mono) -> Option<K> {
         self.next().filter(|&at| at <= now)?;
         let (_, key) = self.by_time.pop_first()?;
         self.by_key.remove(&key);

@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use coordinatool_hsm_protocol::index::{Index, Near};
 
 /// The number of insertions that are remembered.
-pub const MAX_ENTRIES: usize = 65_536;
+pub(crate) const MAX_ENTRIES: usize = 65_536;
 
 /// A ring buffer of entries in insertion order, with an index by key.
 #[derive(Debug)]
-pub struct Recent<K, V> {
+pub(crate) struct Recent<K, V> {
     ring: VecDeque<(K, V)>,
     /// The serial number of the oldest entry in `ring`. Later entries are numbered consecutively, with
     /// wraparound.
@@ -31,7 +31,7 @@ impl<K: Near + Eq, V: Copy> Recent<K, V> {
     }
 
     /// Adds an entry. If this evicts the oldest entry, returns the evicted value.
-    pub fn add(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn add(&mut self, key: K, value: V) -> Option<V> {
         let hash = key.near();
         if let Some(old) = self.number(&key) {
             self.index.remove(hash, old);
@@ -49,7 +49,7 @@ impl<K: Near + Eq, V: Copy> Recent<K, V> {
     }
 
     /// Removes a key. Returns whether it was present.
-    pub fn remove(&mut self, key: &K) -> bool {
+    pub(crate) fn remove(&mut self, key: &K) -> bool {
         let found = self.number(key);
         if let Some(number) = found {
             self.index.remove(key.near(), number);
@@ -58,7 +58,7 @@ impl<K: Near + Eq, V: Copy> Recent<K, V> {
     }
 
     /// Returns the latest value of a key.
-    pub fn get(&self, key: &K) -> Option<V> {
+    pub(crate) fn get(&self, key: &K) -> Option<V> {
         let number = self.number(key)?;
         Some(self.ring[number.wrapping_sub(self.first) as usize].1)
     }

@@ -12,7 +12,7 @@ use crate::ids::Id;
 /// Stores entries by id. The most recently freed id is reused first; until then, its old entry remains
 /// readable.
 #[derive(Debug)]
-pub struct Slab<I, T> {
+pub(crate) struct Slab<I, T> {
     entries: Vec<T>,
     used: Vec<bool>,
     free: Vec<I>,
@@ -25,15 +25,15 @@ impl<I, T> Default for Slab<I, T> {
 }
 
 impl<I: Id, T> Slab<I, T> {
-    pub fn at(&self, id: I) -> &T {
+    pub(crate) fn at(&self, id: I) -> &T {
         &self.entries[id.index()]
     }
 
-    pub fn at_mut(&mut self, id: I) -> &mut T {
+    pub(crate) fn at_mut(&mut self, id: I) -> &mut T {
         &mut self.entries[id.index()]
     }
 
-    pub fn insert(&mut self, entry: T) -> I {
+    pub(crate) fn insert(&mut self, entry: T) -> I {
         if let Some(id) = self.free.pop() {
             self.entries[id.index()] = entry;
             self.used[id.index()] = true;
@@ -46,7 +46,7 @@ impl<I: Id, T> Slab<I, T> {
         id
     }
 
-    pub fn remove(&mut self, id: I) {
+    pub(crate) fn remove(&mut self, id: I) {
         self.used[id.index()] = false;
         self.free.push(id);
     }
@@ -54,7 +54,7 @@ impl<I: Id, T> Slab<I, T> {
 
 /// A slab with an additional index by key.
 #[derive(Debug)]
-pub struct Interned<I, K, T> {
+pub(crate) struct Interned<I, K, T> {
     slab: Slab<I, T>,
     index: FxHashMap<K, I>,
 }
@@ -66,15 +66,15 @@ impl<I, K, T> Default for Interned<I, K, T> {
 }
 
 impl<I: Id, K: Hash + Eq, T> Interned<I, K, T> {
-    pub fn at(&self, id: I) -> &T {
+    pub(crate) fn at(&self, id: I) -> &T {
         self.slab.at(id)
     }
 
-    pub fn at_mut(&mut self, id: I) -> &mut T {
+    pub(crate) fn at_mut(&mut self, id: I) -> &mut T {
         self.slab.at_mut(id)
     }
 
-    pub fn find<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<I>
+    pub(crate) fn find<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<I>
     where
         K: Borrow<Q>,
     {
@@ -82,51 +82,51 @@ impl<I: Id, K: Hash + Eq, T> Interned<I, K, T> {
     }
 
     /// Adds an entry. `key` must not be present yet.
-    pub fn insert(&mut self, key: K, entry: T) -> I {
+    pub(crate) fn insert(&mut self, key: K, entry: T) -> I {
         let id = self.slab.insert(entry);
         self.index.insert(key, id);
         id
     }
 
-    pub fn remove(&mut self, key: &K) {
+    pub(crate) fn remove(&mut self, key: &K) {
         if let Some(id) = self.index.remove(key) {
             self.slab.remove(id);
         }
     }
 
-    pub fn in_use(&self, id: I) -> bool {
+    pub(crate) fn in_use(&self, id: I) -> bool {
         self.slab.used.get(id.index()) == Some(&true)
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.index.len()
     }
 
     /// Returns an exclusive upper bound of all ids allocated so far.
-    pub fn end(&self) -> I {
+    pub(crate) fn end(&self) -> I {
         I::new(self.slab.entries.len() as u32)
     }
 
     /// Iterates over the ids in use, in ascending order.
-    pub fn ids(&self) -> impl Iterator<Item = I> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = I> {
         I::new(0).until(self.end()).filter(|&id| self.in_use(id))
     }
 }
 
 /// Extra data for ids that another table allocates. Each entry has the default value until it is modified.
 #[derive(Debug, Default)]
-pub struct SideTable<I, T> {
+pub(crate) struct SideTable<I, T> {
     entries: Vec<T>,
     unchanged: T,
     id: PhantomData<I>,
 }
 
 impl<I: Id, T: Default> SideTable<I, T> {
-    pub fn at(&self, id: I) -> &T {
+    pub(crate) fn at(&self, id: I) -> &T {
         self.entries.get(id.index()).unwrap_or(&self.unchanged)
     }
 
-    pub fn at_mut(&mut self, id: I) -> &mut T {
+    pub(crate) fn at_mut(&mut self, id: I) -> &mut T {
         if self.entries.len() <= id.index() {
             assert!(id.raw() < NIL, "cannot modify the entry for the id NONE");
             self.entries.resize_with(id.index() + 1, T::default);

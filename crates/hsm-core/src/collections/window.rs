@@ -8,7 +8,7 @@ const BUCKET_COUNT: usize = 10;
 
 /// A sliding window made of ten buckets. A count expires after 90 to 100 % of the window's length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Window {
+pub(crate) struct Window {
     buckets: [(u32, u32); BUCKET_COUNT],
     /// The number of the current bucket, counted from time zero.
     current: u64,
@@ -34,7 +34,7 @@ impl Window {
     }
 
     /// Counts one success or error in a window of the given length.
-    pub fn add(&mut self, length: Duration, now: Mono, good: bool) {
+    pub(crate) fn add(&mut self, length: Duration, now: Mono, good: bool) {
         self.advance(length, now);
         let (errors, successes) = &mut self.buckets[(self.current % BUCKET_COUNT as u64) as usize];
         if good {
@@ -45,7 +45,7 @@ impl Window {
     }
 
     /// Returns the numbers of errors and successes in the window.
-    pub fn counts(mut self, length: Duration, now: Mono) -> (u32, u32) {
+    pub(crate) fn counts(mut self, length: Duration, now: Mono) -> (u32, u32) {
         self.advance(length, now);
         self.buckets.iter().fold((0, 0), |(errors, successes): (u32, u32), bucket| {
             (errors.saturating_add(bucket.0), successes.saturating_add(bucket.1))
@@ -54,7 +54,7 @@ impl Window {
 }
 
 /// The period over which completions per second are averaged.
-pub const RATE_WINDOW: Duration = Duration::from_secs(60);
+pub(crate) const RATE_WINDOW: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

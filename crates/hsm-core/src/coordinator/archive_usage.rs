@@ -18,18 +18,18 @@ pub(super) struct ArchiveUsage {
 }
 
 impl ArchiveUsage {
-    pub fn used(&self) -> UsedArchives {
+    pub(crate) fn used(&self) -> UsedArchives {
         self.used.clone()
     }
 
-    pub fn mark_used(&mut self, archive_id: u32) {
+    pub(crate) fn mark_used(&mut self, archive_id: u32) {
         // The MDT sends id 0 if it does not know the archive.
         if archive_id != 0 && self.used.insert(archive_id) {
             self.unstored.push(archive_id);
         }
     }
 
-    pub fn persist(&mut self, cx: &Context, effects: &mut Effects) {
+    pub(crate) fn persist(&mut self, cx: &Context, effects: &mut Effects) {
         while cx.config.store_used_archives
             && !cx.store_full
             && let Some(archive_id) = self.unstored.pop()
@@ -39,7 +39,7 @@ impl ArchiveUsage {
     }
 
     /// Loads a `used` store record. Returns `false` for any other record.
-    pub fn recover(&mut self, name: &str) -> bool {
+    pub(crate) fn recover(&mut self, name: &str) -> bool {
         let Some(archive_id) = name.strip_prefix(RECORD).and_then(|id| id.parse().ok()) else {
             return false;
         };

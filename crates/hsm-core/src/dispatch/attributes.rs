@@ -26,7 +26,7 @@ const NEWEST_EVERY: usize = 8;
 
 /// The state of file lookups.
 #[derive(Debug, Default)]
-pub struct Lookups {
+pub(crate) struct Lookups {
     /// Requests that need a lookup as (handle, generation), oldest first.
     pub(super) waiting: VecDeque<(Handle, u32)>,
     in_progress: usize,
@@ -37,7 +37,7 @@ pub struct Lookups {
 
 /// The file attributes that limits need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FileInfo {
+pub(crate) struct FileInfo {
     pub user: u32,
     pub size: u64,
 }
@@ -50,7 +50,7 @@ impl Dispatch {
     }
 
     /// Returns the next requests whose files should be looked up, and the attributes that are needed.
-    pub fn look_up(&mut self, cx: &mut Context) -> Option<(Vec<RequestKey>, Wanted)> {
+    pub(crate) fn look_up(&mut self, cx: &mut Context) -> Option<(Vec<RequestKey>, Wanted)> {
         if self.lookups.waiting.is_empty() {
             return None;
         }
@@ -87,7 +87,7 @@ impl Dispatch {
     }
 
     /// Applies the result of a lookup. Returns the request's new rank if it may have to change its class.
-    pub fn looked_up(
+    pub(crate) fn looked_up(
         &mut self,
         cx: &Context,
         key: RequestKey,
@@ -140,7 +140,7 @@ impl Dispatch {
     }
 
     /// Returns the user id of the request's file, if it is known.
-    pub fn user_of(&self, cx: &Context, handle: Handle) -> Option<u32> {
+    pub(crate) fn user_of(&self, cx: &Context, handle: Handle) -> Option<u32> {
         if let Some(file) = self.file_info(handle) {
             return Some(file.user);
         }

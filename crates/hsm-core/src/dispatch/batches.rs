@@ -23,7 +23,7 @@ const MAX_SEARCH_CANDIDATES: usize = 64;
 
 /// Identifies a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct TagKey {
+pub(crate) struct TagKey {
     /// The interned data as movers receive it, without trailing NULs.
     pub label: DataId,
     pub archive_id: u32,
@@ -32,7 +32,7 @@ pub struct TagKey {
 
 /// The state of one batch.
 #[derive(Debug, Default)]
-pub struct Tag {
+pub(crate) struct Tag {
     pub key: TagKey,
     /// The batch's queued requests.
     pub run_queue: RunQueue,
@@ -67,7 +67,7 @@ impl Tag {
 
 /// A batch slot on a mover. It holds one tag.
 #[derive(Debug, Clone, Copy)]
-pub struct Slot {
+pub(crate) struct Slot {
     /// The tag that holds the slot, or `NONE`.
     pub tag: TagId,
     /// The tag has exceeded its idle time. The status still shows it, but any other tag may take the slot.
@@ -375,7 +375,7 @@ impl Dispatch {
     }
 
     /// Returns how many archive requests of one tag this mover may run concurrently.
-    pub fn slot_limit(&self, mover: MoverId) -> u32 {
+    pub(crate) fn slot_limit(&self, mover: MoverId) -> u32 {
         let entry = self.movers.at(mover);
         let slots = self.capacities.at(mover).slots.len().max(1) as u32;
         entry.recv.and_then(|recv| recv.max_archive).map_or(u32::MAX, |max| max.div_ceil(slots))

@@ -14,7 +14,7 @@ use crate::ids::{HostId, Id, MoverId, TagId, TapeId};
 
 /// The batch slots and tapes of a mover.
 #[derive(Debug, Default)]
-pub struct Capacity {
+pub(crate) struct Capacity {
     pub slots: Vec<Slot>,
     pub(super) tapes: Vec<TapeId>,
     /// The number of requests that the mover is running for each tag.
@@ -23,11 +23,11 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    pub fn running_of(&self, tag: TagId) -> u32 {
+    pub(crate) fn running_of(&self, tag: TagId) -> u32 {
         self.tag_running.get(&tag).copied().unwrap_or(0)
     }
 
-    pub fn is_available(&self) -> bool {
+    pub(crate) fn is_available(&self) -> bool {
         self.listed != Availability::default()
     }
 }
@@ -43,7 +43,7 @@ struct Availability {
 
 /// Indexes of movers by their current availability. Each entry is (load, tie-breaker, mover).
 #[derive(Debug, Default)]
-pub struct MoverSet {
+pub(crate) struct MoverSet {
     /// The number of connected movers.
     pub connected: u32,
     /// For each kind of request, the movers that are waiting in `recv` and have capacity for it.
@@ -70,7 +70,7 @@ impl MoverSet {
 
 /// The connected movers, indexed by the archives that they serve.
 #[derive(Debug, Default)]
-pub struct AvailableMovers {
+pub(crate) struct AvailableMovers {
     /// Every mover.
     pub everyone: MoverSet,
     /// Movers that serve all archives.
@@ -122,7 +122,7 @@ impl AvailableMovers {
 
 impl Dispatch {
     /// Returns whether a mover currently serves an archive. See [`AvailableMovers::is_served_by`].
-    pub fn serves_archive(&self, mover: MoverId, archive_id: u32) -> bool {
+    pub(crate) fn serves_archive(&self, mover: MoverId, archive_id: u32) -> bool {
         self.available.is_served_by(self.movers.at(mover), archive_id)
     }
 
@@ -132,7 +132,7 @@ impl Dispatch {
     }
 
     /// Returns the mover with this name. An unknown mover is added as disconnected, with a full grace period.
-    pub fn await_named(&mut self, cx: &mut Context, name: &str) -> MoverId {
+    pub(crate) fn await_named(&mut self, cx: &mut Context, name: &str) -> MoverId {
         let host = self.movers.intern_host(name);
         self.await_mover(cx, host)
     }
@@ -147,7 +147,7 @@ impl Dispatch {
     }
 
     /// Updates a mover's allowance, availability and batch slots from its archive ids and its policy.
-    pub fn place_mover(&mut self, cx: &mut Context, mover: MoverId) {
+    pub(crate) fn place_mover(&mut self, cx: &mut Context, mover: MoverId) {
         self.review_allowance(cx, mover);
         if self.movers.at(mover).is_present() {
             self.give_up_slots(cx, mover, true);
@@ -156,7 +156,11 @@ impl Dispatch {
     }
 
     /// Calls [`Self::place_mover`] for each changed mover, reviews its tapes and schedules it to be served.
-    pub fn capacities_changed(&mut self, cx: &mut Context, changed: impl IntoIterator<Item = MoverId>) {
+    pub(crate) fn capacities_changed(
+        &mut self,
+        cx: &mut Context,
+        changed: impl IntoIterator<Item = MoverId>,
+    ) {
         for mover in changed {
             self.place_mover(cx, mover);
             self.review_tapes_of(mover);
@@ -165,14 +169,14 @@ impl Dispatch {
     }
 
     /// Applies a changed policy to the mover of this name, if it is known.
-    pub fn policy_changed(&mut self, cx: &mut Context, name: &str) {
+    pub(crate) fn policy_changed(&mut self, cx: &mut Context, name: &str) {
         if let Some(mover) = self.movers.mover_named(name) {
             self.service_changed(cx, mover);
         }
     }
 
     /// Applies a change in whether, or how much, a mover may work.
-    pub fn service_changed(&mut self, cx: &mut Context, mover: MoverId) {
+    pub(crate) fn service_changed(&mut self, cx: &mut Context, mover: MoverId) {
         self.movers.review_pauses_later();
         self.capacities_changed(cx, [mover]);
     }
@@ -192,7 +196,7 @@ impl Dispatch {
 
     /// Handles a mover whose grace period has expired and that runs no requests. Returns `true` if requests
     /// are still queued for it. Otherwise, all scheduling references to it have been removed.
-    pub fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
+    pub(crate) fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
         let host = self.movers.at(mover).host;
         let has_queued_requests = self.shows_requests(host);
         self.give_up_slots(cx, mover, has_queued_requests);
@@ -230,7 +234,7 @@ impl Dispatch {
     }
 
     /// Updates the mover's entries in the availability indexes.
-    pub fn refresh_mover(&mut self, cx: &mut Context, mover: MoverId) {
+    pub(crate) fn refresh_mover(&mut self, cx: &mut Context, mover: MoverId) {
         let old = self.capacities.at(mover).listed;
         let new = self.availability(mover);
         if old == new {

@@ -15,20 +15,20 @@ use crate::table::Place;
 const MAX_SEARCH_CLASSES: usize = 64;
 
 /// A predicate that reports whether a request must stay queued for a reason outside the scheduler.
-pub trait Blocked: Fn(&Context, Handle) -> bool {}
+pub(crate) trait Blocked: Fn(&Context, Handle) -> bool {}
 
 impl<F: Fn(&Context, Handle) -> bool> Blocked for F {}
 
 /// The work with which a mover's next list starts.
 #[derive(Debug, Clone, Copy)]
-pub enum FirstPick {
+pub(crate) enum FirstPick {
     Class(ClassId),
     Oversized(Handle),
 }
 
 /// The type of a [`Source`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SourceKind {
+pub(crate) enum SourceKind {
     /// A plain class, which has the default priority and no share or tape.
     Plain(ClassId),
     /// The group of classes with priorities and shares.
@@ -40,7 +40,7 @@ pub enum SourceKind {
 }
 
 /// A source from which a mover may take requests with one kind, archive id and set of flags.
-pub struct Source {
+pub(crate) struct Source {
     /// The key of the plain class.
     pub key: ClassKey,
     pub what: SourceKind,

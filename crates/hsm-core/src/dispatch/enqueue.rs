@@ -10,7 +10,7 @@ use crate::table::{Request, State};
 
 /// The position at which a request enters its queue.
 #[derive(Debug, Clone, Copy)]
-pub enum QueuePosition {
+pub(crate) enum QueuePosition {
     Back,
     Front,
     /// At the front if the request is older than the current head, otherwise at the back.
@@ -32,7 +32,7 @@ fn first_newer(cx: &Context, head: Handle, timestamp: i64, max_ahead: u32) -> Ha
 
 impl Dispatch {
     /// Puts a detached request into its queue.
-    pub fn enqueue(&mut self, cx: &mut Context, handle: Handle, at: QueuePosition) {
+    pub(crate) fn enqueue(&mut self, cx: &mut Context, handle: Handle, at: QueuePosition) {
         let Request { state, class, timestamp, .. } = *cx.table.at(handle);
         assert_eq!(state, State::Detached, "only a detached request can be queued");
 
@@ -65,7 +65,7 @@ impl Dispatch {
 
     /// Detaches a queued, oversized or limited request. Its class may keep an outdated sort key, so the
     /// caller must call [`Self::refresh_class`] afterwards.
-    pub fn take_out(&mut self, cx: &mut Context, handle: Handle) {
+    pub(crate) fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         let Request { state, class, .. } = *cx.table.at(handle);
         match state {
             State::Queued => {
@@ -82,7 +82,7 @@ impl Dispatch {
     }
 
     /// Requeues the requests that were waiting for a file, one per class.
-    pub fn release_file(&mut self, cx: &mut Context, fid: Fid) {
+    pub(crate) fn release_file(&mut self, cx: &mut Context, fid: Fid) {
         let mut class = ClassId::FIRST;
         while let Some(handle) = cx.table.release_next(fid, class) {
             class = cx.table.at(handle).class.advanced(1);

@@ -21,7 +21,7 @@ use crate::table::{hint_value, without_nuls};
 
 /// The owner of a share.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub enum Owner {
+pub(crate) enum Owner {
     /// The owner is unknown or has not been looked up yet.
     #[default]
     Unknown,
@@ -34,7 +34,7 @@ pub enum Owner {
 
 impl Owner {
     /// Returns the type of the owner as the API shows it.
-    pub fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
             Self::User(_) => "user",
@@ -46,7 +46,7 @@ impl Owner {
     }
 
     /// Returns the name by which `share_weight` refers to the owner.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Self::Unknown => "unknown".to_owned(),
             Self::User(id) | Self::Group(id) | Self::Project(id) => id.to_string(),
@@ -75,7 +75,7 @@ const MAX_CREDIT: u64 = 4 * TURN;
 const MAX_IDLE_SHARES: usize = 65_536;
 
 #[derive(Debug, Default)]
-pub struct Share {
+pub(crate) struct Share {
     pub owner: Owner,
     weight: u64,
     /// The configuration version from which `weight` was read.
@@ -92,7 +92,7 @@ pub struct Share {
 
 /// All shares, and the virtual clock of each priority class.
 #[derive(Debug)]
-pub struct Shares {
+pub(crate) struct Shares {
     entries: Interned<ShareId, Owner, Share>,
     idle: VecDeque<ShareId>,
     clock: [u64; PRIORITIES],

@@ -10,7 +10,7 @@ use crate::table::{MappedHosts, Place, map_hosts};
 
 /// The requests that wait for one host.
 #[derive(Debug, Default)]
-pub struct HostQueue {
+pub(crate) struct HostQueue {
     /// The host sets that contain this host.
     pub sets: Vec<HostSetId>,
     /// The requests that only this host may take.
@@ -27,7 +27,7 @@ impl HostQueue {
 
 /// The hosts of a mapping.
 #[derive(Debug, Default)]
-pub struct HostSet {
+pub(crate) struct HostSet {
     pub hosts: Vec<HostId>,
     /// The requests that any of these hosts may take.
     pub queues: RunQueues,
@@ -151,7 +151,7 @@ impl Dispatch {
     }
 
     /// Returns the hosts of a place; empty for [`Place::Any`].
-    pub fn hosts_at<'a>(&'a self, place: &'a Place) -> &'a [HostId] {
+    pub(crate) fn hosts_at<'a>(&'a self, place: &'a Place) -> &'a [HostId] {
         match place {
             Place::Any => &[],
             Place::Host(host) => std::slice::from_ref(host),

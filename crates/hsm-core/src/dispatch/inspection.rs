@@ -16,7 +16,7 @@ use crate::ids::{ClassId, Handle, HostId, Id, MoverId, ShareId, TagId, TapeId};
 use crate::table::Place;
 
 /// A read-only view of the queues.
-pub struct QueuesView<'a> {
+pub(crate) struct QueuesView<'a> {
     pub classes: &'a Interned<ClassId, ClassKey, Class>,
     pub tags: &'a Interned<TagId, TagKey, Tag>,
     pub capacities: &'a SideTable<MoverId, Capacity>,
@@ -28,33 +28,33 @@ pub struct QueuesView<'a> {
 }
 
 impl Dispatch {
-    pub fn view(&self) -> QueuesView<'_> {
+    pub(crate) fn view(&self) -> QueuesView<'_> {
         let Self { classes, tags, capacities, hosts, sets, shown, .. } = self;
         QueuesView { classes, tags, capacities, hosts, sets, shown, dispatch: self }
     }
 
     /// Returns the key of the request's class.
-    pub fn key_of(&self, cx: &Context, handle: Handle) -> &ClassKey {
+    pub(crate) fn key_of(&self, cx: &Context, handle: Handle) -> &ClassKey {
         &self.classes.at(cx.table.at(handle).class).key
     }
 
     /// Returns how many requests are queued for this mover alone.
-    pub fn own_queue(&self, mover: MoverId) -> u64 {
+    pub(crate) fn own_queue(&self, mover: MoverId) -> u64 {
         self.hosts.at(self.movers.at(mover).host).queued
     }
 }
 
 impl<'a> QueuesView<'a> {
-    pub fn tape(&self, tape: TapeId) -> &Tape {
+    pub(crate) fn tape(&self, tape: TapeId) -> &Tape {
         self.dispatch.tapes.at(tape)
     }
 
-    pub fn owner(&self, share: ShareId) -> &'a Owner {
+    pub(crate) fn owner(&self, share: ShareId) -> &'a Owner {
         &self.dispatch.shares.at(share).owner
     }
 
     /// Returns the run queue of a place across all archive ids.
-    pub fn run_queue_at(&self, place: Place) -> &RunQueue {
+    pub(crate) fn run_queue_at(&self, place: Place) -> &RunQueue {
         match place {
             Place::Any => &self.dispatch.global.all,
             Place::Host(host) => &self.hosts.at(host).queues.all,
@@ -63,7 +63,7 @@ impl<'a> QueuesView<'a> {
     }
 
     /// Fills in the scheduler's gauges.
-    pub fn count(&self, counts: &mut Counters) {
+    pub(crate) fn count(&self, counts: &mut Counters) {
         counts.classes = self.classes.len() as u64;
         counts.shares = self.dispatch.shares.len() as u64;
         counts.tapes = self.dispatch.tapes.len() as u64;

@@ -13,7 +13,7 @@ use crate::table::{Place, State};
 impl Dispatch {
     /// # Panics
     /// If an invariant is violated.
-    pub fn check(&self, cx: &Context) {
+    pub(crate) fn check(&self, cx: &Context) {
         self.movers.check(cx);
         self.check_classes(cx);
         self.check_tags(cx);

@@ -27,7 +27,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The requests that share one limit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LimitGroup {
+pub(crate) enum LimitGroup {
     /// Requests with this hint name (ending in `=`) and value.
     Hint(Box<str>, Box<[u8]>),
     /// Requests for files of this user id.
@@ -53,7 +53,7 @@ struct Charge {
 
 /// The state of all hint and user limits.
 #[derive(Debug, Default)]
-pub struct Limited {
+pub(crate) struct Limited {
     usage: BTreeMap<LimitGroup, Usage>,
     charges: BTreeMap<Handle, Charge>,
     /// The limit for which each request is set aside.
@@ -66,7 +66,7 @@ pub struct Limited {
 
 /// A limit that is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReachedLimit {
+pub(crate) struct ReachedLimit {
     pub group: LimitGroup,
     pub running: u32,
     /// For a rate limit, when the next request may start.
@@ -94,7 +94,7 @@ impl Obstacle {
 
 impl LimitGroup {
     /// Returns the start of the configuration line that defines the limit.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Self::Hint(name, value) => format!("limit_hint {name}{}", String::from_utf8_lossy(value)),
             Self::User(user) => format!("limit_user {user}"),
@@ -107,7 +107,7 @@ const MAX_EXTENT_BYTES: u64 = 1 << 48;
 
 impl Dispatch {
     /// Returns the number of bytes that the request transfers, if it is known.
-    pub fn size_of(&self, cx: &Context, handle: Handle) -> Option<u64> {
+    pub(crate) fn size_of(&self, cx: &Context, handle: Handle) -> Option<u64> {
         let length = cx.table.rare(handle).map(|rare| rare.extent_length);
         length
             .filter(|&length| length <= MAX_EXTENT_BYTES)
@@ -173,7 +173,7 @@ impl Dispatch {
     }
 
     /// Sets a detached request aside if one of its limits is reached. Returns whether it did.
-    pub fn set_aside_if_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
+    pub(crate) fn set_aside_if_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let Some((group, until)) = self.limit_reached(cx, handle) else {
             return false;
         };
@@ -183,7 +183,7 @@ impl Dispatch {
 
     /// Sets a new, detached request aside if other requests already wait for one of its limits. Returns
     /// whether it did.
-    pub fn set_aside_behind_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
+    pub(crate) fn set_aside_behind_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
         if self.limited.waiting.is_empty() {
             return false;
         }
@@ -295,7 +295,7 @@ impl Dispatch {
 
     /// Releases the charges of the file's running archives if it has a RESTORE. An ARCHIVE of a released file
     /// blocks until the file is restored, so it must not occupy the capacity that the RESTORE needs.
-    pub fn exempt_blocked_archives(&mut self, cx: &mut Context, fid: Fid) {
+    pub(crate) fn exempt_blocked_archives(&mut self, cx: &mut Context, fid: Fid) {
         for archive in cx.table.archives_awaiting_restore(fid) {
             let mover = cx.table.at(archive).owner;
             if self.movers.mark_blocked(archive, mover) {
@@ -354,7 +354,7 @@ impl Dispatch {
 
     /// Requeues the requests whose limit was removed from the configuration. Each goes to the front, newest
     /// first.
-    pub fn limits_slice(&mut self, cx: &mut Context, budget: &mut usize) {
+    pub(crate) fn limits_slice(&mut self, cx: &mut Context, budget: &mut usize) {
         while *budget > 0 {
             let Some(group) = self.limited.opening.first().cloned() else {
                 return;
@@ -426,7 +426,7 @@ impl Dispatch {
 
 impl QueuesView<'_> {
     /// Returns the limit for which a request is set aside, or would be if it reached the head of its queue.
-    pub fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<ReachedLimit> {
+    pub(crate) fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<ReachedLimit> {
         let (group, until) = match self.dispatch.limited.waiting.get(&handle) {
             Some(group) => (group.clone(), self.dispatch.obstacle(cx, group).and_then(Obstacle::until)),
             None => self.dispatch.limit_reached(cx, handle)?,

@@ -39,7 +39,7 @@ type Due = (Mono, Handle, u32);
 
 /// The known locations and the pending locator queries.
 #[derive(Debug, Default)]
-pub struct Locations {
+pub(crate) struct Locations {
     known: FxHashMap<Handle, KnownLocation>,
     /// Requests that have not been sent to the locator yet, as (handle, generation).
     pub(super) waiting: VecDeque<(Handle, u32)>,
@@ -119,7 +119,7 @@ impl Dispatch {
     }
 
     /// Returns the next requests to send to the locator.
-    pub fn locate(&mut self, cx: &mut Context) -> Option<Vec<Sought>> {
+    pub(crate) fn locate(&mut self, cx: &mut Context) -> Option<Vec<Sought>> {
         let mut sought = Vec::new();
         let mut budget = SLICE_SIZE;
         while self.locations.in_progress + sought.len() < MAX_QUERIES_IN_PROGRESS && budget > 0 {
@@ -152,7 +152,12 @@ impl Dispatch {
 
     /// Applies a locator result and returns the request's new rank. After moving the request, the caller must
     /// call [`Self::review_tape_later`].
-    pub fn located(&mut self, cx: &Context, key: RequestKey, located: Located) -> Option<(Handle, Rank)> {
+    pub(crate) fn located(
+        &mut self,
+        cx: &Context,
+        key: RequestKey,
+        located: Located,
+    ) -> Option<(Handle, Rank)> {
         self.locations.in_progress = self.locations.in_progress.saturating_sub(1);
         let handle = cx.table.find(key).filter(|&handle| self.locations.is_pending(handle))?;
         match located {

@@ -131,24 +131,30 @@ pub(super) enum DispatchTimer {
 }
 
 impl Dispatch {
-    pub fn new(cx: &Context) -> Self {
+    pub(crate) fn new(cx: &Context) -> Self {
         let mut dispatch = Self::default();
         dispatch.movers.name_hosts(cx);
         dispatch
     }
 
-    pub fn timers(&self) -> &Deadlines<DispatchTimer> {
+    pub(crate) fn timers(&self) -> &Deadlines<DispatchTimer> {
         &self.timers
     }
 
     /// Removes a timer that has expired. [`Self::due`] follows.
-    pub fn disarm(&mut self, timer: DispatchTimer) {
+    pub(crate) fn disarm(&mut self, timer: DispatchTimer) {
         self.timers.clear(&timer);
     }
 
     /// Adds a request to the table, assigns its class and leaves it detached. `truncated` means that only the
     /// start of its data is known.
-    pub fn admit(&mut self, cx: &mut Context, item: &ActionItem, kind: Kind, truncated: bool) -> Handle {
+    pub(crate) fn admit(
+        &mut self,
+        cx: &mut Context,
+        item: &ActionItem,
+        kind: Kind,
+        truncated: bool,
+    ) -> Handle {
         let data = cx.table.data.intern(&item.data, truncated);
         self.plan(cx, data);
         let share = self.share_of_new(cx, data);
@@ -173,7 +179,7 @@ impl Dispatch {
     }
 
     /// Starts a detached request on a mover.
-    pub fn start(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
+    pub(crate) fn start(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         cx.table.start(handle, mover, cx.now.mono);
         self.movers.started(cx, handle, mover);
         self.count_running(cx, handle, mover, 1);
@@ -183,7 +189,7 @@ impl Dispatch {
     }
 
     /// Takes a running request from its mover and leaves it detached.
-    pub fn stop(&mut self, cx: &mut Context, handle: Handle) {
+    pub(crate) fn stop(&mut self, cx: &mut Context, handle: Handle) {
         let mover = cx.table.at(handle).owner;
         self.movers.stopped(cx, handle, mover);
         cx.table.stop(handle);
@@ -217,7 +223,7 @@ impl Dispatch {
     }
 
     /// Releases the scheduling state of a request that has left the table.
-    pub fn removed(&mut self, cx: &mut Context, handle: Handle, class: ClassId) {
+    pub(crate) fn removed(&mut self, cx: &mut Context, handle: Handle, class: ClassId) {
         self.lookups.files.remove(&handle);
         self.forget_location(handle);
         self.redirects.remove(&handle);
@@ -226,7 +232,12 @@ impl Dispatch {
     }
 
     /// Handles an expired timer. Call it repeatedly with the same `step` until it returns `None`.
-    pub fn due(&mut self, cx: &mut Context, timer: DispatchTimer, step: &mut DueStep) -> Option<Overdue> {
+    pub(crate) fn due(
+        &mut self,
+        cx: &mut Context,
+        timer: DispatchTimer,
+        step: &mut DueStep,
+    ) -> Option<Overdue> {
         match timer {
             DispatchTimer::Slot(mover, slot) => self.slot_expired(cx, mover, slot as usize),
             DispatchTimer::Limits => self.limits_due(cx),
@@ -241,7 +252,7 @@ impl Dispatch {
     }
 
     /// Applies the configuration in `cx`, which has replaced `old`.
-    pub fn reconfigure(&mut self, cx: &mut Context, old: &HsmConfig) {
+    pub(crate) fn reconfigure(&mut self, cx: &mut Context, old: &HsmConfig) {
         self.movers.name_hosts(cx);
         if old.batch != cx.config.batch {
             self.reset_slots(cx);
@@ -256,7 +267,7 @@ impl Dispatch {
 
     /// Re-evaluates the tapes and paused archives whose requests or movers have changed. Returns whether
     /// there were any.
-    pub fn review(&mut self, cx: &mut Context) -> bool {
+    pub(crate) fn review(&mut self, cx: &mut Context) -> bool {
         let tapes = self.review_tapes(cx);
         let Some(failed) = self.movers.review_pauses(&self.available) else {
             return tapes;
@@ -265,12 +276,12 @@ impl Dispatch {
         true
     }
 
-    pub fn has_reviews(&self) -> bool {
+    pub(crate) fn has_reviews(&self) -> bool {
         !self.tapes.to_review.is_empty()
     }
 
     /// Returns whether owner lookups or locator queries are waiting to be sent.
-    pub fn has_lookups(&self) -> bool {
+    pub(crate) fn has_lookups(&self) -> bool {
         !self.lookups.waiting.is_empty() || !self.locations.waiting.is_empty()
     }
 }

@@ -60,7 +60,7 @@ struct Entry {
 
 /// Tracks the classes that have no eligible mover.
 #[derive(Debug, Default)]
-pub struct NoMoverTracker {
+pub(crate) struct NoMoverTracker {
     of: BTreeMap<ClassId, Entry>,
     armed: bool,
     /// The next class to scan, while a scan is in progress.
@@ -71,7 +71,7 @@ pub struct NoMoverTracker {
 }
 
 /// One step of a scan of all classes.
-pub struct Scan {
+pub(crate) struct Scan {
     class: ClassId,
     until: ClassId,
     end: ClassId,
@@ -242,7 +242,7 @@ impl Dispatch {
 }
 
 impl QueuesView<'_> {
-    pub fn no_mover(&self, cx: &Context) -> Vec<NoEligibleMover> {
+    pub(crate) fn no_mover(&self, cx: &Context) -> Vec<NoEligibleMover> {
         let dispatch = self.dispatch;
         let known = dispatch.no_mover.of.iter();
         known

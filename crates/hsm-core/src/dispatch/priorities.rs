@@ -19,7 +19,7 @@ use crate::table::{Place, find_tag, hint_value, without_nuls};
 
 /// The scheduling attributes of a request that can change after admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rank {
+pub(crate) struct Rank {
     pub priority: Priority,
     pub share: ShareId,
     pub tape: TapeId,
@@ -29,7 +29,7 @@ pub struct Rank {
 
 /// Tracks how far each priority class is behind its guaranteed percentage.
 #[derive(Debug, Default)]
-pub struct Deficits {
+pub(crate) struct Deficits {
     /// The deficit of each priority class, in hundredths of a request.
     behind: [i64; PRIORITIES],
     /// The file system is so full that archives go first.
@@ -130,7 +130,7 @@ impl Dispatch {
     }
 
     /// Updates whether archives go first, given the used space of the file system in percent.
-    pub fn space_used(&mut self, cx: &Context, percent: u8) {
+    pub(crate) fn space_used(&mut self, cx: &Context, percent: u8) {
         /// Usage must fall this many percentage points below the limit before archives lose their precedence.
         const HYSTERESIS: u8 = 2;
         let Some(limit) = cx.config.archives_first_when_full else {
@@ -162,7 +162,7 @@ fn is_hinted(data: &[u8], hint: &str) -> bool {
 
 /// The best candidate of each priority class.
 #[derive(Debug)]
-pub struct Candidates<P> {
+pub(crate) struct Candidates<P> {
     by_priority: [Option<Candidate<P>>; PRIORITIES],
 }
 

@@ -15,7 +15,7 @@ use crate::table::{List, Place};
 
 /// The attributes that all requests of a class share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClassKey {
+pub(crate) struct ClassKey {
     pub kind: Kind,
     pub archive_id: u32,
     pub flags: u64,
@@ -66,7 +66,7 @@ impl ClassKey {
 
 /// The position of a class in a run queue. The lowest key goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SortKey {
+pub(crate) struct SortKey {
     /// The virtual time of the share's next turn, or 0 if fair share is off.
     pub turn: u64,
     /// The due time of the class's first request.
@@ -75,7 +75,7 @@ pub struct SortKey {
 
 /// A FIFO queue of requests that the scheduler treats alike.
 #[derive(Debug)]
-pub struct Class {
+pub(crate) struct Class {
     pub key: ClassKey,
     pub list: List,
     /// The number of requests that belong to this class, in any state.
@@ -90,7 +90,7 @@ pub struct Class {
 
 /// Requests that did not fit into the receive buffer of a mover.
 #[derive(Debug, Default)]
-pub struct Oversized {
+pub(crate) struct Oversized {
     /// Ordered by (size in bytes, sequence number, handle).
     pub by_cost: BTreeSet<(u64, u64, Handle)>,
     /// Ordered by (due time, sequence number, handle).
@@ -113,7 +113,7 @@ impl Oversized {
 
 /// The classes that have one priority.
 #[derive(Debug, Default)]
-pub struct PriorityQueue {
+pub(crate) struct PriorityQueue {
     /// All classes, in the order in which they are served.
     pub by_turn: BTreeSet<(SortKey, ClassId)>,
     /// The classes that have a share, by due time. `by_turn` cannot give their earliest due time.
@@ -155,7 +155,7 @@ impl PriorityQueue {
 }
 
 /// One queue of classes per priority.
-pub type ByPriority = [PriorityQueue; PRIORITIES];
+pub(crate) type ByPriority = [PriorityQueue; PRIORITIES];
 
 /// Inserts `value` into the set if `member` is true, and removes it otherwise.
 pub(super) fn set_member<T: Ord>(set: &mut BTreeSet<T>, value: T, member: bool) {
@@ -168,7 +168,7 @@ pub(super) fn set_member<T: Ord>(set: &mut BTreeSet<T>, value: T, member: bool) 
 
 /// Classes that differ only in priority, share and tape. The plain class itself is not included.
 #[derive(Debug, Default)]
-pub struct Group {
+pub(crate) struct Group {
     pub by_priority: ByPriority,
     /// The classes of tapes that are ready to be mounted.
     pub tapes: ByPriority,
@@ -185,7 +185,7 @@ impl Group {
 
 /// The work that is ready for a set of movers.
 #[derive(Debug, Default)]
-pub struct RunQueue {
+pub(crate) struct RunQueue {
     /// The non-empty classes that are not on a tape.
     pub by_priority: ByPriority,
     /// The classes of tapes that are ready to be mounted.
@@ -206,7 +206,7 @@ impl RunQueue {
 
 /// The run queues of one [`Place`].
 #[derive(Debug, Default)]
-pub struct RunQueues {
+pub(crate) struct RunQueues {
     /// For movers that serve all archives.
     pub all: RunQueue,
     /// For movers that serve specific archives, by archive id.

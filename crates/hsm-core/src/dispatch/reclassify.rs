@@ -8,7 +8,7 @@ use crate::table::{Cursor, Request, State};
 
 impl Dispatch {
     /// Moves a detached request into the class that the current configuration gives it.
-    pub fn renew_class(&mut self, cx: &mut Context, handle: Handle) {
+    pub(crate) fn renew_class(&mut self, cx: &mut Context, handle: Handle) {
         let request = cx.table.at(handle);
         let data = request.data;
         let old = request.class;
@@ -26,7 +26,7 @@ impl Dispatch {
     }
 
     /// Returns the next request of that scan, with its new rank.
-    pub fn next_to_reclassify(&mut self, cx: &mut Context) -> Option<(Handle, Rank)> {
+    pub(crate) fn next_to_reclassify(&mut self, cx: &mut Context) -> Option<(Handle, Rank)> {
         let mut cursor = self.reclassifying.take()?;
         let mut unlimited = usize::MAX;
         let handle = cursor.next(&cx.table, &mut unlimited)?;
@@ -36,7 +36,7 @@ impl Dispatch {
 
     /// Returns the new class for a request with this rank, or `None` if it keeps its class. The caller must
     /// pass a new class to [`Self::set_class`].
-    pub fn other_class(&mut self, cx: &mut Context, handle: Handle, rank: Rank) -> Option<ClassId> {
+    pub(crate) fn other_class(&mut self, cx: &mut Context, handle: Handle, rank: Rank) -> Option<ClassId> {
         let Request { state, data, class, .. } = *cx.table.at(handle);
         let new = self.class_for(cx, self.classes.at(class).key.list_key(), data, rank);
         // A running request is counted in its tag, so it keeps its class until it stops.
@@ -48,7 +48,7 @@ impl Dispatch {
     }
 
     /// Changes the class of a request that is not in a queue.
-    pub fn set_class(&mut self, cx: &mut Context, handle: Handle, class: ClassId) {
+    pub(crate) fn set_class(&mut self, cx: &mut Context, handle: Handle, class: ClassId) {
         let old = cx.table.set_class(handle, class);
         self.release_class(cx, old);
     }

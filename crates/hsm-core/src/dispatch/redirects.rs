@@ -18,13 +18,13 @@ pub(super) struct Redirect {
 
 impl Dispatch {
     /// Directs a request to a mover that is not among `tried`. This takes effect with [`Self::renew_class`].
-    pub fn redirect(&mut self, cx: &Context, handle: Handle, tried: Vec<String>) {
+    pub(crate) fn redirect(&mut self, cx: &Context, handle: Handle, tried: Vec<String>) {
         let host = choose_host(cx, &mut self.movers, handle, &tried);
         self.redirects.insert(handle, Redirect { tried, host });
     }
 
     /// Returns the movers that a request is directed away from.
-    pub fn tried_movers(&self, handle: Handle) -> &[String] {
+    pub(crate) fn tried_movers(&self, handle: Handle) -> &[String] {
         self.redirects.get(&handle).map_or(&[], |redirect| &redirect.tried)
     }
 
@@ -33,7 +33,7 @@ impl Dispatch {
     }
 
     /// Chooses the target movers again after a mover has connected, disconnected or changed its availability.
-    pub fn review_redirects(&mut self, cx: &mut Context) {
+    pub(crate) fn review_redirects(&mut self, cx: &mut Context) {
         let mut changed = false;
         for (&handle, redirect) in &mut self.redirects {
             let host = choose_host(cx, &mut self.movers, handle, &redirect.tried);

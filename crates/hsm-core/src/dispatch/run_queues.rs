@@ -73,7 +73,7 @@ impl Dispatch {
     }
 
     /// Re-sorts a class in its run queues by its current first request and its share's turn.
-    pub fn refresh_class(&mut self, cx: &Context, id: ClassId) {
+    pub(crate) fn refresh_class(&mut self, cx: &Context, id: ClassId) {
         let class = self.classes.at(id);
         let key = class.key;
         let old = class.sort_key;

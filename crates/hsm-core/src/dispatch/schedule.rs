@@ -21,7 +21,7 @@ const MAX_SET_ASIDE: u32 = 256;
 
 /// A reply to `recv` that is being built.
 #[derive(Default)]
-pub struct WorkListDraft {
+pub(crate) struct WorkListDraft {
     mover: MoverId,
     /// The archive id and flags of all its requests.
     list_key: (u32, u64),
@@ -41,16 +41,16 @@ pub struct WorkListDraft {
 }
 
 impl WorkListDraft {
-    pub fn new(mover: MoverId, max_bytes: u64) -> Self {
+    pub(crate) fn new(mover: MoverId, max_bytes: u64) -> Self {
         Self { mover, max_bytes, ..Self::default() }
     }
 
-    pub fn mover(&self) -> MoverId {
+    pub(crate) fn mover(&self) -> MoverId {
         self.mover
     }
 
     /// Returns how many requests were dispatched or set aside.
-    pub fn progress(&self) -> u32 {
+    pub(crate) fn progress(&self) -> u32 {
         self.set_aside + self.given.iter().sum::<u32>()
     }
 
@@ -62,7 +62,7 @@ impl WorkListDraft {
     }
 
     /// Records that the latest candidate was set aside instead of dispatched.
-    pub fn set_aside(&mut self) {
+    pub(crate) fn set_aside(&mut self) {
         self.set_aside += 1;
     }
 }
@@ -70,7 +70,7 @@ impl WorkListDraft {
 impl Dispatch {
     /// Chooses the archive id and flags of an empty draft. Returns the kind that is due first. If an
     /// oversized request goes first, also returns that request, detached.
-    pub fn first_for(
+    pub(crate) fn first_for(
         &mut self,
         cx: &mut Context,
         draft: &mut WorkListDraft,
@@ -114,7 +114,7 @@ impl Dispatch {
     }
 
     /// Starts to add requests of `kind`. Returns `false` if the draft cannot take more requests.
-    pub fn begin_kind(&self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> bool {
+    pub(crate) fn begin_kind(&self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> bool {
         let open = !draft.full && self.serves_archive(draft.mover, draft.list_key.0);
         if open {
             draft.sources = self.sources(cx, draft.mover, kind, draft.list_key);
@@ -123,7 +123,7 @@ impl Dispatch {
     }
 
     /// Accounts for the latest candidate, which is being dispatched.
-    pub fn account_dispatch(&mut self, cx: &Context, draft: &mut WorkListDraft, handle: Handle) {
+    pub(crate) fn account_dispatch(&mut self, cx: &Context, draft: &mut WorkListDraft, handle: Handle) {
         let key = *self.key_of(cx, handle);
         draft.bytes += cx.table.cost(handle);
         draft.given[key.kind.at()] += 1;
@@ -136,7 +136,7 @@ impl Dispatch {
 
     /// Finishes adding requests of `kind`. For removes, returns the heads of the queues that the mover will
     /// take from next, so that they can be checked in advance.
-    pub fn end_kind(&mut self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> Vec<Handle> {
+    pub(crate) fn end_kind(&mut self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> Vec<Handle> {
         draft.chosen = None;
         let will_take_more_removes = kind == Kind::Remove
             && (draft.given[kind.at()] > 0 || self.movers.at(draft.mover).room(kind.at()) > 0);
@@ -154,7 +154,7 @@ impl Dispatch {
 
     /// Detaches and returns the mover's next request of `kind`. The caller must dispatch it
     /// ([`Self::account_dispatch`]) or set it aside before the next call.
-    pub fn next_for(
+    pub(crate) fn next_for(
         &mut self,
         cx: &mut Context,
         draft: &mut WorkListDraft,

@@ -19,7 +19,7 @@ use crate::table::Place;
 
 /// The scheduling state of a tape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum TapeState {
+pub(crate) enum TapeState {
     /// No requests are queued for the tape.
     #[default]
     Idle,
@@ -37,7 +37,7 @@ pub enum TapeState {
 type TapePosition = (u64, i64, Handle);
 
 #[derive(Debug, Default)]
-pub struct Tape {
+pub(crate) struct Tape {
     pub archive_id: u32,
     pub name: Box<str>,
     pub state: TapeState,
@@ -60,7 +60,7 @@ pub struct Tape {
 
 /// All tapes.
 #[derive(Debug)]
-pub struct Tapes {
+pub(crate) struct Tapes {
     /// Indexed by archive id and name. The first entry has no name and is [`TapeId::PENDING`].
     entries: Interned<TapeId, (u32, Box<str>), Tape>,
     /// The number of tapes that are ready and waiting for a mover.
@@ -186,7 +186,7 @@ impl Tapes {
 
 impl Dispatch {
     /// Returns whether the mover may mount another tape.
-    pub fn has_room_for_tape(&self, cx: &Context, mover: MoverId) -> bool {
+    pub(crate) fn has_room_for_tape(&self, cx: &Context, mover: MoverId) -> bool {
         let max_tapes = cx.config.tape_rules().per_mover;
         max_tapes == 0 || (self.capacities.at(mover).tapes.len() as u32) < max_tapes
     }
@@ -400,7 +400,7 @@ impl Dispatch {
     }
 
     /// Checks the state of a tape at the end of this step.
-    pub fn review_tape_later(&mut self, tape: TapeId) {
+    pub(crate) fn review_tape_later(&mut self, tape: TapeId) {
         self.tapes.review_later(tape);
     }
 

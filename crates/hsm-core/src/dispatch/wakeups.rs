@@ -11,14 +11,14 @@ use crate::ids::{ClassId, Handle, MoverId};
 use crate::table::Place;
 
 /// The state of one dispatch round: the class being offered, and the movers that took none of its requests.
-pub struct Round {
+pub(crate) struct Round {
     class: Option<ClassId>,
     passed: Vec<MoverId>,
 }
 
 impl Round {
     /// Skips `mover` for the current class, because it took no request.
-    pub fn pass(&mut self, mover: MoverId) {
+    pub(crate) fn pass(&mut self, mover: MoverId) {
         if self.class.is_some() {
             self.passed.push(mover);
         }
@@ -42,19 +42,19 @@ impl Dispatch {
     }
 
     /// Schedules a class to be offered to movers at the end of this step.
-    pub fn wake_class(&mut self, class: ClassId) {
+    pub(crate) fn wake_class(&mut self, class: ClassId) {
         if self.classes.in_use(class) {
             self.changed_classes.insert(class);
         }
     }
 
-    pub fn begin_round(&mut self) -> Round {
+    pub(crate) fn begin_round(&mut self) -> Round {
         self.changed_movers.append(&mut self.deferred_movers);
         Round { class: None, passed: Vec::new() }
     }
 
     /// Returns the next mover to serve.
-    pub fn next_mover(&mut self, cx: &Context, round: &mut Round) -> Option<MoverId> {
+    pub(crate) fn next_mover(&mut self, cx: &Context, round: &mut Round) -> Option<MoverId> {
         loop {
             if let Some(class) = round.class.map(|class| self.classes.at(class))
                 && !class.list.is_empty()
@@ -78,7 +78,7 @@ impl Dispatch {
     }
 
     /// Schedules all waiting movers to be served.
-    pub fn wake_everyone(&mut self) {
+    pub(crate) fn wake_everyone(&mut self) {
         for mover in self.movers.everyone() {
             if self.movers.at(mover).waiting.is_some() {
                 self.changed_movers.insert(mover);

@@ -26,7 +26,13 @@ pub(super) struct SeenLease {
 
 impl SeenLease {
     /// Combines the previous observation with the result of a read that was sent at `sent`.
-    pub fn update(old: Option<Self>, process: String, text: Option<String>, sent: Mono, now: Mono) -> Self {
+    pub(crate) fn update(
+        old: Option<Self>,
+        process: String,
+        text: Option<String>,
+        sent: Mono,
+        now: Mono,
+    ) -> Self {
         let old = old.filter(|old| old.process == process);
         match old {
             Some(old) if old.text == text => Self { last_read: sent, ..old },
@@ -42,12 +48,12 @@ impl SeenLease {
     }
 
     /// Returns the record if its term wrote it to this redis process, so that no later write can be missing.
-    pub fn reliable(&self) -> Option<&Lease> {
+    pub(crate) fn reliable(&self) -> Option<&Lease> {
         self.lease.as_ref().filter(|lease| lease.redis_process == self.process)
     }
 
     /// Returns the time after which the holder has stopped, unless it has renewed the lease.
-    pub fn expiry(&self, own_timeout: Duration) -> Mono {
+    pub(crate) fn expiry(&self, own_timeout: Duration) -> Mono {
         let holders_timeout =
             self.lease.as_ref().map_or(Duration::ZERO, |lease| recorded_time(lease.timeout_ms));
         self.first_seen + own_timeout.max(holders_timeout)

@@ -21,12 +21,12 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub fn is_silent(&self, now: Mono, timeout: Duration) -> bool {
+    pub(crate) fn is_silent(&self, now: Mono, timeout: Duration) -> bool {
         now.since(self.changed_at) >= timeout
     }
 
     /// Returns for how long the daemon has been able to take over, or `None` if it is not known to be.
-    pub fn healthy_for(&self, now: Mono, timeout: Duration) -> Option<Duration> {
+    pub(crate) fn healthy_for(&self, now: Mono, timeout: Duration) -> Option<Duration> {
         if self.is_silent(now, timeout) {
             return None;
         }
@@ -44,7 +44,13 @@ pub(super) struct Members {
 
 impl Members {
     /// Replaces the records with those that redis has. Invalid records are ignored.
-    pub fn update(&mut self, now: Mono, timeout: Duration, own_name: &str, found: Vec<(String, String)>) {
+    pub(crate) fn update(
+        &mut self,
+        now: Mono,
+        timeout: Duration,
+        own_name: &str,
+        found: Vec<(String, String)>,
+    ) {
         let mut before = std::mem::take(&mut self.peers);
         for (name, text) in found.into_iter().filter(|(name, _)| name != own_name) {
             let Some(record) = records::parse::<Member>(&text) else { continue };
@@ -62,16 +68,16 @@ impl Members {
         self.has_read = true;
     }
 
-    pub fn get(&self, name: &str) -> Option<&Peer> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Peer> {
         self.peers.get(name)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&String, &Peer)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &Peer)> {
         self.peers.iter()
     }
 
     /// Returns the first daemon that has been healthy for at least `minimum`.
-    pub fn first_healthy(&self, now: Mono, timeout: Duration, minimum: Duration) -> Option<&String> {
+    pub(crate) fn first_healthy(&self, now: Mono, timeout: Duration, minimum: Duration) -> Option<&String> {
         let (name, _) = self
             .iter()
             .find(|(_, peer)| peer.healthy_for(now, timeout).is_some_and(|time| time >= minimum))?;
@@ -79,7 +85,7 @@ impl Members {
     }
 
     /// Returns the names of the records to delete.
-    pub fn abandoned(&self, now: Mono) -> Vec<String> {
+    pub(crate) fn abandoned(&self, now: Mono) -> Vec<String> {
         self.iter()
             .filter(|(_, peer)| peer.is_silent(now, FORGET_AFTER))
             .map(|(name, _)| name.clone())

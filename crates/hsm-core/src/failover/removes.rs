@@ -45,13 +45,13 @@ pub(super) struct RemovePermit {
 
 impl RemovePermit {
     /// Continues the permit that the term with `epoch` still had at the time `at`.
-    pub fn inherited(epoch: Epoch, at: Mono) -> Self {
+    pub(crate) fn inherited(epoch: Epoch, at: Mono) -> Self {
         Self { last_exclusive: Some(at), inherited_from: Some(epoch), ..Self::default() }
     }
 
     /// Records a witness check that was sent at `sent` and found no higher epoch. `highest_other` is the
     /// highest lower epoch that it found.
-    pub fn confirm(&mut self, now: Mono, sent: Mono, highest_other: Option<Epoch>, timing: Timing) {
+    pub(crate) fn confirm(&mut self, now: Mono, sent: Mono, highest_other: Option<Epoch>, timing: Timing) {
         let unknown_term = self.inherited_from.take().is_some_and(|known| highest_other > Some(known));
         let continuous = self.last_exclusive.is_some_and(|at| now.since(at) < timing.mover_lease);
         if unknown_term || !continuous {
@@ -62,16 +62,16 @@ impl RemovePermit {
     }
 
     /// Starts the wait of rule 2.
-    pub fn restart_wait(&mut self, now: Mono, timing: Timing) {
+    pub(crate) fn restart_wait(&mut self, now: Mono, timing: Timing) {
         self.not_before = now + timing.timeout + timing.mover_lease + MOVER_LEASE_MARGIN;
     }
 
-    pub fn allows(&self, now: Mono) -> bool {
+    pub(crate) fn allows(&self, now: Mono) -> bool {
         self.not_before <= now && now < self.valid_until
     }
 
     /// Returns the next time at which [`Self::allows`] can change without an event.
-    pub fn next_change(&self, now: Mono) -> Option<Mono> {
+    pub(crate) fn next_change(&self, now: Mono) -> Option<Mono> {
         [self.not_before, self.valid_until].into_iter().filter(|at| *at > now).min()
     }
 }

@@ -34,7 +34,7 @@ use crate::table::{MOVED, State};
 /// The error with which a bound restore is failed, because its mover did not reconnect in time.
 const ETIMEDOUT: i32 = 110;
 /// The error that a mover gets from the MDT for a restore that is bound to another mover.
-pub const EINVAL: i32 = 22;
+pub(crate) const EINVAL: i32 = 22;
 /// The maximum delay before a resubmission that the MDT could not accept is repeated.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The minimum time in which a mover can claim a restore that arrived already bound. Movers reconnect faster
@@ -65,7 +65,7 @@ pub(super) struct Bound {
 
 /// Restores that are being failed and resubmitted.
 #[derive(Debug, Default)]
-pub struct BoundRestores {
+pub(crate) struct BoundRestores {
     pub(super) of: BTreeMap<Handle, Bound>,
     due: Deadlines<Handle>,
     open_queries: OpenQueries<Handle>,
@@ -102,7 +102,7 @@ impl Mdt {
     }
 
     /// Returns the mover to which the store assigns a bound restore.
-    pub fn mover_of_bound(&self, handle: Handle) -> Option<String> {
+    pub(crate) fn mover_of_bound(&self, handle: Handle) -> Option<String> {
         self.bound.of.get(&handle)?.mover.as_deref().map(str::to_owned)
     }
 
@@ -115,13 +115,13 @@ impl Mdt {
     }
 
     /// Starts to fail and resubmit a detached restore that is bound to `mover`.
-    pub fn unbind(&mut self, cx: &mut Context, handle: Handle, mover: String, effects: &mut Effects) {
+    pub(crate) fn unbind(&mut self, cx: &mut Context, handle: Handle, mover: String, effects: &mut Effects) {
         self.add_bound(cx, handle, UnbindStage::Failing, Some(mover.into()));
         self.fail_bound_restore(cx, handle, effects);
     }
 
     /// Returns whether the mover of a bound restore may still claim it.
-    pub fn may_be_claimed(&self, handle: Handle) -> bool {
+    pub(crate) fn may_be_claimed(&self, handle: Handle) -> bool {
         self.bound.of.get(&handle).is_some_and(|bound| bound.stage == UnbindStage::Waiting)
     }
 
@@ -136,7 +136,7 @@ impl Mdt {
     ///
     /// A restore is bound if its data FID differs from the file's FID. Such restores arrive when an operator
     /// queues the MDT's active requests, or when the MDT keeps a binding across its restart (Lustre 2.17).
-    pub fn hold_if_bound(&mut self, cx: &mut Context, handle: Handle) -> bool {
+    pub(crate) fn hold_if_bound(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let request = cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;

@@ -29,7 +29,7 @@ use crate::table::{COMPLETED_BEFORE, LISTED, RECOVERED, State, Table};
 pub(super) const CHECK_LIFETIME: Duration = Duration::from_secs(10);
 /// The maximum number of checks started while one mover is served. It is also the depth to which a queue is
 /// checked in advance.
-pub const CHECK_AHEAD_COUNT: u32 = 64;
+pub(crate) const CHECK_AHEAD_COUNT: u32 = 64;
 /// The maximum number of checks in progress. This prevents an unresponsive MDT from accumulating queries for
 /// every queued request.
 const MAX_CHECKS_IN_PROGRESS: usize = 4096;
@@ -86,7 +86,7 @@ impl Check {
 
 /// All checks in progress, and their cached results.
 #[derive(Debug, Default)]
-pub struct Checks {
+pub(crate) struct Checks {
     of: OpenQueries<Handle, Check>,
     /// Requests in [`State::Checking`].
     pub aside: BTreeSet<Handle>,
@@ -157,7 +157,7 @@ impl Checks {
 }
 
 /// The result of a check that has received all its replies.
-pub struct FinishedCheck {
+pub(crate) struct FinishedCheck {
     pub handle: Handle,
     pub decision: Decision,
     /// Whether the limit on checks in progress was reached and no longer is.
@@ -235,7 +235,7 @@ impl Mdt {
     }
 
     /// Returns whether a request needs no check, or has a valid check that allows its dispatch.
-    pub fn may_dispatch(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn may_dispatch(&self, cx: &Context, handle: Handle) -> bool {
         let queries = self.required_queries(cx, handle);
         if !queries.any() {
             return true;
@@ -252,7 +252,7 @@ impl Mdt {
 
     /// Returns whether a request must stay queued because it needs a check and no further check may start
     /// now.
-    pub fn is_blocked(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn is_blocked(&self, cx: &Context, handle: Handle) -> bool {
         (self.checks.allowance == 0 || self.checks.is_full()) && !self.may_dispatch(cx, handle)
     }
 
@@ -271,7 +271,7 @@ impl Mdt {
     }
 
     /// Sets a detached request aside and starts its check.
-    pub fn check_first(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
+    pub(crate) fn check_first(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         cx.table.enter(handle, State::Checking);
         self.checks.aside.insert(handle);
         self.checks.allowance = self.checks.allowance.saturating_sub(1);
@@ -282,7 +282,12 @@ impl Mdt {
 
     /// Starts the check of a detached REMOVE immediately if its copy is already gone, because it needs no
     /// mover. Returns whether it did.
-    pub fn check_if_copy_gone(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
+    pub(crate) fn check_if_copy_gone(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        effects: &mut Effects,
+    ) -> bool {
         let removed = self.is_copy_gone(cx, handle) && !self.checks.is_full();
         if removed {
             self.check_first(cx, handle, effects);
@@ -291,13 +296,18 @@ impl Mdt {
     }
 
     /// Returns whether the request is a superseded REMOVE whose check may start now.
-    pub fn can_check_superseded(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn can_check_superseded(&self, cx: &Context, handle: Handle) -> bool {
         cx.config.ask_lustre && self.is_superseded(cx, handle) && !self.checks.is_full()
     }
 
     /// Starts the check of a detached REMOVE immediately if it is superseded, because it needs no mover.
     /// Returns whether it did.
-    pub fn check_if_superseded(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
+    pub(crate) fn check_if_superseded(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        effects: &mut Effects,
+    ) -> bool {
         let superseded = self.can_check_superseded(cx, handle);
         if superseded {
             self.check_first(cx, handle, effects);
@@ -333,7 +343,7 @@ impl Mdt {
 
     /// Checks the queued requests from `at` onward in advance, so that they are ready when the mover requests
     /// more work.
-    pub fn look_ahead(&mut self, cx: &mut Context, mut at: Handle, effects: &mut Effects) {
+    pub(crate) fn look_ahead(&mut self, cx: &mut Context, mut at: Handle, effects: &mut Effects) {
         for _ in 0..CHECK_AHEAD_COUNT {
             if at.is_none() || self.checks.allowance == 0 || self.checks.is_full() {
                 return;
@@ -348,7 +358,11 @@ impl Mdt {
     }
 
     /// Applies a reply to its check. Returns the result if this was the last reply that the check needed.
-    pub fn check_answered(&mut self, cx: &mut Context, answer: &LustreAnswer) -> Option<FinishedCheck> {
+    pub(crate) fn check_answered(
+        &mut self,
+        cx: &mut Context,
+        answer: &LustreAnswer,
+    ) -> Option<FinishedCheck> {
         let handle = self.store_reply(cx, answer)?;
         let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
         let result = self.result(cx, handle, check);
@@ -432,7 +446,7 @@ impl Mdt {
     }
 
     /// Handles a request that its check found to be unknown to the MDT. Call it after [`Decision::Lost`].
-    pub fn lost_before_dispatch(
+    pub(crate) fn lost_before_dispatch(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -468,12 +482,12 @@ impl Mdt {
     }
 
     /// Resets the budget of new checks before the next mover is served.
-    pub fn allow_checks(&mut self) {
+    pub(crate) fn allow_checks(&mut self) {
         self.checks.allowance = CHECK_AHEAD_COUNT;
     }
 
     /// Discards the check of a request that was dispatched or removed, or whose result is stale.
-    pub fn forget_check(&mut self, handle: Handle) {
+    pub(crate) fn forget_check(&mut self, handle: Handle) {
         if self.checks.of.len() > 0 {
             self.checks.of.withdraw(&handle);
             self.checks.again.clear(&handle);

@@ -19,11 +19,11 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HSM_FORCE_AC
 
 /// The error for a REMOVE of a released file. The MDT treats it as an ordinary failure, whereas ECANCELED
 /// would count as a success (Lustre `hsm_cdt_request_completed`).
-pub const EBUSY: i32 = 16;
+pub(crate) const EBUSY: i32 = 16;
 
 /// The queries that a request needs before it may be dispatched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct RequiredQueries {
+pub(crate) struct RequiredQueries {
     /// Send a keepalive to check that the MDT still knows the request.
     pub alive: bool,
     /// Query the HSM state of the file.
@@ -40,7 +40,7 @@ impl RequiredQueries {
 
 /// The properties of a request that determine its pre-dispatch check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RequestFacts {
+pub(crate) struct RequestFacts {
     pub kind: Kind,
     pub archive_id: u32,
     /// `hal_flags`.
@@ -161,7 +161,7 @@ impl RequestFacts {
 
 /// The result of a pre-dispatch check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CheckResult {
+pub(crate) enum CheckResult {
     /// Dispatch the request.
     Dispatch,
     /// Repeat the check later.

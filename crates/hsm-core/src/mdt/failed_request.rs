@@ -20,7 +20,7 @@ const RECORD_VERSION: u32 = 1;
 
 /// The retry state of a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RetryStage {
+pub(crate) enum RetryStage {
     /// The request will be resubmitted at this time.
     Waiting(Mono),
     /// The resubmission is waiting for the MDT's reply.
@@ -33,7 +33,7 @@ pub enum RetryStage {
 
 /// A failed request.
 #[derive(Debug)]
-pub struct Failure {
+pub(crate) struct Failure {
     /// The most recently failed request, with its original data.
     pub item: ActionItem,
     /// Only the start of the request's data is known, so it is not resubmitted automatically.

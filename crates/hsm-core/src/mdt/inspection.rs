@@ -21,30 +21,30 @@ const MAX_NAMED_FILES: usize = 3;
 
 /// A read-only view of [`Mdt`].
 #[derive(Clone, Copy)]
-pub struct MdtView<'a>(pub(super) &'a Mdt);
+pub(crate) struct MdtView<'a>(pub(super) &'a Mdt);
 
 impl<'a> MdtView<'a> {
     /// Iterates over the requests that are set aside for their check, starting at `from`.
-    pub fn checked_from(&self, from: Bound<Handle>) -> impl Iterator<Item = Handle> {
+    pub(crate) fn checked_from(&self, from: Bound<Handle>) -> impl Iterator<Item = Handle> {
         self.0.checks.aside.range((from, Bound::Unbounded)).copied()
     }
 
     /// Iterates over all bound restores in a fixed order.
-    pub fn bound_restores(&self) -> impl Iterator<Item = Handle> {
+    pub(crate) fn bound_restores(&self) -> impl Iterator<Item = Handle> {
         self.0.bound.of.keys().copied()
     }
 
-    pub fn waiting_at_mdts(&self) -> &'a BTreeMap<(u64, Action), u64> {
+    pub(crate) fn waiting_at_mdts(&self) -> &'a BTreeMap<(u64, Action), u64> {
         self.0.waiting_at_mdts.counts()
     }
 
     /// Returns the number of recorded failures of this action for the request's file.
-    pub fn failed_before(&self, cx: &Context, handle: Handle) -> u32 {
+    pub(crate) fn failed_before(&self, cx: &Context, handle: Handle) -> u32 {
         self.0.failed.all.get(&cx.table.target(handle)).map_or(0, |failure| failure.failures)
     }
 
     /// Returns the recorded failed attempts of this action for the request's file.
-    pub fn attempts(&self, cx: &Context, handle: Handle) -> Vec<Attempt> {
+    pub(crate) fn attempts(&self, cx: &Context, handle: Handle) -> Vec<Attempt> {
         let failure = self.0.failed.all.get(&cx.table.target(handle));
         failure.map_or_else(Vec::new, |failure| failure.attempts.iter().cloned().collect())
     }
@@ -54,24 +54,24 @@ impl<'a> MdtView<'a> {
         self.0.failed.all.range(all_archives).map(|(_, failure)| failure.stage)
     }
 
-    pub fn has_failed_remove(&self, fid: Fid) -> bool {
+    pub(crate) fn has_failed_remove(&self, fid: Fid) -> bool {
         self.failed_removes(fid).next().is_some()
     }
 
-    pub fn will_retry_remove(&self, fid: Fid) -> bool {
+    pub(crate) fn will_retry_remove(&self, fid: Fid) -> bool {
         self.failed_removes(fid).any(|stage| stage != RetryStage::GivenUp)
     }
 
     /// Returns whether a mover has removed the file's copy, and the MDT has not accepted that completion.
-    pub fn has_unacknowledged_remove(&self, fid: Fid) -> bool {
+    pub(crate) fn has_unacknowledged_remove(&self, fid: Fid) -> bool {
         self.0.removed.contains(fid)
     }
 
-    pub fn failed_counts(&self) -> (u64, u64) {
+    pub(crate) fn failed_counts(&self) -> (u64, u64) {
         (self.0.failed.given_up as u64, (self.0.failed.all.len() - self.0.failed.retrying) as u64)
     }
 
-    pub fn failed_part(
+    pub(crate) fn failed_part(
         &self,
         cx: &Context,
         after: u64,
@@ -94,11 +94,11 @@ impl<'a> MdtView<'a> {
         (found, last)
     }
 
-    pub fn missing_copies(&self) -> MissingCopies {
+    pub(crate) fn missing_copies(&self) -> MissingCopies {
         count_files(self.0.failed.all.values().filter_map(|failure| failure.missing.as_ref()))
     }
 
-    pub fn unconfirmed_copies(&self) -> MissingCopies {
+    pub(crate) fn unconfirmed_copies(&self) -> MissingCopies {
         let failures = self.0.failed.all.values();
         let stopped =
             failures.filter(|failure| failure.stage == RetryStage::GivenUp && failure.missing.is_none());
@@ -106,7 +106,7 @@ impl<'a> MdtView<'a> {
     }
 
     /// Fills in the gauges of this part.
-    pub fn count(&self, counts: &mut Counters) {
+    pub(crate) fn count(&self, counts: &mut Counters) {
         counts.ending = self.0.pending_completions.len() as u64;
         counts.asking = self.0.checks.len() as u64;
         counts.doubtful = self.0.lost.of.len() as u64;

@@ -37,7 +37,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state of the keepalive sweep.
 #[derive(Debug, Default)]
-pub struct KeepAlive {
+pub(crate) struct KeepAlive {
     armed: bool,
     /// The current round runs as fast as the rate limit allows instead of at an even pace.
     is_hurried: bool,
@@ -90,7 +90,7 @@ fn step_interval(round: Duration, capacity: u32) -> Duration {
 }
 
 impl Mdt {
-    pub fn set_lustre_timeout(&mut self, cx: &mut Context, timeout: Duration) {
+    pub(crate) fn set_lustre_timeout(&mut self, cx: &mut Context, timeout: Duration) {
         if timeout.is_zero() || cx.lustre_timeout == Some(timeout) {
             return;
         }
@@ -100,7 +100,7 @@ impl Mdt {
     }
 
     /// Starts a round that sends keepalives for all requests as fast as possible.
-    pub fn keep_alive_soon(&mut self, cx: &Context) {
+    pub(crate) fn keep_alive_soon(&mut self, cx: &Context) {
         self.keepalive.is_hurried = true;
         self.keepalive.cursor = 0;
         self.keepalive.armed = false;

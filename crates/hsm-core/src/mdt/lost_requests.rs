@@ -19,7 +19,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
 /// The current step in the investigation of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LostStage {
+pub(crate) enum LostStage {
     /// The MDT did not know the request. Query the file's state to see whether the action is still needed.
     First,
     /// The MDT did not know a request from a saved list. Check whether it is in the MDT's log.
@@ -56,7 +56,7 @@ pub(super) const FILE_STATE_STAGES: [LostStage; 3] =
 
 /// The investigation of one request.
 #[derive(Debug)]
-pub struct LostRequest {
+pub(crate) struct LostRequest {
     pub(super) stage: LostStage,
     pub(super) since: Mono,
     pub(super) tries: u32,
@@ -77,7 +77,7 @@ pub struct LostRequest {
 
 impl LostRequest {
     /// Starts the investigation of a request that the MDT has probably forgotten.
-    pub fn forgotten() -> Self {
+    pub(crate) fn forgotten() -> Self {
         Self::new(LostStage::First)
     }
 
@@ -98,7 +98,7 @@ impl LostRequest {
 
 /// All requests under investigation.
 #[derive(Debug, Default)]
-pub struct LostRequests {
+pub(crate) struct LostRequests {
     pub(super) of: BTreeMap<Handle, LostRequest>,
     pub(super) due: Deadlines<Handle>,
     pub(super) open_queries: OpenQueries<Handle>,
@@ -113,7 +113,7 @@ type InvestigatedError = (Fid, Kind, bool);
 /// Recently investigated errors. A repeated error is final; otherwise a copytool that always returns it would
 /// be retried forever.
 #[derive(Debug, Default)]
-pub struct RecentInvestigations(Recent<InvestigatedError, Mono>);
+pub(crate) struct RecentInvestigations(Recent<InvestigatedError, Mono>);
 
 impl RecentInvestigations {
     /// Records an error unless it was investigated within the last day. Returns whether it is new.
@@ -131,7 +131,7 @@ impl RecentInvestigations {
 /// movers started or completed them. Lustre sends every request to all copytools of a mount and does not
 /// report their existence (obdclass/kernelcomm.c `libcfs_kkuc_group_put`).
 #[derive(Debug, Default)]
-pub struct SecondCopytoolDetector {
+pub(crate) struct SecondCopytoolDetector {
     recent: Window,
     last_warning: Option<Mono>,
 }

@@ -34,7 +34,7 @@ pub struct MissingCopies {
 
 /// A request for which the latest mover found no copy.
 #[derive(Debug, Clone, Copy)]
-pub struct CopySearch<'a> {
+pub(crate) struct CopySearch<'a> {
     pub handle: Handle,
     /// The movers that have been tried, the latest one last.
     pub tried: &'a [String],
@@ -44,7 +44,7 @@ pub struct CopySearch<'a> {
 
 /// A released file whose restore found no copy.
 #[derive(Debug)]
-pub struct ReleasedFile {
+pub(crate) struct ReleasedFile {
     target: Target,
     /// The path below the mount point, or the FID.
     path: String,
@@ -61,7 +61,7 @@ impl Failure {
 
 impl Mdt {
     /// Returns the movers that found no copy in earlier attempts at the action of this request.
-    pub fn movers_without_copy(&self, cx: &Context, handle: Handle) -> &[String] {
+    pub(crate) fn movers_without_copy(&self, cx: &Context, handle: Handle) -> &[String] {
         if self.failed.all.is_empty() {
             return &[];
         }
@@ -70,7 +70,7 @@ impl Mdt {
 
     /// Returns the movers that missed the copy of a request that has just succeeded. The list is empty if the
     /// search had stopped in between, because an administrator may have put the copy back during that time.
-    pub fn movers_proved_wrong(&self, cx: &Context, handle: Handle) -> Vec<String> {
+    pub(crate) fn movers_proved_wrong(&self, cx: &Context, handle: Handle) -> Vec<String> {
         if self.failed.all.is_empty() {
             return Vec::new();
         }
@@ -97,7 +97,12 @@ impl Mdt {
     }
 
     /// Records a failed attempt that another mover is going to repeat.
-    pub fn record_tried_movers(&mut self, cx: &mut Context, search: CopySearch<'_>, effects: &mut Effects) {
+    pub(crate) fn record_tried_movers(
+        &mut self,
+        cx: &mut Context,
+        search: CopySearch<'_>,
+        effects: &mut Effects,
+    ) {
         self.record_no_copy(cx, search, FollowUp::OtherMover, effects);
     }
 
@@ -131,7 +136,7 @@ impl Mdt {
 
     /// Prepares to resubmit a REMOVE for another mover, provided that the MDT still lists a copy for its
     /// file. Returns `None` if that is not possible now.
-    pub fn repeat_remove(
+    pub(crate) fn repeat_remove(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -154,7 +159,12 @@ impl Mdt {
 
     /// Call after a request has completed at its MDT. If it is a restore that found no copy, queries whether
     /// the file is still released; [`Decision::NoCopy`] follows if it is.
-    pub fn check_missing_copy(&mut self, cx: &mut Context, search: CopySearch<'_>, effects: &mut Effects) {
+    pub(crate) fn check_missing_copy(
+        &mut self,
+        cx: &mut Context,
+        search: CopySearch<'_>,
+        effects: &mut Effects,
+    ) {
         let handle = search.handle;
         if !is_restore_without_copy(cx, handle, search.status) {
             return;
@@ -194,7 +204,7 @@ impl Mdt {
     }
 
     /// Decides the next step for a released file of which the tried movers found no copy.
-    pub fn decide_missing_copy(
+    pub(crate) fn decide_missing_copy(
         &mut self,
         cx: &Context,
         ReleasedFile { target, path }: ReleasedFile,
@@ -243,7 +253,7 @@ impl Mdt {
     /// Continues stopped searches for which a mover has become available. With `mover_forgotten`, also
     /// reports the loss of the copies whose last untried mover is gone. Takes time in proportion to the
     /// number of failed requests.
-    pub fn review_missing_copies(
+    pub(crate) fn review_missing_copies(
         &mut self,
         cx: &Context,
         untried: impl Fn(Target, &[String]) -> UntriedMover,

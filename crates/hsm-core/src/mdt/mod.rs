@@ -82,7 +82,7 @@ pub(super) struct Mdt {
 /// An action that the coordinator must take for a request.
 #[derive(Debug)]
 #[must_use]
-pub enum Decision {
+pub(crate) enum Decision {
     /// No action is needed now.
     Wait,
     /// The request may be dispatched. If it was set aside for its check, it returns near the head of its
@@ -134,21 +134,21 @@ pub(super) enum MdtTimer {
 }
 
 impl Mdt {
-    pub fn timers(&self) -> &Deadlines<MdtTimer> {
+    pub(crate) fn timers(&self) -> &Deadlines<MdtTimer> {
         &self.timers
     }
 
     /// Removes a timer that has expired. [`Self::due`] follows.
-    pub fn disarm(&mut self, timer: MdtTimer) {
+    pub(crate) fn disarm(&mut self, timer: MdtTimer) {
         self.timers.clear(&timer);
     }
 
-    pub fn view(&self) -> MdtView<'_> {
+    pub(crate) fn view(&self) -> MdtView<'_> {
         MdtView(self)
     }
 
     /// Updates the state for a request that has entered the table.
-    pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
+    pub(crate) fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         if self.tombstones.remove(&cx.table.at(handle).key()) {
             cx.table.set(handle, COMPLETED_BEFORE, true);
         } else {
@@ -159,7 +159,7 @@ impl Mdt {
     }
 
     /// Detaches a request that this part had set aside.
-    pub fn take_out(&mut self, cx: &mut Context, handle: Handle) {
+    pub(crate) fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         match cx.table.at(handle).state {
             State::Lost => self.lost.remove(handle),
             State::Bound => self.bound.remove(handle),
@@ -171,7 +171,7 @@ impl Mdt {
     }
 
     /// Updates the state for a request that has started on a mover.
-    pub fn started(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+    pub(crate) fn started(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
         self.forget_check(handle);
         let request = cx.table.at(handle);
         if request.kind == Kind::Archive {
@@ -180,7 +180,7 @@ impl Mdt {
     }
 
     /// Updates the state for a request that has stopped running on its mover.
-    pub fn stopped(&mut self, cx: &Context, handle: Handle) {
+    pub(crate) fn stopped(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
         if request.kind == Kind::Archive {
             let archive = StoppedArchive {
@@ -193,7 +193,7 @@ impl Mdt {
     }
 
     /// Updates the state for a request that has left the table.
-    pub fn removed(&mut self, cx: &mut Context, handle: Handle, key: RequestKey) {
+    pub(crate) fn removed(&mut self, cx: &mut Context, handle: Handle, key: RequestKey) {
         self.forget_check(handle);
         self.reused_cookies.forget(handle);
         self.tombstones.add(key, ());
@@ -201,12 +201,12 @@ impl Mdt {
     }
 
     /// Returns whether the request is among the recently completed ones.
-    pub fn has_completed(&self, key: RequestKey) -> bool {
+    pub(crate) fn has_completed(&self, key: RequestKey) -> bool {
         self.tombstones.get(&key).is_some()
     }
 
     /// Loads a store record. Returns `false` if it belongs to another part.
-    pub fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
+    pub(crate) fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         match name.split_once('/') {
             Some((failed_request::RECORD, _)) => self.recovered_failure(cx, name, value),
             Some((removed_copies::RECORD, fid)) => self.recovered_removed(name, fid, value),
@@ -218,7 +218,7 @@ impl Mdt {
     }
 
     /// Handles an expired timer. Call it repeatedly until it returns `None`.
-    pub fn due(
+    pub(crate) fn due(
         &mut self,
         cx: &mut Context,
         timer: MdtTimer,
@@ -237,7 +237,7 @@ impl Mdt {
     }
 
     /// Routes a reply from an MDT to the code that sent the query.
-    pub fn lustre_answered(
+    pub(crate) fn lustre_answered(
         &mut self,
         cx: &mut Context,
         answer: LustreAnswer,
@@ -282,7 +282,7 @@ impl Mdt {
 
     /// # Panics
     /// If an invariant is violated.
-    pub fn check(&self, cx: &Context) {
+    pub(crate) fn check(&self, cx: &Context) {
         self.checks.check(&cx.table);
         self.bound.check();
         self.removed.check();

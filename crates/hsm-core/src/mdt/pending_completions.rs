@@ -50,7 +50,7 @@ struct PendingCompletion {
 
 /// All pending completions.
 #[derive(Debug, Default)]
-pub struct PendingCompletions {
+pub(crate) struct PendingCompletions {
     of: BTreeMap<RequestKey, PendingCompletion>,
     /// The completions to send when the timer expires, because they failed or were recovered from the store.
     again: BTreeSet<RequestKey>,
@@ -142,7 +142,7 @@ fn key_of(name: &str) -> Option<RequestKey> {
 
 impl Mdt {
     /// Fails a request at its MDT. Call this before the request is removed.
-    pub fn fail_at_mdt(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
+    pub(crate) fn fail_at_mdt(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
         // The error would end the restore that has the cookie now.
         if self.reused_cookies.is_taken(cx, item.key()) {
             return;
@@ -153,12 +153,12 @@ impl Mdt {
     }
 
     /// Fails a waiting request at its MDT with `errno`, or with EALREADY if `errno` could damage its file.
-    pub fn fail_waiting(&mut self, cx: &Context, handle: Handle, errno: i32, effects: &mut Effects) {
+    pub(crate) fn fail_waiting(&mut self, cx: &Context, handle: Handle, errno: i32, effects: &mut Effects) {
         self.fail_at_mdt(cx, cx.table.item(handle), self.harmless_error(cx, handle, errno), effects);
     }
 
     /// Completes a cancelled request at its MDT. `errno` comes from [`Self::cancel_error`].
-    pub fn complete_cancelled_at_mdt(
+    pub(crate) fn complete_cancelled_at_mdt(
         &mut self,
         cx: &Context,
         item: ActionItem,
@@ -178,7 +178,7 @@ impl Mdt {
     /// cancel has no such record, so ECANCELED would make the request a success in `hsm/actions` although
     /// nothing was done. ENOSYS makes it FAILED there, and ECANCELED in the changelog. An ARCHIVE gets
     /// EALREADY instead, the only error that never marks a file dirty (Lustre `hsm_cdt_request_completed`).
-    pub fn cancel_error(&self, cx: &Context, handle: Handle, cancelled_by: CancelledBy) -> i32 {
+    pub(crate) fn cancel_error(&self, cx: &Context, handle: Handle, cancelled_by: CancelledBy) -> i32 {
         match cancelled_by {
             CancelledBy::User => self.harmless_error(cx, handle, ECANCELED),
             CancelledBy::Operator if cx.table.at(handle).kind == Kind::Archive => EALREADY,
@@ -230,7 +230,7 @@ impl Mdt {
     }
 
     /// Handles the MDT's reply to a completion.
-    pub fn completion_answered(
+    pub(crate) fn completion_answered(
         &mut self,
         cx: &mut Context,
         key: RequestKey,

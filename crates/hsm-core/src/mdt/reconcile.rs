@@ -53,7 +53,7 @@ enum Difference {
 }
 
 #[derive(Debug)]
-pub struct Reconciliation {
+pub(crate) struct Reconciliation {
     ask: AskId,
     listing: Listing,
     phase: Phase,
@@ -119,7 +119,7 @@ impl Reconciliation {
 
 impl Mdt {
     /// Handles one step of reading a listing.
-    pub fn reconcile(&mut self, cx: &Context, ask: AskId, step: Reconcile, effects: &mut Effects) {
+    pub(crate) fn reconcile(&mut self, cx: &Context, ask: AskId, step: Reconcile, effects: &mut Effects) {
         if let Reconcile::Begin(listing) = step {
             return self.begin_reconciling(cx, ask, listing, effects);
         }
@@ -221,7 +221,7 @@ impl Mdt {
     }
 
     /// Continues a reconciliation whose listing is complete.
-    pub fn reconcile_slice(&mut self, cx: &mut Context, budget: &mut usize, effects: &mut Effects) {
+    pub(crate) fn reconcile_slice(&mut self, cx: &mut Context, budget: &mut usize, effects: &mut Effects) {
         let Some(mut run) = self.reconciling.take_if(|run| run.phase != Phase::Reading) else {
             return;
         };

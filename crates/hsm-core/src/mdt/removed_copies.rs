@@ -40,7 +40,7 @@ struct RemovedCopy {
 
 /// Files whose copy was removed without the MDT's knowledge.
 #[derive(Debug, Default)]
-pub struct RemovedCopies {
+pub(crate) struct RemovedCopies {
     of: BTreeMap<Fid, RemovedCopy>,
     by_age: BTreeSet<(i64, Fid)>,
 }
@@ -97,14 +97,14 @@ impl Mdt {
     }
 
     /// Deletes the entry for a file, because the MDT now knows of the removal or a new copy may exist.
-    pub fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
+    pub(crate) fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
         if self.removed.remove(fid) {
             effects.record(record_name(fid), None);
         }
     }
 
     /// Returns whether the request is a REMOVE whose copy is already gone.
-    pub fn is_copy_gone(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn is_copy_gone(&self, cx: &Context, handle: Handle) -> bool {
         if self.removed.of.is_empty() || cx.table.at(handle).kind != Kind::Remove {
             return false;
         }
@@ -132,7 +132,7 @@ impl Mdt {
     /// Handles a successful REMOVE whose completion the MDT rejected with `errno`. Returns an investigation
     /// that repeats the completion, or that resubmits the request if the MDT did not know it. Returns `None`
     /// if too many investigations are in progress.
-    pub fn unacknowledged_remove(
+    pub(crate) fn unacknowledged_remove(
         &mut self,
         cx: &Context,
         handle: Handle,

@@ -41,7 +41,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 
 impl Mdt {
     /// Sets a detached request aside until it is known whether the MDT still has it.
-    pub fn investigate(&mut self, cx: &mut Context, handle: Handle, lost: LostRequest) {
+    pub(crate) fn investigate(&mut self, cx: &mut Context, handle: Handle, lost: LostRequest) {
         self.forget_check(handle);
         cx.table.enter(handle, State::Lost);
         self.lost.of.insert(handle, LostRequest { since: cx.now.mono, ..lost });
@@ -50,14 +50,14 @@ impl Mdt {
     }
 
     /// Returns whether another investigation can start.
-    pub fn can_investigate(&self, cx: &Context) -> bool {
+    pub(crate) fn can_investigate(&self, cx: &Context) -> bool {
         cx.keepalive_interval().is_some() && !self.lost.is_full()
     }
 
     /// Starts to investigate a detached request that the MDT reported as unknown while it was running. Most
     /// likely it completed and its `done` was lost with the mover. Returns `false` if too many investigations
     /// are in progress.
-    pub fn investigate_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
+    pub(crate) fn investigate_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let has_room = !self.lost.is_full();
         if has_room {
             self.investigate(cx, handle, LostRequest::new(LostStage::First));
@@ -70,7 +70,7 @@ impl Mdt {
     ///
     /// Age is compared by cookie, which the file's MDT assigns in ascending order. Time would not work,
     /// because a mover may report the REMOVE long after the MDT has accepted newer requests.
-    pub fn copy_removed(&mut self, cx: &mut Context, remove: RequestKey) {
+    pub(crate) fn copy_removed(&mut self, cx: &mut Context, remove: RequestKey) {
         for handle in cx.table.of_file(remove.fid, MAX_REQUESTS_PER_FILE) {
             let request = cx.table.at(handle);
             let older = request.cookie < remove.cookie;
@@ -81,7 +81,7 @@ impl Mdt {
     }
 
     /// Schedules the next investigation step, unless too many queries are unanswered.
-    pub fn arm_investigations(&mut self, cx: &Context) {
+    pub(crate) fn arm_investigations(&mut self, cx: &Context) {
         if self.lost.open_queries.len() < MAX_UNANSWERED
             && let Some(at) = self.lost.due.next()
         {
@@ -570,7 +570,7 @@ impl Mdt {
     }
 
     /// Handles a repeated delivery of a known request with the data FID `dfid`.
-    pub fn redelivered(
+    pub(crate) fn redelivered(
         &mut self,
         cx: &mut Context,
         handle: Handle,

@@ -60,7 +60,7 @@ pub(super) enum FollowUp {
 
 /// All failed requests.
 #[derive(Debug, Default)]
-pub struct Failures {
+pub(crate) struct Failures {
     pub all: BTreeMap<Target, Failure>,
     /// The failed requests in the order of their first failure.
     pub order: BTreeMap<u64, Target>,
@@ -171,7 +171,13 @@ fn stage_after_failure(cx: &Context, failure: &Failure, then: FollowUp) -> Retry
 
 impl Mdt {
     /// Adds a request that failed without a mover to the failed requests, so that an operator can retry it.
-    pub fn add_to_failed(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
+    pub(crate) fn add_to_failed(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        errno: i32,
+        effects: &mut Effects,
+    ) {
         self.record_failure(cx, Completion { handle, mover: "", status: errno }, FollowUp::GiveUp, effects);
     }
 
@@ -225,7 +231,7 @@ impl Mdt {
     }
 
     /// Schedules retries for requests whose failures turned out to be caused by their archive.
-    pub fn retry_given_up(&mut self, cx: &Context, targets: &[Target], effects: &mut Effects) {
+    pub(crate) fn retry_given_up(&mut self, cx: &Context, targets: &[Target], effects: &mut Effects) {
         let due = cx.now.mono + cx.config.retry_backoff;
         for target in targets {
             let given_up =
@@ -246,7 +252,7 @@ impl Mdt {
 
     /// Resubmits the failed ARCHIVEs of an archive that an operator has resumed, without waiting for
     /// `retry_backoff_ms`.
-    pub fn archive_resumed(&mut self, cx: &mut Context, archive_id: u32, effects: &mut Effects) {
+    pub(crate) fn archive_resumed(&mut self, cx: &mut Context, archive_id: u32, effects: &mut Effects) {
         let waiting =
             self.failed.all.iter().filter(|(_, failure)| matches!(failure.stage, RetryStage::Waiting(_)));
         let targets = waiting.map(|(target, _)| *target);
@@ -260,7 +266,7 @@ impl Mdt {
 
     /// Corrects a failure that was marked as being retried, when the presumed new attempt was only the failed
     /// request itself and has now completed.
-    pub fn retry_was_not_started(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
+    pub(crate) fn retry_was_not_started(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         let limit = cx.config.retry_limit;
         let Some(failure) =
             self.failed.all.get(&target).filter(|failure| failure.stage == RetryStage::Retrying)
@@ -274,7 +280,7 @@ impl Mdt {
     }
 
     /// Deletes a failure after its action has succeeded or is no longer needed.
-    pub fn clear_failure(&mut self, target: Target, effects: &mut Effects) {
+    pub(crate) fn clear_failure(&mut self, target: Target, effects: &mut Effects) {
         if self.failed.remove(&target).is_some() {
             effects.record(Failure::record_name(&target), None);
         }
@@ -445,7 +451,7 @@ impl Mdt {
     }
 
     /// Retries the selected failed requests for an operator. Returns their number.
-    pub fn retry_failed(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
+    pub(crate) fn retry_failed(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
         let mut count = 0;
         for target in self.failed_selected(select) {
             let Some(failure) = self.failed.all.get_mut(&target) else { continue };
@@ -464,7 +470,7 @@ impl Mdt {
     }
 
     /// Deletes the selected failed requests for an operator. Returns their number.
-    pub fn forget_failed(&mut self, cx: &Context, select: &Select, effects: &mut Effects) -> u64 {
+    pub(crate) fn forget_failed(&mut self, cx: &Context, select: &Select, effects: &mut Effects) -> u64 {
         let targets = self.failed_selected(select);
         let count = targets.len() as u64;
         if *select == Select::default() {

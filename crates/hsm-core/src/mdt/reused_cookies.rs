@@ -47,7 +47,7 @@ enum Doubt {
 
 /// The cookie of a request belongs to a RESTORE by now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TakenCookie {
+pub(crate) struct TakenCookie {
     /// The file of the RESTORE.
     pub restored_file: Fid,
     /// The coordinator has cancelled the request on its mover, although nobody has withdrawn the request.
@@ -118,26 +118,26 @@ impl ReusedCookies {
 impl Mdt {
     /// Marks a request from a store that may be outdated. A RESTORE needs no decoy: its own keepalive binds
     /// another restore with that cookie to its file, so the MDT rejects the FID of its volatile file.
-    pub fn distrust_cookie(&mut self, cx: &Context, handle: Handle) {
+    pub(crate) fn distrust_cookie(&mut self, cx: &Context, handle: Handle) {
         if cx.config.ask_lustre && cx.table.at(handle).kind != Kind::Restore {
             self.reused_cookies.doubts.insert(handle, Doubt::Unverified);
         }
     }
 
-    pub fn taken_cookie(&self, handle: Handle) -> Option<TakenCookie> {
+    pub(crate) fn taken_cookie(&self, handle: Handle) -> Option<TakenCookie> {
         match self.reused_cookies.doubts.get(&handle) {
             Some(Doubt::Taken(taken)) => Some(*taken),
             Some(Doubt::Unverified) | None => None,
         }
     }
 
-    pub fn set_taken_cookie(&mut self, handle: Handle, taken: TakenCookie) {
+    pub(crate) fn set_taken_cookie(&mut self, handle: Handle, taken: TakenCookie) {
         self.reused_cookies.doubts.insert(handle, Doubt::Taken(taken));
     }
 
     /// Converts a reply for a cookie that belongs to another request into ENOENT. Returns `None` if the reply
     /// was for a decoy, and the keepalive for the file follows.
-    pub fn verify_cookie(
+    pub(crate) fn verify_cookie(
         &mut self,
         cx: &Context,
         answer: LustreAnswer,

@@ -29,7 +29,7 @@ pub(super) const ANY_ARCHIVE: u32 = 0;
 /// The extent length that marks a REMOVE as resubmitted. A REMOVE always concerns the whole file. The MDT
 /// delivers the extent unchanged (`mdt_hsm_request`), whereas it gives all requests of a list the flags of
 /// the first (`mdt_cdt_waiting_cb`).
-pub const RESUBMITTED_LENGTH: u64 = u64::MAX - 1;
+pub(crate) const RESUBMITTED_LENGTH: u64 = u64::MAX - 1;
 /// How long a record is valid. The new request can wait at the MDT for hours, behind `max_requests`.
 const RETENTION: Duration = Duration::from_secs(86_400);
 /// The maximum number of records; the oldest are evicted.
@@ -149,7 +149,7 @@ fn have_cookies_restarted(cx: &Context, earlier_cookie: u64, later_cookie: u64) 
 
 impl Mdt {
     /// Returns whether the request is a REMOVE that must not run, because the file has a newer ARCHIVE.
-    pub fn is_superseded(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn is_superseded(&self, cx: &Context, handle: Handle) -> bool {
         let request = cx.table.at(handle);
         if request.kind != Kind::Remove {
             return false;
@@ -168,7 +168,7 @@ impl Mdt {
 
     /// Returns whether an ARCHIVE that is newer than this REMOVE has already been on a mover. This happens if
     /// the MDT delivered the REMOVE late, if the daemon had lost it, or if the ARCHIVE's mover claimed it.
-    pub fn was_overtaken(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn was_overtaken(&self, cx: &Context, handle: Handle) -> bool {
         let remove = cx.table.at(handle);
         let mut newer = cx.table.newer_requests(remove.key(), Kind::Archive);
         if newer.any(|archive| {
@@ -222,7 +222,7 @@ impl Mdt {
     }
 
     /// Supersedes the resubmitted removes of a file if the request that has arrived is a newer ARCHIVE.
-    pub fn order_after_resubmission(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+    pub(crate) fn order_after_resubmission(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
         let request = cx.table.at(handle);
         let Some(&remove) = self.resubmitted.of.get(&request.fid) else { return };
 
@@ -232,7 +232,7 @@ impl Mdt {
     }
 
     /// Updates the state for a REMOVE that has left the table.
-    pub fn remove_completed(&mut self, cx: &Context, key: RequestKey, effects: &mut Effects) {
+    pub(crate) fn remove_completed(&mut self, cx: &Context, key: RequestKey, effects: &mut Effects) {
         self.recent_changes.file_changed(key.fid, cx.now.mono);
         self.resubmitted.forget_oldest(cx, effects);
     }

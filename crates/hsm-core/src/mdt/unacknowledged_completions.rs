@@ -24,7 +24,7 @@ const EVICTION_ERRNOS: [i32; 3] = [EIO, ENOTCONN, ESHUTDOWN];
 
 /// The result of one attempt at a request.
 #[derive(Debug, Clone, Copy)]
-pub struct Completion<'a> {
+pub(crate) struct Completion<'a> {
     pub handle: Handle,
     /// The mover's id; empty for a request that failed without a mover.
     pub mover: &'a str,
@@ -34,7 +34,7 @@ pub struct Completion<'a> {
 
 /// Whether the MDT rejected the completion of a copytool that had succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Acknowledgement {
+pub(crate) enum Acknowledgement {
     /// The mover reported a rejection.
     Rejected,
     /// The mover uses our library, and would have reported a rejection.
@@ -44,7 +44,7 @@ pub enum Acknowledgement {
 }
 
 /// The next step for a request that a mover has finished.
-pub enum AfterCompletion {
+pub(crate) enum AfterCompletion {
     /// The request is complete.
     Final,
     /// Investigate the request, because the MDT may still be waiting for it.
@@ -57,7 +57,7 @@ pub enum AfterCompletion {
 
 impl Mdt {
     /// Records the result of a request that was not cancelled, and decides its next step.
-    pub fn completed_by_mover(
+    pub(crate) fn completed_by_mover(
         &mut self,
         cx: &mut Context,
         completion: Completion<'_>,
@@ -110,7 +110,7 @@ impl Mdt {
 
     /// Returns an investigation for an archive or remove whose error may have come from the MDT. This applies
     /// to ENOENT, to eviction errors, and to any error after the MDT had forgotten the request.
-    pub fn investigation_for_error(
+    pub(crate) fn investigation_for_error(
         &mut self,
         cx: &Context,
         handle: Handle,

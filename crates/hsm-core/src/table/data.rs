@@ -12,11 +12,11 @@ use crate::ids::{DataId, Handle, HostId, HostSetId, Id};
 const CHUNK: usize = 4096;
 
 /// The value of `Data::report` for data without a reporting file.
-pub const NO_REPORT: u64 = u64::MAX;
+pub(crate) const NO_REPORT: u64 = u64::MAX;
 
 /// The movers that may take a request, apart from restrictions by archive id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub enum Place {
+pub(crate) enum Place {
     /// Any mover.
     #[default]
     Any,
@@ -28,7 +28,7 @@ pub enum Place {
 
 /// Data that at least one request carries.
 #[derive(Debug)]
-pub struct Data {
+pub(crate) struct Data {
     /// The data. It is usually short enough to be stored inline.
     pub bytes: SmallVec<[u8; 16]>,
     /// Only the start of the user's data is known.
@@ -49,7 +49,7 @@ pub struct Data {
 
 /// A reference-counted table of distinct data strings.
 #[derive(Debug, Default)]
-pub struct DataTable {
+pub(crate) struct DataTable {
     /// The entries are allocated in chunks, so that growth never moves them.
     chunks: Vec<Vec<Data>>,
     /// An exclusive upper bound of all ids allocated so far.
@@ -68,7 +68,7 @@ fn hash_data(bytes: &[u8], truncated: bool) -> u64 {
 }
 
 impl DataTable {
-    pub fn at(&self, id: DataId) -> &Data {
+    pub(crate) fn at(&self, id: DataId) -> &Data {
         &self.chunks[id.index() / CHUNK][id.index() % CHUNK]
     }
 
@@ -78,7 +78,7 @@ impl DataTable {
 
     /// Returns the entry for these bytes and takes a reference to it. [`Table::add`] transfers the reference
     /// to a request.
-    pub fn intern(&mut self, bytes: &[u8], truncated: bool) -> DataId {
+    pub(crate) fn intern(&mut self, bytes: &[u8], truncated: bool) -> DataId {
         let hash = hash_data(bytes, truncated);
         let found = self.index.find(hash, |at| {
             let data = self.at(DataId::new(at));
@@ -122,12 +122,12 @@ impl DataTable {
     }
 
     /// Takes another reference.
-    pub fn hold(&mut self, id: DataId) {
+    pub(crate) fn hold(&mut self, id: DataId) {
         self.at_mut(id).refs += 1;
     }
 
     /// Drops a reference, and frees the entry if it was the last.
-    pub fn release(&mut self, id: DataId) {
+    pub(crate) fn release(&mut self, id: DataId) {
         let data = self.at_mut(id);
         data.refs -= 1;
         if data.refs > 0 {
@@ -155,24 +155,24 @@ impl DataTable {
 
 impl Table {
     /// Returns the request's data as movers receive it.
-    pub fn sent_data(&self, handle: Handle) -> &[u8] {
+    pub(crate) fn sent_data(&self, handle: Handle) -> &[u8] {
         let data = self.data.at(self.at(handle).data);
         if data.sent.is_none() { &data.bytes } else { &self.data.at(data.sent).bytes }
     }
 
     /// Returns the entry for this data as movers receive it, without trailing NULs.
-    pub fn label(&self, id: DataId) -> DataId {
+    pub(crate) fn label(&self, id: DataId) -> DataId {
         let data = self.data.at(id);
         if data.label.is_none() { id } else { data.label }
     }
 
-    pub fn set_report(&mut self, id: DataId, report: u64) {
+    pub(crate) fn set_report(&mut self, id: DataId, report: u64) {
         self.data.at_mut(id).report = report;
     }
 
     /// Caches the result of the host mappings for this data: its place, and the rewritten data that movers
     /// receive.
-    pub fn plan(&mut self, data: DataId, version: u32, place: Place, sent: Option<Box<[u8]>>) {
+    pub(crate) fn plan(&mut self, data: DataId, version: u32, place: Place, sent: Option<Box<[u8]>>) {
         let sent = sent.map_or(DataId::NONE, |sent| self.data.intern(&sent, false));
 
         // The label is what movers receive, without trailing NULs. It needs an entry of its own only if there

@@ -12,20 +12,20 @@ use super::request::{LISTED, RELEASED, Request, State};
 use crate::ids::{ClassId, Handle, Id};
 
 /// The maximum number of requests for one file that are examined.
-pub const MAX_REQUESTS_PER_FILE: usize = 64;
+pub(crate) const MAX_REQUESTS_PER_FILE: usize = 64;
 
 /// A request that waits for its file, as (file, class, timestamp, handle).
-pub type FileWait = (Fid, ClassId, i64, Handle);
+pub(crate) type FileWait = (Fid, ClassId, i64, Handle);
 
 impl Table {
     /// Returns the running requests for a file.
-    pub fn running_for(&self, fid: Fid) -> impl Iterator<Item = &Request> {
+    pub(crate) fn running_for(&self, fid: Fid) -> impl Iterator<Item = &Request> {
         self.busy.get(&fid).into_iter().flatten().map(|&handle| self.at(handle))
     }
 
     /// Returns whether a running request for the file blocks a request of this kind. A restore never waits
     /// for an archive, because the archive may itself be blocked reading the released file.
-    pub fn is_blocked_by_file(&self, fid: Fid, kind: Kind) -> bool {
+    pub(crate) fn is_blocked_by_file(&self, fid: Fid, kind: Kind) -> bool {
         let Some(running) = self.busy.get(&fid) else {
             return false;
         };
@@ -33,7 +33,7 @@ impl Table {
     }
 
     /// Returns whether a request must wait for a running or an older request for its file.
-    pub fn must_wait_for_file(&self, handle: Handle) -> bool {
+    pub(crate) fn must_wait_for_file(&self, handle: Handle) -> bool {
         let request = self.at(handle);
         self.by_file.has_several(request.fid)
             && (self.is_blocked_by_file(request.fid, request.kind)
@@ -41,7 +41,7 @@ impl Table {
     }
 
     /// Iterates over the older removes of an ARCHIVE's file, or the older archives of a REMOVE's file.
-    pub fn predecessors(&self, handle: Handle) -> impl Iterator<Item = Handle> {
+    pub(crate) fn predecessors(&self, handle: Handle) -> impl Iterator<Item = Handle> {
         let request = self.at(handle);
         let opposite = match request.kind {
             Kind::Archive => Some(Kind::Remove),
@@ -53,14 +53,14 @@ impl Table {
 
     /// Iterates over the requests of this kind that the MDT has accepted for the file after the request
     /// `key`. A request from a saved list does not count until its MDT has confirmed it.
-    pub fn newer_requests(&self, key: RequestKey, kind: Kind) -> impl Iterator<Item = Handle> {
+    pub(crate) fn newer_requests(&self, key: RequestKey, kind: Kind) -> impl Iterator<Item = Handle> {
         let newer = self.requests_of(key.fid, kind, key.cookie.saturating_add(1)..=u64::MAX);
         newer.filter(|&handle| !self.at(handle).has(LISTED))
     }
 
     /// Returns whether an ARCHIVE of the request's file may be on a mover. A waiting one counts if it is not
     /// the request itself, because a mover that has not reconnected yet may be running it.
-    pub fn may_have_running_archive(&self, handle: Handle) -> bool {
+    pub(crate) fn may_have_running_archive(&self, handle: Handle) -> bool {
         let fid = self.at(handle).fid;
         self.running_for(fid).any(|request| request.kind == Kind::Archive)
             || self.requests_of(fid, Kind::Archive, 0..=u64::MAX).any(|archive| archive != handle)
@@ -68,7 +68,7 @@ impl Table {
 
     /// Returns the running archives of a file that also has a RESTORE. They block when they read the released
     /// file.
-    pub fn archives_awaiting_restore(&self, fid: Fid) -> Vec<Handle> {
+    pub(crate) fn archives_awaiting_restore(&self, fid: Fid) -> Vec<Handle> {
         if !self.by_file.has_several(fid)
             || self.requests_of(fid, Kind::Restore, 0..=u64::MAX).next().is_none()
         {
@@ -89,20 +89,20 @@ impl Table {
     }
 
     /// Sets a detached request aside to wait for its file.
-    pub fn wait_for_file(&mut self, handle: Handle) {
+    pub(crate) fn wait_for_file(&mut self, handle: Handle) {
         self.enter(handle, State::WaitsForFile);
         let request = self.at(handle);
         self.file_waits.insert((request.fid, request.class, request.timestamp, handle));
     }
 
     /// Iterates over the requests that wait for their files, starting at `from`.
-    pub fn file_waits_from(&self, from: Bound<FileWait>) -> impl Iterator<Item = FileWait> {
+    pub(crate) fn file_waits_from(&self, from: Bound<FileWait>) -> impl Iterator<Item = FileWait> {
         self.file_waits.range((from, Bound::Unbounded)).copied()
     }
 
     /// Detaches and returns the first request that waits for the file and is no longer blocked, from `class`
     /// or a later class.
-    pub fn release_next(&mut self, fid: Fid, mut class: ClassId) -> Option<Handle> {
+    pub(crate) fn release_next(&mut self, fid: Fid, mut class: ClassId) -> Option<Handle> {
         loop {
             let waiting = self
                 .file_waits
@@ -130,13 +130,13 @@ impl Table {
 
     /// Returns the request that was released for this file and class. The other requests of the class wait
     /// behind it.
-    pub fn next_of_file(&self, fid: Fid, class: ClassId) -> Option<Handle> {
+    pub(crate) fn next_of_file(&self, fid: Fid, class: ClassId) -> Option<Handle> {
         self.released.get(&(fid, class)).copied()
     }
 
     /// Clears the [`RELEASED`] flag of a request that leaves its queue, so that it no longer blocks the next
     /// request for its file. Returns whether the flag was set.
-    pub fn clear_released(&mut self, handle: Handle) -> bool {
+    pub(crate) fn clear_released(&mut self, handle: Handle) -> bool {
         let request = self.slab.at_mut(handle);
         if !request.has(RELEASED) {
             return false;

@@ -10,7 +10,7 @@ pub(super) fn djb2(bytes: &[u8]) -> u64 {
 }
 
 /// Strips trailing NULs. Robinhood appends one, and the C client pads the data with them.
-pub fn without_nuls(data: &[u8]) -> &[u8] {
+pub(crate) fn without_nuls(data: &[u8]) -> &[u8] {
     let end = data.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     &data[..end]
 }
@@ -21,7 +21,7 @@ fn is_word(byte: u8) -> bool {
 
 /// Returns the offset at which `tag` occurs in `data` as a whole word. A tag that ends in `=` may be followed
 /// by any value. The C coordinatool 0.4 accepts any substring, so there `tag=n0` also matches `xtag=n0`.
-pub fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
+pub(crate) fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
     if tag.is_empty() {
         return None;
     }
@@ -34,7 +34,7 @@ pub fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
 
 /// Returns the value of the hint `prefix`, such as `cr=`. The hint must be at the start of the data or follow
 /// a comma, and its value extends to the next comma.
-pub fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+pub(crate) fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     let at = memchr::memmem::find_iter(data, prefix).find(|&at| at == 0 || data[at - 1] == b',')?;
     let value = &data[at + prefix.len()..];
     Some(&value[..memchr::memchr(b',', value).unwrap_or(value.len())])
@@ -42,7 +42,7 @@ pub fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
 
 /// Returns the name of the reporting file, which is a hint value of 1 to 64 characters from `[A-Za-z0-9_-]`.
 /// Returns `None` if the data is `truncated` and the value may be incomplete.
-pub fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<&'a str> {
+pub(crate) fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<&'a str> {
     let text = without_nuls(data);
     let value = hint_value(text, prefix.as_bytes())?;
     if truncated && value.as_ptr_range().end == text.as_ptr_range().end {
@@ -56,7 +56,7 @@ pub fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<
 
 /// The result of applying the host mappings to the data of an archive request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MappedHosts {
+pub(crate) enum MappedHosts {
     /// No mapping matches.
     No,
     /// Any host of the mapping with this index may run the request.
@@ -67,7 +67,7 @@ pub enum MappedHosts {
 
 /// Applies `mappings`, starting with the last. A value that may be incomplete because the data is `truncated`
 /// is neither hashed nor rewritten, because its hash would select the wrong host.
-pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> MappedHosts {
+pub(crate) fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> MappedHosts {
     let text = without_nuls(data);
     for (index, mapping) in mappings.iter().enumerate().rev() {
         if mapping.hosts.is_empty() {
@@ -112,7 +112,7 @@ fn hash_value(data: &[u8], value: Range<usize>, modulus: Option<u64>) -> (u64, O
 }
 
 /// Returns whether `data` contains `hint`, which is a whole hint or a name that ends in `=`.
-pub fn has_hint(data: &[u8], hint: &str) -> bool {
+pub(crate) fn has_hint(data: &[u8], hint: &str) -> bool {
     find_tag(without_nuls(data), hint.as_bytes()).is_some()
 }
 

@@ -13,7 +13,7 @@ use crate::ids::Handle;
 impl Table {
     /// # Panics
     /// If an invariant is violated.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         let mut settling = BTreeSet::new();
         self.walk(self.settling, |handle| {
             settling.insert(handle);
@@ -34,12 +34,12 @@ impl Table {
     }
 
     /// Iterates over all requests.
-    pub fn handles(&self) -> impl Iterator<Item = Handle> + '_ {
+    pub(crate) fn handles(&self) -> impl Iterator<Item = Handle> + '_ {
         self.slab.used_handles().filter(|&handle| self.at(handle).state != State::Free)
     }
 
     /// Calls `visit` for each request of a list and checks the list's links.
-    pub fn walk(&self, list: List, mut visit: impl FnMut(Handle)) {
+    pub(crate) fn walk(&self, list: List, mut visit: impl FnMut(Handle)) {
         let mut at = list.head;
         let mut before = Handle::NONE;
         let mut len = 0;

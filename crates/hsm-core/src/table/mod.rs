@@ -39,7 +39,7 @@ use crate::ids::{ClassId, Handle};
 
 /// The space that one item needs in a mover's buffer in addition to its data. The C coordinatool 0.4 counts
 /// `struct hsm_action_item` twice.
-pub const ITEM_BYTES: u64 = 144;
+pub(crate) const ITEM_BYTES: u64 = 144;
 
 /// All requests.
 #[derive(Debug, Default)]
@@ -70,46 +70,46 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.slab.len()
     }
 
     /// Returns an exclusive upper bound of all handles allocated so far.
-    pub fn capacity(&self) -> u32 {
+    pub(crate) fn capacity(&self) -> u32 {
         self.slab.capacity()
     }
 
-    pub fn archive_id(&self, handle: Handle) -> u32 {
+    pub(crate) fn archive_id(&self, handle: Handle) -> u32 {
         self.headers.at(self.at(handle).class).0
     }
 
     /// Returns the request's `hal_flags`.
-    pub fn flags(&self, handle: Handle) -> u64 {
+    pub(crate) fn flags(&self, handle: Handle) -> u64 {
         self.headers.at(self.at(handle).class).1
     }
 
-    pub fn target(&self, handle: Handle) -> Target {
+    pub(crate) fn target(&self, handle: Handle) -> Target {
         let request = self.at(handle);
         (request.fid, request.kind, self.archive_id(handle))
     }
 
     /// Returns the time by which requests of one priority class are ordered.
-    pub fn due(&self, handle: Handle) -> u64 {
+    pub(crate) fn due(&self, handle: Handle) -> u64 {
         self.at(handle).queued.0
     }
 
     /// Returns the number of bytes that the request needs in a mover's buffer.
-    pub fn cost(&self, handle: Handle) -> u64 {
+    pub(crate) fn cost(&self, handle: Handle) -> u64 {
         ITEM_BYTES + self.sent_data(handle).len() as u64
     }
 
     /// Builds the request's item with the user's data, as the store and the MDT need it.
-    pub fn item(&self, handle: Handle) -> ActionItem {
+    pub(crate) fn item(&self, handle: Handle) -> ActionItem {
         self.item_with_data(handle, &self.data.at(self.at(handle).data).bytes)
     }
 
     /// Builds the request's item with the data that movers receive, which a host mapping may have rewritten.
-    pub fn item_for_mover(&self, handle: Handle) -> ActionItem {
+    pub(crate) fn item_for_mover(&self, handle: Handle) -> ActionItem {
         self.item_with_data(handle, self.sent_data(handle))
     }
 
@@ -135,12 +135,12 @@ impl Table {
     }
 
     /// Sets or clears flags of a request, such as [`STORED`].
-    pub fn set(&mut self, handle: Handle, bits: u16, on: bool) {
+    pub(crate) fn set(&mut self, handle: Handle, bits: u16, on: bool) {
         self.slab.at_mut(handle).set(bits, on);
     }
 
     /// Moves a request that is in no queue to another class. Returns the old one.
-    pub fn set_class(&mut self, handle: Handle, class: ClassId) -> ClassId {
+    pub(crate) fn set_class(&mut self, handle: Handle, class: ClassId) -> ClassId {
         let old = std::mem::replace(&mut self.slab.at_mut(handle).class, class);
         *self.headers.at_mut(class) = *self.headers.at(old);
         old
@@ -148,18 +148,18 @@ impl Table {
 
     /// Returns the next sequence number. Sequence numbers order state changes of requests, queries to the
     /// MDTs, and connections.
-    pub fn next_sequence(&mut self) -> u64 {
+    pub(crate) fn next_sequence(&mut self) -> u64 {
         self.sequence += 1;
         self.sequence
     }
 
     /// Returns the most recently issued sequence number.
-    pub fn sequence(&self) -> u64 {
+    pub(crate) fn sequence(&self) -> u64 {
         self.sequence
     }
 
     /// Sets the state of a request and gives it a new sequence number.
-    pub fn enter(&mut self, handle: Handle, state: State) {
+    pub(crate) fn enter(&mut self, handle: Handle, state: State) {
         let state_sequence = self.next_sequence();
         let request = self.slab.at_mut(handle);
         request.state = state;
@@ -168,7 +168,7 @@ impl Table {
 
     /// Marks a waiting request as detached. If another part holds it in a queue, that part must remove it
     /// there.
-    pub fn leave(&mut self, handle: Handle) {
+    pub(crate) fn leave(&mut self, handle: Handle) {
         let request = self.slab.at_mut(handle);
         match std::mem::replace(&mut request.state, State::Detached) {
             State::WaitsForFile => {
@@ -186,30 +186,30 @@ impl Table {
     }
 
     /// Holds a detached request back until movers have had time to claim it.
-    pub fn hold_for_claims(&mut self, handle: Handle) {
+    pub(crate) fn hold_for_claims(&mut self, handle: Handle) {
         self.enter(handle, State::Settling);
         self.slab.insert_before(&mut self.settling, Handle::NONE, handle);
     }
 
-    pub fn settling(&self) -> List {
+    pub(crate) fn settling(&self) -> List {
         self.settling
     }
 
     /// Remembers a request that must be stored when the store has free space again.
-    pub fn persist_later(&mut self, handle: Handle) {
+    pub(crate) fn persist_later(&mut self, handle: Handle) {
         self.unpersisted.insert(handle);
     }
 
-    pub fn has_unpersisted(&self) -> bool {
+    pub(crate) fn has_unpersisted(&self) -> bool {
         !self.unpersisted.is_empty()
     }
 
-    pub fn take_unpersisted(&mut self) -> Option<Handle> {
+    pub(crate) fn take_unpersisted(&mut self) -> Option<Handle> {
         self.unpersisted.pop_first()
     }
 
     /// Fills in the gauges of the table.
-    pub fn count(&self, counts: &mut Counters) {
+    pub(crate) fn count(&self, counts: &mut Counters) {
         counts.waiting_for_file = self.file_waits.len() as u64;
         counts.different_data = self.data.len() as u64;
         counts.unpersisted = self.unpersisted.len() as u64;

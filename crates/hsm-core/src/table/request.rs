@@ -9,12 +9,12 @@ use smallvec::SmallVec;
 use crate::ids::{ClassId, DataId, Handle, MoverId};
 
 /// A list of requests that usually has a single element.
-pub type HandleList = SmallVec<[Handle; 4]>;
+pub(crate) type HandleList = SmallVec<[Handle; 4]>;
 
 /// The state of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum State {
+pub(crate) enum State {
     /// This entry of the slab is unused.
     Free,
     /// Neither waiting nor running. A request is in this state only temporarily, within one step.
@@ -40,44 +40,44 @@ pub enum State {
 }
 
 /// The MDT delivered the request again while it was running.
-pub const REDELIVERED: u16 = 1;
+pub(crate) const REDELIVERED: u16 = 1;
 /// A bookmark points to the request.
-pub const BOOKMARKED: u16 = 2;
+pub(crate) const BOOKMARKED: u16 = 2;
 /// The request has a [`RareFields`] entry in the side table.
 pub(super) const RARE: u16 = 4;
 /// The request is in the store.
-pub const STORED: u16 = 8;
+pub(crate) const STORED: u16 = 8;
 /// The request's mover assignment is in the store.
-pub const ASSIGNED: u16 = 16;
+pub(crate) const ASSIGNED: u16 = 16;
 /// The request is being cancelled.
-pub const CANCELLING: u16 = 32;
+pub(crate) const CANCELLING: u16 = 32;
 /// The request was requeued after waiting for its file, and is the next of its class to run for that file.
-pub const RELEASED: u16 = 64;
+pub(crate) const RELEASED: u16 = 64;
 /// A mover claimed the request, so the dispatch rules were not applied.
-pub const CLAIMED: u16 = 128;
+pub(crate) const CLAIMED: u16 = 128;
 /// The request's mover reconnected while it ran. The next `done` may therefore be a repetition from an
 /// earlier attempt.
-pub const REJOINED: u16 = 0x400;
+pub(crate) const REJOINED: u16 = 0x400;
 /// The request is counted in its reporting file.
-pub const REPORTED: u16 = 256;
+pub(crate) const REPORTED: u16 = 256;
 /// The request has completed before and was delivered again, or it is an ARCHIVE whose file's copy has since
 /// been removed.
-pub const COMPLETED_BEFORE: u16 = 0x4000;
+pub(crate) const COMPLETED_BEFORE: u16 = 0x4000;
 /// The request came from a saved list, or is a REMOVE that only a mover has reported. Its MDT has not
 /// confirmed it yet.
-pub const LISTED: u16 = 0x8000;
+pub(crate) const LISTED: u16 = 0x8000;
 /// The request may predate the daemon's start, so earlier changes to its file are unknown.
-pub const RECOVERED: u16 = 0x2000;
+pub(crate) const RECOVERED: u16 = 0x2000;
 /// The request has run on another mover before.
-pub const MOVED: u16 = 0x1000;
+pub(crate) const MOVED: u16 = 0x1000;
 /// A mover failed this restore, and it was rerun because its MDT still had it.
-pub const UNACKNOWLEDGED: u16 = 0x800;
+pub(crate) const UNACKNOWLEDGED: u16 = 0x800;
 /// The request is running, but the MDT has reported it as unknown.
-pub const LOST_AT_MDT: u16 = 512;
+pub(crate) const LOST_AT_MDT: u16 = 512;
 
 /// The fields that every request has.
 #[derive(Debug, Clone)]
-pub struct Request {
+pub(crate) struct Request {
     pub cookie: u64,
     pub fid: Fid,
     /// The time of admission, in nanoseconds since the epoch.
@@ -103,11 +103,11 @@ pub struct Request {
 }
 
 impl Request {
-    pub fn key(&self) -> RequestKey {
+    pub(crate) fn key(&self) -> RequestKey {
         RequestKey { cookie: self.cookie, fid: self.fid }
     }
 
-    pub fn has(&self, bit: u16) -> bool {
+    pub(crate) fn has(&self, bit: u16) -> bool {
         self.bits & bit != 0
     }
 
@@ -122,7 +122,7 @@ impl Request {
 
 /// Fields that few requests need. They are kept in a side table to save memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RareFields {
+pub(crate) struct RareFields {
     pub dfid: Fid,
     pub extent_offset: u64,
     pub extent_length: u64,
@@ -148,7 +148,7 @@ impl RareFields {
 
 impl State {
     /// Returns the state as shown to operators.
-    pub fn view(self) -> RequestState {
+    pub(crate) fn view(self) -> RequestState {
         match self {
             Self::Oversized => RequestState::Oversized,
             Self::WaitsForFile => RequestState::Held,

@@ -11,37 +11,37 @@ use super::request::{CLAIMED, HandleList, LOST_AT_MDT, RARE, REJOINED, RareField
 use crate::ids::{ClassId, DataId, Handle, MoverId};
 
 impl Table {
-    pub fn at(&self, handle: Handle) -> &Request {
+    pub(crate) fn at(&self, handle: Handle) -> &Request {
         self.slab.at(handle)
     }
 
     /// Returns the request with this cookie and FID.
-    pub fn find(&self, key: RequestKey) -> Option<Handle> {
+    pub(crate) fn find(&self, key: RequestKey) -> Option<Handle> {
         self.by_file.find(&self.slab, key.fid, key.cookie)
     }
 
     /// Returns the request with this cookie that has had this data FID.
-    pub fn find_alias(&self, cookie: u64, dfid: Fid) -> Option<Handle> {
+    pub(crate) fn find_alias(&self, cookie: u64, dfid: Fid) -> Option<Handle> {
         self.aliases.get(&(cookie, dfid)).copied()
     }
 
     /// Returns the request with this cookie whose file FID or, failing that, data FID is `fid`.
-    pub fn find_any(&self, cookie: u64, fid: Fid) -> Option<Handle> {
+    pub(crate) fn find_any(&self, cookie: u64, fid: Fid) -> Option<Handle> {
         self.find(RequestKey { cookie, fid }).or_else(|| self.find_alias(cookie, fid))
     }
 
     /// Returns the latest request that has the cookie of `key` on the same MDT.
-    pub fn find_by_cookie(&self, key: RequestKey) -> Option<Handle> {
+    pub(crate) fn find_by_cookie(&self, key: RequestKey) -> Option<Handle> {
         self.by_cookie.find(&self.slab, key)
     }
 
     /// Returns up to `max_count` requests for the file with this FID.
-    pub fn of_file(&self, fid: Fid, max_count: usize) -> Vec<Handle> {
+    pub(crate) fn of_file(&self, fid: Fid, max_count: usize) -> Vec<Handle> {
         self.by_file.all(&self.slab, fid, max_count)
     }
 
     /// Returns the request that `owner` is running, given the cookie and data FID that the mover reported.
-    pub fn find_running(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
+    pub(crate) fn find_running(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
         self.find_any(cookie, dfid)
             .filter(|&handle| self.runs_on(handle, owner))
             .or_else(|| self.find_alias(cookie, dfid).filter(|&handle| self.runs_on(handle, owner)))
@@ -64,7 +64,7 @@ impl Table {
     }
 
     /// Adds a new request and leaves it detached.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         item: &ActionItem,
         kind: Kind,
@@ -110,7 +110,7 @@ impl Table {
     }
 
     /// Records an additional data FID of a request.
-    pub fn add_alias(&mut self, handle: Handle, dfid: Fid) {
+    pub(crate) fn add_alias(&mut self, handle: Handle, dfid: Fid) {
         const MAX_ALIASES: usize = 8;
         let request = self.slab.at_mut(handle);
         let Request { cookie, fid, kind, state, .. } = *request;
@@ -132,14 +132,14 @@ impl Table {
         }
     }
 
-    pub fn rare(&self, handle: Handle) -> Option<&RareFields> {
+    pub(crate) fn rare(&self, handle: Handle) -> Option<&RareFields> {
         if !self.at(handle).has(RARE) {
             return None;
         }
         self.rare.get(&handle).map(|rare| &**rare)
     }
 
-    pub fn dfid(&self, handle: Handle) -> Fid {
+    pub(crate) fn dfid(&self, handle: Handle) -> Fid {
         self.rare(handle).map_or(self.at(handle).fid, |rare| rare.dfid)
     }
 
@@ -153,7 +153,7 @@ impl Table {
     }
 
     /// Marks a request as running on `owner`.
-    pub fn start(&mut self, handle: Handle, owner: MoverId, now: Mono) {
+    pub(crate) fn start(&mut self, handle: Handle, owner: MoverId, now: Mono) {
         self.clear_released(handle);
         self.enter(handle, State::Running);
         for fid in self.other_fids(handle) {
@@ -167,7 +167,7 @@ impl Table {
     }
 
     /// Takes a request from its mover and leaves it detached.
-    pub fn stop(&mut self, handle: Handle) {
+    pub(crate) fn stop(&mut self, handle: Handle) {
         for fid in self.other_fids(handle) {
             remove_from(&mut self.running, fid, handle);
         }
@@ -179,7 +179,7 @@ impl Table {
     }
 
     /// Removes a detached request.
-    pub fn remove(&mut self, handle: Handle) {
+    pub(crate) fn remove(&mut self, handle: Handle) {
         assert_eq!(self.at(handle).state, State::Detached, "only a detached request can be removed");
         let cookie = self.at(handle).cookie;
         if self.at(handle).has(RARE) {

@@ -13,7 +13,7 @@ const CHUNK: usize = 1 << CHUNK_BITS;
 
 /// A doubly linked list through [`Request::next`] and [`Request::prev`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct List {
+pub(crate) struct List {
     pub head: Handle,
     pub tail: Handle,
     pub len: u32,
@@ -26,14 +26,14 @@ impl Default for List {
 }
 
 impl List {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.head.is_none()
     }
 }
 
 /// Stores requests in chunks, with a free list of unused entries.
 #[derive(Debug, Default)]
-pub struct RequestSlab {
+pub(crate) struct RequestSlab {
     /// The fixed chunk size saves a bounds check, which matters because each request is accessed about
     /// seventy times.
     chunks: Vec<Box<[Request; CHUNK]>>,

@@ -8,11 +8,11 @@ use crate::ids::{Handle, Id};
 /// The position of a scan of all requests. A request keeps its slab entry for its whole life, so a scan
 /// visits it at most once, and always visits it if it exists throughout the scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Cursor(pub u32);
+pub(crate) struct Cursor(pub u32);
 
 impl Cursor {
     /// Returns the next request. Each examined slab entry, used or not, decrements `budget`.
-    pub fn next(&mut self, table: &Table, budget: &mut usize) -> Option<Handle> {
+    pub(crate) fn next(&mut self, table: &Table, budget: &mut usize) -> Option<Handle> {
         while *budget > 0 && self.0 < table.capacity() {
             *budget -= 1;
             let handle = Handle::new(self.0);
@@ -25,7 +25,7 @@ impl Cursor {
     }
 
     /// Returns the cursor, or `None` if the scan has reached the end.
-    pub fn unless_finished(self, table: &Table) -> Option<Self> {
+    pub(crate) fn unless_finished(self, table: &Table) -> Option<Self> {
         (self.0 < table.capacity()).then_some(self)
     }
 }
@@ -34,26 +34,26 @@ impl Cursor {
 /// request.
 #[derive(Debug)]
 #[must_use]
-pub struct Bookmark(usize);
+pub(crate) struct Bookmark(usize);
 
 impl Table {
     /// Inserts `handle` before `before`, or at the end of the list if `before` is `NONE`.
-    pub fn link(&mut self, list: &mut List, before: Handle, handle: Handle) {
+    pub(crate) fn link(&mut self, list: &mut List, before: Handle, handle: Handle) {
         self.slab.insert_before(list, before, handle);
     }
 
-    pub fn unlink(&mut self, list: &mut List, handle: Handle) {
+    pub(crate) fn unlink(&mut self, list: &mut List, handle: Handle) {
         self.move_bookmarks(handle);
         self.slab.unlink(list, handle);
     }
 
     /// Iterates over a list starting at `first`. The iterator is empty if `first` is `NONE`.
-    pub fn list_from(&self, first: Handle) -> impl Iterator<Item = Handle> {
+    pub(crate) fn list_from(&self, first: Handle) -> impl Iterator<Item = Handle> {
         let some = |handle: Handle| handle.is_some().then_some(handle);
         std::iter::successors(some(first), move |&at| some(self.at(at).next))
     }
 
-    pub fn bookmark(&mut self, at: Handle) -> Bookmark {
+    pub(crate) fn bookmark(&mut self, at: Handle) -> Bookmark {
         self.set(at, BOOKMARKED, true);
         let unused = self.bookmarks.iter().position(Option::is_none).unwrap_or_else(|| {
             self.bookmarks.push(None);
@@ -64,7 +64,7 @@ impl Table {
     }
 
     /// Releases a bookmark and returns its request, or `NONE` at the end of the list.
-    pub fn resume(&mut self, bookmark: Bookmark) -> Handle {
+    pub(crate) fn resume(&mut self, bookmark: Bookmark) -> Handle {
         self.bookmarks[bookmark.0].take().unwrap_or(Handle::NONE)
     }
 

@@ -20,7 +20,7 @@ const MAX_LISTED: usize = 64;
 const MAX_COUNTED_REQUESTS: u64 = 4096;
 
 impl Inspector<'_> {
-    pub fn explain(&self, find: &Find) -> Vec<Explanation> {
+    pub(crate) fn explain(&self, find: &Find) -> Vec<Explanation> {
         let handles = match *find {
             Find::File(fid) => self.cx.table.of_file(fid, MAX_LISTED),
             Find::Request(key) => self.cx.table.find_any(key.cookie, key.fid).into_iter().collect(),

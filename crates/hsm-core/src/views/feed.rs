@@ -76,20 +76,20 @@ pub(super) struct Feed {
 }
 
 impl Views {
-    pub fn watch(&mut self, on: bool) {
+    pub(crate) fn watch(&mut self, on: bool) {
         self.feed.on = on;
         if !on {
             self.feed.happened = Vec::new();
         }
     }
 
-    pub fn take_happened(&mut self) -> std::vec::Drain<'_, Happening> {
+    pub(crate) fn take_happened(&mut self) -> std::vec::Drain<'_, Happening> {
         self.feed.happened.drain(..)
     }
 
     /// Logs a change of a request and adds it to the feed. `mover` runs the request, or ran it until this
     /// step.
-    pub fn request_changed(
+    pub(crate) fn request_changed(
         &mut self,
         cx: &Context,
         handle: Handle,
@@ -117,7 +117,7 @@ impl Views {
     }
 
     /// Adds a change of a mover to the feed.
-    pub fn mover_changed(&mut self, cx: &Context, id: &str, change: MoverChange) {
+    pub(crate) fn mover_changed(&mut self, cx: &Context, id: &str, change: MoverChange) {
         if self.feed.on {
             let subject = Subject::Mover { id: id.into(), change };
             self.feed.happened.push(Happening { at: cx.now.wall, subject });

@@ -30,7 +30,7 @@ const MAX_COUNTED_KEYS: usize = 4096;
 
 /// The result of the request that is about to be removed.
 #[derive(Debug)]
-pub struct PendingOutcome {
+pub(crate) struct PendingOutcome {
     handle: Handle,
     /// The last mover that ran the request, and for how long.
     pub ran: Option<(Arc<str>, Duration)>,
@@ -46,7 +46,7 @@ impl Default for PendingOutcome {
 
 /// Completed requests and their statistics.
 #[derive(Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     pub(super) ring: VecDeque<Ended>,
     /// Completed requests that the shell has not yet written to the record files; `None` if recording is off.
     unrecorded: Option<Vec<Ended>>,
@@ -62,7 +62,7 @@ pub struct History {
 
 /// The completion statistics of one owner.
 #[derive(Debug, Default)]
-pub struct OwnerStatistics {
+pub(crate) struct OwnerStatistics {
     pub done: u64,
     pub failed: u64,
     pub pace: Window,
@@ -119,13 +119,13 @@ impl Views {
     }
 
     /// Counts a newly admitted request.
-    pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
+    pub(crate) fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         self.report_join(cx, handle);
         self.flow(cx, handle).waiting += 1;
     }
 
     /// Counts a request that is being dispatched.
-    pub fn started(&mut self, cx: &Context, handle: Handle) {
+    pub(crate) fn started(&mut self, cx: &Context, handle: Handle) {
         let flow = self.flow(cx, handle);
         flow.waiting = flow.waiting.saturating_sub(1);
         flow.running += 1;
@@ -133,7 +133,7 @@ impl Views {
 
     /// Counts a request that is being taken from its mover. If it is removed in the same step, the history
     /// names that mover.
-    pub fn stopped(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
+    pub(crate) fn stopped(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
         let request = cx.table.at(handle);
         let since = request.queued + Duration::from_millis(u64::from(request.waited_ms));
         let mover = movers.at(request.owner).id.clone();
@@ -145,7 +145,7 @@ impl Views {
 
     /// Sets the outcome of a request that is about to be removed. Without this call, the outcome is
     /// `Dropped`.
-    pub fn set_outcome(&mut self, handle: Handle, outcome: Outcome, status: i32) {
+    pub(crate) fn set_outcome(&mut self, handle: Handle, outcome: Outcome, status: i32) {
         let pending_outcome = self.history.pending_outcome_of(handle);
         pending_outcome.outcome = outcome;
         pending_outcome.status = status;
@@ -153,14 +153,14 @@ impl Views {
 
     /// Sets the outcome to `Dropped` with ENOENT (unknown to the MDT), unless the request already has a
     /// pending result.
-    pub fn set_unknown_at_mdt(&mut self, handle: Handle) {
+    pub(crate) fn set_unknown_at_mdt(&mut self, handle: Handle) {
         if self.history.pending_outcome.handle != handle {
             self.set_outcome(handle, Outcome::Dropped, ENOENT);
         }
     }
 
     /// Logs, counts and adds to the history a request that is being removed.
-    pub fn completed(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
+    pub(crate) fn completed(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
         self.report_completed(cx, handle);
         let result = std::mem::take(self.history.pending_outcome_of(handle));
         log_completed(cx, handle, &result);
@@ -247,11 +247,11 @@ impl Views {
         if pending_outcome.status == 0 { tally.done += 1 } else { tally.failed += 1 }
     }
 
-    pub fn record_ends(&mut self) {
+    pub(crate) fn record_ends(&mut self) {
         self.history.unrecorded.get_or_insert_default();
     }
 
-    pub fn unrecorded(&mut self) -> Option<&mut Vec<Ended>> {
+    pub(crate) fn unrecorded(&mut self) -> Option<&mut Vec<Ended>> {
         self.history.unrecorded.as_mut()
     }
 }
@@ -264,26 +264,26 @@ fn matches(query: &HistoryQuery, entry: &Ended) -> bool {
 }
 
 impl Inspector<'_> {
-    pub fn history(&self, query: &HistoryQuery) -> Vec<Ended> {
+    pub(crate) fn history(&self, query: &HistoryQuery) -> Vec<Ended> {
         let most = if query.most == 0 { usize::MAX } else { query.most };
         let newest_first = self.views.history.ring.iter().rev();
         newest_first.filter(|entry| matches(query, entry)).take(most).cloned().collect()
     }
 
-    pub fn history_kept(&self) -> (usize, usize) {
+    pub(crate) fn history_kept(&self) -> (usize, usize) {
         (self.views.history.ring.len(), self.cx.config.history_size)
     }
 
-    pub fn flows(&self) -> Vec<(Action, u32, Flow)> {
+    pub(crate) fn flows(&self) -> Vec<(Action, u32, Flow)> {
         self.views.history.flows.iter().map(|(&(kind, id), flow)| (kind.action(), id, flow.clone())).collect()
     }
 
-    pub fn errors(&self) -> Vec<(i32, u64)> {
+    pub(crate) fn errors(&self) -> Vec<(i32, u64)> {
         self.views.history.errors.iter().map(|(&errno, &count)| (errno, count)).collect()
     }
 
     /// Returns the numbers of waiting and running requests by kind, for the invariant check.
-    pub fn flow_totals(&self) -> ([u64; 3], [u64; 3]) {
+    pub(crate) fn flow_totals(&self) -> ([u64; 3], [u64; 3]) {
         let mut totals = ([0; 3], [0; 3]);
         for ((kind, _), flow) in &self.views.history.flows {
             totals.0[kind.at()] += flow.waiting;

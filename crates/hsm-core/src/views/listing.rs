@@ -28,7 +28,7 @@ pub type BySequence = BTreeMap<(u64, Action), BTreeMap<RequestState, u64>>;
 const MAX_SCANNED_ENTRIES: usize = 8192;
 
 impl Inspector<'_> {
-    pub fn count_by_sequence(&self, from: ListCursor, counts: &mut BySequence) -> Option<ListCursor> {
+    pub(crate) fn count_by_sequence(&self, from: ListCursor, counts: &mut BySequence) -> Option<ListCursor> {
         let mut cursor = from.0;
         let mut budget = MAX_SCANNED_ENTRIES;
         while let Some(handle) = cursor.next(&self.cx.table, &mut budget) {
@@ -39,7 +39,7 @@ impl Inspector<'_> {
         cursor.unless_finished(&self.cx.table).map(ListCursor)
     }
 
-    pub fn list_requests(&self, from: ListCursor, select: &Select, most: usize) -> ListPart {
+    pub(crate) fn list_requests(&self, from: ListCursor, select: &Select, most: usize) -> ListPart {
         let mut cursor = from.0;
         let mut budget = MAX_SCANNED_ENTRIES;
         let mut requests = Vec::new();

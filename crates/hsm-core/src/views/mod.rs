@@ -59,12 +59,12 @@ pub(super) enum ViewTimer {
 }
 
 impl Views {
-    pub fn timers(&self) -> &Deadlines<ViewTimer> {
+    pub(crate) fn timers(&self) -> &Deadlines<ViewTimer> {
         &self.timers
     }
 
     /// Removes a timer that has expired. [`Self::due`] follows.
-    pub fn disarm(&mut self, timer: ViewTimer) {
+    pub(crate) fn disarm(&mut self, timer: ViewTimer) {
         self.timers.clear(&timer);
     }
 }

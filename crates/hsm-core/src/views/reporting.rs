@@ -17,7 +17,7 @@ use crate::table::{Bookmark, NO_REPORT, Place, REPORTED, report_name};
 
 /// An event that is written to a reporting file.
 #[derive(Debug, Clone, Copy)]
-pub enum ReportLine {
+pub(crate) enum ReportLine {
     New,
     /// The request was queued. This is reported only if the queue belongs to a single mover.
     Assign,
@@ -92,7 +92,7 @@ impl ProgressScan {
 
 /// All reporting files.
 #[derive(Debug, Default)]
-pub struct Reports {
+pub(crate) struct Reports {
     files: Interned<ReportId, String, ReportFile>,
     /// Files that no request reports to.
     ended: BTreeSet<ReportId>,
@@ -196,7 +196,7 @@ impl Views {
     }
 
     /// Writes a line to the reporting file of a request, if it has one.
-    pub fn report(
+    pub(crate) fn report(
         &mut self,
         cx: &Context,
         dispatch: &Dispatch,
@@ -236,7 +236,7 @@ impl Views {
     }
 
     /// Stops the periodic reports if the new configuration has no reporting files.
-    pub fn reconfigure(&mut self, cx: &Context) {
+    pub(crate) fn reconfigure(&mut self, cx: &Context) {
         if cx.config.reporting_hint.is_none() {
             self.timers.clear(&ViewTimer::Report);
         }
@@ -244,7 +244,7 @@ impl Views {
 
     /// Handles the end of a reporting interval: removes unused files and starts to report the progress of
     /// queued restores.
-    pub fn due(&mut self, cx: &Context, dispatch: &Dispatch, timer: ViewTimer, effects: &mut Effects) {
+    pub(crate) fn due(&mut self, cx: &Context, dispatch: &Dispatch, timer: ViewTimer, effects: &mut Effects) {
         let ViewTimer::Report = timer;
         for id in self.reports.ended.clone() {
             let file = self.reports.files.at_mut(id);
@@ -265,7 +265,7 @@ impl Views {
     }
 
     /// Continues to write `progress` lines, within `budget`.
-    pub fn report_slice(
+    pub(crate) fn report_slice(
         &mut self,
         cx: &mut Context,
         dispatch: &Dispatch,

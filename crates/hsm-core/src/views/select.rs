@@ -18,7 +18,7 @@ impl Inspector<'_> {
     }
 
     /// Returns whether the request matches `select`.
-    pub fn selected(&self, handle: Handle, select: &Select) -> bool {
+    pub(crate) fn selected(&self, handle: Handle, select: &Select) -> bool {
         let request = self.cx.table.at(handle);
         select.running.is_none_or(|running| running == (request.state == State::Running))
             && (select.fids.is_empty() || select.fids.contains(&request.fid))
@@ -34,7 +34,7 @@ impl Inspector<'_> {
     }
 
     /// Builds the view of a request for operators.
-    pub fn request_view(&self, handle: Handle) -> RequestView {
+    pub(crate) fn request_view(&self, handle: Handle) -> RequestView {
         let request = self.cx.table.at(handle);
         let class = self.queues.classes.at(request.class).key;
         RequestView {

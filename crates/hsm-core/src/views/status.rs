@@ -60,7 +60,7 @@ impl Chunk<'_> {
 
 impl Inspector<'_> {
     /// Appends about `limit` bytes of a reply to `out`.
-    pub fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
+    pub(crate) fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
         let end = out.len().saturating_add(limit.max(1));
         let mut chunk = Chunk { now, run, out, end, scan_budget: MAX_SCANNED_REQUESTS, then: Vec::new() };
         while !chunk.is_full()

@@ -64,13 +64,13 @@ pub(crate) struct StatusRun {
 
 /// All `status` replies in progress.
 #[derive(Debug, Default)]
-pub struct StatusRuns {
+pub(crate) struct StatusRuns {
     runs: BTreeMap<u64, StatusRun>,
     next: u64,
 }
 
 impl Views {
-    pub fn start_status(&mut self, cx: &Context, conn: ConnId, verbose: i64, effects: &mut Effects) {
+    pub(crate) fn start_status(&mut self, cx: &Context, conn: ConnId, verbose: i64, effects: &mut Effects) {
         self.status.next += 1;
         let number = self.status.next;
         let run = StatusRun {
@@ -85,7 +85,7 @@ impl Views {
     }
 
     /// Removes a suspended reply from the table and returns it, so that it can be continued.
-    pub fn resume_status(&mut self, cx: &mut Context, cursor: StatusCursor) -> Option<StatusRun> {
+    pub(crate) fn resume_status(&mut self, cx: &mut Context, cursor: StatusCursor) -> Option<StatusRun> {
         let mut run = self.status.runs.remove(&cursor.0)?;
         if let Some(bookmark) = run.bookmark.take() {
             // The request may have left the list while the reply was suspended. The bookmark has moved on in
@@ -96,7 +96,12 @@ impl Views {
     }
 
     /// Keeps an unfinished reply for its next chunk. Returns `true` if the reply is complete instead.
-    pub fn suspend_status(&mut self, cx: &mut Context, cursor: StatusCursor, mut run: StatusRun) -> bool {
+    pub(crate) fn suspend_status(
+        &mut self,
+        cx: &mut Context,
+        cursor: StatusCursor,
+        mut run: StatusRun,
+    ) -> bool {
         match run.steps.front() {
             None => return true,
             Some(&StatusStep::List(at)) => run.bookmark = Some(cx.table.bookmark(at)),

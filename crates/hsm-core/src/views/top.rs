@@ -17,9 +17,9 @@ use crate::ids::{ClassId, Handle, HostId, Id, MoverId, TagId};
 use crate::table::Place;
 
 /// The maximum number of classes, batches or owners scanned in one step.
-pub const MAX_SCANNED_PER_STEP: u32 = 4096;
+pub(crate) const MAX_SCANNED_PER_STEP: u32 = 4096;
 /// The maximum number of movers scanned in one step. It is lower because each mover is copied.
-pub const MAX_MOVERS_PER_STEP: usize = 256;
+pub(crate) const MAX_MOVERS_PER_STEP: usize = 256;
 
 fn rate(pace: Window, now: Now) -> f64 {
     let (failed, done) = pace.counts(RATE_WINDOW, now.mono);
@@ -96,7 +96,7 @@ impl Inspector<'_> {
         handle.is_some().then(|| now.mono.since(self.cx.table.at(handle).queued))
     }
 
-    pub fn top_step(&self, walk: &mut TopWalk, now: Now) -> bool {
+    pub(crate) fn top_step(&self, walk: &mut TopWalk, now: Now) -> bool {
         let Some(stage) = walk.stage.take() else {
             return true;
         };

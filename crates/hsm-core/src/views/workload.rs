@@ -28,7 +28,7 @@ fn has_succeeded(request: &Ended) -> bool {
 
 impl Inspector<'_> {
     /// Returns whether the daemon can use more requests, and for which archives it cannot.
-    pub fn workload(&self) -> Workload {
+    pub(crate) fn workload(&self) -> Workload {
         // Find the movers that accept requests.
         let mut has_unavailable_destination = false;
         let mut usable = Vec::new();
@@ -66,7 +66,7 @@ impl Inspector<'_> {
         }
     }
 
-    pub fn file_activities(&self, fids: &[Fid]) -> Vec<FileActivity> {
+    pub(crate) fn file_activities(&self, fids: &[Fid]) -> Vec<FileActivity> {
         let mut histories: FxHashMap<_, _> = fids.iter().map(|&fid| (fid, FileHistory::default())).collect();
         let newest_first = self.views.history.ring.iter().rev().take(MAX_SCANNED_COMPLETIONS);
         for request in newest_first.filter(|request| request.action != Action::Restore) {

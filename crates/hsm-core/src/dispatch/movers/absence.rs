@@ -13,7 +13,7 @@ use crate::event::ConnId;
 use crate::ids::{Handle, MoverId};
 
 /// The next cleanup step for a mover that is gone, or that reconnected without claiming its requests.
-pub enum Cleanup {
+pub(crate) enum Cleanup {
     /// This request must be taken from its mover.
     Request(Handle),
     /// This mover is disconnected and has no requests left.
@@ -23,7 +23,7 @@ pub enum Cleanup {
 impl Movers {
     /// Starts the grace period, during which a disconnected mover keeps its requests. Returns `false` if the
     /// mover gets none.
-    pub fn begin_grace(&mut self, cx: &Context, mover: MoverId) -> bool {
+    pub(crate) fn begin_grace(&mut self, cx: &Context, mover: MoverId) -> bool {
         let entry = self.entries.at(mover);
         let mut until = entry.lease_until.unwrap_or(Mono(0));
         if entry.host.is_some() {
@@ -37,13 +37,18 @@ impl Movers {
     }
 
     /// Restarts the grace period of a disconnected mover.
-    pub fn renew_grace(&mut self, cx: &Context, mover: MoverId) {
+    pub(crate) fn renew_grace(&mut self, cx: &Context, mover: MoverId) {
         self.entries.at_mut(mover).disconnected_at = cx.now.wall;
         self.timers.set(MoverTimer::Grace(mover), cx.now.mono + cx.config.client_grace);
     }
 
     /// Replaces a disconnected mover with the connection that was waiting to use its id, if there is one.
-    pub fn successor(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) -> Option<AcceptedEhlo> {
+    pub(crate) fn successor(
+        &mut self,
+        cx: &Context,
+        mover: MoverId,
+        effects: &mut Effects,
+    ) -> Option<AcceptedEhlo> {
         let host = self.entries.at(mover).host;
         let (conn, ehlo, _) = self.claims.remove(&host)?;
         self.timers.clear(&MoverTimer::Probe(host));
@@ -54,7 +59,7 @@ impl Movers {
 
     /// Marks the requests that the mover received up to the sequence number `up_to` for requeuing. Returns
     /// `false` if it runs no requests.
-    pub fn retire(&mut self, mover: MoverId, up_to: u64) -> bool {
+    pub(crate) fn retire(&mut self, mover: MoverId, up_to: u64) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.active.is_empty() {
             return false;
@@ -64,7 +69,7 @@ impl Movers {
         true
     }
 
-    pub fn next_cleanup(&mut self, cx: &Context) -> Option<Cleanup> {
+    pub(crate) fn next_cleanup(&mut self, cx: &Context) -> Option<Cleanup> {
         loop {
             let mover = *self.retiring.first()?;
             let entry = self.entries.at(mover);
@@ -82,7 +87,7 @@ impl Movers {
 
 impl Dispatch {
     /// Handles a closed connection and returns its mover. The caller must then call [`Movers::begin_grace`].
-    pub fn disconnect(&mut self, cx: &mut Context, conn: ConnId) -> Option<MoverId> {
+    pub(crate) fn disconnect(&mut self, cx: &mut Context, conn: ConnId) -> Option<MoverId> {
         let mover = self.movers.conns.remove(&conn)?;
         if let Some((&host, _)) = self.movers.claims.iter().find(|(_, claim)| claim.0 == conn) {
             self.movers.claims.remove(&host);
@@ -108,7 +113,7 @@ impl Dispatch {
 
     /// Removes a disconnected mover that runs no requests. Its name is removed too, unless requests are
     /// queued for it.
-    pub fn forget_mover(&mut self, mover: MoverId, effects: &mut Effects) {
+    pub(crate) fn forget_mover(&mut self, mover: MoverId, effects: &mut Effects) {
         self.movers.timers.clear(&MoverTimer::Grace(mover));
         self.movers.forget_movable(mover, effects);
         let entry = self.movers.entries.at(mover);

@@ -13,7 +13,7 @@ use crate::table::{CANCELLING, ITEM_BYTES};
 
 /// A cancel for a running request.
 #[derive(Debug)]
-pub struct Cancel {
+pub(crate) struct Cancel {
     /// The cancel as the mover receives it.
     pub item: ActionItem,
     pub sent: bool,
@@ -21,7 +21,7 @@ pub struct Cancel {
 }
 
 impl Movers {
-    pub fn cancel_of(&self, handle: Handle) -> Option<&Cancel> {
+    pub(crate) fn cancel_of(&self, handle: Handle) -> Option<&Cancel> {
         self.cancels.get(&handle)
     }
 
@@ -37,7 +37,7 @@ impl Movers {
     }
 
     /// Removes and returns the cancel of a running request, if it has one.
-    pub fn drop_cancel(&mut self, cx: &mut Context, handle: Handle) -> Option<Cancel> {
+    pub(crate) fn drop_cancel(&mut self, cx: &mut Context, handle: Handle) -> Option<Cancel> {
         let cancel = self.cancels.remove(&handle)?;
         let owner = cx.table.at(handle).owner;
         cx.table.set(handle, CANCELLING, false);
@@ -98,7 +98,7 @@ impl Movers {
 
 impl Dispatch {
     /// Queues a cancel for a running request. It is sent to the mover before any other work.
-    pub fn cancel(
+    pub(crate) fn cancel(
         &mut self,
         cx: &mut Context,
         handle: Handle,

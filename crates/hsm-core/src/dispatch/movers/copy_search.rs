@@ -17,7 +17,7 @@ const DEFAULT_MAX_MISSES: u32 = 3;
 
 /// A mover's reports of missing copies since it last found one, or since its quarantine changed.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct CopyMisses {
+pub(crate) struct CopyMisses {
     pub(super) reported: u32,
     /// How many of these copies another mover found.
     disproved: u32,
@@ -50,7 +50,7 @@ impl Movers {
     }
 
     /// Returns whether a mover is left that has not searched for the copy.
-    pub fn untried_for_copy(&self, target: Target, tried: &[String]) -> UntriedMover {
+    pub(crate) fn untried_for_copy(&self, target: Target, tried: &[String]) -> UntriedMover {
         let mut known = self.connected.values().chain(self.disconnected.values());
         if self.next_for_copy(target, tried).is_some() {
             UntriedMover::Available
@@ -68,7 +68,7 @@ impl Dispatch {
     ///
     /// The quarantine covers all actions: a mover whose archive is not mounted would write new copies to its
     /// local disk.
-    pub fn blame_for_missed_copy(&mut self, cx: &mut Context, mover: MoverId) -> Option<MoverChange> {
+    pub(crate) fn blame_for_missed_copy(&mut self, cx: &mut Context, mover: MoverId) -> Option<MoverChange> {
         let name = self.movers.entries.at(mover).id.clone();
         let policy = self.movers.policies.get_mut(&name);
         let misses = &mut policy.copy_misses;

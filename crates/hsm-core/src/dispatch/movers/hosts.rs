@@ -9,7 +9,7 @@ const MAX_HOST_NAMES: usize = 65_536;
 
 /// A mover name.
 #[derive(Debug)]
-pub struct Host {
+pub(crate) struct Host {
     pub name: Box<str>,
     /// Set if a host mapping or the locator uses the name. It is then never removed, because tapes and
     /// unqueued requests may refer to it.
@@ -19,7 +19,7 @@ pub struct Host {
 }
 
 impl Movers {
-    pub fn host(&self, host: HostId) -> &Host {
+    pub(crate) fn host(&self, host: HostId) -> &Host {
         self.hosts.at(host)
     }
 
@@ -54,7 +54,7 @@ impl Movers {
     }
 
     /// Returns the mover with this name, connected or not.
-    pub fn mover_named(&self, name: &str) -> Option<MoverId> {
+    pub(crate) fn mover_named(&self, name: &str) -> Option<MoverId> {
         let host = self.hosts.find(name)?;
         Some(self.host(host).mover).filter(|&mover| mover.is_some())
     }
@@ -67,7 +67,7 @@ impl Movers {
     }
 
     /// Returns the connected movers of these hosts.
-    pub fn connected_of(&self, hosts: &[HostId]) -> impl Iterator<Item = MoverId> {
+    pub(crate) fn connected_of(&self, hosts: &[HostId]) -> impl Iterator<Item = MoverId> {
         hosts
             .iter()
             .map(|&host| self.host(host).mover)

@@ -35,7 +35,7 @@ impl Movers {
         u64::try_from(lease.as_millis()).unwrap_or(u64::MAX)
     }
 
-    pub fn renew_lease(
+    pub(crate) fn renew_lease(
         &mut self,
         cx: &Context,
         Peer { conn, mover }: Peer,
@@ -49,7 +49,7 @@ impl Movers {
     /// Returns whether a mover's requests should get keepalives. A connected mover qualifies unless its lease
     /// has expired. A disconnected mover always qualifies, because its requests are requeued when its grace
     /// period ends.
-    pub fn is_alive(&self, mover: MoverId, now: Mono) -> bool {
+    pub(crate) fn is_alive(&self, mover: MoverId, now: Mono) -> bool {
         let mover = self.entries.at(mover);
         !mover.is_connected() || mover.lease_until.is_none_or(|until| until > now)
     }
@@ -94,7 +94,7 @@ impl Movers {
 
     /// Returns whether a running request may be a restore that is bound to its mover, so that no other mover
     /// can complete it.
-    pub fn may_be_bound(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn may_be_bound(&self, cx: &Context, handle: Handle) -> bool {
         let request = cx.table.at(handle);
         let owner = self.entries.at(request.owner);
         cx.config.ask_lustre

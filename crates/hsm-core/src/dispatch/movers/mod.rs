@@ -112,16 +112,16 @@ pub(crate) enum MoverTimer {
 }
 
 impl Movers {
-    pub fn timers(&self) -> &Deadlines<MoverTimer> {
+    pub(crate) fn timers(&self) -> &Deadlines<MoverTimer> {
         &self.timers
     }
 
     /// Removes a timer that has expired. [`Self::due`] follows.
-    pub fn disarm(&mut self, timer: MoverTimer) {
+    pub(crate) fn disarm(&mut self, timer: MoverTimer) {
         self.timers.clear(&timer);
     }
 
-    pub fn view(&self) -> MoversView<'_> {
+    pub(crate) fn view(&self) -> MoversView<'_> {
         MoversView {
             connected: &self.connected,
             absent: &self.disconnected,
@@ -130,15 +130,15 @@ impl Movers {
         }
     }
 
-    pub fn at(&self, mover: MoverId) -> &Mover {
+    pub(crate) fn at(&self, mover: MoverId) -> &Mover {
         self.entries.at(mover)
     }
 
-    pub fn peer(&self, conn: ConnId) -> Option<Peer> {
+    pub(crate) fn peer(&self, conn: ConnId) -> Option<Peer> {
         self.conns.get(&conn).map(|&mover| Peer { conn, mover })
     }
 
-    pub fn connected_movers(&self) -> impl Iterator<Item = MoverId> {
+    pub(crate) fn connected_movers(&self) -> impl Iterator<Item = MoverId> {
         self.connected.values().copied()
     }
 
@@ -169,7 +169,7 @@ impl Movers {
 
     /// Records a mover's `done` for a request, with any status. A pending cancel is dropped, because it is
     /// too late.
-    pub fn record_done(&mut self, cx: &mut Context, handle: Handle, good: bool) {
+    pub(crate) fn record_done(&mut self, cx: &mut Context, handle: Handle, good: bool) {
         self.drop_cancel(cx, handle);
         let entry = self.entries.at_mut(cx.table.at(handle).owner);
         entry.pace.add(RATE_WINDOW, cx.now.mono, good);
@@ -179,14 +179,19 @@ impl Movers {
     }
 
     /// Counts a completed request that was not cancelled.
-    pub fn count_done(&mut self, cx: &mut Context, mover: MoverId, kind: Kind) {
+    pub(crate) fn count_done(&mut self, cx: &mut Context, mover: MoverId, kind: Kind) {
         cx.counts.done[kind.at()] += 1;
         self.entries.at_mut(mover).done[kind.at()] += 1;
     }
 
     /// Handles an expired timer. Call it repeatedly until it returns `None` or a result that is documented as
     /// the last.
-    pub fn due(&mut self, cx: &mut Context, timer: MoverTimer, effects: &mut Effects) -> Option<MoverDue> {
+    pub(crate) fn due(
+        &mut self,
+        cx: &mut Context,
+        timer: MoverTimer,
+        effects: &mut Effects,
+    ) -> Option<MoverDue> {
         match timer {
             MoverTimer::Grace(mover) => return Some(MoverDue::GraceEnded(mover)),
             MoverTimer::Probe(host) => self.probe_ended(cx, host, effects),
@@ -203,12 +208,12 @@ impl Movers {
 
     /// Loads a store record about a paused archive or a mover's library. Returns `false` for any other
     /// record.
-    pub fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
+    pub(crate) fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         self.recovered_pause(cx, name, value) || self.recovered_movable(name)
     }
 
     /// Stores the quarantines and archive pauses that changed in this step.
-    pub fn persist(&mut self, cx: &Context, effects: &mut Effects) {
+    pub(crate) fn persist(&mut self, cx: &Context, effects: &mut Effects) {
         self.record_quarantines(cx, effects);
         self.record_pauses(cx, effects);
     }

@@ -47,7 +47,7 @@ const RECONNECT_PERIOD: Duration = Duration::from_secs(60);
 const RECORD: &str = "paused/";
 
 /// Returns whether an error always points to the archive, even if its request was being cancelled.
-pub fn is_archive_error(errno: i32) -> bool {
+pub(crate) fn is_archive_error(errno: i32) -> bool {
     ARCHIVE_ERRNOS.contains(&errno)
 }
 
@@ -137,7 +137,7 @@ struct Record {
 
 /// All archives that at least one mover cannot write to.
 #[derive(Debug, Default)]
-pub struct Pauses {
+pub(crate) struct Pauses {
     of: BTreeMap<u32, Pause>,
     /// For each mover and archive id, the requests that failed with ambiguous errors since the last success.
     suspects: BTreeMap<(Box<str>, u32), Vec<Target>>,
@@ -148,7 +148,7 @@ pub struct Pauses {
 }
 
 /// The change in an archive's state after a request has completed.
-pub enum ArchiveHealth {
+pub(crate) enum ArchiveHealth {
     /// The set of failed movers is unchanged.
     Unchanged(Blame),
     /// The mover was paused. The listed requests are now known to have failed because of the archive.
@@ -159,7 +159,12 @@ pub enum ArchiveHealth {
 
 impl Movers {
     /// Updates the pause state of an archive with the result of a request.
-    pub fn update_archive_health(&mut self, cx: &mut Context, handle: Handle, errno: i32) -> ArchiveHealth {
+    pub(crate) fn update_archive_health(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        errno: i32,
+    ) -> ArchiveHealth {
         // Return early in the normal case, a success while all archives work, because the rest allocates.
         let is_all_well = self.pauses.of.is_empty() && self.pauses.suspects.is_empty();
         let request = cx.table.at(handle);
@@ -295,7 +300,7 @@ impl Movers {
     }
 
     /// Returns whether a pause blocks requests of this kind and archive id for the mover.
-    pub fn is_paused_for(&self, mover: MoverId, kind: Kind, archive_id: u32) -> bool {
+    pub(crate) fn is_paused_for(&self, mover: MoverId, kind: Kind, archive_id: u32) -> bool {
         kind == Kind::Archive
             && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.blocks(&self.entries.at(mover).id))
     }
@@ -320,7 +325,7 @@ impl Movers {
     }
 
     /// Makes a dispatched ARCHIVE the trial request if its mover has failed to write to the archive before.
-    pub fn mark_if_trial(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
+    pub(crate) fn mark_if_trial(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
         if self.pauses.of.is_empty() || cx.table.at(handle).kind != Kind::Archive {
             return;
         }
@@ -453,7 +458,7 @@ impl Movers {
 }
 
 impl MoversView<'_> {
-    pub fn paused_archives(&self, cx: &Context) -> Vec<PausedArchive> {
+    pub(crate) fn paused_archives(&self, cx: &Context) -> Vec<PausedArchive> {
         let paused = self.movers.pauses.of.iter().map(|(&archive_id, pause)| PausedArchive {
             archive_id,
             errno: pause.errno,
@@ -468,7 +473,7 @@ impl MoversView<'_> {
 
 impl Dispatch {
     /// Ends the pause of an archive at an operator's request.
-    pub fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), CommandError> {
+    pub(crate) fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), CommandError> {
         if !self.movers.pauses.of.contains_key(&archive_id) {
             return Err(CommandError::NotPaused(archive_id));
         }

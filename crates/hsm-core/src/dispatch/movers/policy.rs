@@ -27,7 +27,7 @@ use crate::ids::{Handle, MoverId};
 
 /// The restrictions and statistics of a mover. They are kept by name, so they survive a disconnection.
 #[derive(Debug, Default)]
-pub struct Policy {
+pub(crate) struct Policy {
     pub drained: bool,
     /// The maximum number of concurrent requests, as set by an operator.
     pub most: Option<u32>,
@@ -84,7 +84,7 @@ impl Policy {
 
     /// Returns whether the policy restricts the mover, so that it must be kept and shown even while the mover
     /// is unknown.
-    pub fn is_restrictive(&self) -> bool {
+    pub(crate) fn is_restrictive(&self) -> bool {
         self.drained || self.most.is_some() || self.quarantine.is_some()
     }
 }
@@ -109,7 +109,7 @@ fn smaller(one: Option<u32>, other: Option<u32>) -> Option<u32> {
 
 /// The policies of all movers, by name.
 #[derive(Debug, Default)]
-pub struct Policies {
+pub(crate) struct Policies {
     /// A hash map, because it is accessed several times per request.
     by_name: HashMap<Box<str>, Policy, FxBuildHasher>,
     /// The keys of `by_name` in sorted order.
@@ -130,7 +130,7 @@ impl Policies {
     }
 
     /// Iterates over the policies in name order, starting after `name`.
-    pub fn after(&self, name: Option<&str>) -> impl Iterator<Item = (&str, &Policy)> {
+    pub(crate) fn after(&self, name: Option<&str>) -> impl Iterator<Item = (&str, &Policy)> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
         let names = self.names.range::<str, _>((from, Bound::Unbounded));
         names.filter_map(|name| Some((&**name, self.by_name.get(name)?)))
@@ -158,7 +158,7 @@ impl Policies {
 }
 
 impl Movers {
-    pub fn policy(&self, mover: MoverId) -> Option<&Policy> {
+    pub(crate) fn policy(&self, mover: MoverId) -> Option<&Policy> {
         self.policies.get(&self.entries.at(mover).id)
     }
 
@@ -188,7 +188,7 @@ impl Movers {
 
     /// Returns when the mover's rate limit allows the next request, or `None` if no rate limit is blocking
     /// it.
-    pub fn rate_limit_opens_at(&self, cx: &Context, mover: MoverId) -> Option<Mono> {
+    pub(crate) fn rate_limit_opens_at(&self, cx: &Context, mover: MoverId) -> Option<Mono> {
         let rate = cx.config.limits.of_mover(&self.entries.at(mover).id)?.rate?;
         let bucket = self.policy(mover).map_or_else(Bucket::default, |policy| policy.bucket);
         (bucket.room(rate, cx.now.mono) == 0).then(|| bucket.next_allowed_at(rate))

@@ -104,7 +104,12 @@ impl Movers {
     }
 
     /// Loads a store record about a mover's policy. Returns the mover's name, or `None` for any other record.
-    pub fn recover_policy<'a>(&mut self, cx: &Context, record: &'a str, value: &str) -> Option<&'a str> {
+    pub(crate) fn recover_policy<'a>(
+        &mut self,
+        cx: &Context,
+        record: &'a str,
+        value: &str,
+    ) -> Option<&'a str> {
         let (kind, name) = record.split_once('/').filter(|(_, name)| !name.is_empty())?;
         match kind {
             QUARANTINE => self.recovered_quarantine(cx, record, name, value),
@@ -141,7 +146,7 @@ impl Movers {
 
     /// Applies an operator's command to drain, limit or unquarantine a mover. Returns whether the policy
     /// changed.
-    pub fn apply_command(
+    pub(crate) fn apply_command(
         &mut self,
         cx: &Context,
         name: &str,

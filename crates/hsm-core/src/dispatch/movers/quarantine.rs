@@ -24,7 +24,7 @@ const MAX_BACKOFF_FACTOR: u32 = 16;
 
 /// The phase of a quarantine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Quarantine {
+pub(crate) enum Quarantine {
     /// The mover gets no requests until this time.
     Until(Mono),
     /// The mover gets one trial request, whose result ends or renews the quarantine. The handle is `NONE`
@@ -112,7 +112,7 @@ impl Movers {
     }
 
     /// Returns the connected movers that are in quarantine.
-    pub fn quarantined(&self) -> Vec<MoverId> {
+    pub(crate) fn quarantined(&self) -> Vec<MoverId> {
         let known = self.policies.quarantined.iter().filter_map(|name| self.mover_named(name));
         known.filter(|&mover| self.entries.at(mover).is_connected()).collect()
     }
@@ -121,7 +121,7 @@ impl Movers {
 impl Dispatch {
     /// Updates a mover's statistics with the result of a request that was not cancelled. Returns the
     /// resulting change of its quarantine, if any.
-    pub fn update_mover_health(
+    pub(crate) fn update_mover_health(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -186,7 +186,7 @@ impl Dispatch {
     }
 
     /// Ends the quarantine of a mover whose work no other mover can do. Returns whether it did.
-    pub fn release_if_needed(&mut self, mover: MoverId) -> bool {
+    pub(crate) fn release_if_needed(&mut self, mover: MoverId) -> bool {
         let needed = !self.can_spare(mover);
         if needed {
             let name = self.movers.entries.at(mover).id.clone();

@@ -29,7 +29,7 @@ pub struct RefusedMover {
 }
 
 /// Refused copytools by id, each with the time of its last refusal.
-pub type Refused = BTreeMap<String, (RefusedMover, Mono)>;
+pub(crate) type Refused = BTreeMap<String, (RefusedMover, Mono)>;
 
 impl Movers {
     pub(super) fn remember_refused(&mut self, cx: &Context, conn: ConnId, ehlo: &Ehlo) {
@@ -52,7 +52,7 @@ impl Movers {
 }
 
 impl MoversView<'_> {
-    pub fn refused_movers(&self, now: Now) -> Vec<RefusedMover> {
+    pub(crate) fn refused_movers(&self, now: Now) -> Vec<RefusedMover> {
         let recent = self.movers.refused.values().filter(|(_, at)| now.mono.since(*at) < REPORT_DURATION);
         recent.map(|(refused, _)| refused.clone()).collect()
     }

@@ -20,7 +20,7 @@ use crate::table::List;
 
 /// A connected peer, or a disconnected mover.
 #[derive(Debug, Default)]
-pub struct Mover {
+pub(crate) struct Mover {
     /// The id from the mover's `ehlo`, or `host:port` if it sent none.
     pub id: Arc<str>,
     /// Distinguishes this record from others that reuse the same `MoverId`.
@@ -67,31 +67,31 @@ pub struct Mover {
 }
 
 impl Mover {
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.conn.is_some()
     }
 
     /// Returns whether this is a connected mover, as opposed to a disconnected one or a client.
-    pub fn is_present(&self) -> bool {
+    pub(crate) fn is_present(&self) -> bool {
         self.is_connected() && self.is_mover
     }
 
     /// Returns `false` for a connected mover that has stopped renewing its lease.
-    pub fn is_responsive(&self) -> bool {
+    pub(crate) fn is_responsive(&self) -> bool {
         self.liveness == Liveness::Responsive
     }
 
     /// Returns whether the mover serves this archive. A mover that listed no archive ids serves all.
-    pub fn serves(&self, archive_id: u32) -> bool {
+    pub(crate) fn serves(&self, archive_id: u32) -> bool {
         self.archive_ids.is_empty() || self.archive_ids.contains(&archive_id)
     }
 
-    pub fn load(&self) -> u64 {
+    pub(crate) fn load(&self) -> u64 {
         self.running.iter().map(|&running| u64::from(running)).sum()
     }
 
     /// Returns how many more requests of this kind the mover can take.
-    pub fn room(&self, kind: usize) -> u32 {
+    pub(crate) fn room(&self, kind: usize) -> u32 {
         let Some(recv) = self.recv else {
             return 0;
         };
@@ -123,11 +123,11 @@ pub enum MoverChange {
 }
 
 impl Movers {
-    pub fn set_report(&mut self, mover: MoverId, report: Box<MoverReport>) {
+    pub(crate) fn set_report(&mut self, mover: MoverId, report: Box<MoverReport>) {
         self.entries.at_mut(mover).report = Some(report);
     }
 
-    pub fn peer_named(&mut self, conn: ConnId, peer: String) {
+    pub(crate) fn peer_named(&mut self, conn: ConnId, peer: String) {
         if let Some(&mover) = self.conns.get(&conn) {
             let entry = self.entries.at_mut(mover);
             if entry.host.is_none() {
@@ -169,7 +169,7 @@ impl Movers {
 
 impl Dispatch {
     /// Registers a new connection.
-    pub fn connect(&mut self, cx: &mut Context, conn: ConnId, peer: String) {
+    pub(crate) fn connect(&mut self, cx: &mut Context, conn: ConnId, peer: String) {
         let order = cx.table.next_sequence();
         let mover = Mover {
             id: peer.into(),

@@ -21,20 +21,20 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The smallest receive buffer that `recv` accepts, in bytes. As in the C coordinatool 0.4, this is one item
 /// plus 100 bytes.
-pub const MIN_BUFFER_BYTES: u64 = 172;
+pub(crate) const MIN_BUFFER_BYTES: u64 = 172;
 
 /// The error of the C coordinatool for a second `ehlo` on one connection.
-pub const EHLO_TWICE: &str = "Client cannot send EHLO twice";
+pub(crate) const EHLO_TWICE: &str = "Client cannot send EHLO twice";
 
 /// A connection, and the record of the mover or client behind it.
 #[derive(Debug, Clone, Copy)]
-pub struct Peer {
+pub(crate) struct Peer {
     pub conn: ConnId,
     pub mover: MoverId,
 }
 
 /// An `ehlo` that has been accepted but not answered yet.
-pub struct AcceptedEhlo {
+pub(crate) struct AcceptedEhlo {
     pub peer: Peer,
     /// The requests that the mover claims to be running.
     pub running: Vec<ActionItem>,
@@ -43,7 +43,7 @@ pub struct AcceptedEhlo {
 }
 
 /// The initial state of a reply to `recv`.
-pub struct RecvReply {
+pub(crate) struct RecvReply {
     pub conn: ConnId,
     pub max_bytes: u64,
     /// The sequence number at which the mover started to wait.
@@ -53,14 +53,14 @@ pub struct RecvReply {
 }
 
 impl Movers {
-    pub fn ehlo_bad_archive_id(&self, Peer { conn, mover }: Peer, effects: &mut Effects) {
+    pub(crate) fn ehlo_bad_archive_id(&self, Peer { conn, mover }: Peer, effects: &mut Effects) {
         let error = if self.entries.at(mover).sent_ehlo { EHLO_TWICE } else { "Bad archive id in list" };
         effects.refuse(conn, "ehlo", EINVAL, error);
     }
 
     /// Handles an `ehlo`. Returns `None` if it was refused, or if it must wait for the probe of another
     /// connection with the same id.
-    pub fn ehlo(
+    pub(crate) fn ehlo(
         &mut self,
         cx: &Context,
         peer: Peer,
@@ -174,7 +174,7 @@ impl Movers {
 
     /// Confirms that a reconnected mover still runs a request. The request gets a new sequence number and
     /// moves to the end of the mover's list, so that it is not requeued.
-    pub fn relink_active(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
+    pub(crate) fn relink_active(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let active = &mut self.entries.at_mut(mover).active;
         cx.table.unlink(active, handle);
         cx.table.link(active, Handle::NONE, handle);
@@ -185,7 +185,7 @@ impl Movers {
 
     /// Returns whether the peer has sent an `ehlo` and is not waiting for the probe of another connection
     /// with its id.
-    pub fn is_introduced(&self, mover: MoverId) -> bool {
+    pub(crate) fn is_introduced(&self, mover: MoverId) -> bool {
         let entry = self.entries.at(mover);
         entry.sent_ehlo
             && (entry.host.is_some() || !self.claims.values().any(|(conn, ..)| Some(*conn) == entry.conn))
@@ -193,7 +193,13 @@ impl Movers {
 
     /// Replies to an `ehlo` with the requests that the mover must abandon. Its unclaimed requests up to the
     /// sequence number `before` are requeued.
-    pub fn finish_ehlo(&mut self, cx: &Context, accepted: AcceptedEhlo, before: u64, effects: &mut Effects) {
+    pub(crate) fn finish_ehlo(
+        &mut self,
+        cx: &Context,
+        accepted: AcceptedEhlo,
+        before: u64,
+        effects: &mut Effects,
+    ) {
         let AcceptedEhlo { peer: Peer { conn, mover }, refused, .. } = accepted;
         self.retire(mover, before);
         let lease_ms = self.grant_lease(cx, mover);
@@ -209,7 +215,7 @@ impl Movers {
     }
 
     /// Replies to an `ehlo` while the store is still being read. The message itself is processed later.
-    pub fn answer_early(
+    pub(crate) fn answer_early(
         &mut self,
         cx: &Context,
         Peer { conn, mover }: Peer,
@@ -223,7 +229,7 @@ impl Movers {
     }
 
     /// Clears a mover's waiting state and starts its reply. Returns `None` if it is not waiting in `recv`.
-    pub fn stop_waiting(&mut self, cx: &mut Context, mover: MoverId) -> Option<RecvReply> {
+    pub(crate) fn stop_waiting(&mut self, cx: &mut Context, mover: MoverId) -> Option<RecvReply> {
         let entry = self.entries.at_mut(mover);
         let conn = entry.conn?;
         let max_bytes = entry.recv?.max_bytes;
@@ -232,7 +238,7 @@ impl Movers {
     }
 
     /// Restores the waiting state of a mover for which there was no work, so that it keeps its position.
-    pub fn keep_waiting(&mut self, mover: MoverId, since: u64) {
+    pub(crate) fn keep_waiting(&mut self, mover: MoverId, since: u64) {
         self.entries.at_mut(mover).waiting = Some(since);
     }
 }
@@ -240,7 +246,7 @@ impl Movers {
 impl Dispatch {
     /// Handles a `recv`, after which the mover waits for work. Returns whether this was the first accepted
     /// `recv` on its connection.
-    pub fn recv(
+    pub(crate) fn recv(
         &mut self,
         cx: &mut Context,
         Peer { conn, mover }: Peer,

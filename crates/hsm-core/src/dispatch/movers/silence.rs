@@ -14,7 +14,7 @@ use crate::ids::{Handle, MoverId};
 
 /// Whether a connected mover renews its lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Liveness {
+pub(crate) enum Liveness {
     /// It renews its lease, has none, or is disconnected.
     #[default]
     Responsive,
@@ -90,7 +90,7 @@ impl Movers {
     }
 
     /// Ends the silence of a mover that renews its lease. Returns whether it was silent.
-    pub fn end_silence(&mut self, mover: MoverId) -> bool {
+    pub(crate) fn end_silence(&mut self, mover: MoverId) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.liveness != Liveness::Silent {
             return false;
@@ -105,7 +105,7 @@ impl Movers {
     ///
     /// A renewed lease would let the mover continue requests that other movers have. Only the reply to an
     /// `ehlo` can tell it which ones to abandon.
-    pub fn close_if_evicted(&mut self, Peer { conn, mover }: Peer, effects: &mut Effects) -> bool {
+    pub(crate) fn close_if_evicted(&mut self, Peer { conn, mover }: Peer, effects: &mut Effects) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.liveness == Liveness::Evicted {
             entry.liveness = Liveness::Closing;
@@ -116,7 +116,7 @@ impl Movers {
 }
 
 impl MoversView<'_> {
-    pub fn unresponsive_movers(&self) -> Vec<UnresponsiveMover> {
+    pub(crate) fn unresponsive_movers(&self) -> Vec<UnresponsiveMover> {
         let connected = self.connected.values().map(|&mover| self.movers.at(mover));
         connected
             .filter(|entry| !entry.is_responsive())
