@@ -104,6 +104,7 @@ impl World {
         self.nodes.iter().position(|node| node.term().is_some_and(|term| term.id == id))
     }
 
+    /// Starts a daemon as a standby, unless the node already runs one.
     pub fn start_daemon(&mut self, node: usize) {
         if self.nodes[node].process.is_some() {
             return;
@@ -111,6 +112,9 @@ impl World {
         if std::mem::take(&mut self.nodes[node].is_silent) {
             self.release_host(node);
         }
+
+        // The last three digits of `run` go into the epoch. Making them equal lets two daemons choose the
+        // same one.
         let random = self.fault_rng.next_u64() / 2;
         let run = if self.scenario.has_equal_spread { random / 1000 * 1000 } else { random };
         let config = Config {
@@ -121,6 +125,7 @@ impl World {
             mover_lease: Duration::from_nanos(self.scenario.lease),
             has_witness: self.scenario.has_witness,
         };
+
         self.note(format_args!("daemon{node}: starts"));
         self.checker.process_started(node);
         self.nodes[node].process = Some(Process {
@@ -161,6 +166,8 @@ impl World {
         let clock = self.nodes[node].clock(self.now);
         let Some(process) = &mut self.nodes[node].process else { return Ok(()) };
         let id = process.id;
+
+        // The checker needs to know what this daemon could have known.
         match (&event, process.last_exchange) {
             (Event::Exchanged(Ok(observation)), Some((_, sent, epoch))) => {
                 self.checker.shown(node, epoch);
@@ -177,6 +184,7 @@ impl World {
             (Event::MoverReported(epoch), _) => self.checker.shown(node, *epoch),
             _ => {}
         }
+
         let has_observed = matches!(event, Event::Exchanged(_));
         let mut effects = Vec::new();
         process.election.handle(clock, event, &mut effects);
@@ -189,13 +197,16 @@ impl World {
         Ok(())
     }
 
+    /// Carries out an effect of a daemon's election.
     fn election_effect(&mut self, id: ProcessId, effect: Effect) -> Step {
         let node = id.node;
         if !matches!(effect, Effect::Exchange(_) | Effect::CheckWitness(_) | Effect::Extend(_)) {
             self.note(format_args!("daemon{node}: {effect:?}"));
         }
+
         let term = self.nodes[node].term().map(|term| term.id);
         match (effect, term) {
+            // Calls to redis and to the witness. Only a write is delayed on its way to redis.
             (Effect::Exchange(exchange), _) if exchange.swap.is_none() => {
                 self.exchange(id, self.now, exchange)
             }
@@ -204,6 +215,8 @@ impl World {
                 self.after(delay, Task::Exchange(id, self.now, Box::new(exchange)));
             }
             (Effect::CheckWitness(epoch), _) => self.check_witness(id, self.now, epoch),
+
+            // Changes of the term.
             (Effect::Lead(elected), None) => return self.begin_term(node, elected),
             (Effect::Lead(_), Some(_)) => {
                 return Err(format!("daemon{node} begins a term within a term").into());
@@ -221,6 +234,8 @@ impl World {
                 self.report.superseded += u64::from(matches!(reason, Interruption::Superseded(_)));
                 self.end_tenure(node);
             }
+
+            // These need a term, which may have ended since.
             (Effect::AllowRemoves(allowed), Some(_)) => {
                 return self.feed(node, coordinatool_hsm_core::Event::AllowRemoves(allowed));
             }

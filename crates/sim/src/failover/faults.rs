@@ -46,6 +46,7 @@ impl World {
         self.after(delay, Task::Fault(Fault::Random));
     }
 
+    /// Injects a fault, or performs one of the steps that an earlier fault has scheduled.
     pub fn inject(&mut self, fault: Fault) -> Step {
         match fault {
             Fault::Random | Fault::Companion if self.faults_are_over() => {}
@@ -55,6 +56,8 @@ impl World {
                 if self.fault_rng.one_in(2) { self.stall_replication() } else { self.disturb() }
             }
             Fault::Companion => self.disturb(),
+
+            // The steps of a failover of redis.
             Fault::LoseMaster(replica) => self.lose_master(replica),
             Fault::Promote(replica) => {
                 self.redis.promote(*replica);
@@ -64,6 +67,7 @@ impl World {
                 self.note(format_args!("fault: Sentinel demotes {master:?}"));
                 self.redis.stop(Some(master));
             }
+
             Fault::Start(node) => self.start_daemon(node),
             Fault::Exit(node) => self.kill_and_restart(node, false),
             Fault::SwitchOver(node) => self.switch_over(node),
@@ -98,12 +102,16 @@ impl World {
     fn disturb(&mut self) {
         let node = self.pick_node();
         let mover = self.fault_rng.below(self.movers.len() as u64) as usize;
+
         match self.fault_rng.below(16) {
+            // A daemon crashes or pauses.
             0..=2 => {
                 let is_silent = self.fault_rng.one_in(2);
                 self.kill_and_restart(node, is_silent);
             }
             3 | 4 => self.pause(node),
+
+            // A network partition.
             5 | 6 => {
                 let end = self.end_of_fault();
                 self.note(format_args!("fault: daemon{node} is cut off from redis until {end}"));
@@ -125,6 +133,7 @@ impl World {
                     }
                 }
             }
+
             12 | 13 => self.switch_over(node),
             14 if self.fault_rng.one_in(2) => {
                 self.note(format_args!("fault: mover{mover} restarts"));
@@ -228,11 +237,15 @@ impl World {
         self.after(lag, Task::Fault(Fault::LoseMaster(Box::new(replica))));
     }
 
+    /// Makes Sentinel replace the redis master with `replica`, which may lack the latest writes.
     fn lose_master(&mut self, replica: Box<Data>) {
         let Some(old) = self.redis.current.take() else { return };
         self.redis.stop(self.redis.replaced);
         let keeps_running = self.fault_rng.one_in(2);
         self.note(format_args!("fault: {old:?} is lost, keeps_running={keeps_running}"));
+
+        // A master that keeps running causes a split: mostly, the active daemon stays with it while the
+        // standbys follow the new master.
         if keeps_running {
             self.redis.replaced = Some(old);
             for node in &mut self.nodes {
@@ -252,8 +265,11 @@ impl World {
                 self.kill_and_restart(node, true);
             }
         }
+
         let delay = self.fault_rng.between(MILLI, TIMEOUT);
         self.after(delay, Task::Fault(Fault::Promote(replica)));
+
+        // Further faults during the failover make it harder.
         if self.fault_rng.one_in(2) {
             self.hide_mover_from_standbys();
         }

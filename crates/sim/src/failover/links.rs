@@ -43,6 +43,7 @@ pub struct Link {
 impl World {
     /// Completes a connection attempt. The kernel accepts it even while the daemon is paused.
     pub fn connect(&mut self, mover: usize, incarnation: u64, conn: u64, host: usize) -> Step {
+        // The attempt is outdated, or its packets are lost. The mover gets no reply in either case.
         let state = &self.movers[mover];
         if state.incarnation != incarnation
             || state.shim.conn() != Some(conn)
@@ -54,6 +55,7 @@ impl World {
         if self.nodes[host].process.is_none() {
             return self.shim(mover, shim::Event::Disconnected { conn, reason: "connection refused" });
         }
+
         self.last_link += 1;
         let id = LinkId(self.last_link);
         let link = Link {
@@ -121,6 +123,9 @@ impl World {
     pub fn deliver(&mut self, id: LinkId) -> Step {
         let Some(link) = self.links.get_mut(&id) else { return Ok(()) };
         link.is_scheduled = false;
+
+        // A forwarded connection passes through the standby's process, so it also stalls while that is
+        // paused.
         let host = &self.nodes[link.host];
         let is_cut = self.movers[link.mover].cut_until[link.host] > self.now
             || host.is_silent
@@ -129,6 +134,8 @@ impl World {
             return Ok(());
         }
         self.deliver_to_mover(id)?;
+
+        // The other direction. A closed connection is removed once no term has to learn of that.
         let Some(link) = self.links.get(&id) else { return Ok(()) };
         let target = &self.nodes[link.target];
         let is_closed = link.closed_by_daemon || link.closed_by_mover;
@@ -169,6 +176,7 @@ impl World {
         let (Some(process), Some(link)) = (&mut self.nodes[node].process, self.links.get_mut(&id)) else {
             return Ok(());
         };
+
         if let Some(term) = &mut process.term {
             if matches!(term.phase, Phase::Stopping { .. }) {
                 return Ok(());
@@ -178,12 +186,16 @@ impl World {
             let peer = format!("mover{}", link.mover);
             return self.feed(node, Event::Connected { conn: ConnId(id.0), peer });
         }
+
+        // A standby waits until it knows the active daemon, and has the `ehlo` with the mover's features.
         let (Some(active), Some(Message::Ehlo(ehlo))) =
             (process.election.other_active(clock.mono), link.to_daemon.front())
         else {
             return Ok(());
         };
         let target = (0..self.nodes.len()).find(|other| name_of(*other) == active.name);
+
+        // A mover that knows other hosts is sent away. For any other, the standby forwards the connection.
         if ehlo.features.other_hosts {
             self.report.redirected += 1;
             let mut reply = Vec::new();
@@ -208,6 +220,7 @@ impl World {
         Ok(())
     }
 
+    /// Passes the mover's messages to the term, for as long as its coordinator accepts them.
     fn deliver_to_term(&mut self, node: usize, id: LinkId) -> Step {
         let ignores_reports = self.scenario.ignores_reports && self.redis.replaced.is_some();
         while let (Some(link), Some(term)) = (self.links.get_mut(&id), self.nodes[node].term_mut()) {
@@ -217,18 +230,22 @@ impl World {
             }
             let Some(message) = link.to_daemon.pop_front() else { break };
             let mover = link.mover;
+
             if matches!(message, Message::Recv(_)) {
                 term.working_movers.asked_for_work(mover, id);
             }
             if let Message::Ehlo(ehlo) = &message {
                 self.checker.introduced(self.now, term.id, mover);
                 term.working_movers.introduced(self.now, mover, id);
+
+                // A mover that has seen a higher epoch proves that this term is superseded.
                 let higher = ehlo.features.highest_epoch.filter(|epoch| *epoch > term.elected.epoch);
                 if higher.is_some() && !ignores_reports {
                     term.superseded_by = term.superseded_by.max(higher);
                     self.end_tenure(node);
                 }
             }
+
             if !matches!(message, Message::Lease { .. }) {
                 self.note(format_args!("daemon{node}: from mover{mover}: {message:?}"));
             }

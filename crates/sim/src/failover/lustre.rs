@@ -192,12 +192,15 @@ impl World {
         }
         let Some(term) = state.term() else { return Ok(()) };
         let Phase::Serving { since } = term.phase else { return Ok(()) };
+
+        // Skip the listing unless there is something to adopt.
         let is_known = |record: &mdt::Record| {
             term.queue.requests.contains_key(&RequestKey { cookie: record.cookie, fid: record.fid })
         };
         if self.lustre.fs.mdts().iter().flat_map(mdt::Mdt::running).all(|running| is_known(&running.record)) {
             return Ok(());
         }
+
         let text =
             self.lustre.fs.get_param("mdt.*.hsm.active_requests").map_err(|errno| errno.to_string())?;
         let mut feed = Feed::new(FSNAME);
@@ -205,6 +208,8 @@ impl World {
         let mut steps = vec![Reconcile::Begin(Listing { source: String::new(), all_mdts: true, adopt })];
         steps.extend(feed.push(text.as_bytes()));
         steps.extend(feed.finish().0);
+
+        // The coordinator adopts a request without an agent, and leaves one of another agent alone.
         let is_settled = self.now >= since + self.scenario.settle;
         for step in &mut steps {
             let Reconcile::Part(records) = step else { continue };
@@ -214,6 +219,7 @@ impl World {
                 record.agent = if is_settled || is_early { "" } else { "(withheld)" }.into();
             }
         }
+
         let ask = AskId(self.now);
         steps.into_iter().try_for_each(|step| self.feed(node, Event::Reconcile { ask, step }))
     }
@@ -225,12 +231,14 @@ impl World {
         }
         let delay = self.rng.below(3 * SECOND);
         self.after(delay, Task::User(number));
+
         let file = &self.lustre.files[number];
         let fid = file.fid;
         let is_busy = self.lustre.fs.ledger().any(|entry| entry.fid == fid && !entry.status.is_final());
         if is_busy || !self.is_satisfied(file) {
             return Ok(());
         }
+
         let action = if !self.lustre.fs.file(fid).is_some_and(|file| file.has(HS_ARCHIVED)) {
             Action::Archive
         } else if self.rng.one_in(3) && self.call(USERS, Call::Release { fid }).is_ok() {
@@ -238,6 +246,7 @@ impl World {
         } else {
             Action::Remove
         };
+
         self.note(format_args!("user: {action:?} {fid}"));
         self.lustre.files[number].request = Some((action, self.lustre.fs.ledger().count()));
         let request = UserRequest { archive_id: 1, ..UserRequest::new(action, [fid], b"") };

@@ -125,6 +125,7 @@ impl World {
         let Some((master, data)) = master.and_then(|master| Some((master, self.redis.data(master)?))) else {
             return self.fail_exchange(id);
         };
+
         data.members.extend(exchange.member);
         data.members.retain(|name, _| !exchange.forget.contains(name));
         let process = master.0.to_string();
@@ -133,6 +134,7 @@ impl World {
         if let Some(swap) = swap {
             data.lease = Some(swap.new);
         }
+
         let observation = Observation {
             process,
             swapped,
@@ -141,10 +143,12 @@ impl World {
             generation: data.stamp.map_or(0, |stamp| stamp.generation),
         };
         let last_epoch = data.last_epoch;
+
         if !self.faults_are_over() && self.rng.one_in(100) {
             // The reply is lost.
             return self.fail_exchange(id);
         }
+
         if let Some(process) = self.nodes[id.node].process.as_mut().filter(|process| process.id == id) {
             process.last_exchange = Some((master, sent, last_epoch));
         }

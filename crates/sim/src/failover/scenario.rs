@@ -58,9 +58,12 @@ impl Scenario {
         let has_c_movers = rng.one_in(4);
         let mover = |rng: &mut Rng| (has_c_movers && rng.one_in(2)).then(|| rng.below(daemons) as usize);
         let lease = rng.between(5, 12) * SECOND;
+
         // Removes start after the first election and the first hold.
         let first_remove = 2 * TIMEOUT + lease + SECOND;
         let faults_begin = if rng.one_in(8) { 0 } else { first_remove };
+
+        // Each field draws from the same stream, so their order determines the scenario of a seed.
         Self {
             lustre,
             daemons: daemons as usize,

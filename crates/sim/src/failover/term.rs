@@ -180,6 +180,7 @@ impl World {
         }
     }
 
+    /// Performs a task of the node's term.
     pub fn perform_in_term(&mut self, node: usize, task: TermTask) -> Step {
         match task {
             TermTask::Recover => self.recover(node),
@@ -187,6 +188,7 @@ impl World {
             TermTask::Feed(event) => self.feed(node, *event),
             TermTask::Call(effect) => self.call_for_term(node, *effect),
             TermTask::Probed(link) => self.probed(node, link),
+
             TermTask::Review => {
                 if let Some(id) = self.nodes[node].term().map(|term| term.id) {
                     self.after(REVIEW_INTERVAL, Task::Term(id, TermTask::Review));
@@ -194,6 +196,8 @@ impl World {
                 self.watch_store(node);
                 self.reconcile(node)
             }
+
+            // A clean stop first deregisters from Lustre, and then waits until all changes are stored.
             TermTask::HandOver(successor) => {
                 let Some(term) = self.nodes[node].term_mut().filter(|term| term.is_serving()) else {
                     return Ok(());
@@ -212,6 +216,7 @@ impl World {
         let Some(term) = self.nodes[node].term_mut().filter(|term| is_valid && term.gate.all_stored()) else {
             return Ok(());
         };
+
         let (id, master) = (term.id, term.master);
         match term.phase.clone() {
             Phase::Recovering | Phase::Serving { .. } => Ok(()),
@@ -221,6 +226,8 @@ impl World {
                 self.after(0, Task::Term(id, TermTask::Review));
                 self.elect(node, failover::Event::Serving { suspect })
             }
+
+            // Mark the store as cleanly closed, unless another term has written to it since.
             Phase::Stopping { successor } => {
                 let stamp = term.stamp;
                 if let Some(data) = self.redis.data(master).filter(|data| data.stamp == stamp) {

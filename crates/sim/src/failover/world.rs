@@ -112,6 +112,8 @@ impl World {
         if trace {
             println!("{scenario:#?}");
         }
+
+        // Faults and delays have separate streams, so that a change to one leaves the other as it is.
         let mut fault_rng = Rng::stream(seed, "failover faults");
         let mut world = Self {
             now: 0,
@@ -130,6 +132,7 @@ impl World {
             scenario,
             trace,
         };
+
         world.plan_start();
         world
     }
@@ -169,6 +172,7 @@ impl World {
             self.now = self.now.max(at);
             self.hash(self.now);
             self.report.events += 1;
+
             match due {
                 Due::Task => self.perform_next()?,
                 Due::Election(node) => self.elect(node, failover::Event::Tick)?,
@@ -176,9 +180,12 @@ impl World {
                 Due::Mover(mover) => self.shim(mover, shim::Event::Tick)?,
                 Due::Mdt => self.tick_mdt(),
             }
+
             if self.report.events > MAX_EVENTS {
                 return Err("the run exceeded the event limit".into());
             }
+
+            // After the last fault, check twice per second whether all work has completed.
             if self.now >= next_review {
                 next_review = self.now + SECOND / 2;
                 let is_overdue = self.now > self.scenario.faults_end + LIVENESS_LIMIT;
@@ -195,6 +202,7 @@ impl World {
                 }
             }
         }
+
         self.count_requests();
         self.report.seconds = self.now / SECOND;
         Ok(self.report)
@@ -223,10 +231,14 @@ impl World {
         next
     }
 
+    /// Performs the first scheduled task.
     fn perform_next(&mut self) -> Step {
         let Some((_, task)) = self.schedule.pop_first() else {
             return Err("the simulation is stuck: no event is scheduled".into());
         };
+
+        // A task for a paused daemon waits. One for a process or term that has ended has no node, and is
+        // dropped.
         let node = match &task {
             Task::Election(id, _) => self.node_of_process(*id),
             Task::Term(id, _) => self.node_of_term(*id),
@@ -236,9 +248,12 @@ impl World {
             self.at(until, task);
             return Ok(());
         }
+
         match task {
             Task::Election(_, event) => node.map_or(Ok(()), |node| self.elect(node, *event)),
             Task::Term(_, task) => node.map_or(Ok(()), |node| self.perform_in_term(node, task)),
+
+            // Calls that have left their daemon take effect whatever has happened to it since.
             Task::Exchange(id, sent, exchange) => {
                 self.exchange(id, sent, *exchange);
                 Ok(())
@@ -251,6 +266,7 @@ impl World {
                 self.execute_write(*write);
                 Ok(())
             }
+
             Task::Deliver(link) => self.deliver(link),
             Task::Connect { mover, incarnation, conn, host } => self.connect(mover, incarnation, conn, host),
             Task::Copied { mover, key, attempt } => self.copied(mover, key, attempt),

@@ -139,10 +139,12 @@ impl World {
         Ok(())
     }
 
+    /// Carries out an effect of the state machine in a mover's library.
     fn shim_effect(&mut self, mover: usize, effect: Effect) -> Result {
         let state = &mut self.movers[mover];
         let incarnation = state.incarnation;
         match effect {
+            // The connection to the daemon.
             Effect::Resolve => self.after(1_000_000, Task::Resolved { mover, incarnation }),
             Effect::Connect { conn, .. } => {
                 let delay = self.rng.below(10_000_000);
@@ -160,6 +162,8 @@ impl World {
                     self.net.close(self.now, link, End::Peer);
                 }
             }
+
+            // The mover's requests.
             Effect::Refused { key } => {
                 for attempt in state.attempts.values_mut().filter(|a| a.item.key() == key) {
                     attempt.dead = true;
@@ -177,6 +181,7 @@ impl World {
                 let end = end_of(&item, item.fid, errno, 0);
                 self.call(client, Call::CopyEnd(end), Continuation::Ignore);
             }
+
             Effect::Log { level, text } => {
                 if self.trace {
                     println!("{:>14} mover{mover} {level:?}: {text}", "");
@@ -363,6 +368,9 @@ impl World {
                 }
                 None => EIO,
             },
+
+            // The data goes to the volatile file. It reaches the released file when the MDT accepts the
+            // completion.
             Action::Restore => match (self.backend.get(&fid).copied(), attempt.volatile) {
                 (Some(content), Some(volatile)) => {
                     self.contents.insert(volatile, content);
@@ -370,6 +378,7 @@ impl World {
                 }
                 _ => ENOENT,
             },
+
             Action::Remove => {
                 self.check_remove(&attempt.item)?;
                 if self.backend.remove(&fid).is_none() {
@@ -452,6 +461,7 @@ impl World {
         Ok(())
     }
 
+    /// Handles the MDT's reply to a completion, and reports the result to the mover's library.
     pub(super) fn ended(&mut self, mover: usize, number: u64, errno: i32) -> Result {
         let state = &mut self.movers[mover];
         let client = state.client;
@@ -465,6 +475,8 @@ impl World {
             // reported to it.
             return Ok(());
         }
+
+        // If the MDT rejects the error of an archive or remove, our library reports that as ENOENT.
         let refused =
             errno != 0 && !c_library && attempt.item.action != Action::Restore && attempt.error != ECANCELED;
         let status = match attempt.error {
@@ -473,9 +485,11 @@ impl World {
             error => error,
         };
         self.note(format_args!("mover{mover}: completed {} with status {status}", attempt.item.key()));
+
         // An acknowledged cancel has ended the request in the daemon, and `done` does not name the archive.
         let has_ended = attempt.cancel_received && self.movers[mover].plan.cancels == OnCancel::Acknowledge;
         self.archive_ended(mover, &attempt.item, if has_ended { ECANCELED } else { status });
+
         let key = attempt.item.key();
         let dfid = attempt.item.dfid;
         if self.end_is_lost(mover) {
@@ -486,6 +500,7 @@ impl World {
             // MDT has lost it.
             self.excused_requests.insert(key);
         }
+
         // C movers cannot report that the MDT rejected the completion.
         let refused = attempt.error == 0 && status != 0;
         let is_forgotten_restore =

@@ -111,6 +111,7 @@ impl Daemon {
         let mut effects = Effects::default();
         let mut put = BTreeMap::new();
         let mut reports = BTreeSet::new();
+
         if let Some(store) = store.as_mut().map(Backend::store) {
             let mut found = Vec::new();
             let recovery =
@@ -123,16 +124,20 @@ impl Daemon {
                 )
                 .into());
             }
+
+            // Recovered requests are already durable, which commit 0 stands for.
             put.extend(found.iter().map(|(item, _)| (item.key(), 0)));
             // The report files of recovered requests still exist.
             let hints = found.iter().filter_map(|(item, _)| item.data.strip_prefix(b"cr="));
             reports.extend(hints.map(|name| String::from_utf8_lossy(name).into_owned()));
+
             core.handle(now, Event::Recovered { requests: found, suspect: recovery.suspect }, &mut effects);
             let notes = store.take_notes();
             if !notes.is_empty() {
                 core.handle(now, Event::RecoveredNotes(notes), &mut effects);
             }
         }
+
         let mut daemon = Self {
             boot,
             core,
@@ -322,6 +327,8 @@ impl Daemon {
                 self.synced = commit;
                 self.gate.stored(commit);
             }
+
+            // Track in which commit each request was stored, for the checks of durability.
             for op in self.effects.store.drain(..) {
                 match op {
                     StoreOp::Put(item) => drop(self.put.insert(item.key(), commit)),
@@ -333,6 +340,7 @@ impl Daemon {
                 }
             }
         }
+
         for effect in self.effects.visible.drain(..) {
             if let Effect::Work { conn, list } = &effect
                 && self.conns.contains_key(&LinkId(conn.0))
@@ -345,11 +353,13 @@ impl Daemon {
                     self.dispatched.push(item.clone());
                 }
             }
+
             let mut peers = Sockets(&mut self.conns, &mut self.outputs);
             if let Some(unread) = self.gate.route(commit, effect, &self.fsname, &mut peers) {
                 self.core.status_drop(unread);
             }
         }
+
         self.flush(now)
     }
 

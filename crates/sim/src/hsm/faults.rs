@@ -18,6 +18,8 @@ impl World {
         }
         let delay = 1 + self.rng.below(2 * self.scenario.fault_every);
         self.after(delay, Task::Fault);
+
+        // Changing the number of an arm changes the faults of every seed.
         match self.rng.below(20) {
             10 => self.pause_mover(),
             16 | 17 => self.lose_redis()?,
@@ -25,6 +27,7 @@ impl World {
             11 => self.set_clock(),
             12 => self.crash_unsynced = true,
             13 => self.slow_until = self.now + self.quirk_rng.between(5, 60) * SECOND,
+
             // A periodic status query, as from a cron job.
             14 | 15 if self.scenario.watch.unaided => self.after(0, Task::Operator(ClientCommand::Status)),
             14 => self.after(0, Task::Operator(ClientCommand::Requeue)),
@@ -33,6 +36,8 @@ impl World {
                 self.crash_unsynced = true;
                 self.after(0, Task::Operator(ClientCommand::Requeue));
             }
+
+            // Processes and connections fail.
             0 => self.end_daemon(false)?,
             1 => self.end_daemon(true)?,
             2 | 3 => {
@@ -42,6 +47,7 @@ impl World {
             4 | 5 => self.cut_link(),
             6 => self.restart_mdt(),
             7 => self.deliver_twice = true,
+
             8 => {
                 self.after(0, Task::Operator(ClientCommand::Lock(Lock::Locked)));
                 let delay = self.rng.below(30 * SECOND);
@@ -107,6 +113,8 @@ impl World {
     pub(super) fn end_faults(&mut self) -> Result {
         self.note(format_args!("fault injection ends"));
         self.faults_over = true;
+
+        // Undo the faults that are still in effect.
         self.redis_back(Loss::Nothing);
         self.crash_unsynced = false;
         self.stop_at_renewal = false;
@@ -114,10 +122,13 @@ impl World {
         self.slow_until = 0;
         self.archives.open();
         self.movers.iter_mut().for_each(|mover| mover.paused_until = 0);
+
         self.after(0, Task::DaemonStart);
         for mover in 0..self.movers.len() {
             self.after(0, Task::MoverStart { mover });
         }
+
+        // The operator unlocks dispatch and undoes earlier commands. Then the users read their files.
         if self.scenario.watch.long_lock {
             self.after(5 * SECOND, Task::Operator(ClientCommand::Lock(Lock::Locked)));
         }
@@ -130,8 +141,10 @@ impl World {
         for file in 0..self.users.len() {
             self.after(60 * SECOND, Task::User { file });
         }
+
         // Create a late event, because movers without leases send nothing once all work is done.
         self.after(91 * SECOND, Task::Operator(ClientCommand::Status));
+
         // TCP keepalive detects the half-open connections of dead movers.
         for (link, owner) in &self.link_owner {
             if matches!(*owner, Owner::Mover { mover, incarnation, .. } if !self.lives(mover, incarnation)) {

@@ -45,10 +45,13 @@ impl World {
             self.after(1_000_000_000, Task::Operator(command));
             return Ok(());
         }
+
         let mut bytes = Vec::new();
         match command {
             ClientCommand::Status => write_status(6, &mut bytes),
             ClientCommand::Lock(lock) => write_lock(lock, &mut bytes),
+
+            // Like `coordinatool-client -Q`: queue the active requests of the MDTs again.
             ClientCommand::Requeue => {
                 let text = self.fs.get_param("mdt.*.hsm.active_requests").map_err(|e| e.to_string())?;
                 let mut queue = QueueWriter::begin(Some("testfs0"), &mut bytes);
@@ -67,6 +70,7 @@ impl World {
                 queue.end(&mut bytes);
             }
         }
+
         self.note(format_args!("operator: {command:?}"));
         let link = self.net.connect();
         self.link_owner.insert(link, Owner::Operator);

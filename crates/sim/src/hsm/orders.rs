@@ -35,15 +35,18 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
         return;
     }
     scenario.orders.mean_interval = rng.between(1, 20) * SECOND;
+
     // The first mover is never the faulty one, so that every request can complete.
     let movers = scenario.movers.len() as u64;
     if movers > 1 {
         scenario.orders.sick = Some(rng.between(1, movers - 1) as usize);
     }
+
     let config = &mut scenario.config;
     config.retry_limit = rng.below(3) as u32;
     config.retry_backoff = Duration::from_secs(rng.between(1, 30));
     config.dead_letters = *rng.pick(&[2, 1000]).unwrap_or(&1000);
+
     if rng.one_in(2) {
         config.quarantine = QuarantineConfig {
             errors: rng.between(1, 3) as u32,
@@ -51,6 +54,7 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
             time: Duration::from_secs(rng.between(5, 50)),
         };
     }
+
     if rng.one_in(2) {
         let max = Limit { max: Some(rng.between(1, 3) as u32), ..Limit::default() };
         let rate = Rate { count: rng.between(1, 5) as u32, per: Duration::from_secs(2) };
@@ -84,6 +88,8 @@ impl World {
         }
         let delay = 1 + self.order_rng.below(2 * self.scenario.orders.mean_interval);
         self.after(delay, Task::Orders);
+
+        // Choose a mover and some requests. The command below uses one or the other.
         let movers = self.movers.len() as u64;
         let mover = format!("mover{}", self.order_rng.below(movers));
         let select = match self.order_rng.below(5) {
@@ -99,6 +105,8 @@ impl World {
                 }
             }
         };
+
+        // A filter by state is rejected for failed requests.
         let failed = Select { running: None, ..select.clone() };
         let order = match self.order_rng.below(10) {
             0..=2 => Order::Drain { mover, on: true },

@@ -75,6 +75,8 @@ impl World {
         let client = orphan.client;
         let volatile = orphan.attempt.volatile;
         let restores_nowhere = item.action == Action::Restore && volatile.is_none();
+
+        // The copy is still in progress.
         if now < orphan.until && !restores_nowhere && orphan.attempt.error == 0 && orphan.attempt.steps > 1 {
             orphan.attempt.steps -= 1;
             if orphan.progress && item.action != Action::Remove {
@@ -85,6 +87,8 @@ impl World {
             self.orphan_later(number);
             return Ok(());
         }
+
+        // This is the child's last step. It completes its request unless it has been killed first.
         let Some(Orphan { mut attempt, until, .. }) = self.orphans.remove(&number) else { return Ok(()) };
         // A child that cannot read its file blocks until it is killed.
         let blocked = item.action == Action::Archive && self.blocks_archive(item.fid);
@@ -104,6 +108,7 @@ impl World {
             let failed = attempt.error != 0;
             self.call(client, Call::CopyEnd(end), Continuation::OrphanEnded { key: item.key(), failed });
         }
+
         if let Some(fid) = volatile {
             // Close the volatile file late enough that the completion reaches the MDT first.
             self.after(

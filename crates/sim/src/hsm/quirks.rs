@@ -54,6 +54,8 @@ impl World {
         if self.faults_over || !uses_wrong_mdt || !self.quirk_rng.one_in(4) {
             return right;
         }
+
+        // The wrong MDT must not have this cookie, and must be past it, so that it will not assign it later.
         let mut there = self.fs.ledger().filter(|e| e.mdt == wrong && e.action != mdt::Action::Cancel);
         // A cancelled request stays in the MDT's memory until it is completed.
         let mut has = self
@@ -69,6 +71,7 @@ impl World {
         if has || !passed {
             return right;
         }
+
         self.report.strayed += 1;
         wrong
     }

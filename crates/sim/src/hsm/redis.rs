@@ -276,12 +276,15 @@ impl Store for Redis {
             self.fresh.clear();
             self.behind = Some(Behind::Running);
         }
+
         for (item, mover) in &part.requests {
             self.fresh.push(StoreOp::Put(item.clone()));
             if let Some(mover) = mover {
                 self.fresh.push(StoreOp::Assign { key: item.key(), mover: mover.clone() });
             }
         }
+
+        // The complete snapshot replaces the buffered changes.
         if part.last {
             let note = |(name, value): (&String, &String)| StoreOp::Note {
                 name: name.clone(),

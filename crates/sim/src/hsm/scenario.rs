@@ -100,9 +100,11 @@ impl Scenario {
             ask_lustre: true,
             ..HsmConfig::default()
         };
+
         let long_grace = grace >= Duration::from_secs(60);
         let movers: Vec<MoverPlan> =
             (0..rng.between(1, 4)).map(|n| MoverPlan::generate(n, long_grace, &mut rng)).collect();
+
         if rng.one_in(2) {
             config.host_mappings = mappings(&movers, &mut rng);
         }
@@ -117,6 +119,7 @@ impl Scenario {
             config.reporting_hint = Some("cr=".to_owned());
             config.reporting_interval = Duration::from_secs(rng.between(0, 5));
         }
+
         let mut scenario = Self {
             lustre,
             archives_fill: false,
@@ -135,6 +138,8 @@ impl Scenario {
             net_delay: *rng.pick(&[1, MILLI, 50 * MILLI]).unwrap_or(&MILLI),
             sync_delay: *rng.pick(&[MILLI, 20 * MILLI, 500 * MILLI]).unwrap_or(&MILLI),
         };
+
+        // Each of these has its own random stream, so that it does not change the draws above.
         super::orders::generate(seed, &mut scenario);
         super::timeouts::generate(seed, &mut scenario);
         super::scheduling::generate(seed, &mut scenario);

@@ -20,12 +20,15 @@ use crate::rng::Rng;
 pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     let mut rng = Rng::stream(seed, "site");
     let config = &mut scenario.config;
+
+    // Each feature is on in a third of the scenarios, independently of the others.
     if rng.one_in(3) {
         let by =
             [ShareBy::User, ShareBy::Group, ShareBy::Project, ShareBy::Job, ShareBy::Hint("t".to_owned())];
         config.fair_share = rng.pick(&by).cloned();
         config.share_weights = [("1".to_owned(), 3), ("unknown".to_owned(), 2)].into();
     }
+
     if rng.one_in(3) {
         config.priorities = Some(Priorities {
             restore: Duration::from_secs(rng.between(1, 60)),
@@ -36,9 +39,11 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
             weights: if rng.one_in(2) { [0, 0, 10, 10, 30] } else { [0; 5] },
         });
     }
+
     if rng.one_in(3) {
         config.archives_first_when_full = Some(90);
     }
+
     if rng.one_in(3) {
         config.locating = Some(Locating {
             tapes: TapeRules {

@@ -37,6 +37,8 @@ fn quiet_site() -> Scenario {
         step: 10 * MILLI,
         steps: 1,
     };
+
+    // No lease or grace period expires during a script.
     let config = HsmConfig {
         fsname: "testfs0".to_owned(),
         client_grace: Duration::from_secs(600),
@@ -44,6 +46,7 @@ fn quiet_site() -> Scenario {
         ask_lustre: true,
         ..HsmConfig::default()
     };
+
     Scenario {
         lustre: LustreVersion::V2_15,
         config,

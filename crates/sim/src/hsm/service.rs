@@ -81,9 +81,11 @@ impl World {
         self.with_daemon(|daemon, clock| if daemon.boot == boot { daemon.feed(clock, event) } else { Ok(()) })
     }
 
+    /// Carries out an output of the daemon.
     pub(super) fn daemon_output(&mut self, output: Output) -> Result {
         let boot = self.boots;
         match output {
+            // Connections.
             Output::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
             Output::Close(link) => {
                 self.net.close(self.now, link, End::Daemon);
@@ -93,6 +95,8 @@ impl World {
                 let delay = self.rng.below(3 * SECOND);
                 self.after(delay, Task::Probed { boot, link: LinkId(conn.0) });
             }
+
+            // Calls to Lustre and to the locator.
             Output::Effect(Effect::EndAtLustre { item, errno }) => {
                 self.check_daemon_completion(&item, errno)?;
                 self.excuse_if_unwanted(&item);
@@ -109,6 +113,7 @@ impl World {
             }
             Output::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
             Output::Effect(Effect::Locate(sought)) => self.locate(boot, sought),
+
             Output::Effect(Effect::Operator { reply, .. }) => self.order_answered(&reply),
             Output::Effect(other) => {
                 return Err(format!("unexpected effect from the daemon: {other:?}").into());
@@ -117,6 +122,7 @@ impl World {
         Ok(())
     }
 
+    /// Starts the daemon, unless it is running.
     pub(super) fn start_daemon(&mut self) -> Result {
         if self.daemon.is_some() {
             return Ok(());
@@ -126,6 +132,7 @@ impl World {
             self.after(SECOND, Task::DaemonStart);
             return Ok(());
         }
+
         self.boots += 1;
         let clock = self.clock();
         // Use small segments, so that the journal rotates and compacts.
@@ -137,6 +144,8 @@ impl World {
             }
             None => None,
         };
+
+        // The new process must have every request that was acknowledged, unless redis has lost it.
         let mut daemon = Daemon::start(self.boots, &self.scenario.config, self.seed, clock, store)?;
         if daemon.redis().is_some_and(Redis::take_lost) {
             self.forget_with_redis();
@@ -147,12 +156,14 @@ impl World {
         self.sync_planned = false;
         let boots = self.boots;
         self.note(format_args!("daemon: started as process {boots}"));
+
         if self.stale_pipe.is_some() {
             // The daemon first ends all registrations of its mount (`lustre/src/kuc.rs`).
             self.call(DAEMON, Call::Unregister { receiver: 0 }, Continuation::Unregistered { boot: boots });
         } else {
             self.register(boots);
         }
+
         if self.boots > 1 && !self.unaided() {
             // The operator requeues requests that were lost between the pipe and the store, or by a daemon
             // without a store.

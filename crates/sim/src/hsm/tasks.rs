@@ -183,13 +183,16 @@ impl World {
         self.movers.get(mover).map(|mover| mover.paused_until).filter(|until| *until > self.now)
     }
 
+    /// Performs a scheduled task.
     pub(super) fn perform(&mut self, task: Task) -> Result {
         if let Some(until) = self.frozen_until(&task) {
             self.after(until - self.now, task);
             return Ok(());
         }
+
         match task {
             Task::Frozen { link, arrival } => return self.arrival(link, End::Peer, arrival),
+
             // The registering daemon has died. The kernel would abort the registration instead of completing
             // it.
             Task::Call {
@@ -205,6 +208,8 @@ impl World {
             {
                 self.after(SECOND / 4, Task::Call { client, call, then });
             }
+
+            // Any other call reaches the MDT.
             Task::Call { client, call, then } => {
                 if matches!(then, Continuation::Unregistered { .. }) {
                     self.stale_pipe = None;
@@ -226,6 +231,7 @@ impl World {
                     self.note(format_args!("daemon: synced"));
                 }
             }
+
             // Drop tasks for a process that has exited.
             Task::Crash { boot } | Task::Register { boot } | Task::Probed { boot, .. }
                 if !self.is_daemon(boot) => {}
@@ -233,6 +239,8 @@ impl World {
             | Task::Connecting { mover, incarnation, .. }
             | Task::Step { mover, incarnation, .. }
                 if !self.lives(mover, incarnation) => {}
+
+            // The daemon.
             Task::Crash { .. } => return self.end_daemon(false),
             Task::DaemonStart => return self.start_daemon(),
             Task::Register { boot } => self.register(boot),
@@ -244,6 +252,8 @@ impl World {
                     self.note(format_args!("daemon: the peer of {link:?} is dead"));
                 }
             }
+
+            // Movers.
             Task::MoverStart { mover } => return self.start_mover(mover),
             Task::Resolved { mover, .. } => {
                 return self.shim(mover, coordinatool_hsm_protocol::shim::Event::Resolved { servers: 1 });
@@ -253,10 +263,14 @@ impl World {
             }
             Task::Step { mover, attempt, .. } => return self.step(mover, attempt),
             Task::Orphan { number } => return self.orphan_step(number),
+
+            // Users and operators.
             Task::User { file } => self.user(file),
             Task::Operator(command) => return self.run_command(command),
             Task::Compare => return self.compare(),
             Task::Orders => return self.run_orders(),
+
+            // Faults, and the daemon's environment.
             Task::Fault => return self.fault(),
             Task::MdtStart { mdt } => {
                 self.note(format_args!("MDT{mdt} is up"));
@@ -290,9 +304,11 @@ impl World {
         self.fs.mdts().get(index).is_none_or(|mdt| mdt.is_up())
     }
 
+    /// Passes an MDT's reply to the process that made the call.
     fn answer(&mut self, then: Continuation, result: Result<mdt::Answer, mdt::Errno>) -> Result {
         let errno = result.as_ref().err().map_or(0, |errno| i32::from(errno.0));
         match then {
+            // Calls of the daemon.
             Continuation::DaemonEnd { boot, key } => {
                 self.notify_daemon(boot, Event::LustreEnded { key, errno })?
             }
@@ -312,6 +328,8 @@ impl World {
             Continuation::Registered { boot } if errno != 0 => {
                 self.after(SECOND, Task::Register { boot });
             }
+
+            // Calls of a mover. The reply is lost if the mover has restarted since.
             Continuation::Begun { mover, incarnation, attempt } if self.lives(mover, incarnation) => {
                 let version = match result {
                     Ok(mdt::Answer::DataVersion(version)) => version,
@@ -338,6 +356,8 @@ impl World {
             Continuation::CancelEnded { mover, incarnation, item } if self.lives(mover, incarnation) => {
                 return self.cancel_ended(mover, &item);
             }
+
+            // Calls of users and of orphaned children.
             Continuation::Created { file } => {
                 if let Ok(mdt::Answer::Fid(fid)) = result {
                     self.created(file, fid);

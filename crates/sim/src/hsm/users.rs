@@ -27,6 +27,8 @@ impl World {
             let delay = self.rng.below(10 * SECOND);
             self.after(delay, Task::User { file: number });
         }
+
+        // A user who has no file, or has given up the last one, creates a new one.
         let Some(file) = self.users.get(number).cloned() else { return };
         let (Some(fid), false) = (file.fid, file.retired) else {
             if self.faults_over {
@@ -43,6 +45,7 @@ impl World {
         if file.reading {
             return;
         }
+
         let Some(state) = self.fs.file(fid) else { return };
         let archived = state.has(HS_ARCHIVED);
         let dirty = state.has(HS_DIRTY);
@@ -52,6 +55,7 @@ impl World {
             .fs
             .ledger()
             .any(|e| e.fid == fid && !e.status.is_final() && e.action == Action::Archive && e.started > 0);
+
         let data = Scenario::data(&mut self.rng);
         let archive_id = self.rng.between(1, 2) as u32;
         let request = |action| {
@@ -59,6 +63,7 @@ impl World {
             request.archive_id = if action == Action::Archive { archive_id } else { 0 };
             Call::Request(request)
         };
+
         if self.faults_over {
             // After the last fault, only verify that every file is still readable.
             if released {
@@ -66,7 +71,9 @@ impl World {
             }
             return;
         }
+
         match (pending, self.rng.below(8)) {
+            // The file has a pending request, and these actions race with it.
             (true, 0) => {
                 self.report.cancels += 1;
                 self.call(USERS, request(Action::Cancel), Continuation::Ignore);
@@ -81,6 +88,8 @@ impl World {
                 self.call(USERS, Call::Release { fid }, Continuation::Ignore);
             }
             (true, _) => {}
+
+            // The file has no pending request. By default, it goes through archive, release and read.
             (false, 0 | 1) if !released => {
                 self.call(USERS, Call::Write { fid, version: None }, Continuation::Wrote { fid });
             }

@@ -159,6 +159,7 @@ impl World {
         let behaviour = scenario.lustre.behaviour();
         let config = FsConfig { mdts: scenario.mdts, params, behaviour, ..FsConfig::default() };
         let fs = FileSystem::new(config, Time { mono: 0, wall: epoch(&scenario) });
+
         let movers = scenario.movers.iter().cloned().map(Mover::new).collect();
         let mut world = Self {
             now: 0,
@@ -225,6 +226,8 @@ impl World {
         if trace {
             println!("{:#?}", world.scenario);
         }
+
+        // Start the daemon, the movers and the users.
         for (client, uuid) in [(USERS, "users"), (DAEMON, "daemon")] {
             world.mdt_event(FsEvent::Mount { client, uuid: uuid.to_owned() });
         }
@@ -237,6 +240,8 @@ impl World {
             let delay = world.rng.below(10 * SECOND);
             world.after(delay, Task::User { file });
         }
+
+        // Start the recurring tasks that the scenario needs. Each schedules its own repetition.
         if world.scenario.fault_every > 0 {
             world.after(world.scenario.fault_every, Task::Fault);
         }
@@ -372,12 +377,15 @@ impl World {
             }
             return Ok(());
         }
+
         if let Some(entry) = self.schedule.first_entry()
             && entry.key().0 <= self.now
         {
             let task = entry.remove();
             return self.perform(task);
         }
+
+        // Only timers are left: the daemon's, a mover's, or else that of the MDTs.
         let clock = self.clock();
         if let Some(daemon) = &mut self.daemon
             && daemon.core.next_deadline().is_some_and(|at| at <= clock.mono)
@@ -390,6 +398,7 @@ impl World {
             self.note(format_args!("daemon: timer"));
             return Ok(());
         }
+
         let due = |m: &Mover| {
             m.paused_until <= clock.mono.0 && m.next_deadline().is_some_and(|at| at <= clock.mono)
         };
@@ -401,10 +410,12 @@ impl World {
             }
             return Ok(());
         }
+
         self.mdt_event(FsEvent::Tick);
         Ok(())
     }
 
+    /// Passes data, or the loss of a connection, to the process at one end of it.
     pub(super) fn arrival(&mut self, link: LinkId, end: End, arrival: Arrival) -> Result {
         match (end, arrival) {
             (End::Daemon, Arrival::Bytes(bytes)) => {
@@ -416,13 +427,16 @@ impl World {
                 self.note(format_args!("daemon: {link:?} is closed"));
                 self.with_daemon(|daemon, clock| daemon.gone(clock, link))
             }
+
             (End::Peer, arrival) => match self.link_owner.get(&link).copied() {
+                // A paused mover gets the data when it resumes.
                 Some(Owner::Mover { mover, incarnation, .. })
                     if self.lives(mover, incarnation) && self.movers[mover].paused_until > self.now =>
                 {
                     self.after(self.movers[mover].paused_until - self.now, Task::Frozen { link, arrival });
                     Ok(())
                 }
+
                 Some(Owner::Mover { mover, incarnation, conn, boot }) if self.lives(mover, incarnation) => {
                     match arrival {
                         Arrival::Bytes(bytes) => {
@@ -470,6 +484,8 @@ impl World {
                 }
                 continue;
             }
+
+            // Check what the daemon has dispatched before its output reaches a mover.
             if let Some(daemon) = &mut self.daemon {
                 let dispatched = std::mem::take(&mut daemon.dispatched);
                 let ended = std::mem::take(&mut daemon.ended);
@@ -483,6 +499,8 @@ impl World {
             let Some(output) = self.daemon.as_mut().and_then(|d| d.outputs.pop_front()) else { break };
             self.daemon_output(output)?;
         }
+
+        // Schedule the sync of the store. A planned crash comes just before it.
         if let Some(daemon) = &self.daemon
             && daemon.unsynced()
             && !self.sync_planned
