@@ -404,4 +404,16 @@ mod tests {
         };
         assert_eq!(kinds(away), [AlertKind::MoverAway]);
     }
+
+    #[test]
+    fn the_alert_for_an_absent_mover_starts_at_its_disconnection() {
+        let mover = Mover { id: "m1".into(), own_queue: 1, away_since: Some(7_000_000), ..Mover::default() };
+        let mut alerts = Vec::new();
+        add_mover_alerts(&mover, &mut alerts);
+
+        assert_eq!(alerts.len(), 1);
+        assert_eq!(alerts[0].id.as_str(), "mover_away/m1");
+        assert_eq!(alerts[0].started_ms, 7);
+        assert_eq!(alerts[0].suggested_action, Some(ListMovers));
+    }
 }

@@ -45,8 +45,9 @@ pub(crate) struct KeepAlive {
     began: Mono,
     /// The index of the slab entry that is checked next.
     cursor: u32,
-    /// The time of the last step. `spare` is the rate budget that it left unused, in nanoseconds.
+    /// The time of the last step.
     stepped: Mono,
+    /// The rate budget that the last step has left unused.
     spare_ns: u64,
     /// The requests with an unanswered keepalive.
     unanswered: BTreeSet<RequestKey>,
