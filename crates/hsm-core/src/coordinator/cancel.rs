@@ -10,9 +10,9 @@ use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED};
 use super::Coordinator;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::outcome::Outcome;
-use crate::table::{CANCELLING, State};
-use crate::views::Line;
+use crate::outcome::{CancelledBy, Outcome};
+use crate::table::{CANCELLING, Request, State};
+use crate::views::ReportLine;
 
 impl Coordinator {
     /// Handles a cancel from the MDT. Its cookie and FID identify the request to cancel.
@@ -26,35 +26,38 @@ impl Coordinator {
             // The unknown request may be an ARCHIVE whose file has since been archived and released. Only
             // EALREADY is safe then; see `harmless_error`.
             let errno = if self.cx.config.ask_lustre { EALREADY } else { ECANCELED };
-            self.mdt.end(&self.cx, item, errno, effects);
+            self.mdt.fail_at_mdt(&self.cx, item, errno, effects);
             return;
         };
+
         if self.cx.table.at(handle).has(CANCELLING) {
             tracing::info!(%key, "ignoring a duplicate cancel");
             return;
         }
-        self.report(handle, Line::Cancel, effects);
-        let request = self.cx.table.at(handle);
-        let state = request.state;
-        let owner = request.owner;
+        self.report(handle, ReportLine::Cancel, effects);
+
+        // Only its mover can stop a running request, so the request stays until that mover sends `done`.
+        let Request { state, owner, .. } = *self.cx.table.at(handle);
         if state == State::Running {
             tracing::info!(%key, mover = %self.dispatch.movers.at(owner).id, "sending a cancel to the mover");
-            self.dispatch.cancel(&mut self.cx, handle, item, false);
+            self.dispatch.cancel(&mut self.cx, handle, item, CancelledBy::User);
             return;
         }
+
         tracing::info!(%key, "cancelled a waiting request");
-        self.end_waiting(handle, item, false, effects);
+        self.complete_cancelled_waiting(handle, item, CancelledBy::User, effects);
     }
 
     /// Cancels a waiting request for a user or an operator. It is completed at the MDT immediately, using the
     /// cookie and FIDs of `item`.
-    pub(super) fn end_waiting(
+    pub(super) fn complete_cancelled_waiting(
         &mut self,
         handle: Handle,
         item: ActionItem,
-        by_operator: bool,
+        cancelled_by: CancelledBy,
         effects: &mut Effects,
     ) {
+        // The MDT must still learn of the removal. Otherwise the file could be released without a copy.
         if self.mdt.is_copy_gone(&self.cx, handle) {
             tracing::info!(
                 key = %item.key(),
@@ -62,7 +65,8 @@ impl Coordinator {
             );
             return;
         }
-        let errno = self.mdt.cancel_error(&self.cx, handle, by_operator);
+
+        let errno = self.mdt.cancel_error(&self.cx, handle, cancelled_by);
         self.withdraw(handle);
         self.complete_cancelled(handle, item, errno, effects);
     }
@@ -71,21 +75,21 @@ impl Coordinator {
     fn complete_cancelled(&mut self, handle: Handle, item: ActionItem, errno: i32, effects: &mut Effects) {
         self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
         self.mdt.clear_failure(self.cx.table.target(handle), effects);
-        self.mdt.end_cancelled(&self.cx, item, errno, effects);
-        self.forget(handle, effects);
+        self.mdt.complete_cancelled_at_mdt(&self.cx, item, errno, effects);
+        self.remove_request(handle, effects);
     }
 
     /// Completes a request that was being cancelled when its mover stopped running it. It is not dispatched
     /// again.
-    pub(super) fn end_cancelled(&mut self, handle: Handle, effects: &mut Effects) {
+    pub(super) fn complete_cancelled_running(&mut self, handle: Handle, effects: &mut Effects) {
         let cancel = self.dispatch.movers.drop_cancel(&mut self.cx, handle);
         if self.is_interrupted(handle) {
             return self.requeue(handle, effects);
         }
 
-        let by_operator = cancel.as_ref().is_some_and(|cancel| cancel.by_operator);
-        let item = cancel.map_or_else(|| self.cx.table.item(handle, true), |cancel| cancel.item);
-        let errno = self.mdt.cancel_error(&self.cx, handle, by_operator);
+        let cancelled_by = cancel.as_ref().map_or(CancelledBy::User, |cancel| cancel.cancelled_by);
+        let item = cancel.map_or_else(|| self.cx.table.item(handle), |cancel| cancel.item);
+        let errno = self.mdt.cancel_error(&self.cx, handle, cancelled_by);
         self.stop(handle);
         self.complete_cancelled(handle, item, errno, effects);
     }
@@ -96,7 +100,8 @@ impl Coordinator {
             return;
         }
         self.cx.counts.found_cancelled += 1;
-        let item = self.cx.table.item(handle, true);
+
+        let item = self.cx.table.item(handle);
         let cancel = ActionItem {
             action: Action::Cancel,
             dfid: item.fid,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Coordinator;
 use super::timers::CoordinatorTimer;
 use crate::effect::Effects;
-use crate::operator::OrderError;
+use crate::operator::CommandError;
 
 /// The prefix of the store records of holds.
 pub(super) const HOLD: &str = "hold/";
@@ -44,15 +44,16 @@ struct Expiry {
 impl Coordinator {
     /// Returns the progress of a drain.
     pub fn drain(&self) -> Drain {
-        let hold = |(name, hold): (&String, &ActiveHold)| Hold {
+        let holds = self.holds.iter().map(|(name, hold)| Hold {
             name: name.clone(),
             reason: hold.record.reason.clone(),
             until: hold.record.expiry.map(|expiry| expiry.until),
-        };
+        });
+
         Drain {
             running: self.cx.counts.running.iter().sum::<u64>() + u64::from(self.cx.table.settling().len),
             lock: self.cx.lock.into(),
-            holds: self.holds.iter().map(hold).collect(),
+            holds: holds.collect(),
         }
     }
 
@@ -63,9 +64,9 @@ impl Coordinator {
         reason: String,
         duration: Option<Duration>,
         effects: &mut Effects,
-    ) -> Result<(), OrderError> {
+    ) -> Result<(), CommandError> {
         if self.holds.len() >= MAX_HOLDS && !self.holds.contains_key(&name) {
-            return Err(OrderError::TooManyHolds(MAX_HOLDS));
+            return Err(CommandError::TooManyHolds(MAX_HOLDS));
         }
         let now = self.cx.now;
         let expiry = duration.map(|duration| Expiry {

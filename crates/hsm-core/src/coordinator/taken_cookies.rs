@@ -1,7 +1,7 @@
 //! Stops a request whose cookie a restarted MDT has given to a restore.
 //!
-//! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is treated like any that
-//! the MDT has forgotten. A running one is first taken from its mover.
+//! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is treated like
+//! any that the MDT has forgotten. A running one is first taken from its mover.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
 
@@ -10,7 +10,7 @@ use crate::effect::{Effect, Effects};
 use crate::errno::ESTALE;
 use crate::ids::Handle;
 use crate::mdt::TakenCookie;
-use crate::outcome::Outcome;
+use crate::outcome::{CancelledBy, Outcome};
 use crate::table::{CANCELLING, LISTED, State};
 
 impl Coordinator {
@@ -61,9 +61,9 @@ impl Coordinator {
             action: Action::Cancel,
             data: Box::default(),
             extra: Box::default(),
-            ..self.cx.table.item(handle, true)
+            ..self.cx.table.item(handle)
         };
-        self.dispatch.cancel(&mut self.cx, handle, cancel, true);
+        self.dispatch.cancel(&mut self.cx, handle, cancel, CancelledBy::Operator);
     }
 
     /// Returns whether the request is still wanted although its mover has a cancel for it.
@@ -71,8 +71,8 @@ impl Coordinator {
         self.mdt.taken_cookie(handle).is_some_and(|taken| taken.is_interrupted)
     }
 
-    /// Ends a request whose success the MDT has accepted, maybe as that of the restore. It is kept as a failed request,
-    /// which raises an alert.
+    /// Ends a request whose success the MDT has accepted, maybe as that of the restore. It is kept as a
+    /// failed request, which raises an alert.
     pub(super) fn fail_as_maybe_swapped(
         &mut self,
         handle: Handle,
@@ -81,13 +81,14 @@ impl Coordinator {
     ) {
         let (file, restored_file) = (self.cx.table.at(handle).fid, taken.restored_file);
         tracing::error!(
-            "a restarted MDT may have given {restored_file} the data of {file}, because it has reused a cookie; their \
-             archived copies are not affected, so release {restored_file} again, and check both files"
+            "a restarted MDT may have given {restored_file} the data of {file}, because it has reused a \
+             cookie; their archived copies are not affected, so release {restored_file} again, and check \
+             both files"
         );
-        self.mdt.given_up(&mut self.cx, handle, ESTALE, effects);
+        self.mdt.add_to_failed(&mut self.cx, handle, ESTALE, effects);
 
         self.stop(handle);
         self.views.set_outcome(handle, Outcome::Dropped, ESTALE);
-        self.forget(handle, effects);
+        self.remove_request(handle, effects);
     }
 }

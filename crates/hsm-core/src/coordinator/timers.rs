@@ -38,8 +38,8 @@ enum Timer {
 }
 
 impl Timer {
-    /// Of timers with equal deadlines, the lowest rank fires first. The ranks of one part must ascend in the order of its
-    /// enum, because only the first timer of each part is compared.
+    /// Of timers with equal deadlines, the lowest rank fires first. The ranks of one part must ascend in the
+    /// order of its enum, because only the first timer of each part is compared.
     fn rank(self) -> u8 {
         match self {
             Self::Slice => 0,
@@ -49,7 +49,7 @@ impl Timer {
             Self::Coordinator(CoordinatorTimer::Settle) => 4,
             Self::Coordinator(CoordinatorTimer::ListedMovers) => 5,
             Self::Views(ViewTimer::Report) => 6,
-            Self::Mdt(MdtTimer::PendingEnd) => 7,
+            Self::Mdt(MdtTimer::PendingCompletion) => 7,
             Self::Mdt(MdtTimer::Checks) => 8,
             Self::Mdt(MdtTimer::Bound) => 9,
             Self::Mdt(MdtTimer::KeepAlive) => 10,
@@ -99,17 +99,11 @@ impl Coordinator {
     pub(super) fn expire(&mut self, effects: &mut Effects) {
         for _ in 0..MAX_TIMERS_PER_EVENT {
             let Some(timer) = self.first_expired() else { return };
+
+            // A timer is disarmed before its handler runs, because the handler may set it again.
             match timer {
                 Timer::Slice => self.cx.begin_slice(),
-                Timer::Coordinator(timer @ CoordinatorTimer::Settle) => {
-                    self.timers.clear(&timer);
-                    self.settle(effects);
-                }
-                Timer::Coordinator(timer @ CoordinatorTimer::ListedMovers) => {
-                    self.timers.clear(&timer);
-                    self.listed_movers.forget_awaited(effects);
-                }
-                Timer::Coordinator(CoordinatorTimer::Holds) => self.expire_holds(effects),
+                Timer::Coordinator(timer) => self.own_timer_expired(timer, effects),
                 Timer::Movers(timer) => {
                     self.dispatch.movers.disarm(timer);
                     self.movers_due(timer, effects);
@@ -127,6 +121,15 @@ impl Coordinator {
                     self.views.due(&self.cx, &self.dispatch, timer, effects);
                 }
             }
+        }
+    }
+
+    fn own_timer_expired(&mut self, timer: CoordinatorTimer, effects: &mut Effects) {
+        self.timers.clear(&timer);
+        match timer {
+            CoordinatorTimer::Settle => self.settle(effects),
+            CoordinatorTimer::ListedMovers => self.listed_movers.forget_awaited(effects),
+            CoordinatorTimer::Holds => self.expire_holds(effects),
         }
     }
 }
@@ -166,7 +169,7 @@ mod tests {
         );
         check(
             [
-                MdtTimer::PendingEnd,
+                MdtTimer::PendingCompletion,
                 MdtTimer::Checks,
                 MdtTimer::Bound,
                 MdtTimer::KeepAlive,

@@ -14,7 +14,7 @@ use crate::ids::{HostId, Id, MoverId, TagId, TapeId};
 
 /// The batch slots and tapes of a mover.
 #[derive(Debug, Default)]
-pub struct Capacity {
+pub(crate) struct Capacity {
     pub slots: Vec<Slot>,
     pub(super) tapes: Vec<TapeId>,
     /// The number of requests that the mover is running for each tag.
@@ -23,11 +23,11 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    pub fn running_of(&self, tag: TagId) -> u32 {
+    pub(crate) fn running_of(&self, tag: TagId) -> u32 {
         self.tag_running.get(&tag).copied().unwrap_or(0)
     }
 
-    pub fn is_available(&self) -> bool {
+    pub(crate) fn is_available(&self) -> bool {
         self.listed != Availability::default()
     }
 }
@@ -43,7 +43,7 @@ struct Availability {
 
 /// Indexes of movers by their current availability. Each entry is (load, tie-breaker, mover).
 #[derive(Debug, Default)]
-pub struct MoverSet {
+pub(crate) struct MoverSet {
     /// The number of connected movers.
     pub connected: u32,
     /// For each kind of request, the movers that are waiting in `recv` and have capacity for it.
@@ -53,6 +53,16 @@ pub struct MoverSet {
 }
 
 impl MoverSet {
+    fn update(&mut self, mover: MoverId, old: &Availability, new: &Availability) {
+        if old.connected != new.connected {
+            self.connected = if new.connected { self.connected + 1 } else { self.connected - 1 };
+        }
+        for kind in 0..KINDS.len() {
+            move_mover(&mut self.waiting[kind], mover, old.waiting[kind], new.waiting[kind]);
+        }
+        move_mover(&mut self.free, mover, old.free, new.free);
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.connected == 0 && self.waiting.iter().all(BTreeSet::is_empty) && self.free.is_empty()
     }
@@ -60,7 +70,7 @@ impl MoverSet {
 
 /// The connected movers, indexed by the archives that they serve.
 #[derive(Debug, Default)]
-pub struct AvailableMovers {
+pub(crate) struct AvailableMovers {
     /// Every mover.
     pub everyone: MoverSet,
     /// Movers that serve all archives.
@@ -70,6 +80,22 @@ pub struct AvailableMovers {
 }
 
 impl AvailableMovers {
+    /// Moves a mover that serves `archive_ids` from the keys `old` to `new`, in each set that it belongs to.
+    fn update(&mut self, mover: MoverId, archive_ids: &[u32], old: &Availability, new: &Availability) {
+        self.everyone.update(mover, old, new);
+        if archive_ids.is_empty() {
+            self.all.update(mover, old, new);
+        }
+
+        for &id in archive_ids {
+            let set = self.by_id.entry(id).or_default();
+            set.update(mover, old, new);
+            if set.is_empty() {
+                self.by_id.remove(&id);
+            }
+        }
+    }
+
     /// Returns how many connected movers serve this archive. Archive id 0 means that the MDT did not specify
     /// one. It is served by the movers that serve all archives, or by every mover if there are none of those.
     pub(super) fn serving(&self, archive_id: u32) -> u32 {
@@ -96,7 +122,7 @@ impl AvailableMovers {
 
 impl Dispatch {
     /// Returns whether a mover currently serves an archive. See [`AvailableMovers::is_served_by`].
-    pub fn serves_archive(&self, mover: MoverId, archive_id: u32) -> bool {
+    pub(crate) fn serves_archive(&self, mover: MoverId, archive_id: u32) -> bool {
         self.available.is_served_by(self.movers.at(mover), archive_id)
     }
 
@@ -106,7 +132,7 @@ impl Dispatch {
     }
 
     /// Returns the mover with this name. An unknown mover is added as disconnected, with a full grace period.
-    pub fn await_named(&mut self, cx: &mut Context, name: &str) -> MoverId {
+    pub(crate) fn await_named(&mut self, cx: &mut Context, name: &str) -> MoverId {
         let host = self.movers.intern_host(name);
         self.await_mover(cx, host)
     }
@@ -121,7 +147,7 @@ impl Dispatch {
     }
 
     /// Updates a mover's allowance, availability and batch slots from its archive ids and its policy.
-    pub fn place_mover(&mut self, cx: &mut Context, mover: MoverId) {
+    pub(crate) fn place_mover(&mut self, cx: &mut Context, mover: MoverId) {
         self.review_allowance(cx, mover);
         if self.movers.at(mover).is_present() {
             self.give_up_slots(cx, mover, true);
@@ -130,7 +156,11 @@ impl Dispatch {
     }
 
     /// Calls [`Self::place_mover`] for each changed mover, reviews its tapes and schedules it to be served.
-    pub fn capacities_changed(&mut self, cx: &mut Context, changed: impl IntoIterator<Item = MoverId>) {
+    pub(crate) fn capacities_changed(
+        &mut self,
+        cx: &mut Context,
+        changed: impl IntoIterator<Item = MoverId>,
+    ) {
         for mover in changed {
             self.place_mover(cx, mover);
             self.review_tapes_of(mover);
@@ -139,14 +169,14 @@ impl Dispatch {
     }
 
     /// Applies a changed policy to the mover of this name, if it is known.
-    pub fn policy_changed(&mut self, cx: &mut Context, name: &str) {
+    pub(crate) fn policy_changed(&mut self, cx: &mut Context, name: &str) {
         if let Some(mover) = self.movers.mover_named(name) {
             self.service_changed(cx, mover);
         }
     }
 
     /// Applies a change in whether, or how much, a mover may work.
-    pub fn service_changed(&mut self, cx: &mut Context, mover: MoverId) {
+    pub(crate) fn service_changed(&mut self, cx: &mut Context, mover: MoverId) {
         self.movers.review_pauses_later();
         self.capacities_changed(cx, [mover]);
     }
@@ -166,17 +196,20 @@ impl Dispatch {
 
     /// Handles a mover whose grace period has expired and that runs no requests. Returns `true` if requests
     /// are still queued for it. Otherwise, all scheduling references to it have been removed.
-    pub fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
+    pub(crate) fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
         let host = self.movers.at(mover).host;
-        let stays = self.shows_requests(host);
-        self.give_up_slots(cx, mover, stays);
-        if stays {
+        let has_queued_requests = self.shows_requests(host);
+        self.give_up_slots(cx, mover, has_queued_requests);
+
+        if has_queued_requests {
             if cx.config.locating.is_some() {
                 // Locate its requests again, because other movers may be able to run them now.
                 self.reclassify_all(cx);
             }
             return true;
         }
+
+        // The mover's id will be reused, so nothing may refer to it afterwards.
         for slot in 0..self.capacities.at(mover).slots.len() {
             self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
         }
@@ -184,6 +217,7 @@ impl Dispatch {
         self.changed_movers.remove(&mover);
         self.deferred_movers.remove(&mover);
         *self.capacities.at_mut(mover) = Capacity::default();
+
         for &set in &self.hosts.at(host).sets {
             let set = &mut self.sets[set.index()];
             if set.shown_at == host {
@@ -200,57 +234,46 @@ impl Dispatch {
     }
 
     /// Updates the mover's entries in the availability indexes.
-    pub fn refresh_mover(&mut self, cx: &mut Context, mover: MoverId) {
-        let entry = self.movers.at(mover);
-        let active = entry.is_present();
-        let mut new = Availability { connected: active, ..Availability::default() };
-        if active {
-            if let Some(since) = entry.waiting {
-                for kind in KINDS {
-                    let kind = kind.at();
-                    new.waiting[kind] = (entry.room(kind) > 0).then_some((entry.load(), since));
-                }
-            }
-            if self.has_free_slot(mover) {
-                new.free = Some(self.free_key(mover));
-            }
-        }
+    pub(crate) fn refresh_mover(&mut self, cx: &mut Context, mover: MoverId) {
         let old = self.capacities.at(mover).listed;
+        let new = self.availability(mover);
         if old == new {
             return;
         }
-        let ids = &entry.archive_ids;
-        let change = |set: &mut MoverSet| {
-            if old.connected != new.connected {
-                set.connected = if new.connected { set.connected + 1 } else { set.connected - 1 };
-            }
-            for kind in 0..3 {
-                move_mover(&mut set.waiting[kind], mover, old.waiting[kind], new.waiting[kind]);
-            }
-            move_mover(&mut set.free, mover, old.free, new.free);
-        };
-        change(&mut self.available.everyone);
-        let served_all = self.available.all.connected > 0;
-        if ids.is_empty() {
-            change(&mut self.available.all);
-        }
-        for &id in ids {
-            let set = self.available.by_id.entry(id).or_default();
-            change(set);
-            if set.is_empty() {
-                self.available.by_id.remove(&id);
-            }
-        }
+
+        let had_mover_for_all = self.available.all.connected > 0;
+        self.available.update(mover, &self.movers.at(mover).archive_ids, &old, &new);
         self.capacities.at_mut(mover).listed = new;
-        if served_all && self.available.all.connected == 0 && self.global.by_id.contains_key(&0) {
-            // The last mover for all archives is gone, so every mover may now take requests with archive id
-            // 0.
+
+        // If the last mover for all archives is gone, every mover may now take requests with archive id 0.
+        if had_mover_for_all && self.available.all.connected == 0 && self.global.by_id.contains_key(&0) {
             self.wake_everyone();
         }
         if old.connected != new.connected {
             self.movers.review_pauses_later();
             self.count_in_sets(cx, mover, new.connected);
         }
+    }
+
+    /// Returns the keys under which the mover should be indexed now.
+    fn availability(&self, mover: MoverId) -> Availability {
+        let entry = self.movers.at(mover);
+        if !entry.is_present() {
+            return Availability::default();
+        }
+
+        let mut availability = Availability { connected: true, ..Availability::default() };
+        if let Some(since) = entry.waiting {
+            for kind in KINDS {
+                if entry.room(kind.at()) > 0 {
+                    availability.waiting[kind.at()] = Some((entry.load(), since));
+                }
+            }
+        }
+        if self.has_free_slot(mover) {
+            availability.free = Some(self.free_key(mover));
+        }
+        availability
     }
 
     fn count_in_sets(&mut self, cx: &mut Context, mover: MoverId, connected: bool) {

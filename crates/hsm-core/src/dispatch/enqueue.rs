@@ -10,7 +10,7 @@ use crate::table::{Request, State};
 
 /// The position at which a request enters its queue.
 #[derive(Debug, Clone, Copy)]
-pub enum At {
+pub(crate) enum QueuePosition {
     Back,
     Front,
     /// At the front if the request is older than the current head, otherwise at the back.
@@ -19,23 +19,32 @@ pub enum At {
     InOrder(u32),
 }
 
+/// Returns the first request from `head` onward that is newer than `timestamp`, or that has `max_ahead`
+/// requests before it. Returns `NONE` if the list ends first.
+fn first_newer(cx: &Context, head: Handle, timestamp: i64, max_ahead: u32) -> Handle {
+    for (handle, ahead) in cx.table.list_from(head).zip(0..) {
+        if ahead == max_ahead || cx.table.at(handle).timestamp > timestamp {
+            return handle;
+        }
+    }
+    Handle::NONE
+}
+
 impl Dispatch {
     /// Puts a detached request into its queue.
-    pub fn enqueue(&mut self, cx: &mut Context, handle: Handle, at: At) {
+    pub(crate) fn enqueue(&mut self, cx: &mut Context, handle: Handle, at: QueuePosition) {
         let Request { state, class, timestamp, .. } = *cx.table.at(handle);
         assert_eq!(state, State::Detached, "only a detached request can be queued");
+
+        // Find the request before which this one is inserted. `NONE` stands for the end of the queue.
         let head = self.classes.at(class).list.head;
         let before = match at {
-            At::Front => head,
-            At::ByAge if head.is_some() && cx.table.due(handle) < cx.table.due(head) => head,
-            At::Back | At::ByAge => Handle::NONE,
-            At::InOrder(max_ahead) => {
-                let stops = |&(other, steps): &(Handle, u32)| {
-                    steps == max_ahead || cx.table.at(other).timestamp > timestamp
-                };
-                cx.table.list_from(head).zip(0..).find(stops).map_or(Handle::NONE, |(other, _)| other)
-            }
+            QueuePosition::Front => head,
+            QueuePosition::ByAge if head.is_some() && cx.table.due(handle) < cx.table.due(head) => head,
+            QueuePosition::Back | QueuePosition::ByAge => Handle::NONE,
+            QueuePosition::InOrder(max_ahead) => first_newer(cx, head, timestamp, max_ahead),
         };
+
         cx.table.enter(handle, State::Queued);
         cx.table.link(&mut self.classes.at_mut(class).list, before, handle);
         self.count_in_share(cx, class, 1);
@@ -56,7 +65,7 @@ impl Dispatch {
 
     /// Detaches a queued, oversized or limited request. Its class may keep an outdated sort key, so the
     /// caller must call [`Self::refresh_class`] afterwards.
-    pub fn take_out(&mut self, cx: &mut Context, handle: Handle) {
+    pub(crate) fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         let Request { state, class, .. } = *cx.table.at(handle);
         match state {
             State::Queued => {
@@ -73,11 +82,11 @@ impl Dispatch {
     }
 
     /// Requeues the requests that were waiting for a file, one per class.
-    pub fn release_file(&mut self, cx: &mut Context, fid: Fid) {
+    pub(crate) fn release_file(&mut self, cx: &mut Context, fid: Fid) {
         let mut class = ClassId::FIRST;
         while let Some(handle) = cx.table.release_next(fid, class) {
             class = cx.table.at(handle).class.advanced(1);
-            self.enqueue(cx, handle, At::Front);
+            self.enqueue(cx, handle, QueuePosition::Front);
         }
     }
 
@@ -86,11 +95,11 @@ impl Dispatch {
         let due = cx.table.due(handle);
         let cost = cx.table.cost(handle);
         let key = *self.key_of(cx, handle);
-        let Request { linked, class, .. } = *cx.table.at(handle);
+        let Request { state_sequence, class, .. } = *cx.table.at(handle);
         self.update_run_queues(&key, |run_queue| {
             let oversized = &mut run_queue.oversized[key.kind.at()];
-            set_member(&mut oversized.by_cost, (cost, linked, handle), listed);
-            set_member(&mut oversized.by_time, (due, linked, handle), listed);
+            set_member(&mut oversized.by_cost, (cost, state_sequence, handle), listed);
+            set_member(&mut oversized.by_time, (due, state_sequence, handle), listed);
         });
         let change = if listed { 1 } else { -1 };
         self.count_in_share(cx, class, change);

@@ -6,11 +6,11 @@ use super::Dispatch;
 use super::queues::RunQueues;
 use crate::context::Context;
 use crate::ids::{DataId, HostId, HostSetId, Id};
-use crate::table::{Mapped, Place, map_hosts};
+use crate::table::{MappedHosts, Place, map_hosts};
 
 /// The requests that wait for one host.
 #[derive(Debug, Default)]
-pub struct HostQueue {
+pub(crate) struct HostQueue {
     /// The host sets that contain this host.
     pub sets: Vec<HostSetId>,
     /// The requests that only this host may take.
@@ -27,7 +27,7 @@ impl HostQueue {
 
 /// The hosts of a mapping.
 #[derive(Debug, Default)]
-pub struct HostSet {
+pub(crate) struct HostSet {
     pub hosts: Vec<HostId>,
     /// The requests that any of these hosts may take.
     pub queues: RunQueues,
@@ -50,12 +50,12 @@ impl Dispatch {
         let entry = cx.table.data.at(data);
         let mapped = map_hosts(&cx.config.host_mappings, &entry.bytes, entry.truncated);
         let (place, sent) = match mapped {
-            Mapped::No => (Place::Any, None),
-            Mapped::Host { mapping, host, sent } => {
+            MappedHosts::No => (Place::Any, None),
+            MappedHosts::Host { mapping, host, sent } => {
                 let name = &cx.config.host_mappings[mapping].hosts[host];
                 (Place::Host(self.movers.intern_host(name)), sent)
             }
-            Mapped::Any(mapping) => {
+            MappedHosts::Any(mapping) => {
                 let names = &cx.config.host_mappings[mapping].hosts;
                 let hosts = names.iter().map(|name| self.movers.intern_host(name)).collect();
                 (Place::Set(self.intern_set(hosts)), None)
@@ -131,14 +131,16 @@ impl Dispatch {
     fn intern_set(&mut self, mut hosts: Vec<HostId>) -> HostSetId {
         hosts.sort_unstable();
         hosts.dedup();
-        let is_it = |set: &HostSetId| self.sets[set.index()].hosts == hosts;
+
+        let has_these_hosts = |set: &HostSetId| self.sets[set.index()].hosts == hosts;
         let found = match hosts.first() {
-            Some(&host) => self.hosts.at(host).sets.iter().copied().find(is_it),
-            None => (0..self.sets.len() as u32).map(HostSetId::new).find(is_it),
+            Some(&host) => self.hosts.at(host).sets.iter().copied().find(has_these_hosts),
+            None => (0..self.sets.len() as u32).map(HostSetId::new).find(has_these_hosts),
         };
         if let Some(set) = found {
             return set;
         }
+
         let set = HostSetId::new(self.sets.len() as u32);
         for &host in &hosts {
             self.hosts.at_mut(host).sets.push(set);
@@ -149,7 +151,7 @@ impl Dispatch {
     }
 
     /// Returns the hosts of a place; empty for [`Place::Any`].
-    pub fn hosts_at<'a>(&'a self, place: &'a Place) -> &'a [HostId] {
+    pub(crate) fn hosts_at<'a>(&'a self, place: &'a Place) -> &'a [HostId] {
         match place {
             Place::Any => &[],
             Place::Host(host) => std::slice::from_ref(host),

@@ -12,7 +12,7 @@ use coordinatool_base::time::Mono;
 use lustreapi_sys::Fid;
 
 use super::DispatchTimer;
-use super::enqueue::At;
+use super::enqueue::QueuePosition;
 use super::{Dispatch, QueuesView};
 use crate::bucket::Bucket;
 use crate::collections::Deadlines;
@@ -27,7 +27,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The requests that share one limit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Group {
+pub(crate) enum LimitGroup {
     /// Requests with this hint name (ending in `=`) and value.
     Hint(Box<str>, Box<[u8]>),
     /// Requests for files of this user id.
@@ -47,35 +47,54 @@ struct Usage {
 /// The limits and the bytes that a running request is charged to.
 #[derive(Debug, Default)]
 struct Charge {
-    groups: Box<[Group]>,
+    groups: Box<[LimitGroup]>,
     bytes: u64,
 }
 
 /// The state of all hint and user limits.
 #[derive(Debug, Default)]
-pub struct Limited {
-    usage: BTreeMap<Group, Usage>,
+pub(crate) struct Limited {
+    usage: BTreeMap<LimitGroup, Usage>,
     charges: BTreeMap<Handle, Charge>,
     /// The limit for which each request is set aside.
-    waiting: BTreeMap<Handle, Group>,
+    waiting: BTreeMap<Handle, LimitGroup>,
     /// When each group is to be re-evaluated.
-    wakes: Deadlines<Group>,
+    wakes: Deadlines<LimitGroup>,
     /// Groups whose limit was removed from the configuration. All their requests are being requeued.
-    opening: BTreeSet<Group>,
+    opening: BTreeSet<LimitGroup>,
 }
 
 /// A limit that is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reached {
-    pub group: Group,
+pub(crate) struct ReachedLimit {
+    pub group: LimitGroup,
     pub running: u32,
     /// For a rate limit, when the next request may start.
     pub until: Option<Mono>,
 }
 
-impl Group {
+/// Why a group may not start another request now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Obstacle {
+    /// It runs the maximum number of requests or bytes, so one of them must complete first.
+    RunningRequests,
+    Rate {
+        until: Mono,
+    },
+}
+
+impl Obstacle {
+    fn until(self) -> Option<Mono> {
+        match self {
+            Self::RunningRequests => None,
+            Self::Rate { until } => Some(until),
+        }
+    }
+}
+
+impl LimitGroup {
     /// Returns the start of the configuration line that defines the limit.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Self::Hint(name, value) => format!("limit_hint {name}{}", String::from_utf8_lossy(value)),
             Self::User(user) => format!("limit_user {user}"),
@@ -88,7 +107,7 @@ const MAX_EXTENT_BYTES: u64 = 1 << 48;
 
 impl Dispatch {
     /// Returns the number of bytes that the request transfers, if it is known.
-    pub fn size_of(&self, cx: &Context, handle: Handle) -> Option<u64> {
+    pub(crate) fn size_of(&self, cx: &Context, handle: Handle) -> Option<u64> {
         let length = cx.table.rare(handle).map(|rare| rare.extent_length);
         length
             .filter(|&length| length <= MAX_EXTENT_BYTES)
@@ -96,7 +115,7 @@ impl Dispatch {
     }
 
     /// Returns the hint and user limits that apply to a request.
-    fn groups_of(&self, cx: &Context, handle: Handle) -> Vec<Group> {
+    fn groups_of(&self, cx: &Context, handle: Handle) -> Vec<LimitGroup> {
         let limits = &cx.config.limits;
         let mut groups = Vec::new();
         if !limits.hints.is_empty() {
@@ -105,7 +124,7 @@ impl Dispatch {
                 if let Some(value) = hint_value(data, name.as_bytes())
                     && limits.of_hint(name, value).is_some()
                 {
-                    groups.push(Group::Hint(name.as_str().into(), value.into()));
+                    groups.push(LimitGroup::Hint(name.as_str().into(), value.into()));
                 }
             }
         }
@@ -113,43 +132,48 @@ impl Dispatch {
             && let Some(user) = self.user_of(cx, handle)
             && limits.of_user(user).is_some()
         {
-            groups.push(Group::User(user));
+            groups.push(LimitGroup::User(user));
         }
         groups.sort_unstable();
         groups.dedup();
         groups
     }
 
-    /// Returns `None` if the group may start another request. Otherwise returns `Some(until)`, where `until`
-    /// is set if a rate limit is the cause.
-    fn is_full(&self, cx: &Context, group: &Group) -> Option<Option<Mono>> {
+    /// Returns what keeps the group from starting another request, if anything does.
+    fn obstacle(&self, cx: &Context, group: &LimitGroup) -> Option<Obstacle> {
         let limit = limit_of(cx, group)?;
         let usage = self.limited.usage.get(group);
+
+        // A single request may exceed the byte limit. Otherwise it could never run.
         let (running, bytes) = usage.map_or((0, 0), |usage| (usage.running, usage.bytes));
         if limit.max.is_some_and(|max| running >= max)
             || (running > 0 && limit.bytes.is_some_and(|max_bytes| bytes >= max_bytes))
         {
-            return Some(None);
+            return Some(Obstacle::RunningRequests);
         }
+
         let rate = limit.rate?;
         let bucket = usage.map_or_else(Bucket::default, |usage| usage.bucket);
-        (bucket.room(rate, cx.now.mono) == 0).then(|| Some(bucket.next_allowed_at(rate)))
+        if bucket.room(rate, cx.now.mono) > 0 {
+            return None;
+        }
+        Some(Obstacle::Rate { until: bucket.next_allowed_at(rate) })
     }
 
     /// Returns the limit that blocks a request now. For a rate limit, also returns when it allows the next
     /// request.
-    fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<(Group, Option<Mono>)> {
+    fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<(LimitGroup, Option<Mono>)> {
         if cx.config.limits.hints.is_empty() && cx.config.limits.users.is_empty() {
             return None;
         }
         self.groups_of(cx, handle).into_iter().find_map(|group| {
-            let until = self.is_full(cx, &group)?;
+            let until = self.obstacle(cx, &group)?.until();
             Some((group, until))
         })
     }
 
     /// Sets a detached request aside if one of its limits is reached. Returns whether it did.
-    pub fn set_aside_if_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
+    pub(crate) fn set_aside_if_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let Some((group, until)) = self.limit_reached(cx, handle) else {
             return false;
         };
@@ -159,23 +183,22 @@ impl Dispatch {
 
     /// Sets a new, detached request aside if other requests already wait for one of its limits. Returns
     /// whether it did.
-    pub fn joins_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
+    pub(crate) fn set_aside_behind_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
         if self.limited.waiting.is_empty() {
             return false;
         }
-        let waits = |group: &Group| {
-            self.limited.usage.get(group).is_some_and(|usage| !usage.waiting.is_empty())
-                && self.is_full(cx, group).is_some()
-        };
-        let Some(group) = self.groups_of(cx, handle).into_iter().find(waits) else {
-            return false;
-        };
-        let until = self.is_full(cx, &group).flatten();
-        self.set_aside(cx, handle, group, until);
-        true
+
+        for group in self.groups_of(cx, handle) {
+            let has_waiting = self.limited.usage.get(&group).is_some_and(|usage| !usage.waiting.is_empty());
+            if has_waiting && let Some(obstacle) = self.obstacle(cx, &group) {
+                self.set_aside(cx, handle, group, obstacle.until());
+                return true;
+            }
+        }
+        false
     }
 
-    fn set_aside(&mut self, cx: &mut Context, handle: Handle, group: Group, until: Option<Mono>) {
+    fn set_aside(&mut self, cx: &mut Context, handle: Handle, group: LimitGroup, until: Option<Mono>) {
         cx.table.enter(handle, State::Limited);
         let timestamp = cx.table.at(handle).timestamp;
         cx.counts.limited += 1;
@@ -184,7 +207,7 @@ impl Dispatch {
         match until {
             Some(until) => self.wake_limit_at(until, group),
             // The limit has capacity again, so no completion may come to wake the group. Use a timer.
-            None if self.is_full(cx, &group).is_none() && !self.limited.wakes.is_set(&group) => {
+            None if self.obstacle(cx, &group).is_none() && !self.limited.wakes.is_set(&group) => {
                 self.wake_limit_at(cx.now.mono + RECHECK_INTERVAL, group);
             }
             None => {}
@@ -202,14 +225,14 @@ impl Dispatch {
         }
     }
 
-    fn wake_limit_at(&mut self, at: Mono, group: Group) {
+    fn wake_limit_at(&mut self, at: Mono, group: LimitGroup) {
         if self.limited.usage.contains_key(&group) {
             self.limited.wakes.set(group, at);
             self.timers.arm(DispatchTimer::Limits, self.limited.wakes.next());
         }
     }
 
-    fn forget_usage(&mut self, cx: &Context, group: &Group) {
+    fn forget_usage(&mut self, cx: &Context, group: &LimitGroup) {
         let Some(usage) = self.limited.usage.get(group) else {
             return;
         };
@@ -270,9 +293,9 @@ impl Dispatch {
         }
     }
 
-    /// Releases the charges of the file's running archives if it has a RESTORE. An ARCHIVE of a released file blocks
-    /// until the file is restored, so it must not occupy the capacity that the RESTORE needs.
-    pub fn exempt_blocked_archives(&mut self, cx: &mut Context, fid: Fid) {
+    /// Releases the charges of the file's running archives if it has a RESTORE. An ARCHIVE of a released file
+    /// blocks until the file is restored, so it must not occupy the capacity that the RESTORE needs.
+    pub(crate) fn exempt_blocked_archives(&mut self, cx: &mut Context, fid: Fid) {
         for archive in cx.table.archives_awaiting_restore(fid) {
             let mover = cx.table.at(archive).owner;
             if self.movers.mark_blocked(archive, mover) {
@@ -283,26 +306,28 @@ impl Dispatch {
         }
     }
 
-    fn review_limit(&mut self, cx: &mut Context, group: &Group) {
+    fn review_limit(&mut self, cx: &mut Context, group: &LimitGroup) {
         self.admit_waiting(cx, group);
         self.forget_usage(cx, group);
     }
 
     /// Requeues the oldest requests that wait for a limit, as many as it has capacity for.
-    fn admit_waiting(&mut self, cx: &mut Context, group: &Group) {
+    fn admit_waiting(&mut self, cx: &mut Context, group: &LimitGroup) {
         if self.limited.usage.get(group).is_none_or(|usage| usage.waiting.is_empty()) {
             return;
         }
+
+        // The limit was removed from the configuration. `limits_slice` requeues all its requests.
         let Some(limit) = limit_of(cx, group) else {
             self.limited.opening.insert(group.clone());
             return cx.slice_later();
         };
-        if let Some(until) = self.is_full(cx, group) {
-            if let Some(until) = until {
-                self.wake_limit_at(until, group.clone());
-            }
-            return;
+        match self.obstacle(cx, group) {
+            Some(Obstacle::RunningRequests) => return,
+            Some(Obstacle::Rate { until }) => return self.wake_limit_at(until, group.clone()),
+            None => {}
         }
+
         let Some(usage) = self.limited.usage.get(group) else {
             return;
         };
@@ -312,12 +337,14 @@ impl Dispatch {
         // time.
         let by_bytes = if limit.bytes.is_some() { 1 } else { u32::MAX };
         let room = by_max.min(by_rate).min(by_bytes).min(SLICE_SIZE as u32) as usize;
-        let oldest: Vec<Handle> = usage.waiting.iter().take(room).map(|&(_, handle)| handle).collect();
+
         // Iterate newest first: each request goes to the front, so the oldest ends up first.
+        let oldest: Vec<Handle> = usage.waiting.iter().take(room).map(|&(_, handle)| handle).collect();
         for handle in oldest.into_iter().rev() {
             self.take_out(cx, handle);
-            self.enqueue(cx, handle, At::Front);
+            self.enqueue(cx, handle, QueuePosition::Front);
         }
+
         // The requeued requests may find no mover or be cancelled. Check again later, so that the capacity is
         // not left unused.
         if self.limited.usage.get(group).is_some_and(|usage| !usage.waiting.is_empty()) {
@@ -327,26 +354,30 @@ impl Dispatch {
 
     /// Requeues the requests whose limit was removed from the configuration. Each goes to the front, newest
     /// first.
-    pub fn limits_slice(&mut self, cx: &mut Context, left: &mut usize) {
-        while *left > 0 {
+    pub(crate) fn limits_slice(&mut self, cx: &mut Context, budget: &mut usize) {
+        while *budget > 0 {
             let Some(group) = self.limited.opening.first().cloned() else {
                 return;
             };
             let newest = self.limited.usage.get(&group).and_then(|usage| usage.waiting.last().copied());
-            let Some((_, handle)) = newest.filter(|_| limit_of(cx, &group).is_none()) else {
+
+            // Another reload may have brought the limit back.
+            if let Some((_, handle)) = newest
+                && limit_of(cx, &group).is_none()
+            {
+                *budget -= 1;
+                self.take_out(cx, handle);
+                self.enqueue(cx, handle, QueuePosition::Front);
+            } else {
                 self.limited.opening.remove(&group);
                 self.admit_waiting(cx, &group);
-                continue;
-            };
-            *left -= 1;
-            self.take_out(cx, handle);
-            self.enqueue(cx, handle, At::Front);
+            }
         }
     }
 
     /// Re-evaluates all limits after a configuration reload.
     pub(super) fn review_limits(&mut self, cx: &mut Context) {
-        let groups: Vec<Group> = self.limited.usage.keys().cloned().collect();
+        let groups: Vec<LimitGroup> = self.limited.usage.keys().cloned().collect();
         for group in groups {
             self.review_limit(cx, &group);
         }
@@ -362,17 +393,19 @@ impl Dispatch {
             "request {} must be in a limit's waiting list exactly while it is limited",
             cx.table.at(handle).key()
         );
+
         if let Some(group) = group {
             let usage = &self.limited.usage[group];
             assert!(usage.waiting.contains(&(cx.table.at(handle).timestamp, handle)));
-            let full = self.is_full(cx, group).is_some_and(|until| until.is_none());
+            let awaits_completion = self.obstacle(cx, group) == Some(Obstacle::RunningRequests);
             let will_be_woken = self.limited.wakes.is_set(group) || self.limited.opening.contains(group);
             assert!(
-                full || will_be_woken,
+                awaits_completion || will_be_woken,
                 "request {} waits for a limit, but no completion or timer will wake it",
                 cx.table.at(handle).key()
             );
         }
+
         if self.limited.charges.contains_key(&handle) {
             assert_eq!(
                 cx.table.at(handle).state,
@@ -393,19 +426,19 @@ impl Dispatch {
 
 impl QueuesView<'_> {
     /// Returns the limit for which a request is set aside, or would be if it reached the head of its queue.
-    pub fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<Reached> {
+    pub(crate) fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<ReachedLimit> {
         let (group, until) = match self.dispatch.limited.waiting.get(&handle) {
-            Some(group) => (group.clone(), self.dispatch.is_full(cx, group).flatten()),
+            Some(group) => (group.clone(), self.dispatch.obstacle(cx, group).and_then(Obstacle::until)),
             None => self.dispatch.limit_reached(cx, handle)?,
         };
         let running = self.dispatch.limited.usage.get(&group).map_or(0, |usage| usage.running);
-        Some(Reached { group, running, until })
+        Some(ReachedLimit { group, running, until })
     }
 }
 
-fn limit_of(cx: &Context, group: &Group) -> Option<Limit> {
+fn limit_of(cx: &Context, group: &LimitGroup) -> Option<Limit> {
     match group {
-        Group::Hint(name, value) => cx.config.limits.of_hint(name, value),
-        Group::User(user) => cx.config.limits.of_user(*user),
+        LimitGroup::Hint(name, value) => cx.config.limits.of_hint(name, value),
+        LimitGroup::User(user) => cx.config.limits.of_user(*user),
     }
 }

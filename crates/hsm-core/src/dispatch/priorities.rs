@@ -19,7 +19,7 @@ use crate::table::{Place, find_tag, hint_value, without_nuls};
 
 /// The scheduling attributes of a request that can change after admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rank {
+pub(crate) struct Rank {
     pub priority: Priority,
     pub share: ShareId,
     pub tape: TapeId,
@@ -29,7 +29,7 @@ pub struct Rank {
 
 /// Tracks how far each priority class is behind its guaranteed percentage.
 #[derive(Debug, Default)]
-pub struct Deficits {
+pub(crate) struct Deficits {
     /// The deficit of each priority class, in hundredths of a request.
     behind: [i64; PRIORITIES],
     /// The file system is so full that archives go first.
@@ -69,18 +69,20 @@ impl Dispatch {
         data: DataId,
         share: ShareId,
     ) -> Priority {
-        let Some(priorities) = cx.config.priorities.as_ref().filter(|_| kind == Kind::Restore) else {
+        let (Kind::Restore, Some(priorities)) = (kind, &cx.config.priorities) else {
             return Priority::of(kind);
         };
+
         let bytes = &cx.table.data.at(data).bytes;
         if flags & HSM_REQ_BLOCKING != 0 || (priorities.blocked_without_data && bytes.is_empty()) {
             return Priority::Blocked;
         }
+
         let hinted = priorities.bulk_hint.as_deref().is_some_and(|hint| is_hinted(bytes, hint));
-        let many = priorities.bulk_restores > 0
+        let has_many_restores = priorities.bulk_restores > 0
             && share.is_some()
             && self.shares.at(share).restores >= priorities.bulk_restores;
-        if hinted || many || is_hinted(bytes, crate::restore_ahead::HINT) {
+        if hinted || has_many_restores || is_hinted(bytes, crate::restore_ahead::HINT) {
             Priority::Bulk
         } else {
             Priority::Restore
@@ -95,10 +97,10 @@ impl Dispatch {
         let share = self.recompute_share(cx, &key, handle, data);
         let priority = self.priority_of(cx, key.list_key(), data, share);
         // A bulk restore stays bulk even if its share has fewer restores by now.
-        let many =
+        let stays_bulk =
             key.priority == Priority::Bulk && priority == Priority::Restore && cx.config.priorities.is_some();
         let (tape, place) = self.recompute_location(cx, &key, handle);
-        Rank { priority: if many { Priority::Bulk } else { priority }, share, tape, place }
+        Rank { priority: if stays_bulk { Priority::Bulk } else { priority }, share, tape, place }
     }
 
     /// Returns whether the priority class is at least one request behind its guaranteed percentage.
@@ -128,7 +130,7 @@ impl Dispatch {
     }
 
     /// Updates whether archives go first, given the used space of the file system in percent.
-    pub fn space_used(&mut self, cx: &Context, percent: u8) {
+    pub(crate) fn space_used(&mut self, cx: &Context, percent: u8) {
         /// Usage must fall this many percentage points below the limit before archives lose their precedence.
         const HYSTERESIS: u8 = 2;
         let Some(limit) = cx.config.archives_first_when_full else {
@@ -160,7 +162,7 @@ fn is_hinted(data: &[u8], hint: &str) -> bool {
 
 /// The best candidate of each priority class.
 #[derive(Debug)]
-pub struct Candidates<P> {
+pub(crate) struct Candidates<P> {
     by_priority: [Option<Candidate<P>>; PRIORITIES],
 }
 
@@ -201,19 +203,14 @@ impl<P> Candidates<P> {
     /// Returns the winning candidate. Priority classes that are behind their guaranteed percentage go first;
     /// otherwise the earliest due time wins.
     pub(super) fn best(mut self, cx: &Context, dispatch: &Dispatch) -> Option<P> {
-        let due = |priority: &Priority| {
-            let due = self.by_priority[priority.at()].as_ref().map_or(u64::MAX, |candidate| candidate.due);
-            (
-                !dispatch.is_behind(*priority),
-                due.saturating_add(dispatch.due_delay_ns(cx, *priority)),
-                *priority,
-            )
-        };
-        let first = ALL_PRIORITIES
-            .into_iter()
-            .filter(|priority| self.by_priority[priority.at()].is_some())
-            .min_by_key(due)?;
-        self.by_priority[first.at()].take().map(|candidate| candidate.pick)
+        let ranks = ALL_PRIORITIES.into_iter().filter_map(|priority| {
+            let candidate = self.by_priority[priority.at()].as_ref()?;
+            let due = candidate.due.saturating_add(dispatch.due_delay_ns(cx, priority));
+            // `false` sorts first.
+            Some((!dispatch.is_behind(priority), due, priority))
+        });
+        let (_, _, winner) = ranks.min()?;
+        self.by_priority[winner.at()].take().map(|candidate| candidate.pick)
     }
 }
 

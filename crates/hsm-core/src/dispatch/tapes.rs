@@ -19,7 +19,7 @@ use crate::table::Place;
 
 /// The scheduling state of a tape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum TapeState {
+pub(crate) enum TapeState {
     /// No requests are queued for the tape.
     #[default]
     Idle,
@@ -37,7 +37,7 @@ pub enum TapeState {
 type TapePosition = (u64, i64, Handle);
 
 #[derive(Debug, Default)]
-pub struct Tape {
+pub(crate) struct Tape {
     pub archive_id: u32,
     pub name: Box<str>,
     pub state: TapeState,
@@ -60,7 +60,7 @@ pub struct Tape {
 
 /// All tapes.
 #[derive(Debug)]
-pub struct Tapes {
+pub(crate) struct Tapes {
     /// Indexed by archive id and name. The first entry has no name and is [`TapeId::PENDING`].
     entries: Interned<TapeId, (u32, Box<str>), Tape>,
     /// The number of tapes that are ready and waiting for a mover.
@@ -146,6 +146,7 @@ impl Tapes {
                 "running count of tape {}",
                 tape.name
             );
+
             ready += u32::from(tape.state == TapeState::Ready);
             match tape.state {
                 TapeState::Mounted { mover, .. } | TapeState::Draining { mover } => {
@@ -163,6 +164,7 @@ impl Tapes {
                 TapeState::Gathering | TapeState::Ready => {}
             }
         }
+
         assert_eq!((ready, held), (self.ready, mounted.len()), "numbers of ready and mounted tapes");
     }
 
@@ -184,7 +186,7 @@ impl Tapes {
 
 impl Dispatch {
     /// Returns whether the mover may mount another tape.
-    pub fn has_room_for_tape(&self, cx: &Context, mover: MoverId) -> bool {
+    pub(crate) fn has_room_for_tape(&self, cx: &Context, mover: MoverId) -> bool {
         let max_tapes = cx.config.tape_rules().per_mover;
         max_tapes == 0 || (self.capacities.at(mover).tapes.len() as u32) < max_tapes
     }
@@ -249,7 +251,7 @@ impl Dispatch {
     }
 
     /// Moves the tape's cursor to a request that is being dispatched.
-    pub(super) fn wind_to(&mut self, cx: &Context, tape: TapeId, handle: Handle) {
+    pub(super) fn seek_to(&mut self, cx: &Context, tape: TapeId, handle: Handle) {
         self.tapes.at_mut(tape).cursor = self.tape_position(cx, handle);
     }
 
@@ -346,14 +348,19 @@ impl Dispatch {
         if !self.tapes.entries.in_use(tape) {
             return;
         }
-        let queued = !entry.order.is_empty();
-        let running = entry.running > 0;
+
+        let has_queued = !entry.order.is_empty();
+        let has_running = entry.running > 0;
         match entry.state {
-            TapeState::Draining { mover } if !running => self.unmount(cx, tape, mover),
-            TapeState::Mounted { mover, .. } if !running && !self.can_use(mover, entry.archive_id) => {
+            // A tape is never taken from a mover that is still running requests for it.
+            TapeState::Draining { mover } if !has_running => self.unmount(cx, tape, mover),
+            TapeState::Mounted { mover, .. } if !has_running && !self.can_use(mover, entry.archive_id) => {
                 self.unmount(cx, tape, mover);
             }
-            TapeState::Mounted { mover, .. } if !running && !queued => {
+
+            // Unless another tape is waiting, keep this one mounted for a while, because more requests may
+            // arrive.
+            TapeState::Mounted { mover, .. } if !has_running && !has_queued => {
                 let wait = cx.config.tape_rules().wait;
                 if self.tapes.ready > 0 || wait.is_zero() {
                     self.unmount(cx, tape, mover);
@@ -361,12 +368,15 @@ impl Dispatch {
                     self.timers.set(DispatchTimer::Tape(tape), cx.now.mono + wait);
                 }
             }
-            TapeState::Gathering | TapeState::Ready if !queued => {
+
+            TapeState::Gathering | TapeState::Ready if !has_queued => {
                 self.timers.clear(&DispatchTimer::Tape(tape));
                 self.set_tape(cx, tape, TapeState::Idle);
             }
             _ => {}
         }
+
+        // Remove a tape that no class refers to.
         let entry = self.tapes.at(tape);
         if entry.refs == 0 && entry.state == TapeState::Idle {
             let name = std::mem::take(&mut self.tapes.at_mut(tape).name);
@@ -390,7 +400,7 @@ impl Dispatch {
     }
 
     /// Checks the state of a tape at the end of this step.
-    pub fn review_tape_later(&mut self, tape: TapeId) {
+    pub(crate) fn review_tape_later(&mut self, tape: TapeId) {
         self.tapes.review_later(tape);
     }
 

@@ -15,21 +15,21 @@ use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall
 
 use super::MdtTimer;
 use super::dispatch_rules::{CheckResult, RequestFacts, RequiredQueries};
-use super::lost_requests::{LostRequest, Stage};
-use super::questions::Questions;
+use super::lost_requests::{LostRequest, LostStage};
+use super::queries::OpenQueries;
 use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
 use crate::collections::Deadlines;
 use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::table::{ENDED_BEFORE, LISTED, RECOVERED, State, Table};
+use crate::table::{COMPLETED_BEFORE, LISTED, RECOVERED, State, Table};
 
 /// How long the result of a check is valid, measured from when its queries were sent.
 pub(super) const CHECK_LIFETIME: Duration = Duration::from_secs(10);
 /// The maximum number of checks started while one mover is served. It is also the depth to which a queue is
 /// checked in advance.
-pub const CHECK_AHEAD_COUNT: u32 = 64;
+pub(crate) const CHECK_AHEAD_COUNT: u32 = 64;
 /// The maximum number of checks in progress. This prevents an unresponsive MDT from accumulating queries for
 /// every queued request.
 const MAX_CHECKS_IN_PROGRESS: usize = 4096;
@@ -43,13 +43,13 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The state of one query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Question<T> {
+enum QueryState<T> {
     Unasked,
     Asked,
     Answered(T),
 }
 
-impl<T: Copy> Question<T> {
+impl<T: Copy> QueryState<T> {
     fn new(asked: bool) -> Self {
         if asked { Self::Asked } else { Self::Unasked }
     }
@@ -72,22 +72,22 @@ impl<T: Copy> Question<T> {
 #[derive(Debug)]
 struct Check {
     asked: Mono,
-    alive: Question<i32>,
-    state: Question<Result<FileState, i32>>,
-    logged: Question<Result<Option<Action>, i32>>,
+    alive: QueryState<i32>,
+    state: QueryState<Result<FileState, i32>>,
+    logged: QueryState<Result<Option<Action>, i32>>,
     tries: u32,
 }
 
 impl Check {
     fn is_answered(&self) -> bool {
-        self.alive != Question::Asked && self.state != Question::Asked && self.logged != Question::Asked
+        self.alive != QueryState::Asked && self.state != QueryState::Asked && self.logged != QueryState::Asked
     }
 }
 
 /// All checks in progress, and their cached results.
 #[derive(Debug, Default)]
-pub struct Checks {
-    of: Questions<Handle, Check>,
+pub(crate) struct Checks {
+    of: OpenQueries<Handle, Check>,
     /// Requests in [`State::Checking`].
     pub aside: BTreeSet<Handle>,
     /// When to repeat each check that has no final result yet.
@@ -110,13 +110,23 @@ impl Checks {
     }
 
     /// Returns whether the request's check is waiting for a reply or will be repeated.
-    fn is_asking(&self, handle: Handle) -> bool {
+    fn is_in_progress(&self, handle: Handle) -> bool {
         self.again.is_set(&handle)
     }
 
+    /// Schedules the repetition of a check, with exponential backoff.
+    fn repeat_later(&mut self, handle: Handle, now: Mono) {
+        let Some(check) = self.of.get_mut(&handle) else { return };
+        let pause = Duration::from_secs(1 << check.tries.min(5)).min(MAX_RETRY_DELAY);
+        check.tries += 1;
+        self.again.set(handle, now + pause);
+    }
+
+    /// # Panics
+    /// If an invariant is violated.
     pub(super) fn check(&self, table: &Table) {
-        let mut known = 0;
-        let mut asking = 0;
+        let mut checks = 0;
+        let mut in_progress = 0;
         for handle in table.handles() {
             let Some(check) = self.of.get(&handle) else { continue };
             assert!(
@@ -127,17 +137,19 @@ impl Checks {
                 "only requests that wait for a mover may have a check"
             );
             assert!(
-                self.is_asking(handle) || check.is_answered(),
+                self.is_in_progress(handle) || check.is_answered(),
                 "an unanswered check must have a retry timer"
             );
-            known += 1;
-            asking += usize::from(self.is_asking(handle));
+            checks += 1;
+            in_progress += usize::from(self.is_in_progress(handle));
         }
-        assert_eq!((known, asking), (self.of.len(), self.again.len()));
+
+        // No check or timer may belong to a request that has left the table.
+        assert_eq!((checks, in_progress), (self.of.len(), self.again.len()));
         for &handle in &self.aside {
             assert_eq!(table.at(handle).state, State::Checking);
             assert!(
-                self.is_asking(handle),
+                self.is_in_progress(handle),
                 "a request that is set aside for a check must have one in progress"
             );
         }
@@ -145,7 +157,7 @@ impl Checks {
 }
 
 /// The result of a check that has received all its replies.
-pub struct Checked {
+pub(crate) struct FinishedCheck {
     pub handle: Handle,
     pub decision: Decision,
     /// Whether the limit on checks in progress was reached and no longer is.
@@ -153,35 +165,48 @@ pub struct Checked {
 }
 
 impl Mdt {
+    /// Collects the properties of a request that determine its check.
     fn request_facts(&self, cx: &Context, handle: Handle) -> RequestFacts {
         let request = cx.table.at(handle);
+        let is_archive = request.kind == Kind::Archive;
+        let is_copy_gone = self.is_copy_gone(cx, handle);
+
+        // One request in an MDT's log rules out a purge for its whole FID sequence. The removal of a copy
+        // must be reported even after a purge.
+        let may_be_purged = request.has(RECOVERED)
+            && !is_copy_gone
+            && self.checks.unpurged.len() < MAX_SEQUENCES
+            && !self.checks.unpurged.contains(&request.fid.seq);
+
+        // Only a keepalive reveals that an MDT has restarted and forgotten its ARCHIVEs.
+        let may_be_forgotten = is_archive
+            && cx.keepalive_interval().is_some()
+            && !self.restart_checks.is_confirmed(request, cx.now.mono);
+
+        // Changes to a file from before the daemon's start are unknown.
+        let may_be_archived = is_archive
+            && (request.has(RECOVERED) || self.recent_changes.may_have_changed(request.fid, request.queued));
+
         RequestFacts {
             kind: request.kind,
             archive_id: cx.table.archive_id(handle),
             flags: cx.table.flags(handle),
-            ended_before: request.has(ENDED_BEFORE),
+            completed_before: request.has(COMPLETED_BEFORE),
             listed: request.has(LISTED),
-            may_be_purged: request.has(RECOVERED)
-                && !self.is_copy_gone(cx, handle)
-                && self.checks.unpurged.len() < MAX_SEQUENCES
-                && !self.checks.unpurged.contains(&request.fid.seq),
-            may_be_forgotten: request.kind == Kind::Archive
-                && cx.keepalive_interval().is_some()
-                && !self.restart_checks.is_confirmed(request, cx.now.mono),
-            may_be_archived: request.kind == Kind::Archive
-                && (request.has(RECOVERED)
-                    || self.recent_changes.may_have_changed(request.fid, request.queued)),
+            may_be_purged,
+            may_be_forgotten,
+            may_be_archived,
             cookie_is_unverified: self.reused_cookies.is_in_doubt(handle),
-            removed: self.is_copy_gone(cx, handle),
-            lacks_copy: request.kind == Kind::Archive && self.removed.contains(request.fid),
+            removed: is_copy_gone,
+            lacks_copy: is_archive && self.removed.contains(request.fid),
             superseded: self.is_superseded(cx, handle),
-            must_wait: request.kind == Kind::Archive && self.pending_ends.would_harm(request.fid),
+            must_wait: is_archive && self.pending_completions.would_harm(request.fid),
         }
     }
 
-    fn questions(&self, cx: &Context, handle: Handle) -> RequiredQueries {
+    fn required_queries(&self, cx: &Context, handle: Handle) -> RequiredQueries {
         if cx.config.ask_lustre {
-            self.request_facts(cx, handle).questions()
+            self.request_facts(cx, handle).required_queries()
         } else {
             RequiredQueries::default()
         }
@@ -199,34 +224,36 @@ impl Mdt {
     }
 
     fn is_fresh(&self, cx: &Context, handle: Handle, check: &Check) -> bool {
-        // The replies are stale if an ARCHIVE or a REMOVE of the file has ended since the queries were sent.
-        let changed = self.recent_changes.changed_at(cx.table.at(handle).fid);
+        // While removes were held, a mover of another term may have completed this one.
         if cx.table.at(handle).kind == Kind::Remove && check.asked < cx.hold_changed_at {
             return false;
         }
+
+        // The replies are stale if an ARCHIVE or a REMOVE of the file has ended since the queries were sent.
+        let changed = self.recent_changes.changed_at(cx.table.at(handle).fid);
         check.asked + CHECK_LIFETIME >= cx.now.mono && changed.is_none_or(|changed| check.asked >= changed)
     }
 
     /// Returns whether a request needs no check, or has a valid check that allows its dispatch.
-    pub fn may_send(&self, cx: &Context, handle: Handle) -> bool {
-        let questions = self.questions(cx, handle);
-        if !questions.any() {
+    pub(crate) fn may_dispatch(&self, cx: &Context, handle: Handle) -> bool {
+        let queries = self.required_queries(cx, handle);
+        if !queries.any() {
             return true;
         }
         self.checks.of.get(&handle).is_some_and(|check| {
             check.is_answered()
                 && self.is_fresh(cx, handle, check)
-                && (!questions.alive || check.alive.answer().is_some())
-                && (!questions.state || check.state.answer().is_some())
-                && (!questions.logged || check.logged.answer().is_some())
-                && self.result(cx, handle, check) == CheckResult::Send
+                && (!queries.alive || check.alive.answer().is_some())
+                && (!queries.state || check.state.answer().is_some())
+                && (!queries.logged || check.logged.answer().is_some())
+                && self.result(cx, handle, check) == CheckResult::Dispatch
         })
     }
 
     /// Returns whether a request must stay queued because it needs a check and no further check may start
     /// now.
-    pub fn is_blocked(&self, cx: &Context, handle: Handle) -> bool {
-        (self.checks.allowance == 0 || self.checks.is_full()) && !self.may_send(cx, handle)
+    pub(crate) fn is_blocked(&self, cx: &Context, handle: Handle) -> bool {
+        (self.checks.allowance == 0 || self.checks.is_full()) && !self.may_dispatch(cx, handle)
     }
 
     fn result(&self, cx: &Context, handle: Handle, check: &Check) -> CheckResult {
@@ -238,24 +265,29 @@ impl Mdt {
         match self.request_facts(cx, handle).evaluate(check.alive.answer(), check.state.answer()) {
             // The MDT still accepts keepalives for purged requests (Lustre `hsm_cancel_all_actions`), so only
             // its log reveals a purge.
-            CheckResult::Send if check.logged.answer() == Some(Ok(None)) => CheckResult::End(ECANCELED),
+            CheckResult::Dispatch if check.logged.answer() == Some(Ok(None)) => CheckResult::Fail(ECANCELED),
             result => result,
         }
     }
 
     /// Sets a detached request aside and starts its check.
-    pub fn check_first(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
+    pub(crate) fn check_first(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         cx.table.enter(handle, State::Checking);
         self.checks.aside.insert(handle);
         self.checks.allowance = self.checks.allowance.saturating_sub(1);
-        if !self.checks.is_asking(handle) {
-            self.ask(cx, handle, 0, effects);
+        if !self.checks.is_in_progress(handle) {
+            self.send_check_queries(cx, handle, 0, effects);
         }
     }
 
     /// Starts the check of a detached REMOVE immediately if its copy is already gone, because it needs no
     /// mover. Returns whether it did.
-    pub fn check_if_copy_gone(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
+    pub(crate) fn check_if_copy_gone(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        effects: &mut Effects,
+    ) -> bool {
         let removed = self.is_copy_gone(cx, handle) && !self.checks.is_full();
         if removed {
             self.check_first(cx, handle, effects);
@@ -264,13 +296,18 @@ impl Mdt {
     }
 
     /// Returns whether the request is a superseded REMOVE whose check may start now.
-    pub fn can_check_superseded(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn can_check_superseded(&self, cx: &Context, handle: Handle) -> bool {
         cx.config.ask_lustre && self.is_superseded(cx, handle) && !self.checks.is_full()
     }
 
-    /// Starts the check of a detached REMOVE immediately if it is superseded, because it needs no mover. Returns
-    /// whether it did.
-    pub fn check_if_superseded(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
+    /// Starts the check of a detached REMOVE immediately if it is superseded, because it needs no mover.
+    /// Returns whether it did.
+    pub(crate) fn check_if_superseded(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        effects: &mut Effects,
+    ) -> bool {
         let superseded = self.can_check_superseded(cx, handle);
         if superseded {
             self.check_first(cx, handle, effects);
@@ -278,88 +315,114 @@ impl Mdt {
         superseded
     }
 
-    fn ask(&mut self, cx: &mut Context, handle: Handle, tries: u32, effects: &mut Effects) {
-        let RequiredQueries { alive, state, logged } = self.questions(cx, handle);
+    fn send_check_queries(&mut self, cx: &mut Context, handle: Handle, tries: u32, effects: &mut Effects) {
+        let RequiredQueries { alive, state, logged } = self.required_queries(cx, handle);
         let check = Check {
             asked: cx.now.mono,
-            alive: Question::new(alive),
-            state: Question::new(state),
-            logged: Question::new(logged),
+            alive: QueryState::new(alive),
+            state: QueryState::new(state),
+            logged: QueryState::new(logged),
             tries,
         };
         let key = cx.table.at(handle).key();
-        let number = self.checks.of.ask(&mut cx.table, handle, check);
+        let number = self.checks.of.open(&mut cx.table, handle, check);
+
         if alive {
-            effects.ask(self.reused_cookies.keepalive(cx, key, number));
+            effects.call_mdt(self.reused_cookies.keepalive(cx, key, number));
         }
         if state {
-            effects.ask(LustreCall::State { key, number });
+            effects.call_mdt(LustreCall::State { key, number });
         }
         if logged {
-            effects.ask(LustreCall::Logged { key, number });
+            effects.call_mdt(LustreCall::Logged { key, number });
         }
+
         self.checks.again.set(handle, cx.now.mono + REPLY_TIMEOUT);
         self.timers.arm(MdtTimer::Checks, self.checks.again.next());
     }
 
     /// Checks the queued requests from `at` onward in advance, so that they are ready when the mover requests
     /// more work.
-    pub fn look_ahead(&mut self, cx: &mut Context, mut at: Handle, effects: &mut Effects) {
+    pub(crate) fn look_ahead(&mut self, cx: &mut Context, mut at: Handle, effects: &mut Effects) {
         for _ in 0..CHECK_AHEAD_COUNT {
             if at.is_none() || self.checks.allowance == 0 || self.checks.is_full() {
                 return;
             }
             let next = cx.table.at(at).next;
-            if !self.may_send(cx, at) && !self.checks.is_asking(at) {
+            if !self.may_dispatch(cx, at) && !self.checks.is_in_progress(at) {
                 self.checks.allowance -= 1;
-                self.ask(cx, at, 0, effects);
+                self.send_check_queries(cx, at, 0, effects);
             }
             at = next;
         }
     }
 
     /// Applies a reply to its check. Returns the result if this was the last reply that the check needed.
-    pub fn check_answered(&mut self, cx: &mut Context, answer: &LustreAnswer) -> Option<Checked> {
+    pub(crate) fn check_answered(
+        &mut self,
+        cx: &mut Context,
+        answer: &LustreAnswer,
+    ) -> Option<FinishedCheck> {
+        let handle = self.store_reply(cx, answer)?;
+        let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
+        let result = self.result(cx, handle, check);
+
+        let was_full = self.checks.is_full();
+        self.checks.again.clear(&handle);
+        let decision = self.decide_after_check(cx, handle, result);
+        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
+        Some(FinishedCheck { handle, decision, has_room_again: was_full && !self.checks.is_full() })
+    }
+
+    /// Stores a reply in the check that is waiting for it, and returns that check's request.
+    fn store_reply(&mut self, cx: &mut Context, answer: &LustreAnswer) -> Option<Handle> {
         let (LustreAnswer::KeptAlive { key, number, .. }
         | LustreAnswer::State { key, number, .. }
         | LustreAnswer::Logged { key, number, .. }) = *answer
         else {
             return None;
         };
+
+        // A purge removes all requests, so one logged request proves that its whole sequence was not purged.
         if let LustreAnswer::Logged { logged: Ok(Some(_)), .. } = answer {
-            // A purge removes all requests, so one logged request proves that its whole sequence was not
-            // purged.
             self.checks.unpurged.insert(key.fid.seq);
         }
+
         let handle = cx.table.find(key)?;
         let check = self.checks.of.answered_by(&handle, number)?;
-        match *answer {
-            LustreAnswer::KeptAlive { errno: 0, .. } if check.alive.set_answer(0) => {
-                cx.table.set(handle, LISTED, false);
-                // Only an ARCHIVE proves that the MDT has not restarted, because a restarted MDT knows its
-                // restores again.
-                if cx.table.at(handle).kind == Kind::Archive {
-                    self.restart_checks.confirm(cx.table.at(handle), check.asked);
-                }
-            }
-            LustreAnswer::KeptAlive { errno, .. } if check.alive.set_answer(errno) => {}
-            LustreAnswer::State { state, .. } if check.state.set_answer(state) => {}
-            LustreAnswer::Logged { logged, .. } if check.logged.set_answer(logged) => {}
-            _ => return None,
+        let was_awaited = match *answer {
+            LustreAnswer::KeptAlive { errno, .. } => check.alive.set_answer(errno),
+            LustreAnswer::State { state, .. } => check.state.set_answer(state),
+            LustreAnswer::Logged { logged, .. } => check.logged.set_answer(logged),
+            LustreAnswer::Released { .. } | LustreAnswer::Requested { .. } => false,
+        };
+        if !was_awaited {
+            return None;
         }
-        let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
-        let result = self.result(cx, handle, check);
-        let was_full = self.checks.is_full();
-        self.checks.again.clear(&handle);
-        let decision = match result {
-            CheckResult::Send => Decision::Send(handle),
+
+        // The MDT has confirmed the request. Only an ARCHIVE proves that the MDT has not restarted, because a
+        // restarted MDT knows its restores again.
+        if let LustreAnswer::KeptAlive { errno: 0, .. } = answer {
+            cx.table.set(handle, LISTED, false);
+            if cx.table.at(handle).kind == Kind::Archive {
+                self.restart_checks.confirm(cx.table.at(handle), check.asked);
+            }
+        }
+        Some(handle)
+    }
+
+    fn decide_after_check(&mut self, cx: &mut Context, handle: Handle, result: CheckResult) -> Decision {
+        let key = cx.table.at(handle).key();
+        match result {
+            CheckResult::Dispatch => Decision::Dispatch(handle),
             CheckResult::Lost => Decision::Lost(handle),
+            CheckResult::Superseded => Decision::Supersede(handle),
+            CheckResult::Fail(errno) => refuse(cx, handle, errno),
+            CheckResult::AlreadyCompleted => self.drop_duplicate_delivery(cx, handle),
+
             CheckResult::Later => {
-                let check = self.checks.of.answered_by(&handle, number)?;
-                let pause = Duration::from_secs(1 << check.tries.min(5)).min(MAX_RETRY_DELAY);
-                check.tries += 1;
                 tracing::debug!(%key, "pre-dispatch check is inconclusive; repeating it later");
-                self.checks.again.set(handle, cx.now.mono + pause);
+                self.checks.repeat_later(handle, cx.now.mono);
                 Decision::Wait
             }
             CheckResult::Removed => {
@@ -367,23 +430,23 @@ impl Mdt {
                     %key,
                     "copy has already been removed; completing the REMOVE successfully without a mover"
                 );
-                Decision::Investigate(handle, LostRequest::new(Stage::End))
+                Decision::Investigate(handle, LostRequest::new(LostStage::ReportRemoval))
             }
-            CheckResult::Superseded => Decision::Supersede(handle),
-            CheckResult::Renew if has_newer_remove(cx, key) => Decision::End(handle, EALREADY),
+
+            // A resubmission gets a new cookie, which would put the ARCHIVE behind a newer REMOVE.
+            CheckResult::Renew if has_newer_remove(cx, key) => Decision::Fail(handle, EALREADY),
             CheckResult::Renew => {
-                tracing::info!(%key, "a REMOVE has completed since the ARCHIVE arrived; resubmitting the ARCHIVE");
-                Decision::Investigate(handle, LostRequest::new(Stage::Renew))
+                tracing::info!(
+                    %key,
+                    "a REMOVE has completed since the ARCHIVE arrived; resubmitting the ARCHIVE"
+                );
+                Decision::Investigate(handle, LostRequest::new(LostStage::Renew))
             }
-            CheckResult::End(errno) => refuse(cx, handle, errno),
-            CheckResult::Ended => self.drop_late(cx, handle),
-        };
-        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
-        Some(Checked { handle, decision, has_room_again: was_full && !self.checks.is_full() })
+        }
     }
 
     /// Handles a request that its check found to be unknown to the MDT. Call it after [`Decision::Lost`].
-    pub fn lost_before_dispatch(
+    pub(crate) fn lost_before_dispatch(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -394,7 +457,7 @@ impl Mdt {
     }
 
     /// Drops a duplicate delivery of a completed request, which the MDT no longer has.
-    pub(super) fn drop_late(&mut self, cx: &mut Context, handle: Handle) -> Decision {
+    pub(super) fn drop_duplicate_delivery(&mut self, cx: &mut Context, handle: Handle) -> Decision {
         let request = cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
@@ -409,22 +472,22 @@ impl Mdt {
         self.timers.arm(MdtTimer::Checks, self.checks.again.next());
         let handle = due?;
         let tries = self.checks.of.withdraw(&handle).map_or(0, |check| check.tries);
-        if self.questions(cx, handle).any() && cx.table.at(handle).state == State::Checking {
-            self.ask(cx, handle, tries, effects);
+        if self.required_queries(cx, handle).any() && cx.table.at(handle).state == State::Checking {
+            self.send_check_queries(cx, handle, tries, effects);
             return Some(Decision::Wait);
         }
         // The request needs no check now, or is not set aside and will be checked when it reaches the head of
         // its queue.
-        Some(Decision::Send(handle))
+        Some(Decision::Dispatch(handle))
     }
 
     /// Resets the budget of new checks before the next mover is served.
-    pub fn allow_checks(&mut self) {
+    pub(crate) fn allow_checks(&mut self) {
         self.checks.allowance = CHECK_AHEAD_COUNT;
     }
 
     /// Discards the check of a request that was dispatched or removed, or whose result is stale.
-    pub fn forget_check(&mut self, handle: Handle) {
+    pub(crate) fn forget_check(&mut self, handle: Handle) {
         if self.checks.of.len() > 0 {
             self.checks.of.withdraw(&handle);
             self.checks.again.clear(&handle);
@@ -437,6 +500,7 @@ fn refuse(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
     let request = cx.table.at(handle);
     let key = request.key();
     let kind = request.kind;
+
     match (kind, errno) {
         (_, ECANCELED) => {
             tracing::info!(
@@ -444,6 +508,9 @@ fn refuse(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
                 "not dispatching the request: it was cancelled, or its MDT's requests were purged"
             )
         }
+
+        // The check fails a request for only two other reasons: a REMOVE of a released file, and an ARCHIVE
+        // that is not needed.
         (Kind::Remove, _) => {
             cx.counts.refused_removes += 1;
             tracing::error!(
@@ -461,5 +528,5 @@ fn refuse(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
             );
         }
     }
-    Decision::End(handle, errno)
+    Decision::Fail(handle, errno)
 }

@@ -7,9 +7,10 @@
 //! - A second ARCHIVE of an archived file overwrites or duplicates its copy in the back end. If it fails, it
 //!   can also leave a released file dirty, which cannot be restored.
 //! - A REMOVE that is older than an ARCHIVE of its file deletes a copy that the user has asked for.
-//! - The MDT sets the flag `exists` when it sends an ARCHIVE, and a successful REMOVE clears it (`mdt_hsm_add_hal`,
-//!   `hsm_cdt_request_completed`). If the ARCHIVE succeeds after that, the file is archived without the flag. Lustre
-//!   then never marks it dirty (`mdt_add_dirty_flag`), so it is never archived again.
+//! - The MDT sets the flag `exists` when it sends an ARCHIVE, and a successful REMOVE clears it
+//!   (`mdt_hsm_add_hal`, `hsm_cdt_request_completed`). If the ARCHIVE succeeds after that, the file is
+//!   archived without the flag. Lustre then never marks it dirty (`mdt_add_dirty_flag`), so it is never
+//!   archived again.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS};
@@ -18,11 +19,11 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HSM_FORCE_AC
 
 /// The error for a REMOVE of a released file. The MDT treats it as an ordinary failure, whereas ECANCELED
 /// would count as a success (Lustre `hsm_cdt_request_completed`).
-pub const EBUSY: i32 = 16;
+pub(crate) const EBUSY: i32 = 16;
 
 /// The queries that a request needs before it may be dispatched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct RequiredQueries {
+pub(crate) struct RequiredQueries {
     /// Send a keepalive to check that the MDT still knows the request.
     pub alive: bool,
     /// Query the HSM state of the file.
@@ -39,13 +40,13 @@ impl RequiredQueries {
 
 /// The properties of a request that determine its pre-dispatch check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RequestFacts {
+pub(crate) struct RequestFacts {
     pub kind: Kind,
     pub archive_id: u32,
     /// `hal_flags`.
     pub flags: u64,
     /// The request has completed before and was delivered again.
-    pub(super) ended_before: bool,
+    pub(super) completed_before: bool,
     /// The request came from a saved list, and its MDT has not confirmed it.
     pub listed: bool,
     /// The MDT's requests may have been purged while the daemon was down.
@@ -68,14 +69,14 @@ pub struct RequestFacts {
 
 impl RequestFacts {
     /// Returns the queries that the request needs.
-    pub(super) fn questions(&self) -> RequiredQueries {
+    pub(super) fn required_queries(&self) -> RequiredQueries {
         let state = match self.kind {
             Kind::Remove => true,
             Kind::Archive => self.may_be_archived || self.must_wait,
-            Kind::Restore => self.ended_before,
+            Kind::Restore => self.completed_before,
         };
         let alive = self.kind == Kind::Remove
-            || self.ended_before
+            || self.completed_before
             || self.listed
             || self.may_be_purged
             || self.may_be_forgotten
@@ -86,44 +87,63 @@ impl RequestFacts {
     /// Returns the result of the check. `alive` is the errno of the keepalive and `state` is the file's
     /// state; each is `None` if it was not queried.
     pub(super) fn evaluate(&self, alive: Option<i32>, state: Option<Result<FileState, i32>>) -> CheckResult {
+        // First, the MDT must still be waiting for the request.
         match alive {
             // ENOSYS means that there is no MDT to query.
             None | Some(0 | ENOSYS) => {}
             // The cancel is too late: the copy is gone, and the MDT must be informed.
             Some(ECANCELED) if self.removed => {}
-            Some(ECANCELED) => return CheckResult::End(ECANCELED),
-            Some(ENOENT) if !self.ended_before => return CheckResult::Lost,
-            Some(ENOENT) => {
-                return match state {
-                    // A restarting MDT does not yet know the restores that it will deliver again.
-                    Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => CheckResult::Lost,
-                    Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => CheckResult::Later,
-                    _ => CheckResult::Ended,
-                };
-            }
+            Some(ECANCELED) => return CheckResult::Fail(ECANCELED),
+            Some(ENOENT) => return self.evaluate_unknown_request(state),
             Some(_) => return CheckResult::Later,
         }
+
+        // Second, no other request for the file may be in the way.
         if self.must_wait {
             return CheckResult::Later;
         }
         if self.superseded {
             return CheckResult::Superseded;
         }
-        match (self.kind, state) {
-            (_, None | Some(Err(ENOSYS))) => CheckResult::Send,
-            // ENOENT means that the file was deleted. Unless its copy is known to be gone too, dispatch the
-            // request and let the mover decide.
-            (Kind::Remove, Some(Ok(state))) if self.removed && !state.is_released() => CheckResult::Removed,
-            (Kind::Remove, Some(Err(ENOENT))) if self.removed => CheckResult::Removed,
-            (_, Some(Err(ENOENT))) => CheckResult::Send,
-            (Kind::Remove, Some(Ok(state))) if state.is_released() => CheckResult::End(EBUSY),
-            (Kind::Archive, Some(Ok(state))) if self.is_archived(state) => CheckResult::End(EALREADY),
-            (Kind::Archive, Some(Ok(state))) if state.states & (HS_EXISTS | HS_ARCHIVED) == 0 => {
-                CheckResult::Renew
-            }
-            (_, Some(Ok(_))) => CheckResult::Send,
-            (Kind::Restore, Some(Err(_))) => CheckResult::Send,
-            (_, Some(Err(_))) => CheckResult::Later,
+
+        // Third, the action must suit the file's present state.
+        match state {
+            None | Some(Err(ENOSYS)) => CheckResult::Dispatch,
+            Some(Ok(state)) => self.evaluate_file_state(state),
+            // The file was deleted. Unless its copy is known to be gone too, let the mover decide.
+            Some(Err(ENOENT)) if self.kind == Kind::Remove && self.removed => CheckResult::Removed,
+            Some(Err(ENOENT)) => CheckResult::Dispatch,
+            // A restore needs the state only if the MDT does not know the request.
+            Some(Err(_)) if self.kind == Kind::Restore => CheckResult::Dispatch,
+            Some(Err(_)) => CheckResult::Later,
+        }
+    }
+
+    /// Returns the result for a request that the MDT does not know.
+    fn evaluate_unknown_request(&self, state: Option<Result<FileState, i32>>) -> CheckResult {
+        if !self.completed_before {
+            return CheckResult::Lost;
+        }
+        match state {
+            // A restarting MDT does not yet know the restores that it will deliver again.
+            Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => CheckResult::Lost,
+            Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => CheckResult::Later,
+            _ => CheckResult::AlreadyCompleted,
+        }
+    }
+
+    /// Applies the rules in the module's documentation to the state of the request's file.
+    fn evaluate_file_state(&self, state: FileState) -> CheckResult {
+        match self.kind {
+            // The copy of a released file is its only data.
+            Kind::Remove if state.is_released() => CheckResult::Fail(EBUSY),
+            Kind::Remove if self.removed => CheckResult::Removed,
+
+            Kind::Archive if self.is_archived(state) => CheckResult::Fail(EALREADY),
+            // A REMOVE has cleared the flag `exists` since the MDT sent this ARCHIVE.
+            Kind::Archive if state.states & (HS_EXISTS | HS_ARCHIVED) == 0 => CheckResult::Renew,
+
+            Kind::Remove | Kind::Archive | Kind::Restore => CheckResult::Dispatch,
         }
     }
 
@@ -141,9 +161,9 @@ impl RequestFacts {
 
 /// The result of a pre-dispatch check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CheckResult {
+pub(crate) enum CheckResult {
     /// Dispatch the request.
-    Send,
+    Dispatch,
     /// Repeat the check later.
     Later,
     /// The copy is already gone, so complete the REMOVE successfully at the MDT.
@@ -153,9 +173,9 @@ pub enum CheckResult {
     /// Replace the ARCHIVE with a new request, so that the MDT sets the flag `exists` again.
     Renew,
     /// Fail the request at the MDT with this errno.
-    End(i32),
+    Fail(i32),
     /// Drop the request: it has completed before, and the MDT is not waiting for it.
-    Ended,
+    AlreadyCompleted,
     /// The MDT has forgotten the request. It may be resubmitted, but must not be dispatched.
     Lost,
 }
@@ -171,7 +191,7 @@ mod tests {
             kind,
             archive_id: 1,
             flags: 0,
-            ended_before: false,
+            completed_before: false,
             listed: false,
             may_be_purged: false,
             may_be_forgotten: false,
@@ -191,11 +211,11 @@ mod tests {
     #[test]
     fn each_request_gets_the_queries_it_needs() {
         let asked = |request_facts: RequestFacts| {
-            let questions = request_facts.questions();
-            (questions.alive, questions.state)
+            let queries = request_facts.required_queries();
+            (queries.alive, queries.state)
         };
         let after = |kind| RequestFacts { may_be_archived: true, ..request_facts(kind) };
-        let before = |kind| RequestFacts { ended_before: true, ..request_facts(kind) };
+        let before = |kind| RequestFacts { completed_before: true, ..request_facts(kind) };
         let listed = |kind| RequestFacts { listed: true, ..request_facts(kind) };
         for (request_facts, expected) in [
             (request_facts(Kind::Remove), (true, true)),
@@ -220,24 +240,24 @@ mod tests {
         let clean = file(HS_ARCHIVED);
         let released = file(HS_ARCHIVED | HS_RELEASED);
         for (alive, state, expected) in [
-            (0, clean, CheckResult::Send),
-            (0, file(0), CheckResult::Send),
-            (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Send),
-            (0, Some(Err(ENOENT)), CheckResult::Send),
-            (0, released, CheckResult::End(EBUSY)),
-            (0, file(HS_ARCHIVED | HS_RELEASED | HS_LOST), CheckResult::End(EBUSY)),
+            (0, clean, CheckResult::Dispatch),
+            (0, file(0), CheckResult::Dispatch),
+            (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Dispatch),
+            (0, Some(Err(ENOENT)), CheckResult::Dispatch),
+            (0, released, CheckResult::Fail(EBUSY)),
+            (0, file(HS_ARCHIVED | HS_RELEASED | HS_LOST), CheckResult::Fail(EBUSY)),
             (0, Some(Err(5)), CheckResult::Later),
             (0, Some(Err(11)), CheckResult::Later),
             (0, Some(Err(107)), CheckResult::Later),
-            (ECANCELED, clean, CheckResult::End(ECANCELED)),
-            (ECANCELED, released, CheckResult::End(ECANCELED)),
+            (ECANCELED, clean, CheckResult::Fail(ECANCELED)),
+            (ECANCELED, released, CheckResult::Fail(ECANCELED)),
             (ENOENT, clean, CheckResult::Lost),
             (ENOENT, released, CheckResult::Lost),
             (11, clean, CheckResult::Later),
             (107, clean, CheckResult::Later),
             (1, clean, CheckResult::Later),
-            (ENOSYS, Some(Err(ENOSYS)), CheckResult::Send),
-            (ENOSYS, released, CheckResult::End(EBUSY)),
+            (ENOSYS, Some(Err(ENOSYS)), CheckResult::Dispatch),
+            (ENOSYS, released, CheckResult::Fail(EBUSY)),
         ] {
             assert_eq!(
                 request_facts(Kind::Remove).evaluate(Some(alive), state),
@@ -255,7 +275,7 @@ mod tests {
             (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Removed),
             (0, Some(Err(ENOENT)), CheckResult::Removed),
             // The file's data is lost, so the REMOVE must not be reported as a success.
-            (0, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EBUSY)),
+            (0, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EBUSY)),
             (0, Some(Err(11)), CheckResult::Later),
             (11, file(HS_ARCHIVED), CheckResult::Later),
             (ENOENT, file(HS_ARCHIVED), CheckResult::Lost),
@@ -268,7 +288,7 @@ mod tests {
     #[test]
     fn an_archive_waits_while_an_error_completion_is_pending_for_its_file() {
         let archive = RequestFacts { must_wait: true, ..request_facts(Kind::Archive) };
-        assert!(archive.questions().any());
+        assert!(archive.required_queries().any());
         for (alive, state) in [(None, file(0)), (Some(0), file(HS_ARCHIVED)), (None, None)] {
             assert_eq!(archive.evaluate(alive, state), CheckResult::Later);
         }
@@ -281,17 +301,17 @@ mod tests {
         let other = RequestFacts { archive_id: 2, ..archive };
         let forced = RequestFacts { flags: HSM_FORCE_ACTION, ..archive };
         for (archive, state, expected) in [
-            (archive, file(HS_ARCHIVED), CheckResult::End(EALREADY)),
-            (archive, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
-            (archive, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Send),
-            (archive, file(HS_ARCHIVED | HS_LOST), CheckResult::Send),
-            (archive, file(0), CheckResult::Send),
-            (archive, Some(Err(ENOENT)), CheckResult::Send),
+            (archive, file(HS_ARCHIVED), CheckResult::Fail(EALREADY)),
+            (archive, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EALREADY)),
+            (archive, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Dispatch),
+            (archive, file(HS_ARCHIVED | HS_LOST), CheckResult::Dispatch),
+            (archive, file(0), CheckResult::Dispatch),
+            (archive, Some(Err(ENOENT)), CheckResult::Dispatch),
             (archive, Some(Err(11)), CheckResult::Later),
-            (other, file(HS_ARCHIVED), CheckResult::Send),
-            (forced, file(HS_ARCHIVED), CheckResult::Send),
-            (forced, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
-            (other, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
+            (other, file(HS_ARCHIVED), CheckResult::Dispatch),
+            (forced, file(HS_ARCHIVED), CheckResult::Dispatch),
+            (forced, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EALREADY)),
+            (other, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EALREADY)),
         ] {
             assert_eq!(archive.evaluate(None, state), expected, "{archive:?} {state:?}");
         }
@@ -302,9 +322,9 @@ mod tests {
         for kind in [Kind::Archive, Kind::Remove, Kind::Restore] {
             let listed = RequestFacts { listed: true, ..request_facts(kind) };
             for (alive, expected) in [
-                (0, CheckResult::Send),
+                (0, CheckResult::Dispatch),
                 (ENOENT, CheckResult::Lost),
-                (ECANCELED, CheckResult::End(ECANCELED)),
+                (ECANCELED, CheckResult::Fail(ECANCELED)),
                 (11, CheckResult::Later),
             ] {
                 assert_eq!(listed.evaluate(Some(alive), None), expected, "{kind:?} {alive}");
@@ -314,20 +334,20 @@ mod tests {
 
     #[test]
     fn a_duplicate_of_a_completed_request_is_sent_only_if_the_mdt_knows_it() {
-        let before = |kind| RequestFacts { ended_before: true, ..request_facts(kind) };
+        let before = |kind| RequestFacts { completed_before: true, ..request_facts(kind) };
         let released = file(HS_ARCHIVED | HS_RELEASED);
         for (kind, alive, state, expected) in [
-            (Kind::Archive, 0, None, CheckResult::Send),
-            (Kind::Archive, ENOENT, None, CheckResult::Ended),
+            (Kind::Archive, 0, None, CheckResult::Dispatch),
+            (Kind::Archive, ENOENT, None, CheckResult::AlreadyCompleted),
             (Kind::Archive, 11, None, CheckResult::Later),
-            (Kind::Remove, ENOENT, file(HS_ARCHIVED), CheckResult::Ended),
-            (Kind::Remove, 0, file(HS_ARCHIVED), CheckResult::Send),
-            (Kind::Restore, 0, released, CheckResult::Send),
-            (Kind::Restore, 0, Some(Err(11)), CheckResult::Send),
+            (Kind::Remove, ENOENT, file(HS_ARCHIVED), CheckResult::AlreadyCompleted),
+            (Kind::Remove, 0, file(HS_ARCHIVED), CheckResult::Dispatch),
+            (Kind::Restore, 0, released, CheckResult::Dispatch),
+            (Kind::Restore, 0, Some(Err(11)), CheckResult::Dispatch),
             (Kind::Restore, ENOENT, released, CheckResult::Lost),
             (Kind::Restore, ENOENT, Some(Err(11)), CheckResult::Later),
-            (Kind::Restore, ENOENT, Some(Err(ENOENT)), CheckResult::Ended),
-            (Kind::Restore, ENOENT, file(HS_ARCHIVED), CheckResult::Ended),
+            (Kind::Restore, ENOENT, Some(Err(ENOENT)), CheckResult::AlreadyCompleted),
+            (Kind::Restore, ENOENT, file(HS_ARCHIVED), CheckResult::AlreadyCompleted),
         ] {
             assert_eq!(before(kind).evaluate(Some(alive), state), expected, "{kind:?} {alive} {state:?}");
         }

@@ -7,7 +7,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
 use lustreapi_sys::Fid;
 
-use super::questions::Questions;
+use super::queries::OpenQueries;
 use crate::collections::{Deadlines, Recent, Window};
 use crate::ids::Handle;
 
@@ -19,7 +19,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
 /// The current step in the investigation of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum LostStage {
     /// The MDT did not know the request. Query the file's state to see whether the action is still needed.
     First,
     /// The MDT did not know a request from a saved list. Check whether it is in the MDT's log.
@@ -27,7 +27,7 @@ pub enum Stage {
     /// Send another keepalive to confirm that the MDT does not know the request.
     Confirm,
     /// The loss is confirmed. Query the file's state again to see whether the action is still needed.
-    Wanted,
+    StillNeeded,
     /// With failover, check that the MDT's log has a REMOVE for the file before resubmitting one.
     StillLogged,
     /// Wait for the MDT to deliver a restore again, until a timeout.
@@ -39,62 +39,69 @@ pub enum Stage {
     /// the request.
     Acknowledged,
     /// Resubmit the request.
-    Request,
+    Resubmit,
     /// Resubmit an ARCHIVE that the MDT still has, and then end the old request.
     Renew,
     /// Report success to the MDT for a REMOVE whose copy is gone.
-    End,
+    ReportRemoval,
 }
 
 /// The stages whose query is a keepalive.
-pub(super) const KEEPALIVE_STAGES: [Stage; 3] = [Stage::Confirm, Stage::Redelivery, Stage::Acknowledged];
+pub(super) const KEEPALIVE_STAGES: [LostStage; 3] =
+    [LostStage::Confirm, LostStage::Redelivery, LostStage::Acknowledged];
+
+/// The stages whose query is for the file's HSM state.
+pub(super) const FILE_STATE_STAGES: [LostStage; 3] =
+    [LostStage::First, LostStage::StillNeeded, LostStage::CheckFile];
 
 /// The investigation of one request.
 #[derive(Debug)]
-pub struct LostRequest {
-    pub(super) stage: Stage,
+pub(crate) struct LostRequest {
+    pub(super) stage: LostStage,
     pub(super) since: Mono,
     pub(super) tries: u32,
-    /// The MDT delivered the request again during a resubmission or a state query. In the stage
-    /// `Acknowledged`, it means instead that the MDT has once reported the request as unknown.
-    pub(super) back: bool,
+    /// The MDT delivered the request again during a resubmission or a state query.
+    pub(super) was_redelivered: bool,
+    /// In the stage `Acknowledged`, the MDT has already reported the request as unknown once.
+    pub(super) was_unknown_once: bool,
     /// The errno that the mover reported.
     pub(super) status: i32,
     /// The mover that reported that error.
     pub(super) mover: String,
     /// The MDT has rejected a completion of this request before. If the MDT still has the request, the
     /// coordinator fails it there.
-    pub(super) last: bool,
+    pub(super) is_last_attempt: bool,
     /// The MDT did not know the restore when its mover completed it, so `status` says nothing about its copy.
-    pub was_refused: bool,
+    pub was_rejected: bool,
 }
 
 impl LostRequest {
     /// Starts the investigation of a request that the MDT has probably forgotten.
-    pub fn forgotten() -> Self {
-        Self::new(Stage::First)
+    pub(crate) fn forgotten() -> Self {
+        Self::new(LostStage::First)
     }
 
-    pub(super) fn new(stage: Stage) -> Self {
+    pub(super) fn new(stage: LostStage) -> Self {
         Self {
             stage,
             since: Mono(0),
             tries: 0,
-            back: false,
+            was_redelivered: false,
+            was_unknown_once: false,
             status: 0,
             mover: String::new(),
-            last: false,
-            was_refused: false,
+            is_last_attempt: false,
+            was_rejected: false,
         }
     }
 }
 
 /// All requests under investigation.
 #[derive(Debug, Default)]
-pub struct LostRequests {
+pub(crate) struct LostRequests {
     pub(super) of: BTreeMap<Handle, LostRequest>,
     pub(super) due: Deadlines<Handle>,
-    pub(super) asked: Questions<Handle>,
+    pub(super) open_queries: OpenQueries<Handle>,
     pub(super) recent_investigations: RecentInvestigations,
     pub(super) second_copytool: SecondCopytoolDetector,
 }
@@ -106,17 +113,17 @@ type InvestigatedError = (Fid, Kind, bool);
 /// Recently investigated errors. A repeated error is final; otherwise a copytool that always returns it would
 /// be retried forever.
 #[derive(Debug, Default)]
-pub struct RecentInvestigations(Recent<InvestigatedError, Mono>);
+pub(crate) struct RecentInvestigations(Recent<InvestigatedError, Mono>);
 
 impl RecentInvestigations {
-    /// Returns whether the same error was investigated within the last day. If not, records it.
-    pub(super) fn again(&mut self, error: InvestigatedError, now: Mono) -> bool {
+    /// Records an error unless it was investigated within the last day. Returns whether it is new.
+    pub(super) fn insert(&mut self, error: InvestigatedError, now: Mono) -> bool {
         const RETENTION: Duration = Duration::from_secs(86_400);
-        let again = self.0.get(&error).is_some_and(|at| now.since(at) < RETENTION);
-        if !again {
+        let is_new = self.0.get(&error).is_none_or(|at| now.since(at) >= RETENTION);
+        if is_new {
             self.0.add(error, now);
         }
-        again
+        is_new
     }
 }
 
@@ -124,15 +131,26 @@ impl RecentInvestigations {
 /// movers started or completed them. Lustre sends every request to all copytools of a mount and does not
 /// report their existence (obdclass/kernelcomm.c `libcfs_kkuc_group_put`).
 #[derive(Debug, Default)]
-pub struct SecondCopytoolDetector {
+pub(crate) struct SecondCopytoolDetector {
     recent: Window,
     last_warning: Option<Mono>,
 }
 
 impl SecondCopytoolDetector {
+    /// Counts one such request, and logs an error if there are many.
+    pub(super) fn count_request_done_elsewhere(&mut self, now: Mono) {
+        if self.add(now) {
+            tracing::error!(
+                "several requests were already done when movers reached them; check whether another copytool \
+                 is registered on the same mount. Lustre sends every request to both copytools, and \
+                 unregisters both when one exits"
+            );
+        }
+    }
+
     /// Counts one such request. Returns whether to log a warning, which needs several of them, because an MDT
     /// restart also causes a few.
-    pub(super) fn is_suspicious(&mut self, now: Mono) -> bool {
+    fn add(&mut self, now: Mono) -> bool {
         const COUNT_WINDOW: Duration = Duration::from_secs(600);
         const WARNING_THRESHOLD: u32 = 10;
         const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
@@ -159,23 +177,31 @@ impl LostRequests {
     pub(super) fn remove(&mut self, handle: Handle) {
         self.of.remove(&handle);
         self.due.clear(&handle);
-        self.asked.withdraw(&handle);
+        self.open_queries.withdraw(&handle);
     }
 
     /// Closes the open query of a request if it is in one of `stages`, and returns its stage. Returns `None`
     /// if the reply belongs to another or an older query.
-    pub(super) fn answered(&mut self, handle: Handle, number: u64, stages: &[Stage]) -> Option<Stage> {
+    pub(super) fn answered(
+        &mut self,
+        handle: Handle,
+        number: u64,
+        stages: &[LostStage],
+    ) -> Option<LostStage> {
         let stage = self.of.get(&handle).map(|lost| lost.stage).filter(|stage| stages.contains(stage))?;
-        self.asked.take(&handle, number).map(|()| stage)
+        self.open_queries.take(&handle, number).map(|()| stage)
     }
 
     pub(super) fn check(&self) {
-        let is_followed = |handle| self.due.is_set(handle) != self.asked.get(handle).is_some();
         assert!(
-            self.of.keys().all(is_followed),
+            self.of.keys().all(|handle| self.due.is_set(handle) != self.open_queries.get(handle).is_some()),
             "each investigated request must have either a timer or an open query"
         );
-        assert_eq!(self.of.len(), self.due.len() + self.asked.len(), "number of timers and open queries");
+        assert_eq!(
+            self.of.len(),
+            self.due.len() + self.open_queries.len(),
+            "number of timers and open queries"
+        );
     }
 }
 
@@ -186,7 +212,7 @@ mod tests {
     #[test]
     fn a_second_copytool_is_detected_and_reported_once_per_hour() {
         let mut second_copytool = SecondCopytoolDetector::default();
-        let mut at = |second: u64| second_copytool.is_suspicious(Mono(second * 1_000_000_000));
+        let mut at = |second: u64| second_copytool.add(Mono(second * 1_000_000_000));
         assert!((0..9).all(|second| !at(second)));
         assert!(!at(700), "the earlier requests have left the window");
         let warnings: Vec<u64> = (701..720).filter(|second| at(*second)).collect();

@@ -1,19 +1,20 @@
 //! Restores and removes for which a mover found no usable copy.
 //!
-//! A copytool reports a missing copy with ENOENT (`lhsmtool_posix.c`, `ct_restore` and `ct_remove`). It reports the same error if
-//! the archive is not mounted on its host, so one report proves nothing. The record of the failed request lists the movers that
-//! have been tried, and the request is repeated until one mover finds the copy or none is left.
+//! A copytool reports a missing copy with ENOENT (`lhsmtool_posix.c`, `ct_restore` and `ct_remove`). It
+//! reports the same error if the archive is not mounted on its host, so one report proves nothing. The record
+//! of the failed request lists the movers that have been tried, and the request is repeated until one mover
+//! finds the copy or none is left.
 //!
-//! ENOENT can also mean that the file was deleted. A copy therefore counts as lost only if the file still exists and is released.
-//! That record is kept until the file is restored or an operator forgets it.
+//! ENOENT can also mean that the file was deleted. A copy therefore counts as lost only if the file still
+//! exists and is released. That record is kept until the file is restored or an operator forgets it.
 
 use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
-use super::failed_request::{Failure, Stage};
+use super::failed_request::{Failure, RetryStage};
 use super::lost_requests::LostRequest;
-use super::questions::Answer;
+use super::queries::MdtReply;
 use super::retries::FollowUp;
 use super::{Completion, Decision, Mdt};
 use crate::context::Context;
@@ -33,7 +34,7 @@ pub struct MissingCopies {
 
 /// A request for which the latest mover found no copy.
 #[derive(Debug, Clone, Copy)]
-pub struct CopySearch<'a> {
+pub(crate) struct CopySearch<'a> {
     pub handle: Handle,
     /// The movers that have been tried, the latest one last.
     pub tried: &'a [String],
@@ -43,7 +44,7 @@ pub struct CopySearch<'a> {
 
 /// A released file whose restore found no copy.
 #[derive(Debug)]
-pub struct ReleasedFile {
+pub(crate) struct ReleasedFile {
     target: Target,
     /// The path below the mount point, or the FID.
     path: String,
@@ -53,14 +54,14 @@ impl Failure {
     /// Returns the path of the released file if the search for its copy has stopped without finding one.
     fn stopped_search(&self) -> Option<&String> {
         let no_copy = self.attempts.back().is_some_and(|attempt| NO_COPY.contains(&attempt.errno));
-        let stopped = self.stage == Stage::Dead && no_copy && !self.without_copy.is_empty();
-        self.unconfirmed.as_ref().or(self.missing.as_ref()).filter(|_| stopped)
+        let has_stopped = self.stage == RetryStage::GivenUp && no_copy && !self.without_copy.is_empty();
+        if has_stopped { self.unconfirmed.as_ref().or(self.missing.as_ref()) } else { None }
     }
 }
 
 impl Mdt {
     /// Returns the movers that found no copy in earlier attempts at the action of this request.
-    pub fn movers_without_copy(&self, cx: &Context, handle: Handle) -> &[String] {
+    pub(crate) fn movers_without_copy(&self, cx: &Context, handle: Handle) -> &[String] {
         if self.failed.all.is_empty() {
             return &[];
         }
@@ -69,7 +70,7 @@ impl Mdt {
 
     /// Returns the movers that missed the copy of a request that has just succeeded. The list is empty if the
     /// search had stopped in between, because an administrator may have put the copy back during that time.
-    pub fn movers_proved_wrong(&self, cx: &Context, handle: Handle) -> Vec<String> {
+    pub(crate) fn movers_proved_wrong(&self, cx: &Context, handle: Handle) -> Vec<String> {
         if self.failed.all.is_empty() {
             return Vec::new();
         }
@@ -84,18 +85,24 @@ impl Mdt {
             return;
         }
         let Some(failure) = self.failed.all.get_mut(&cx.table.target(handle)) else { return };
-        if failure.stage == Stage::Dead {
+        if failure.stage == RetryStage::GivenUp {
             // A user sent this request. The archive may have been repaired, so every mover is tried again.
             failure.without_copy.clear();
             failure.unconfirmed = None;
         } else if failure.item.cookie == cx.table.at(handle).cookie {
-            // The MDT restarted and sent the request again: the last ENOENT may have come from the MDT, not from the archive.
+            // The MDT restarted and sent the request again: the last ENOENT may have come from the MDT, not
+            // from the archive.
             failure.without_copy.pop();
         }
     }
 
     /// Records a failed attempt that another mover is going to repeat.
-    pub fn record_tried_movers(&mut self, cx: &mut Context, search: CopySearch<'_>, effects: &mut Effects) {
+    pub(crate) fn record_tried_movers(
+        &mut self,
+        cx: &mut Context,
+        search: CopySearch<'_>,
+        effects: &mut Effects,
+    ) {
         self.record_no_copy(cx, search, FollowUp::OtherMover, effects);
     }
 
@@ -108,7 +115,7 @@ impl Mdt {
     ) {
         let CopySearch { handle, tried, status } = search;
         let mover = tried.last().map_or("", String::as_str);
-        self.keep_failed(cx, Completion { handle, mover, status }, then, effects);
+        self.record_failure(cx, Completion { handle, mover, status }, then, effects);
         let target = cx.table.target(handle);
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         // These attempts do not count against `retry_limit`.
@@ -129,7 +136,7 @@ impl Mdt {
 
     /// Prepares to resubmit a REMOVE for another mover, provided that the MDT still lists a copy for its
     /// file. Returns `None` if that is not possible now.
-    pub fn repeat_remove(
+    pub(crate) fn repeat_remove(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -140,7 +147,7 @@ impl Mdt {
             return None;
         }
         self.record_tried_movers(cx, CopySearch { handle, tried, status: ENOENT }, effects);
-        Some(LostRequest::new(lost_requests::Stage::CheckFile))
+        Some(LostRequest::new(lost_requests::LostStage::CheckFile))
     }
 
     /// Drops the record of a search whose request is no longer needed.
@@ -152,7 +159,12 @@ impl Mdt {
 
     /// Call after a request has completed at its MDT. If it is a restore that found no copy, queries whether
     /// the file is still released; [`Decision::NoCopy`] follows if it is.
-    pub fn check_missing_copy(&mut self, cx: &mut Context, search: CopySearch<'_>, effects: &mut Effects) {
+    pub(crate) fn check_missing_copy(
+        &mut self,
+        cx: &mut Context,
+        search: CopySearch<'_>,
+        effects: &mut Effects,
+    ) {
         let handle = search.handle;
         if !is_restore_without_copy(cx, handle, search.status) {
             return;
@@ -161,8 +173,8 @@ impl Mdt {
         let key = cx.table.at(handle).key();
         let target = cx.table.target(handle);
         if self.failed.all.contains_key(&target) {
-            let number = self.failed.sought.ask(&mut cx.table, key, target);
-            effects.ask(LustreCall::Released { key, number });
+            let number = self.failed.release_queries.open(&mut cx.table, key, target);
+            effects.call_mdt(LustreCall::Released { key, number });
         }
     }
 
@@ -170,11 +182,11 @@ impl Mdt {
     /// released.
     pub(super) fn missing_copy_answered(
         &mut self,
-        answer: Answer<Result<Option<String>, i32>>,
+        reply: MdtReply<Result<Option<String>, i32>>,
         effects: &mut Effects,
     ) -> Decision {
-        let Answer { key, number, value: released } = answer;
-        let Some(target) = self.failed.sought.take(&key, number) else { return Decision::Wait };
+        let MdtReply { key, number, value: released } = reply;
+        let Some(target) = self.failed.release_queries.take(&key, number) else { return Decision::Wait };
         match released {
             Ok(Some(path)) => {
                 let path = if path.is_empty() { key.fid.to_string() } else { path };
@@ -192,7 +204,7 @@ impl Mdt {
     }
 
     /// Decides the next step for a released file of which the tried movers found no copy.
-    pub fn decide_missing_copy(
+    pub(crate) fn decide_missing_copy(
         &mut self,
         cx: &Context,
         ReleasedFile { target, path }: ReleasedFile,
@@ -203,11 +215,15 @@ impl Mdt {
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         let fid = target.0;
         let tried = failure.without_copy.join(", ");
+
         match untried(target, &failure.without_copy) {
             UntriedMover::Available if can_resubmit && !failure.truncated => {
                 tracing::info!(%fid, tried, "restore found no copy; resubmitting it for another mover");
                 self.retry_now(cx, target, effects);
             }
+
+            // This is no proof of a loss. `review_missing_copies` continues the search when a mover becomes
+            // available.
             UntriedMover::Available | UntriedMover::Unavailable => {
                 tracing::warn!(
                     %fid, path, tried,
@@ -216,6 +232,7 @@ impl Mdt {
                 failure.unconfirmed = Some(path);
                 self.store_failure(cx, &target, effects);
             }
+
             UntriedMover::NoneLeft => {
                 tracing::error!(
                     %fid, path, tried,
@@ -223,6 +240,8 @@ impl Mdt {
                          archive. Check that the archive is mounted, then search for the copy \
                          elsewhere; `lfs hsm_set --lost` makes reads fail immediately"
                 );
+
+                // Other failures must not displace the report of a lost copy from the list.
                 failure.unconfirmed = None;
                 failure.missing = Some(path);
                 self.failed.expendable.remove(&failure.order);
@@ -231,9 +250,10 @@ impl Mdt {
         }
     }
 
-    /// Continues stopped searches for which a mover has become available. With `mover_forgotten`, also reports the loss of the
-    /// copies whose last untried mover is gone. Takes time in proportion to the number of failed requests.
-    pub fn review_missing_copies(
+    /// Continues stopped searches for which a mover has become available. With `mover_forgotten`, also
+    /// reports the loss of the copies whose last untried mover is gone. Takes time in proportion to the
+    /// number of failed requests.
+    pub(crate) fn review_missing_copies(
         &mut self,
         cx: &Context,
         untried: impl Fn(Target, &[String]) -> UntriedMover,
@@ -241,17 +261,20 @@ impl Mdt {
         effects: &mut Effects,
     ) {
         let can_resubmit = self.can_resubmit(cx);
-        let has_changed = |target: &Target, failure: &Failure| match untried(*target, &failure.without_copy) {
-            UntriedMover::Available => can_resubmit && !failure.truncated,
-            UntriedMover::Unavailable => false,
-            UntriedMover::NoneLeft => mover_forgotten && failure.unconfirmed.is_some(),
-        };
-        let changed = |(target, failure): (&Target, &Failure)| {
-            let path = failure.stopped_search()?;
-            has_changed(target, failure).then(|| ReleasedFile { target: *target, path: path.clone() })
-        };
-        let searches: Vec<ReleasedFile> = self.failed.all.iter().filter_map(changed).collect();
-        for file in searches {
+        let mut changed = Vec::new();
+        for (&target, failure) in &self.failed.all {
+            let Some(path) = failure.stopped_search() else { continue };
+            let has_changed = match untried(target, &failure.without_copy) {
+                UntriedMover::Available => can_resubmit && !failure.truncated,
+                UntriedMover::Unavailable => false,
+                UntriedMover::NoneLeft => mover_forgotten && failure.unconfirmed.is_some(),
+            };
+            if has_changed {
+                changed.push(ReleasedFile { target, path: path.clone() });
+            }
+        }
+
+        for file in changed {
             self.decide_missing_copy(cx, file, &untried, effects);
         }
     }

@@ -16,7 +16,7 @@ use coordinatool_hsm_protocol::action::{Kind, RequestKey};
 use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, TRANSIENT_ERRNOS};
 use lustreapi_sys::Fid;
 
-use super::lost_requests::{LostRequest, Stage};
+use super::lost_requests::{LostRequest, LostStage};
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
@@ -40,7 +40,7 @@ struct RemovedCopy {
 
 /// Files whose copy was removed without the MDT's knowledge.
 #[derive(Debug, Default)]
-pub struct RemovedCopies {
+pub(crate) struct RemovedCopies {
     of: BTreeMap<Fid, RemovedCopy>,
     by_age: BTreeSet<(i64, Fid)>,
 }
@@ -83,6 +83,7 @@ impl Mdt {
         self.removed.insert(fid, gone);
         let value = format!("{archive_id} {}", gone.since);
         effects.record(record_name(fid), Some(value));
+
         let oldest = cx.now.wall.0.saturating_sub(RETENTION.as_nanos() as i64);
         while let Some(&(since, fid)) = self.removed.by_age.first()
             && (since < oldest || self.removed.of.len() > MAX_ENTRIES)
@@ -96,14 +97,14 @@ impl Mdt {
     }
 
     /// Deletes the entry for a file, because the MDT now knows of the removal or a new copy may exist.
-    pub fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
+    pub(crate) fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
         if self.removed.remove(fid) {
             effects.record(record_name(fid), None);
         }
     }
 
     /// Returns whether the request is a REMOVE whose copy is already gone.
-    pub fn is_copy_gone(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn is_copy_gone(&self, cx: &Context, handle: Handle) -> bool {
         if self.removed.of.is_empty() || cx.table.at(handle).kind != Kind::Remove {
             return false;
         }
@@ -131,7 +132,7 @@ impl Mdt {
     /// Handles a successful REMOVE whose completion the MDT rejected with `errno`. Returns an investigation
     /// that repeats the completion, or that resubmits the request if the MDT did not know it. Returns `None`
     /// if too many investigations are in progress.
-    pub fn unacknowledged_remove(
+    pub(crate) fn unacknowledged_remove(
         &mut self,
         cx: &Context,
         handle: Handle,
@@ -140,32 +141,41 @@ impl Mdt {
     ) -> Option<LostRequest> {
         self.clear_failure(cx.table.target(handle), effects);
         self.record_removed(cx, handle, effects);
-        (!self.lost.is_full())
-            .then(|| LostRequest::new(if errno == ENOENT { Stage::CheckFile } else { Stage::End }))
+        if self.lost.is_full() {
+            return None;
+        }
+        Some(LostRequest::new(if errno == ENOENT { LostStage::CheckFile } else { LostStage::ReportRemoval }))
     }
 
     /// Handles the MDT's reply to the successful completion of a REMOVE.
-    pub(super) fn removal_ended(
+    pub(super) fn removal_report_answered(
         &mut self,
         cx: &mut Context,
         key: RequestKey,
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        let Some(handle) = self.lost_answered(cx, key, u64::MAX, Stage::End) else { return Decision::Wait };
-        let later = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+        let Some(handle) = self.lost_answered(cx, key, u64::MAX, LostStage::ReportRemoval) else {
+            return Decision::Wait;
+        };
+        let is_transient = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+
         match errno {
             0 => {
                 cx.counts.removes_told += 1;
                 self.clear_failure(cx.table.target(handle), effects);
                 self.forget_removed(key.fid, effects);
-                return Decision::Ended(handle, Outcome::Done, 0);
+                return Decision::DropAs(handle, Outcome::Done, 0);
             }
-            ENOENT => self.ask_now(cx, handle, Stage::CheckFile),
-            _ if later && self.lost.may_keep_retrying(handle, cx.now.mono) => {
+
+            // The MDT has forgotten the request, so a new REMOVE may be needed to clear the file's flags.
+            ENOENT => self.query_now(cx, handle, LostStage::CheckFile),
+            _ if is_transient && self.lost.may_keep_retrying(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
-                self.ask_later(cx, handle);
+                self.query_later(cx, handle);
             }
+
+            // The file may still be marked as archived. As a failed request, the REMOVE raises an alert.
             _ => {
                 tracing::error!(
                     %key, errno,
@@ -173,8 +183,8 @@ impl Mdt {
                      request"
                 );
                 cx.counts.given_up += 1;
-                self.given_up(cx, handle, errno, effects);
-                return Decision::Ended(handle, Outcome::Dropped, errno);
+                self.add_to_failed(cx, handle, errno, effects);
+                return Decision::DropAs(handle, Outcome::Dropped, errno);
             }
         }
         Decision::Wait

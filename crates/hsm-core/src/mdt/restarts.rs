@@ -22,15 +22,15 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 use super::MdtTimer;
-use super::lost_requests::{KEEPALIVE_STAGES, LostRequest, Stage};
-use super::questions::Answer;
+use super::lost_requests::{FILE_STATE_STAGES, KEEPALIVE_STAGES, LostRequest, LostStage};
+use super::queries::MdtReply;
 use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::{ENDED_BEFORE, LISTED, LOST_AT_MDT, MAX_REQUESTS_PER_FILE, State};
+use crate::table::{COMPLETED_BEFORE, LISTED, LOST_AT_MDT, MAX_REQUESTS_PER_FILE, State};
 
 /// The maximum number of unanswered queries about lost requests.
 const MAX_UNANSWERED: usize = 128;
@@ -41,28 +41,28 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 
 impl Mdt {
     /// Sets a detached request aside until it is known whether the MDT still has it.
-    pub fn investigate(&mut self, cx: &mut Context, handle: Handle, lost: LostRequest) {
+    pub(crate) fn investigate(&mut self, cx: &mut Context, handle: Handle, lost: LostRequest) {
         self.forget_check(handle);
         cx.table.enter(handle, State::Lost);
         self.lost.of.insert(handle, LostRequest { since: cx.now.mono, ..lost });
         self.lost.due.set(handle, cx.now.mono);
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
     /// Returns whether another investigation can start.
-    pub fn can_investigate(&self, cx: &Context) -> bool {
+    pub(crate) fn can_investigate(&self, cx: &Context) -> bool {
         cx.keepalive_interval().is_some() && !self.lost.is_full()
     }
 
     /// Starts to investigate a detached request that the MDT reported as unknown while it was running. Most
     /// likely it completed and its `done` was lost with the mover. Returns `false` if too many investigations
     /// are in progress.
-    pub fn investigate_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
-        let room = !self.lost.is_full();
-        if room {
-            self.investigate(cx, handle, LostRequest::new(Stage::First));
+    pub(crate) fn investigate_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
+        let has_room = !self.lost.is_full();
+        if has_room {
+            self.investigate(cx, handle, LostRequest::new(LostStage::First));
         }
-        room
+        has_room
     }
 
     /// Marks the waiting ARCHIVEs that are older than a successful REMOVE of their file as already completed.
@@ -70,96 +70,107 @@ impl Mdt {
     ///
     /// Age is compared by cookie, which the file's MDT assigns in ascending order. Time would not work,
     /// because a mover may report the REMOVE long after the MDT has accepted newer requests.
-    pub fn copy_removed(&mut self, cx: &mut Context, remove: RequestKey) {
+    pub(crate) fn copy_removed(&mut self, cx: &mut Context, remove: RequestKey) {
         for handle in cx.table.of_file(remove.fid, MAX_REQUESTS_PER_FILE) {
             let request = cx.table.at(handle);
             let older = request.cookie < remove.cookie;
             if older && request.kind == Kind::Archive && request.state != State::Running {
-                cx.table.set(handle, ENDED_BEFORE, true);
+                cx.table.set(handle, COMPLETED_BEFORE, true);
             }
         }
     }
 
     /// Schedules the next investigation step, unless too many queries are unanswered.
-    pub fn arm_lost(&mut self, cx: &Context) {
-        if let Some(at) = self.lost.due.next().filter(|_| self.lost.asked.len() < MAX_UNANSWERED) {
+    pub(crate) fn arm_investigations(&mut self, cx: &Context) {
+        if self.lost.open_queries.len() < MAX_UNANSWERED
+            && let Some(at) = self.lost.due.next()
+        {
             // Use a deadline after now, so that the work runs in a separate step.
             self.timers.set(MdtTimer::LostRequest, at.max(Mono(cx.now.mono.0 + 1)));
         }
     }
 
     /// Schedules the request's next query with exponential backoff.
-    pub(super) fn ask_later(&mut self, cx: &Context, handle: Handle) {
+    pub(super) fn query_later(&mut self, cx: &Context, handle: Handle) {
         let longest = cx.keepalive_interval().unwrap_or(CONFIRM_AFTER).max(FIRST_RETRY);
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             let wait = FIRST_RETRY.saturating_mul(1 << lost.tries.min(16)).min(longest);
             lost.tries += 1;
             self.lost.due.set(handle, cx.now.mono + wait);
         }
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
-    pub(super) fn ask_now(&mut self, cx: &Context, handle: Handle, stage: Stage) {
+    pub(super) fn query_now(&mut self, cx: &Context, handle: Handle, stage: LostStage) {
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             lost.stage = stage;
             lost.tries = 0;
             self.lost.due.set(handle, cx.now.mono);
         }
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
     /// Sends the queries that are due.
-    pub(super) fn lost_due(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.lost.asked.len() < MAX_UNANSWERED {
+    pub(super) fn send_investigation_queries(&mut self, cx: &mut Context, effects: &mut Effects) {
+        while self.lost.open_queries.len() < MAX_UNANSWERED {
             let Some(handle) = self.lost.due.pop(cx.now.mono) else { break };
             let Some(lost) = self.lost.of.get(&handle) else { continue };
-            if lost.stage == Stage::End && self.taken_cookie(handle).is_some() {
-                self.ask_now(cx, handle, Stage::CheckFile);
+
+            // The success would complete the restore that has the cookie now.
+            if lost.stage == LostStage::ReportRemoval && self.taken_cookie(handle).is_some() {
+                self.query_now(cx, handle, LostStage::CheckFile);
                 continue;
             }
 
-            let number = self.lost.asked.ask(&mut cx.table, handle, ());
+            let number = self.lost.open_queries.open(&mut cx.table, handle, ());
             let key = cx.table.at(handle).key();
             let call = match lost.stage {
-                Stage::End => {
-                    let item = Box::new(cx.table.item(handle, true));
+                LostStage::ReportRemoval => {
+                    let item = Box::new(cx.table.item(handle));
                     effects.visible.push(Effect::EndAtLustre { item, errno: 0 });
                     continue;
                 }
-                Stage::Confirm | Stage::Redelivery | Stage::Acknowledged => {
+                LostStage::Confirm | LostStage::Redelivery | LostStage::Acknowledged => {
                     self.reused_cookies.keepalive(cx, key, number)
                 }
-                Stage::First | Stage::Wanted | Stage::CheckFile => LustreCall::State { key, number },
-                Stage::Logged | Stage::StillLogged => LustreCall::Logged { key, number },
-                Stage::Request | Stage::Renew => {
-                    let mut item = Box::new(cx.table.item(handle, true));
+                LostStage::First | LostStage::StillNeeded | LostStage::CheckFile => {
+                    LustreCall::State { key, number }
+                }
+                LostStage::Logged | LostStage::StillLogged => LustreCall::Logged { key, number },
+                LostStage::Resubmit | LostStage::Renew => {
+                    let mut item = Box::new(cx.table.item(handle));
                     self.prepare_resubmission(cx, &mut item, effects);
                     LustreCall::Request { item, number }
                 }
             };
-            effects.ask(call);
+            effects.call_mdt(call);
         }
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
     /// Handles evidence that the MDT knows a request: a successful keepalive or a repeated delivery.
     pub(super) fn known_at_mdt(&mut self, cx: &mut Context, handle: Handle) -> Decision {
         cx.table.set(handle, LISTED, false);
-        match cx.table.at(handle).state {
-            State::Running => cx.table.set(handle, LOST_AT_MDT, false),
-            State::Lost => match self.lost.of.get_mut(&handle) {
-                // A resubmission is in progress and may create a second request. Wait for its reply.
-                Some(lost) if lost.stage == Stage::Request && self.lost.asked.get(&handle).is_some() => {
-                    lost.back = true
-                }
-                // The MDT is expected to know the old request.
-                Some(lost) if lost.stage == Stage::Renew => {}
-                // A mover has completed the request, so this evidence may be outdated. Remember it, because
-                // it may also be a new delivery.
-                Some(lost) if matches!(lost.stage, Stage::CheckFile | Stage::End) => lost.back = true,
-                _ => return Decision::Requeue(handle),
-            },
-            _ => {}
+        let state = cx.table.at(handle).state;
+        if state == State::Running {
+            cx.table.set(handle, LOST_AT_MDT, false);
+        }
+        if state != State::Lost {
+            return Decision::Wait;
+        }
+
+        // In most stages, the evidence ends the investigation.
+        let has_open_query = self.lost.open_queries.get(&handle).is_some();
+        let Some(lost) = self.lost.of.get_mut(&handle) else { return Decision::Requeue(handle) };
+        match lost.stage {
+            // A resubmission is in progress and may create a second request. Wait for its reply.
+            LostStage::Resubmit if has_open_query => lost.was_redelivered = true,
+            // The MDT is expected to know the old request.
+            LostStage::Renew => {}
+            // A mover has completed the request, so this evidence may be outdated. Remember it, because it
+            // may also be a new delivery.
+            LostStage::CheckFile | LostStage::ReportRemoval => lost.was_redelivered = true,
+            _ => return Decision::Requeue(handle),
         }
         Decision::Wait
     }
@@ -173,65 +184,90 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let request = cx.table.at(handle);
-        let key = request.key();
-        let kind = request.kind;
-        let state = request.state;
-        match state {
+        match request.state {
+            // The request may have just completed, with its `done` still on the way. So only mark it: the
+            // mark matters if the mover fails or disappears.
             State::Running => {
                 if !request.has(LOST_AT_MDT) {
+                    tracing::info!(key = %request.key(), "MDT no longer knows a running request");
                     cx.table.set(handle, LOST_AT_MDT, true);
-                    tracing::info!(%key, "MDT no longer knows a running request");
                 }
+                Decision::Wait
             }
-            State::Lost => match self.lost.answered(handle, number, &KEEPALIVE_STAGES) {
-                Some(Stage::Acknowledged) => return self.end_acknowledged(cx, handle, effects),
-                Some(Stage::Confirm) => {
-                    cx.counts.forgotten_at_mdt += 1;
-                    tracing::info!(%key, "MDT confirmed that it does not know the request");
-                    self.ask_now(cx, handle, Stage::Wanted);
-                }
-                Some(_) => {
-                    let since = self.lost.of.get(&handle).map_or(cx.now.mono, |lost| lost.since);
-                    if cx.now.mono.since(since) < investigation_timeout(cx) {
-                        self.ask_later(cx, handle);
-                        return Decision::Wait;
-                    }
-                    tracing::warn!(%key, "MDT did not deliver the forgotten restore again; dropping it");
-                    cx.counts.given_up += 1;
-                    return Decision::Drop(handle);
-                }
-                None => {}
-            },
-            // This is a duplicate delivery of a completed request, so it must not be resubmitted.
-            State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited
-                if request.has(ENDED_BEFORE) && kind != Kind::Restore =>
-            {
-                return self.drop_late(cx, handle);
-            }
+
             State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited => {
-                if !self.lost.is_full() {
-                    return Decision::Investigate(handle, LostRequest::new(Stage::First));
+                if request.has(COMPLETED_BEFORE) && request.kind != Kind::Restore {
+                    // This is a duplicate delivery of a completed request, so it must not be resubmitted.
+                    self.drop_duplicate_delivery(cx, handle)
+                } else if self.lost.is_full() {
+                    // The request's next keepalive gets the same reply, and tries again.
+                    Decision::Wait
+                } else {
+                    Decision::Investigate(handle, LostRequest::forgotten())
                 }
             }
+
+            State::Lost => self.still_unknown_at_mdt(cx, handle, number, effects),
             // These states have their own queries in progress.
-            State::Checking | State::Bound => {}
-            State::Free | State::Detached => {}
+            State::Checking | State::Bound => Decision::Wait,
+            State::Free | State::Detached => Decision::Wait,
         }
-        Decision::Wait
+    }
+
+    /// Continues an investigation after a keepalive has shown that the MDT does not know the request.
+    fn still_unknown_at_mdt(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        number: u64,
+        effects: &mut Effects,
+    ) -> Decision {
+        let Some(stage) = self.lost.answered(handle, number, &KEEPALIVE_STAGES) else {
+            return Decision::Wait;
+        };
+        let key = cx.table.at(handle).key();
+
+        match stage {
+            LostStage::Acknowledged => self.completion_acknowledged(cx, handle, effects),
+            LostStage::Confirm => {
+                cx.counts.forgotten_at_mdt += 1;
+                tracing::info!(%key, "MDT confirmed that it does not know the request");
+                self.query_now(cx, handle, LostStage::StillNeeded);
+                Decision::Wait
+            }
+
+            // The remaining stage is `Redelivery`: a restore waits for the MDT to deliver it again.
+            _ if self.has_timed_out(cx, handle) => {
+                tracing::warn!(%key, "MDT did not deliver the forgotten restore again; dropping it");
+                cx.counts.given_up += 1;
+                Decision::Drop(handle)
+            }
+            _ => {
+                self.query_later(cx, handle);
+                Decision::Wait
+            }
+        }
+    }
+
+    fn has_timed_out(&self, cx: &Context, handle: Handle) -> bool {
+        self.lost
+            .of
+            .get(&handle)
+            .is_some_and(|lost| cx.now.mono.since(lost.since) >= investigation_timeout(cx))
     }
 
     /// Waits for the MDT to deliver a restore again, as it does after a restart.
     fn await_redelivery(&mut self, cx: &Context, handle: Handle) {
         if let Some(lost) = self.lost.of.get_mut(&handle) {
-            lost.stage = Stage::Redelivery;
+            lost.stage = LostStage::Redelivery;
         }
-        self.ask_later(cx, handle);
+        self.query_later(cx, handle);
     }
 
     /// Schedules another keepalive for an investigated request after an inconclusive reply.
     pub(super) fn not_answered(&mut self, cx: &Context, handle: Handle, number: u64) {
         if self.lost.answered(handle, number, &KEEPALIVE_STAGES).is_some() {
-            self.ask_later(cx, handle);
+            self.query_later(cx, handle);
         }
     }
 
@@ -242,7 +278,7 @@ impl Mdt {
         cx: &Context,
         key: RequestKey,
         number: u64,
-        stage: Stage,
+        stage: LostStage,
     ) -> Option<Handle> {
         cx.table.find(key).filter(|&handle| self.lost.answered(handle, number, &[stage]).is_some())
     }
@@ -251,48 +287,46 @@ impl Mdt {
     fn confirm(&mut self, cx: &Context, handle: Handle) {
         let after = cx.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
         if let Some(lost) = self.lost.of.get_mut(&handle) {
-            lost.stage = Stage::Confirm;
+            lost.stage = LostStage::Confirm;
             self.lost.due.set(handle, cx.now.mono + after);
         }
-        self.arm_lost(cx);
+        self.arm_investigations(cx);
     }
 
-    /// Continues an investigation with the HSM state of the request's file.
+    /// Continues an investigation with the HSM state of the request's file. The request is dropped unless its
+    /// action is still needed.
     pub(super) fn state_answered(
         &mut self,
         cx: &mut Context,
-        answer: Answer<Result<FileState, i32>>,
+        reply: MdtReply<Result<FileState, i32>>,
         effects: &mut Effects,
     ) -> Decision {
-        let Answer { key, number, value: state } = answer;
-        let Some(handle) = cx.table.find(key) else {
-            return Decision::Wait;
-        };
-        let asked = self.lost.answered(handle, number, &[Stage::First, Stage::Wanted, Stage::CheckFile]);
-        let Some(stage) = asked else {
+        let MdtReply { key, number, value: state } = reply;
+        let Some(handle) = cx.table.find(key) else { return Decision::Wait };
+        let Some(stage) = self.lost.answered(handle, number, &FILE_STATE_STAGES) else {
             return Decision::Wait;
         };
         let kind = cx.table.at(handle).kind;
-        let removed = self.is_copy_gone(cx, handle);
-        let wanted = match state {
-            Ok(state) if removed && state.is_released() => {
+        let is_copy_gone = self.is_copy_gone(cx, handle);
+
+        let is_needed = match state {
+            Ok(state) if is_copy_gone && state.is_released() => {
                 tracing::error!(
                     %key,
                     "data lost: the file was released after a mover had removed its archived copy"
                 );
                 false
             }
-            Ok(state) => is_wanted(kind, state),
-            Err(ENOENT) if removed => false,
+            Ok(state) => is_action_needed(kind, state),
             // The copy of a deleted file may still have to be removed.
-            Err(ENOENT) => kind == Kind::Remove,
+            Err(ENOENT) => kind == Kind::Remove && !is_copy_gone,
             // Without evidence that the action was done, assume that it is still needed.
-            Err(_) if stage != Stage::CheckFile => true,
+            Err(_) if stage != LostStage::CheckFile => true,
+            // A mover has already run the request, so it is repeated only with evidence that it is needed.
             Err(errno) => {
                 cx.counts.unanswered += 1;
-                let since = self.lost.of.get(&handle).map_or(cx.now.mono, |lost| lost.since);
-                if errno != ENOSYS && cx.now.mono.since(since) < investigation_timeout(cx) {
-                    self.ask_later(cx, handle);
+                if errno != ENOSYS && !self.has_timed_out(cx, handle) {
+                    self.query_later(cx, handle);
                     return Decision::Wait;
                 }
                 tracing::warn!(
@@ -303,68 +337,85 @@ impl Mdt {
                 false
             }
         };
-        if stage == Stage::CheckFile
-            && !wanted
-            && !removed
-            && state.is_ok()
-            && self.lost.second_copytool.is_suspicious(cx.now.mono)
-        {
-            tracing::error!(
-                "several requests were already done when movers reached them; check whether \
-                     another copytool is registered on the same mount. Lustre sends every request to \
-                     both copytools, and unregisters both when one exits"
-            );
+
+        // Our mover has failed, and yet the action is done.
+        if stage == LostStage::CheckFile && state.is_ok() && !is_needed && !is_copy_gone {
+            self.lost.second_copytool.count_request_done_elsewhere(cx.now.mono);
         }
+
         // Do not resubmit a request that has completed before. This does not apply to restores, which the MDT
         // delivers again by itself.
-        let over = kind != Kind::Restore && cx.table.at(handle).has(ENDED_BEFORE);
+        let has_completed_before = kind != Kind::Restore && cx.table.at(handle).has(COMPLETED_BEFORE);
+        if !is_needed || has_completed_before {
+            if is_copy_gone {
+                self.forget_removed(key.fid, effects);
+            }
+            self.end_copy_search(cx, handle, effects);
+            return Decision::Drop(handle);
+        }
+
         // A resubmission would put the request behind a newer one that undoes it.
         let is_outdated = match kind {
             Kind::Remove => self.is_superseded(cx, handle),
-            Kind::Archive => stage != Stage::First && has_newer_remove(cx, key),
+            Kind::Archive => stage != LostStage::First && has_newer_remove(cx, key),
             Kind::Restore => false,
         };
+        if is_outdated {
+            tracing::info!(%key, "not resubmitting the request: a newer request for its file supersedes it");
+            self.end_copy_search(cx, handle, effects);
+            return Decision::Drop(handle);
+        }
+
+        self.continue_with_needed_request(cx, handle, stage);
+        Decision::Wait
+    }
+
+    /// Starts the next stage of an investigation, after the query of `stage` has shown that the action is
+    /// still needed.
+    fn continue_with_needed_request(&mut self, cx: &mut Context, handle: Handle, stage: LostStage) {
+        let request = cx.table.at(handle);
+        let key = request.key();
+
         match stage {
-            _ if !wanted || over => {
-                if removed {
-                    self.forget_removed(key.fid, effects);
+            // One reply does not prove the loss. A request from a saved list may not even belong to this MDT.
+            LostStage::First if request.has(LISTED) => self.query_now(cx, handle, LostStage::Logged),
+            LostStage::First => self.confirm(cx, handle),
+
+            // The MDT has confirmed the loss.
+            LostStage::StillNeeded => match request.kind {
+                Kind::Restore => {
+                    tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
+                    self.await_redelivery(cx, handle);
                 }
-                self.end_copy_search(cx, handle, effects);
-                return Decision::Drop(handle);
-            }
-            _ if is_outdated => {
-                tracing::info!(%key, "not resubmitting the request: a newer request for its file supersedes it");
-                self.end_copy_search(cx, handle, effects);
-                return Decision::Drop(handle);
-            }
-            Stage::First if cx.table.at(handle).has(LISTED) => self.ask_now(cx, handle, Stage::Logged),
-            Stage::First => self.confirm(cx, handle),
-            Stage::Wanted if kind == Kind::Restore => {
-                tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
-                self.await_redelivery(cx, handle);
-            }
-            // The REMOVE may have completed in another term, and the file may have been archived again since.
-            Stage::Wanted if kind == Kind::Remove && !removed && cx.leadership.is_some() => {
-                self.ask_now(cx, handle, Stage::StillLogged);
-            }
-            Stage::Wanted => {
-                tracing::info!(%key, "MDT has forgotten the request; resubmitting it");
-                self.ask_now(cx, handle, Stage::Request);
-            }
-            _ if self.lost.of.get_mut(&handle).is_some_and(|lost| std::mem::take(&mut lost.back)) => {
-                tracing::info!(
-                    %key,
-                    "request is still needed and the MDT may have delivered it again; checking with the MDT"
-                );
-                self.ask_now(cx, handle, Stage::Confirm);
-            }
+                // The REMOVE may have completed in another term, and the file may have been archived again
+                // since.
+                Kind::Remove if cx.leadership.is_some() && !self.is_copy_gone(cx, handle) => {
+                    self.query_now(cx, handle, LostStage::StillLogged);
+                }
+                Kind::Remove | Kind::Archive => {
+                    tracing::info!(%key, "MDT has forgotten the request; resubmitting it");
+                    self.query_now(cx, handle, LostStage::Resubmit);
+                }
+            },
+
+            // The remaining stage is `CheckFile`: a mover has run the request.
             _ => {
-                cx.counts.forgotten_at_mdt += 1;
-                tracing::info!(%key, "request is still needed but unknown to the MDT; resubmitting it");
-                self.ask_now(cx, handle, Stage::Request);
+                let lost = self.lost.of.get_mut(&handle);
+                let may_be_redelivered = lost.is_some_and(|lost| std::mem::take(&mut lost.was_redelivered));
+                if may_be_redelivered {
+                    tracing::info!(
+                        %key,
+                        "request is still needed and the MDT may have delivered it again; checking with the \
+                         MDT"
+                    );
+                    self.query_now(cx, handle, LostStage::Confirm);
+                } else {
+                    cx.counts.forgotten_at_mdt += 1;
+                    tracing::info!(%key, "request is still needed but unknown to the MDT; resubmitting it");
+                    self.query_now(cx, handle, LostStage::Resubmit);
+                }
             }
         }
-        Decision::Wait
     }
 
     /// Handles the action that the MDT's log has for the file of an unconfirmed request. A restarted MDT
@@ -373,20 +424,24 @@ impl Mdt {
     pub(super) fn log_answered(
         &mut self,
         cx: &mut Context,
-        answer: Answer<Result<Option<Action>, i32>>,
+        reply: MdtReply<Result<Option<Action>, i32>>,
     ) -> Decision {
-        let Answer { key, number, value: logged } = answer;
-        if let Some(handle) = self.lost_answered(cx, key, number, Stage::StillLogged) {
+        let MdtReply { key, number, value: logged } = reply;
+        if let Some(handle) = self.lost_answered(cx, key, number, LostStage::StillLogged) {
             return self.resubmit_if_logged(cx, handle, logged);
         }
-        let Some(handle) = self.lost_answered(cx, key, number, Stage::Logged) else { return Decision::Wait };
+
+        let Some(handle) = self.lost_answered(cx, key, number, LostStage::Logged) else {
+            return Decision::Wait;
+        };
         let action = cx.table.at(handle).kind.action();
         match logged {
+            // The request is real. Continue as for any request that the MDT has reported as unknown once.
             Ok(Some(logged)) if logged == action => {
                 cx.table.set(handle, LISTED, false);
                 self.confirm(cx, handle);
             }
-            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.ask_later(cx, handle),
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.query_later(cx, handle),
             _ => {
                 tracing::warn!(
                     %key, %action,
@@ -411,11 +466,16 @@ impl Mdt {
             // A deleted file cannot have a newer copy.
             Ok(Some(Action::Remove)) | Err(ENOENT) => {
                 tracing::info!(%key, "MDT has forgotten the REMOVE; resubmitting it");
-                self.ask_now(cx, handle, Stage::Request);
+                self.query_now(cx, handle, LostStage::Resubmit);
             }
-            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.ask_later(cx, handle),
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.query_later(cx, handle),
+
+            // Without evidence that the REMOVE is still open, a resubmission could delete a newer copy.
             _ => {
-                tracing::warn!(%key, "dropping a REMOVE that is not in the MDT's log: it has probably completed");
+                tracing::warn!(
+                    %key,
+                    "dropping a REMOVE that is not in the MDT's log: it has probably completed"
+                );
                 cx.counts.late_deliveries += 1;
                 return Decision::Drop(handle);
             }
@@ -427,31 +487,40 @@ impl Mdt {
     pub(super) fn request_answered(
         &mut self,
         cx: &mut Context,
-        answer: Answer<i32>,
+        reply: MdtReply<i32>,
         effects: &mut Effects,
     ) -> Decision {
-        let Answer { key, number, value: errno } = answer;
-        if let Some(handle) = self.lost_answered(cx, key, number, Stage::Renew) {
+        let MdtReply { key, number, value: errno } = reply;
+        if let Some(handle) = self.lost_answered(cx, key, number, LostStage::Renew) {
             return self.renewal_answered(cx, handle, errno, effects);
         }
-        let Some(handle) = self.lost_answered(cx, key, number, Stage::Request) else { return Decision::Wait };
-        let back = self.lost.of.get(&handle).is_some_and(|lost| lost.back);
-        let later = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+
+        let Some(handle) = self.lost_answered(cx, key, number, LostStage::Resubmit) else {
+            return Decision::Wait;
+        };
+        let was_redelivered = self.lost.of.get(&handle).is_some_and(|lost| lost.was_redelivered);
+        let is_transient = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+
         match errno {
-            _ if back => {
+            // The MDT has delivered the old request in the meantime, so that one still has to run.
+            _ if was_redelivered => {
                 tracing::info!(%key, "MDT still knows the original request; requeuing it");
                 Decision::Requeue(handle)
             }
+
+            // The new request arrives with a cookie of its own.
             0 => {
                 tracing::info!(%key, "resubmitted the forgotten request");
                 cx.counts.requested_again += 1;
                 Decision::Drop(handle)
             }
-            _ if later && self.lost.may_keep_retrying(handle, cx.now.mono) => {
+
+            _ if is_transient && self.lost.may_keep_retrying(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
-                self.ask_later(cx, handle);
+                self.query_later(cx, handle);
                 Decision::Wait
             }
+
             ENOENT => {
                 tracing::info!(
                     %key,
@@ -461,11 +530,13 @@ impl Mdt {
                 cx.counts.given_up += 1;
                 Decision::Drop(handle)
             }
+
+            // Keep it as a failed request, so that an operator sees it and can retry it.
             _ => {
                 tracing::error!(%key, errno, "MDT rejected the resubmitted request; dropping it");
                 cx.counts.given_up += 1;
-                self.given_up(cx, handle, errno, effects);
-                Decision::Ended(handle, Outcome::Dropped, errno)
+                self.add_to_failed(cx, handle, errno, effects);
+                Decision::DropAs(handle, Outcome::Dropped, errno)
             }
         }
     }
@@ -482,19 +553,24 @@ impl Mdt {
             // ENOENT means that the file was deleted.
             0 | ENOENT => {}
             _ if TRANSIENT_ERRNOS.contains(&errno) && self.lost.may_keep_retrying(handle, cx.now.mono) => {
-                self.ask_later(cx, handle);
+                self.query_later(cx, handle);
                 return Decision::Wait;
             }
             _ => {
-                tracing::error!(key = %cx.table.at(handle).key(), errno, "MDT rejected the resubmitted ARCHIVE");
-                self.given_up(cx, handle, errno, effects);
+                tracing::error!(
+                    key = %cx.table.at(handle).key(), errno,
+                    "MDT rejected the resubmitted ARCHIVE"
+                );
+                self.add_to_failed(cx, handle, errno, effects);
             }
         }
-        Decision::End(handle, EALREADY)
+
+        // The old request must not run in any case. EALREADY is the only error that leaves the file as it is.
+        Decision::Fail(handle, EALREADY)
     }
 
     /// Handles a repeated delivery of a known request with the data FID `dfid`.
-    pub fn redelivered(
+    pub(crate) fn redelivered(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -509,13 +585,13 @@ impl Mdt {
 }
 
 /// Returns whether an action is still needed for a file in this state.
-fn is_wanted(kind: Kind, state: FileState) -> bool {
-    let has = |bit| state.states & bit != 0;
+fn is_action_needed(kind: Kind, file: FileState) -> bool {
+    let is_released = file.states & HS_RELEASED != 0;
     match kind {
-        Kind::Archive => !has(HS_RELEASED) && (!has(HS_ARCHIVED) || has(HS_DIRTY)),
+        Kind::Archive => !is_released && file.states & (HS_ARCHIVED | HS_DIRTY) != HS_ARCHIVED,
         // Never remove the copy of a released file, because it is the only data.
-        Kind::Remove => !has(HS_RELEASED) && (has(HS_ARCHIVED) || has(HS_EXISTS)),
-        Kind::Restore => has(HS_RELEASED),
+        Kind::Remove => !is_released && file.states & (HS_ARCHIVED | HS_EXISTS) != 0,
+        Kind::Restore => is_released,
     }
 }
 

@@ -14,8 +14,8 @@ use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT, TRANSIENT_ERRNOS};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
 use super::MdtTimer;
-use super::failed_request::{Failure, Stage};
-use super::questions::{Answer, Questions};
+use super::failed_request::{Failure, RetryStage};
+use super::queries::{MdtReply, OpenQueries};
 use super::superseded::{ANY_ARCHIVE, has_newer_archive, has_newer_remove};
 use super::{Completion, Mdt};
 use crate::collections::Deadlines;
@@ -60,7 +60,7 @@ pub(super) enum FollowUp {
 
 /// All failed requests.
 #[derive(Debug, Default)]
-pub struct Failures {
+pub(crate) struct Failures {
     pub all: BTreeMap<Target, Failure>,
     /// The failed requests in the order of their first failure.
     pub order: BTreeMap<u64, Target>,
@@ -72,22 +72,22 @@ pub struct Failures {
     pub unlisted: u64,
     next: u64,
     due: Deadlines<Target>,
-    /// The number of entries in [`Stage::Dead`]. `alive` counts those in [`Stage::Alive`].
-    pub dead: usize,
-    pub alive: usize,
+    /// The number of entries in [`RetryStage::GivenUp`]. `retrying` counts those in [`RetryStage::Retrying`].
+    pub given_up: usize,
+    pub retrying: usize,
     /// The resubmissions that await a reply.
-    asking: Questions<RequestKey, Target>,
+    resubmissions: OpenQueries<RequestKey, Target>,
     /// Restores that found no copy and whose files are being checked.
-    pub sought: Questions<RequestKey, Target>,
+    pub release_queries: OpenQueries<RequestKey, Target>,
 }
 
 impl Failures {
     /// Increments (`on`) or decrements the counter for `stage`.
-    fn count(&mut self, stage: Stage, on: bool) {
+    fn count(&mut self, stage: RetryStage, on: bool) {
         let count = match stage {
-            Stage::Dead => &mut self.dead,
-            Stage::Alive => &mut self.alive,
-            Stage::Waiting(_) | Stage::Asking => return,
+            RetryStage::GivenUp => &mut self.given_up,
+            RetryStage::Retrying => &mut self.retrying,
+            RetryStage::Waiting(_) | RetryStage::Resubmitting => return,
         };
         *count = if on { *count + 1 } else { *count - 1 };
     }
@@ -98,16 +98,16 @@ impl Failures {
         self.order.remove(&failure.order);
         self.expendable.remove(&failure.order);
         self.due.clear(target);
-        self.asking.retain(|other| other != target);
+        self.resubmissions.retain(|other| other != target);
         Some(failure)
     }
 
     /// Changes the stage of a failed request and updates its timer.
-    fn set_stage(&mut self, target: Target, stage: Stage) {
+    fn set_stage(&mut self, target: Target, stage: RetryStage) {
         let Some(failure) = self.all.get_mut(&target) else {
             return;
         };
-        self.due.arm(target, if let Stage::Waiting(due) = stage { Some(due) } else { None });
+        self.due.arm(target, if let RetryStage::Waiting(due) = stage { Some(due) } else { None });
         let old = std::mem::replace(&mut failure.stage, stage);
         self.count(old, false);
         self.count(stage, true);
@@ -121,9 +121,9 @@ impl Failures {
             self.expendable.insert(self.next);
         }
         let stage = failure.stage;
-        failure.stage = Stage::Dead;
+        failure.stage = RetryStage::GivenUp;
         self.all.insert(target, failure);
-        self.count(Stage::Dead, true);
+        self.count(RetryStage::GivenUp, true);
         self.set_stage(target, stage);
     }
 }
@@ -137,71 +137,93 @@ fn is_outdated(cx: &Context, (_, kind, _): Target, key: RequestKey) -> bool {
     }
 }
 
-impl Mdt {
-    /// Adds a request that failed without a mover to the failed requests, so that an operator can retry it.
-    pub fn given_up(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.keep_failed(cx, Completion { handle, mover: "", status: errno }, FollowUp::GiveUp, effects);
+fn failed_attempt(cx: &Context, Completion { handle, mover, status }: Completion<'_>) -> Attempt {
+    let request = cx.table.at(handle);
+    let waited_ns = Duration::from_millis(u64::from(request.waited_ms)).as_nanos() as i64;
+    Attempt {
+        cookie: request.cookie,
+        mover: mover.to_owned(),
+        errno: status,
+        sent: Wall(request.timestamp.saturating_add(waited_ns)),
+        failed: cx.now.wall,
+    }
+}
+
+/// Returns whether and when a request that has just failed is resubmitted.
+fn stage_after_failure(cx: &Context, failure: &Failure, then: FollowUp) -> RetryStage {
+    let counted_failures = failure.failures - failure.spared;
+    let may_retry = match then {
+        FollowUp::Again | FollowUp::OtherMover => return RetryStage::Retrying,
+        FollowUp::Retry | FollowUp::Suspect => counted_failures <= cx.config.retry_limit,
+        FollowUp::Resume => true,
+        FollowUp::GiveUp | FollowUp::NoCopy => false,
+    };
+
+    // With truncated data, the retry would not be the request that the user made.
+    if !may_retry || failure.truncated {
+        return RetryStage::GivenUp;
     }
 
-    pub(super) fn keep_failed(
+    let backoff = cx.config.retry_backoff;
+    let doubled = backoff.saturating_mul(1 << counted_failures.saturating_sub(1).min(20));
+    RetryStage::Waiting(cx.now.mono + doubled.min(MAX_BACKOFF.max(backoff)))
+}
+
+impl Mdt {
+    /// Adds a request that failed without a mover to the failed requests, so that an operator can retry it.
+    pub(crate) fn add_to_failed(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        errno: i32,
+        effects: &mut Effects,
+    ) {
+        self.record_failure(cx, Completion { handle, mover: "", status: errno }, FollowUp::GiveUp, effects);
+    }
+
+    /// Adds a failed attempt to the list of failed requests, and schedules the retry that `then` allows.
+    pub(super) fn record_failure(
         &mut self,
         cx: &mut Context,
         completion: Completion<'_>,
         then: FollowUp,
         effects: &mut Effects,
     ) {
-        let Completion { handle, mover, status: errno } = completion;
+        let Completion { handle, status: errno, .. } = completion;
         let target = cx.table.target(handle);
-        let is_gone = errno == ENOENT && matches!(then, FollowUp::Again | FollowUp::Retry | FollowUp::GiveUp);
-        if errno == ECANCELED || is_gone || cx.config.dead_letters == 0 {
+
+        // A cancelled request and a request for a deleted file need no retry. With the other follow-ups,
+        // ENOENT may have come from the archive.
+        let is_file_deleted =
+            errno == ENOENT && matches!(then, FollowUp::Again | FollowUp::Retry | FollowUp::GiveUp);
+        if errno == ECANCELED || is_file_deleted || cx.config.dead_letters == 0 {
             return self.clear_failure(target, effects);
         }
-        let request = cx.table.at(handle);
-        let truncated = cx.table.data.at(request.data).truncated;
-        let sent = Duration::from_millis(u64::from(request.waited_ms)).as_nanos() as i64;
-        let attempt = Attempt {
-            cookie: request.cookie,
-            mover: mover.to_owned(),
-            errno,
-            sent: Wall(request.timestamp.saturating_add(sent)),
-            failed: cx.now.wall,
-        };
-        let item = cx.table.item(handle, true);
+
+        let item = cx.table.item(handle);
+        let truncated = cx.table.data.at(cx.table.at(handle).data).truncated;
         if !self.failed.all.contains_key(&target) {
             self.failed.add(target, Failure::new(item.clone(), truncated));
             self.drop_oldest_failed(cx, effects);
         }
-        let limit = cx.config.retry_limit;
-        let backoff = cx.config.retry_backoff;
-        let Some(failure) = self.failed.all.get_mut(&target) else {
-            return;
-        };
-        failure.failed(item, truncated, attempt);
+
+        // The new entry itself is dropped if the list is full of reports of lost copies.
+        let Some(failure) = self.failed.all.get_mut(&target) else { return };
+        failure.failed(item, truncated, failed_attempt(cx, completion));
         if then == FollowUp::Resume {
             failure.spared += 1;
         }
-        let tried = failure.failures - failure.spared;
-        let wanted = match then {
-            FollowUp::Retry | FollowUp::Suspect => tried <= limit,
-            FollowUp::Resume => true,
-            FollowUp::Again | FollowUp::OtherMover | FollowUp::GiveUp | FollowUp::NoCopy => false,
-        };
-        let stage = if matches!(then, FollowUp::Again | FollowUp::OtherMover) {
-            Stage::Alive
-        } else if wanted && !failure.truncated {
-            let doubled = backoff.saturating_mul(1 << tried.saturating_sub(1).min(20));
-            Stage::Waiting(cx.now.mono + doubled.min(MAX_BACKOFF.max(backoff)))
-        } else {
-            Stage::Dead
-        };
+
+        let stage = stage_after_failure(cx, failure, then);
         match stage {
-            Stage::Dead if then != FollowUp::NoCopy => {
+            // `decide_missing_copy` logs the result of the search for a copy.
+            RetryStage::GivenUp if then != FollowUp::NoCopy => {
                 tracing::warn!(
                     key = %failure.item.key(), errno, failures = failure.failures,
                     "request failed and will not be retried automatically; see `ctool request failed`"
                 );
             }
-            Stage::Waiting(_) => cx.counts.retries_planned += 1,
+            RetryStage::Waiting(_) => cx.counts.retries_planned += 1,
             _ => {}
         }
         self.move_failure(cx, target, stage, effects);
@@ -209,13 +231,14 @@ impl Mdt {
     }
 
     /// Schedules retries for requests whose failures turned out to be caused by their archive.
-    pub fn retry_given_up(&mut self, cx: &Context, targets: &[Target], effects: &mut Effects) {
+    pub(crate) fn retry_given_up(&mut self, cx: &Context, targets: &[Target], effects: &mut Effects) {
         let due = cx.now.mono + cx.config.retry_backoff;
         for target in targets {
-            let given_up = |failure: &&mut Failure| failure.stage == Stage::Dead && !failure.truncated;
+            let given_up =
+                |failure: &&mut Failure| failure.stage == RetryStage::GivenUp && !failure.truncated;
             if let Some(failure) = self.failed.all.get_mut(target).filter(given_up) {
                 failure.spared = failure.failures;
-                self.move_failure(cx, *target, Stage::Waiting(due), effects);
+                self.move_failure(cx, *target, RetryStage::Waiting(due), effects);
             }
         }
         self.arm_retries(cx);
@@ -223,40 +246,41 @@ impl Mdt {
 
     /// Resubmits a failed request without a delay.
     pub(super) fn retry_now(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
-        self.move_failure(cx, target, Stage::Waiting(cx.now.mono), effects);
+        self.move_failure(cx, target, RetryStage::Waiting(cx.now.mono), effects);
         self.arm_retries(cx);
     }
 
     /// Resubmits the failed ARCHIVEs of an archive that an operator has resumed, without waiting for
     /// `retry_backoff_ms`.
-    pub fn archive_resumed(&mut self, cx: &mut Context, archive_id: u32, effects: &mut Effects) {
+    pub(crate) fn archive_resumed(&mut self, cx: &mut Context, archive_id: u32, effects: &mut Effects) {
         let waiting =
-            self.failed.all.iter().filter(|(_, failure)| matches!(failure.stage, Stage::Waiting(_)));
+            self.failed.all.iter().filter(|(_, failure)| matches!(failure.stage, RetryStage::Waiting(_)));
         let targets = waiting.map(|(target, _)| *target);
         let targets: Vec<Target> =
             targets.filter(|&(_, kind, id)| kind == Kind::Archive && id == archive_id).collect();
         for target in targets {
-            self.move_failure(cx, target, Stage::Waiting(cx.now.mono), effects);
+            self.move_failure(cx, target, RetryStage::Waiting(cx.now.mono), effects);
         }
         self.retry_due(cx, effects);
     }
 
     /// Corrects a failure that was marked as being retried, when the presumed new attempt was only the failed
     /// request itself and has now completed.
-    pub fn retry_was_not_started(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
+    pub(crate) fn retry_was_not_started(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         let limit = cx.config.retry_limit;
-        let Some(failure) = self.failed.all.get(&target).filter(|failure| failure.stage == Stage::Alive)
+        let Some(failure) =
+            self.failed.all.get(&target).filter(|failure| failure.stage == RetryStage::Retrying)
         else {
             return;
         };
         let again = failure.failures - failure.spared <= limit && !failure.truncated;
-        let stage = if again { Stage::Waiting(cx.now.mono) } else { Stage::Dead };
+        let stage = if again { RetryStage::Waiting(cx.now.mono) } else { RetryStage::GivenUp };
         self.move_failure(cx, target, stage, effects);
         self.arm_retries(cx);
     }
 
     /// Deletes a failure after its action has succeeded or is no longer needed.
-    pub fn clear_failure(&mut self, target: Target, effects: &mut Effects) {
+    pub(crate) fn clear_failure(&mut self, target: Target, effects: &mut Effects) {
         if self.failed.remove(&target).is_some() {
             effects.record(Failure::record_name(&target), None);
         }
@@ -282,7 +306,8 @@ impl Mdt {
             };
             let stage = self.failed.all.get(&oldest).map(|failure| failure.stage);
             // Dropping an entry that was waiting for a retry makes its failure permanent, so count it too.
-            self.failed.unlisted += u64::from(matches!(stage, Some(Stage::Dead | Stage::Waiting(_))));
+            self.failed.unlisted +=
+                u64::from(matches!(stage, Some(RetryStage::GivenUp | RetryStage::Waiting(_))));
             tracing::warn!(
                 fid = %oldest.0,
                 "list of failed requests is full (dead_letters); dropping the oldest entry"
@@ -292,7 +317,7 @@ impl Mdt {
         }
     }
 
-    fn move_failure(&mut self, cx: &Context, target: Target, stage: Stage, effects: &mut Effects) {
+    fn move_failure(&mut self, cx: &Context, target: Target, stage: RetryStage, effects: &mut Effects) {
         self.failed.set_stage(target, stage);
         self.store_failure(cx, &target, effects);
     }
@@ -329,77 +354,90 @@ impl Mdt {
     }
 
     fn arm_retries(&mut self, cx: &Context) {
-        let due = self.failed.due.next().filter(|_| self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS);
+        // At the limit, the next reply from an MDT sets the timer again.
+        let has_room = self.failed.resubmissions.len() < MAX_RESUBMISSIONS_IN_PROGRESS;
+        let due = if has_room { self.failed.due.next() } else { None };
         self.timers.arm(MdtTimer::Retry, due.map(|due| due.max(cx.now.mono)));
     }
 
     /// Resubmits the failed requests that are due.
     pub(super) fn retry_due(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.failed.asking.len() < MAX_RESUBMISSIONS_IN_PROGRESS {
-            let Some(target) = self.failed.due.pop(cx.now.mono) else { break };
-            // Skip the resubmission if a request for the same action has arrived in the meantime.
-            let there = cx.table.of_file(target.0, MAX_REQUESTS_PER_FILE);
-            if there.into_iter().any(|handle| cx.table.target(handle) == target) {
-                self.failed.set_stage(target, Stage::Alive);
-                continue;
-            }
-            // The retry would get a new cookie, and undo the newer request. If that one succeeds, it deletes this entry.
-            if self.failed.all.get(&target).is_some_and(|failure| is_outdated(cx, target, failure.item.key()))
-            {
-                self.move_failure(cx, target, Stage::Dead, effects);
-                continue;
-            }
-            self.failed.set_stage(target, Stage::Asking);
-            if let Some(failure) = self.failed.all.get_mut(&target) {
-                failure.asks += 1;
-                let number = self.failed.asking.ask(&mut cx.table, failure.item.key(), target);
-                tracing::info!(
-                    key = %failure.item.key(), failures = failure.failures,
-                    "resubmitting a failed request to the MDT"
-                );
-                let mut item = Box::new(failure.item.clone());
-                self.prepare_resubmission(cx, &mut item, effects);
-                effects.ask(LustreCall::Request { item, number });
-            }
+        while self.failed.resubmissions.len() < MAX_RESUBMISSIONS_IN_PROGRESS
+            && let Some(target) = self.failed.due.pop(cx.now.mono)
+        {
+            self.resubmit_failed(cx, target, effects);
         }
         self.arm_retries(cx);
+    }
+
+    fn resubmit_failed(&mut self, cx: &mut Context, target: Target, effects: &mut Effects) {
+        // Skip the resubmission if a request for the same action has arrived in the meantime.
+        let (fid, _, _) = target;
+        let requests = cx.table.of_file(fid, MAX_REQUESTS_PER_FILE);
+        if requests.into_iter().any(|handle| cx.table.target(handle) == target) {
+            return self.failed.set_stage(target, RetryStage::Retrying);
+        }
+
+        // The retry would get a new cookie, and undo the newer request. If that one succeeds, it deletes this
+        // entry.
+        if self.failed.all.get(&target).is_some_and(|failure| is_outdated(cx, target, failure.item.key())) {
+            return self.move_failure(cx, target, RetryStage::GivenUp, effects);
+        }
+
+        self.failed.set_stage(target, RetryStage::Resubmitting);
+        let Some(failure) = self.failed.all.get_mut(&target) else { return };
+        failure.resubmission_count += 1;
+        let number = self.failed.resubmissions.open(&mut cx.table, failure.item.key(), target);
+        tracing::info!(
+            key = %failure.item.key(), failures = failure.failures,
+            "resubmitting a failed request to the MDT"
+        );
+
+        let mut item = Box::new(failure.item.clone());
+        self.prepare_resubmission(cx, &mut item, effects);
+        effects.call_mdt(LustreCall::Request { item, number });
     }
 
     /// Handles the MDT's reply to a resubmission. Returns `false` if it was not for a failed request.
     pub(super) fn retry_answered(
         &mut self,
         cx: &mut Context,
-        answer: Answer<i32>,
+        reply: MdtReply<i32>,
         effects: &mut Effects,
     ) -> bool {
-        let Answer { key, number, value: errno } = answer;
+        let MdtReply { key, number, value: errno } = reply;
+
         // Other code may resubmit the same request concurrently, so accept only the reply with this query's
         // own number.
-        let Some(target) = self.failed.asking.take_own(&key, number) else { return false };
+        let Some(target) = self.failed.resubmissions.take_own(&key, number) else { return false };
         let Some(failure) = self.failed.all.get_mut(&target) else {
             return true;
         };
+
         failure.refused = (errno != 0).then_some(errno);
         let stage = match errno {
+            // The entry stays until the new request succeeds, so that its failures add up.
             0 => {
-                failure.asks = 0;
+                failure.resubmission_count = 0;
                 cx.counts.retried += 1;
-                Stage::Alive
+                RetryStage::Retrying
             }
-            _ if TRANSIENT_ERRNOS.contains(&errno) && failure.asks < MAX_RESUBMISSIONS => {
-                Stage::Waiting(cx.now.mono + RESUBMIT_INTERVAL)
+            _ if TRANSIENT_ERRNOS.contains(&errno) && failure.resubmission_count < MAX_RESUBMISSIONS => {
+                RetryStage::Waiting(cx.now.mono + RESUBMIT_INTERVAL)
             }
-            _ => Stage::Dead,
+            _ => RetryStage::GivenUp,
         };
+
         if errno == ENOENT {
             tracing::info!(%key, "not retrying the failed request: its file no longer exists");
             self.clear_failure(target, effects);
         } else {
-            if stage == Stage::Dead {
+            if stage == RetryStage::GivenUp {
                 tracing::warn!(%key, errno, "MDT rejected the retry of a failed request; giving up");
             }
             self.move_failure(cx, target, stage, effects);
         }
+
         self.arm_retries(cx);
         true
     }
@@ -407,23 +445,23 @@ impl Mdt {
     /// Returns the failed requests that match `select`, except those whose retry is in progress.
     fn failed_selected(&self, select: &Select) -> Vec<Target> {
         let all = self.failed.all.iter();
-        all.filter(|(target, failure)| failure.stage != Stage::Alive && failure.fits(target, select))
+        all.filter(|(target, failure)| failure.stage != RetryStage::Retrying && failure.fits(target, select))
             .map(|(target, _)| *target)
             .collect()
     }
 
     /// Retries the selected failed requests for an operator. Returns their number.
-    pub fn retry_failed(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
+    pub(crate) fn retry_failed(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
         let mut count = 0;
         for target in self.failed_selected(select) {
             let Some(failure) = self.failed.all.get_mut(&target) else { continue };
             count += 1;
             // Reset the budget of automatic retries.
             failure.spared = failure.failures;
-            failure.asks = 0;
+            failure.resubmission_count = 0;
             failure.without_copy.clear();
-            if failure.stage != Stage::Asking {
-                self.failed.set_stage(target, Stage::Waiting(cx.now.mono));
+            if failure.stage != RetryStage::Resubmitting {
+                self.failed.set_stage(target, RetryStage::Waiting(cx.now.mono));
             }
             self.store_failure(cx, &target, effects);
         }
@@ -432,7 +470,7 @@ impl Mdt {
     }
 
     /// Deletes the selected failed requests for an operator. Returns their number.
-    pub fn forget_failed(&mut self, cx: &Context, select: &Select, effects: &mut Effects) -> u64 {
+    pub(crate) fn forget_failed(&mut self, cx: &Context, select: &Select, effects: &mut Effects) -> u64 {
         let targets = self.failed_selected(select);
         let count = targets.len() as u64;
         if *select == Select::default() {

@@ -1,5 +1,7 @@
 //! Parses the hints in a request's data, such as `tag=n0,grouping=7`, and applies host mappings.
 
+use std::ops::Range;
+
 use crate::config::{HostChoice, HostMapping};
 
 /// Computes the djb2 hash like the C coordinatool 0.4: with signed characters and 64 bits.
@@ -8,7 +10,7 @@ pub(super) fn djb2(bytes: &[u8]) -> u64 {
 }
 
 /// Strips trailing NULs. Robinhood appends one, and the C client pads the data with them.
-pub fn without_nuls(data: &[u8]) -> &[u8] {
+pub(crate) fn without_nuls(data: &[u8]) -> &[u8] {
     let end = data.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     &data[..end]
 }
@@ -19,7 +21,7 @@ fn is_word(byte: u8) -> bool {
 
 /// Returns the offset at which `tag` occurs in `data` as a whole word. A tag that ends in `=` may be followed
 /// by any value. The C coordinatool 0.4 accepts any substring, so there `tag=n0` also matches `xtag=n0`.
-pub fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
+pub(crate) fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
     if tag.is_empty() {
         return None;
     }
@@ -32,7 +34,7 @@ pub fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
 
 /// Returns the value of the hint `prefix`, such as `cr=`. The hint must be at the start of the data or follow
 /// a comma, and its value extends to the next comma.
-pub fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+pub(crate) fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     let at = memchr::memmem::find_iter(data, prefix).find(|&at| at == 0 || data[at - 1] == b',')?;
     let value = &data[at + prefix.len()..];
     Some(&value[..memchr::memchr(b',', value).unwrap_or(value.len())])
@@ -40,7 +42,7 @@ pub fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
 
 /// Returns the name of the reporting file, which is a hint value of 1 to 64 characters from `[A-Za-z0-9_-]`.
 /// Returns `None` if the data is `truncated` and the value may be incomplete.
-pub fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<&'a str> {
+pub(crate) fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<&'a str> {
     let text = without_nuls(data);
     let value = hint_value(text, prefix.as_bytes())?;
     if truncated && value.as_ptr_range().end == text.as_ptr_range().end {
@@ -54,7 +56,7 @@ pub fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<
 
 /// The result of applying the host mappings to the data of an archive request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Mapped {
+pub(crate) enum MappedHosts {
     /// No mapping matches.
     No,
     /// Any host of the mapping with this index may run the request.
@@ -65,48 +67,52 @@ pub enum Mapped {
 
 /// Applies `mappings`, starting with the last. A value that may be incomplete because the data is `truncated`
 /// is neither hashed nor rewritten, because its hash would select the wrong host.
-pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> Mapped {
+pub(crate) fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> MappedHosts {
     let text = without_nuls(data);
     for (index, mapping) in mappings.iter().enumerate().rev() {
         if mapping.hosts.is_empty() {
             continue;
         }
-        let Some(at) = find_tag(text, mapping.tag.as_bytes()) else {
-            continue;
-        };
-        match mapping.choice {
+        let Some(tag_start) = find_tag(text, mapping.tag.as_bytes()) else { continue };
+
+        let modulus = match mapping.choice {
             HostChoice::Any if mapping.hosts.len() == 1 => {
-                return Mapped::Host { mapping: index, host: 0, sent: None };
+                return MappedHosts::Host { mapping: index, host: 0, sent: None };
             }
-            HostChoice::Any => return Mapped::Any(index),
-            HostChoice::Hash { modulus } => {
-                let start = at + mapping.tag.len();
-                let len = memchr::memchr(b',', &text[start..]).unwrap_or(text.len() - start);
-                if truncated && start + len == text.len() {
-                    return Mapped::Any(index);
-                }
-                let value = &text[start..start + len];
-                let hosts = mapping.hosts.len() as u64;
-                let (sent, hash) = match modulus.filter(|&modulus| modulus > 0) {
-                    None => (None, djb2(value)),
-                    Some(modulus) => {
-                        let new = (djb2(value) % modulus).to_string();
-                        let mut sent = Vec::with_capacity(data.len() + new.len());
-                        sent.extend_from_slice(&data[..start]);
-                        sent.extend_from_slice(new.as_bytes());
-                        sent.extend_from_slice(&data[start + len..]);
-                        (Some(sent.into_boxed_slice()), djb2(new.as_bytes()))
-                    }
-                };
-                return Mapped::Host { mapping: index, host: (hash % hosts) as usize, sent };
-            }
+            HostChoice::Any => return MappedHosts::Any(index),
+            HostChoice::Hash { modulus } => modulus,
+        };
+
+        // The value follows the tag, and extends to the next comma.
+        let start = tag_start + mapping.tag.len();
+        let end = memchr::memchr(b',', &text[start..]).map_or(text.len(), |len| start + len);
+        if truncated && end == text.len() {
+            return MappedHosts::Any(index);
         }
+
+        let (hash, sent) = hash_value(data, start..end, modulus);
+        return MappedHosts::Host {
+            mapping: index,
+            host: (hash % mapping.hosts.len() as u64) as usize,
+            sent,
+        };
     }
-    Mapped::No
+    MappedHosts::No
+}
+
+/// Hashes the bytes of `data` in the range `value`. With a modulus, they are first replaced by their hash
+/// modulo that number, and the rewritten data is returned too.
+fn hash_value(data: &[u8], value: Range<usize>, modulus: Option<u64>) -> (u64, Option<Box<[u8]>>) {
+    let hash = djb2(&data[value.clone()]);
+    let Some(modulus @ 1..) = modulus else { return (hash, None) };
+
+    let replacement = (hash % modulus).to_string();
+    let rewritten = [&data[..value.start], replacement.as_bytes(), &data[value.end..]].concat();
+    (djb2(replacement.as_bytes()), Some(rewritten.into_boxed_slice()))
 }
 
 /// Returns whether `data` contains `hint`, which is a whole hint or a name that ends in `=`.
-pub fn has_hint(data: &[u8], hint: &str) -> bool {
+pub(crate) fn has_hint(data: &[u8], hint: &str) -> bool {
     find_tag(without_nuls(data), hint.as_bytes()).is_some()
 }
 
@@ -184,25 +190,25 @@ mod tests {
             mapping("g2=", &["a0", "a1", "a2"], HostChoice::Hash { modulus: None }),
             mapping("tag=none", &[], HostChoice::Any),
         ];
-        assert_eq!(map_hosts(&mappings, b"tag=n0", false), Mapped::Any(1));
-        assert_eq!(map_hosts(&mappings, b"tag=none", false), Mapped::No);
+        assert_eq!(map_hosts(&mappings, b"tag=n0", false), MappedHosts::Any(1));
+        assert_eq!(map_hosts(&mappings, b"tag=none", false), MappedHosts::No);
         assert_eq!(
             map_hosts(&mappings, b"a,grouping=test0,b", false),
-            Mapped::Host { mapping: 2, host: 1, sent: Some((*b"a,grouping=7,b").into()) }
+            MappedHosts::Host { mapping: 2, host: 1, sent: Some((*b"a,grouping=7,b").into()) }
         );
         // Robinhood's trailing NUL must not change the hash, as it does in the C coordinatool.
         assert_eq!(
             map_hosts(&mappings, b"grouping=test1\0", false),
-            Mapped::Host { mapping: 2, host: 2, sent: Some((*b"grouping=8\0").into()) }
+            MappedHosts::Host { mapping: 2, host: 2, sent: Some((*b"grouping=8\0").into()) }
         );
         assert_eq!(
             map_hosts(&mappings, b"g2=test2", false),
-            Mapped::Host { mapping: 3, host: 2, sent: None }
+            MappedHosts::Host { mapping: 3, host: 2, sent: None }
         );
-        assert_eq!(map_hosts(&mappings, b"g2=te", true), Mapped::Any(3));
+        assert_eq!(map_hosts(&mappings, b"g2=te", true), MappedHosts::Any(3));
         assert_eq!(
             map_hosts(&mappings, b"g2=test2,x", true),
-            Mapped::Host { mapping: 3, host: 2, sent: None }
+            MappedHosts::Host { mapping: 3, host: 2, sent: None }
         );
     }
 }

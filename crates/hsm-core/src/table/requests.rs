@@ -11,59 +11,60 @@ use super::request::{CLAIMED, HandleList, LOST_AT_MDT, RARE, REJOINED, RareField
 use crate::ids::{ClassId, DataId, Handle, MoverId};
 
 impl Table {
-    pub fn at(&self, handle: Handle) -> &Request {
+    pub(crate) fn at(&self, handle: Handle) -> &Request {
         self.slab.at(handle)
     }
 
     /// Returns the request with this cookie and FID.
-    pub fn find(&self, key: RequestKey) -> Option<Handle> {
+    pub(crate) fn find(&self, key: RequestKey) -> Option<Handle> {
         self.by_file.find(&self.slab, key.fid, key.cookie)
     }
 
     /// Returns the request with this cookie that has had this data FID.
-    pub fn find_alias(&self, cookie: u64, dfid: Fid) -> Option<Handle> {
+    pub(crate) fn find_alias(&self, cookie: u64, dfid: Fid) -> Option<Handle> {
         self.aliases.get(&(cookie, dfid)).copied()
     }
 
     /// Returns the request with this cookie whose file FID or, failing that, data FID is `fid`.
-    pub fn find_any(&self, cookie: u64, fid: Fid) -> Option<Handle> {
+    pub(crate) fn find_any(&self, cookie: u64, fid: Fid) -> Option<Handle> {
         self.find(RequestKey { cookie, fid }).or_else(|| self.find_alias(cookie, fid))
     }
 
     /// Returns the latest request that has the cookie of `key` on the same MDT.
-    pub fn find_by_cookie(&self, key: RequestKey) -> Option<Handle> {
+    pub(crate) fn find_by_cookie(&self, key: RequestKey) -> Option<Handle> {
         self.by_cookie.find(&self.slab, key)
     }
 
     /// Returns up to `max_count` requests for the file with this FID.
-    pub fn of_file(&self, fid: Fid, max_count: usize) -> Vec<Handle> {
+    pub(crate) fn of_file(&self, fid: Fid, max_count: usize) -> Vec<Handle> {
         self.by_file.all(&self.slab, fid, max_count)
     }
 
     /// Returns the request that `owner` is running, given the cookie and data FID that the mover reported.
-    pub fn find_running(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
-        let own = |handle: &Handle| {
-            let request = self.at(*handle);
-            request.state == State::Running && request.owner == owner
-        };
+    pub(crate) fn find_running(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
         self.find_any(cookie, dfid)
-            .filter(own)
-            .or_else(|| self.find_alias(cookie, dfid).filter(own))
+            .filter(|&handle| self.runs_on(handle, owner))
+            .or_else(|| self.find_alias(cookie, dfid).filter(|&handle| self.runs_on(handle, owner)))
             .or_else(|| self.find_truncated(cookie, dfid, owner))
+    }
+
+    fn runs_on(&self, handle: Handle, owner: MoverId) -> bool {
+        let request = self.at(handle);
+        request.state == State::Running && request.owner == owner
     }
 
     /// Returns the request that `owner` is running under this FID or data FID, comparing only the low 32 bits
     /// of the cookie. Movers with the C library truncate cookies.
     fn find_truncated(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
-        let same = |handle: &Handle| {
-            let request = self.at(*handle);
+        let mut running = self.busy.get(&dfid).into_iter().chain(self.running.get(&dfid)).flatten().copied();
+        running.find(|&handle| {
+            let request = self.at(handle);
             request.owner == owner && request.cookie as u32 == cookie as u32
-        };
-        self.busy.get(&dfid).into_iter().chain(self.running.get(&dfid)).flatten().copied().find(same)
+        })
     }
 
     /// Adds a new request and leaves it detached.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         item: &ActionItem,
         kind: Kind,
@@ -71,6 +72,7 @@ impl Table {
         class: ClassId,
         data: DataId,
     ) -> Handle {
+        // The entry keeps its generation, by which stale handles are detected.
         let handle = self.slab.allocate();
         let ActionItem { cookie, fid, timestamp, .. } = *item;
         let request = self.slab.at_mut(handle);
@@ -82,19 +84,22 @@ impl Table {
             class,
             data,
             kind,
-            linked: 0,
+            state_sequence: 0,
             state: State::Detached,
             ..*request
         };
+
         *self.headers.at_mut(class) = (item.archive_id, item.flags);
         self.by_file.insert(&self.slab, handle);
         self.by_cookie.insert(&self.slab, handle);
-        let usual = item.dfid == item.fid
+
+        // Most requests concern a whole file under its own FID, and need no entry in the side table.
+        let is_usual = item.dfid == item.fid
             && item.extent_offset == 0
             && item.extent_length == u64::MAX
             && item.gid == 0
             && item.extra.is_empty();
-        if !usual {
+        if !is_usual {
             self.rare.insert(handle, RareFields::of(item));
             self.slab.at_mut(handle).set(RARE, true);
             if item.dfid != item.fid {
@@ -105,19 +110,21 @@ impl Table {
     }
 
     /// Records an additional data FID of a request.
-    pub fn add_alias(&mut self, handle: Handle, dfid: Fid) {
+    pub(crate) fn add_alias(&mut self, handle: Handle, dfid: Fid) {
         const MAX_ALIASES: usize = 8;
         let request = self.slab.at_mut(handle);
         let Request { cookie, fid, kind, state, .. } = *request;
         if dfid == fid {
             return;
         }
+
         request.set(RARE, true);
         let usual = || RareFields::of(&ActionItem::new(kind.action(), fid, cookie, 0));
         let rare = self.rare.entry(handle).or_insert_with(usual);
         if rare.dfid == dfid || rare.aliases.contains(&dfid) || rare.aliases.len() >= MAX_ALIASES {
             return;
         }
+
         rare.aliases.push(dfid);
         self.aliases.entry((cookie, dfid)).or_insert(handle);
         if state == State::Running {
@@ -125,14 +132,14 @@ impl Table {
         }
     }
 
-    pub fn rare(&self, handle: Handle) -> Option<&RareFields> {
+    pub(crate) fn rare(&self, handle: Handle) -> Option<&RareFields> {
         if !self.at(handle).has(RARE) {
             return None;
         }
         self.rare.get(&handle).map(|rare| &**rare)
     }
 
-    pub fn dfid(&self, handle: Handle) -> Fid {
+    pub(crate) fn dfid(&self, handle: Handle) -> Fid {
         self.rare(handle).map_or(self.at(handle).fid, |rare| rare.dfid)
     }
 
@@ -146,7 +153,7 @@ impl Table {
     }
 
     /// Marks a request as running on `owner`.
-    pub fn start(&mut self, handle: Handle, owner: MoverId, now: Mono) {
+    pub(crate) fn start(&mut self, handle: Handle, owner: MoverId, now: Mono) {
         self.clear_released(handle);
         self.enter(handle, State::Running);
         for fid in self.other_fids(handle) {
@@ -160,7 +167,7 @@ impl Table {
     }
 
     /// Takes a request from its mover and leaves it detached.
-    pub fn stop(&mut self, handle: Handle) {
+    pub(crate) fn stop(&mut self, handle: Handle) {
         for fid in self.other_fids(handle) {
             remove_from(&mut self.running, fid, handle);
         }
@@ -172,7 +179,7 @@ impl Table {
     }
 
     /// Removes a detached request.
-    pub fn remove(&mut self, handle: Handle) {
+    pub(crate) fn remove(&mut self, handle: Handle) {
         assert_eq!(self.at(handle).state, State::Detached, "only a detached request can be removed");
         let cookie = self.at(handle).cookie;
         if self.at(handle).has(RARE) {

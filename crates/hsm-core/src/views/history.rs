@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::feed::RequestChange;
 use super::mover_views::Flow;
-use super::request_log::log_ended;
+use super::request_log::log_completed;
 use super::requests::{Ended, HistoryQuery};
 use super::{Inspector, Views};
 use crate::collections::{RATE_WINDOW, Window, key_or_overflow};
@@ -30,7 +30,7 @@ const MAX_COUNTED_KEYS: usize = 4096;
 
 /// The result of the request that is about to be removed.
 #[derive(Debug)]
-pub struct PendingOutcome {
+pub(crate) struct PendingOutcome {
     handle: Handle,
     /// The last mover that ran the request, and for how long.
     pub ran: Option<(Arc<str>, Duration)>,
@@ -46,7 +46,7 @@ impl Default for PendingOutcome {
 
 /// Completed requests and their statistics.
 #[derive(Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     pub(super) ring: VecDeque<Ended>,
     /// Completed requests that the shell has not yet written to the record files; `None` if recording is off.
     unrecorded: Option<Vec<Ended>>,
@@ -57,12 +57,12 @@ pub struct History {
     pub(super) paces: BTreeMap<(Kind, u32), Window>,
     errors: BTreeMap<i32, u64>,
     /// Completions by owner, if fair share is on.
-    pub owners: BTreeMap<Owner, Tally>,
+    pub owners: BTreeMap<Owner, OwnerStatistics>,
 }
 
 /// The completion statistics of one owner.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub(crate) struct OwnerStatistics {
     pub done: u64,
     pub failed: u64,
     pub pace: Window,
@@ -82,6 +82,34 @@ impl History {
     }
 }
 
+fn history_entry(
+    cx: &Context,
+    dispatch: &Dispatch,
+    mdt: MdtView<'_>,
+    handle: Handle,
+    result: PendingOutcome,
+) -> Ended {
+    let request = cx.table.at(handle);
+    let data = &cx.table.data.at(request.data).bytes;
+    let waited_ns = Duration::from_millis(u64::from(request.waited_ms)).as_nanos() as i64;
+
+    Ended {
+        key: request.key(),
+        action: request.kind.action(),
+        archive_id: cx.table.archive_id(handle),
+        data: SmallVec::from_slice(&data[..data.len().min(MAX_DATA_BYTES)]),
+        queued: Wall(request.timestamp),
+        sent: result.ran.is_some().then_some(Wall(request.timestamp.saturating_add(waited_ns))),
+        mover: result.ran.map(|(mover, _)| mover),
+        ended: cx.now.wall,
+        outcome: result.outcome,
+        status: result.status,
+        failed_before: mdt.failed_before(cx, handle),
+        user: dispatch.user_of(cx, handle),
+        size: dispatch.size_of(cx, handle),
+    }
+}
+
 impl Views {
     fn flow(&mut self, cx: &Context, handle: Handle) -> &mut Flow {
         let request = cx.table.at(handle);
@@ -91,13 +119,13 @@ impl Views {
     }
 
     /// Counts a newly admitted request.
-    pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
+    pub(crate) fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         self.report_join(cx, handle);
         self.flow(cx, handle).waiting += 1;
     }
 
     /// Counts a request that is being dispatched.
-    pub fn started(&mut self, cx: &Context, handle: Handle) {
+    pub(crate) fn started(&mut self, cx: &Context, handle: Handle) {
         let flow = self.flow(cx, handle);
         flow.waiting = flow.waiting.saturating_sub(1);
         flow.running += 1;
@@ -105,7 +133,7 @@ impl Views {
 
     /// Counts a request that is being taken from its mover. If it is removed in the same step, the history
     /// names that mover.
-    pub fn stopped(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
+    pub(crate) fn stopped(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
         let request = cx.table.at(handle);
         let since = request.queued + Duration::from_millis(u64::from(request.waited_ms));
         let mover = movers.at(request.owner).id.clone();
@@ -117,7 +145,7 @@ impl Views {
 
     /// Sets the outcome of a request that is about to be removed. Without this call, the outcome is
     /// `Dropped`.
-    pub fn set_outcome(&mut self, handle: Handle, outcome: Outcome, status: i32) {
+    pub(crate) fn set_outcome(&mut self, handle: Handle, outcome: Outcome, status: i32) {
         let pending_outcome = self.history.pending_outcome_of(handle);
         pending_outcome.outcome = outcome;
         pending_outcome.status = status;
@@ -125,73 +153,55 @@ impl Views {
 
     /// Sets the outcome to `Dropped` with ENOENT (unknown to the MDT), unless the request already has a
     /// pending result.
-    pub fn set_unknown_at_mdt(&mut self, handle: Handle) {
+    pub(crate) fn set_unknown_at_mdt(&mut self, handle: Handle) {
         if self.history.pending_outcome.handle != handle {
             self.set_outcome(handle, Outcome::Dropped, ENOENT);
         }
     }
 
     /// Logs, counts and adds to the history a request that is being removed.
-    pub fn ended(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
-        self.report_ended(cx, handle);
-        let pending_outcome = std::mem::take(self.history.pending_outcome_of(handle));
-        log_ended(cx, handle, &pending_outcome);
-        let mover = pending_outcome.ran.as_ref().map(|(mover, _)| mover);
-        let change =
-            RequestChange::Ended { outcome: pending_outcome.outcome, status: pending_outcome.status };
-        self.request_changed(cx, handle, mover, change);
-        let request = cx.table.at(handle);
-        let key = request.key();
-        let kind = request.kind;
-        let queued = Wall(request.timestamp);
-        let waited_ms = request.waited_ms;
-        let data = request.data;
-        let archive_id = cx.table.archive_id(handle);
-        self.count_ended(cx, handle, &pending_outcome);
-        self.count_owner(cx, dispatch, handle, &pending_outcome);
-        if cx.config.history_size == 0 {
+    pub(crate) fn completed(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
+        self.report_completed(cx, handle);
+        let result = std::mem::take(self.history.pending_outcome_of(handle));
+        log_completed(cx, handle, &result);
+        let mover = result.ran.as_ref().map(|(mover, _)| mover);
+        self.request_changed(
+            cx,
+            handle,
+            mover,
+            RequestChange::Ended { outcome: result.outcome, status: result.status },
+        );
+
+        self.count_completed(cx, handle, &result);
+        self.count_owner(cx, dispatch, handle, &result);
+
+        // A reload may have turned the history off. The entry is then built only for the record files.
+        let history_size = cx.config.history_size;
+        if history_size == 0 {
             self.history.ring.clear();
             if self.history.unrecorded.is_none() {
                 return;
             }
         }
-        let data = &cx.table.data.at(data).bytes;
-        let sent = Duration::from_millis(u64::from(waited_ms));
-        let ended = Ended {
-            key,
-            action: kind.action(),
-            archive_id,
-            data: SmallVec::from_slice(&data[..data.len().min(MAX_DATA_BYTES)]),
-            sent: pending_outcome
-                .ran
-                .is_some()
-                .then(|| Wall(queued.0.saturating_add(sent.as_nanos() as i64))),
-            mover: pending_outcome.ran.map(|(mover, _)| mover),
-            queued,
-            ended: cx.now.wall,
-            outcome: pending_outcome.outcome,
-            status: pending_outcome.status,
-            failed_before: mdt.failed_before(cx, handle),
-            user: dispatch.user_of(cx, handle),
-            size: dispatch.size_of(cx, handle),
-        };
+
+        let entry = history_entry(cx, dispatch, mdt, handle, result);
         if let Some(unrecorded) = &mut self.history.unrecorded {
-            unrecorded.push(ended.clone());
+            unrecorded.push(entry.clone());
         }
-        if cx.config.history_size == 0 {
-            return;
+        if history_size > 0 {
+            while self.history.ring.len() >= history_size {
+                self.history.ring.pop_front();
+            }
+            self.history.ring.push_back(entry);
         }
-        while self.history.ring.len() >= cx.config.history_size {
-            self.history.ring.pop_front();
-        }
-        self.history.ring.push_back(ended);
     }
 
-    fn count_ended(&mut self, cx: &Context, handle: Handle, pending_outcome: &PendingOutcome) {
+    fn count_completed(&mut self, cx: &Context, handle: Handle, pending_outcome: &PendingOutcome) {
         let request = cx.table.at(handle);
         let at = self.history.flow_key(request.kind, cx.table.archive_id(handle));
         let good = (pending_outcome.outcome, pending_outcome.status) == (Outcome::Done, 0);
         self.history.paces.entry(at).or_default().add(RATE_WINDOW, cx.now.mono, good);
+
         let flow = self.history.flows.entry(at).or_default();
         flow.waiting = flow.waiting.saturating_sub(1);
         match (pending_outcome.outcome, pending_outcome.status) {
@@ -200,6 +210,7 @@ impl Views {
             (Outcome::Cancelled, _) => flow.cancelled += 1,
             (Outcome::Dropped, _) => flow.dropped += 1,
         }
+
         if let Some((_, ran)) = &pending_outcome.ran {
             flow.waited.add(Duration::from_millis(u64::from(request.waited_ms)));
             flow.ran.add(*ran);
@@ -229,48 +240,50 @@ impl Views {
             if owners.len() >= MAX_COUNTED_KEYS {
                 return;
             }
-            owners.insert(owner.clone(), Tally::default());
+            owners.insert(owner.clone(), OwnerStatistics::default());
         }
         let Some(tally) = owners.get_mut(owner) else { return };
         tally.pace.add(RATE_WINDOW, cx.now.mono, pending_outcome.status == 0);
         if pending_outcome.status == 0 { tally.done += 1 } else { tally.failed += 1 }
     }
 
-    pub fn record_ends(&mut self) {
+    pub(crate) fn record_ends(&mut self) {
         self.history.unrecorded.get_or_insert_default();
     }
 
-    pub fn unrecorded(&mut self) -> Option<&mut Vec<Ended>> {
+    pub(crate) fn unrecorded(&mut self) -> Option<&mut Vec<Ended>> {
         self.history.unrecorded.as_mut()
     }
 }
 
+fn matches(query: &HistoryQuery, entry: &Ended) -> bool {
+    query.fid.is_none_or(|fid| entry.key.fid == fid)
+        && query.mover.as_deref().is_none_or(|mover| entry.mover.as_deref() == Some(mover))
+        && query.status.is_none_or(|status| entry.outcome == Outcome::Done && entry.status == status)
+        && (!query.failed || entry.outcome != Outcome::Done || entry.status != 0)
+}
+
 impl Inspector<'_> {
-    pub fn history(&self, query: &HistoryQuery) -> Vec<Ended> {
-        let fits = |ended: &&Ended| {
-            query.fid.is_none_or(|fid| ended.key.fid == fid)
-                && query.mover.as_deref().is_none_or(|mover| ended.mover.as_deref() == Some(mover))
-                && query.status.is_none_or(|status| ended.outcome == Outcome::Done && ended.status == status)
-                && (!query.failed || ended.outcome != Outcome::Done || ended.status != 0)
-        };
+    pub(crate) fn history(&self, query: &HistoryQuery) -> Vec<Ended> {
         let most = if query.most == 0 { usize::MAX } else { query.most };
-        self.views.history.ring.iter().rev().filter(fits).take(most).cloned().collect()
+        let newest_first = self.views.history.ring.iter().rev();
+        newest_first.filter(|entry| matches(query, entry)).take(most).cloned().collect()
     }
 
-    pub fn history_kept(&self) -> (usize, usize) {
+    pub(crate) fn history_kept(&self) -> (usize, usize) {
         (self.views.history.ring.len(), self.cx.config.history_size)
     }
 
-    pub fn flows(&self) -> Vec<(Action, u32, Flow)> {
+    pub(crate) fn flows(&self) -> Vec<(Action, u32, Flow)> {
         self.views.history.flows.iter().map(|(&(kind, id), flow)| (kind.action(), id, flow.clone())).collect()
     }
 
-    pub fn errors(&self) -> Vec<(i32, u64)> {
+    pub(crate) fn errors(&self) -> Vec<(i32, u64)> {
         self.views.history.errors.iter().map(|(&errno, &count)| (errno, count)).collect()
     }
 
     /// Returns the numbers of waiting and running requests by kind, for the invariant check.
-    pub fn flow_totals(&self) -> ([u64; 3], [u64; 3]) {
+    pub(crate) fn flow_totals(&self) -> ([u64; 3], [u64; 3]) {
         let mut totals = ([0; 3], [0; 3]);
         for ((kind, _), flow) in &self.views.history.flows {
             totals.0[kind.at()] += flow.waiting;

@@ -17,7 +17,7 @@ use crate::table::{Bookmark, NO_REPORT, Place, REPORTED, report_name};
 
 /// An event that is written to a reporting file.
 #[derive(Debug, Clone, Copy)]
-pub enum Line {
+pub(crate) enum ReportLine {
     New,
     /// The request was queued. This is reported only if the queue belongs to a single mover.
     Assign,
@@ -31,7 +31,7 @@ pub enum Line {
 
 /// A reporting file in use.
 #[derive(Debug, Default)]
-struct File {
+struct ReportFile {
     name: String,
     /// The number of requests that report to this file.
     refs: u64,
@@ -42,7 +42,7 @@ struct File {
 
 /// A scan that writes `progress` lines for queued restores.
 #[derive(Debug, Default)]
-struct Walk {
+struct ProgressScan {
     /// The classes that remain to be scanned, each with the queue name to report.
     classes: VecDeque<(ClassId, String)>,
     name: String,
@@ -55,16 +55,51 @@ struct Walk {
     rearm: bool,
 }
 
+impl ProgressScan {
+    /// Adds the classes of all queued restores to the scan.
+    fn add_restore_queues(&mut self, dispatch: &Dispatch) {
+        let queues = dispatch.view();
+        for &(place, kind, class) in queues.shown {
+            if kind != Kind::Restore as u8 {
+                continue;
+            }
+
+            let name = match place {
+                Place::Host(host) => dispatch.movers.host(host).name.to_string(),
+                Place::Any | Place::Set(_) => "global_queue".to_owned(),
+            };
+            *self.totals.entry(name.clone()).or_insert(0) += u64::from(queues.classes.at(class).list.len);
+            self.classes.push_back((class, name));
+        }
+    }
+
+    /// Moves on to the next class. Returns its first request (`NONE` if it has none), or `None` at the end of
+    /// the scan.
+    fn next_class(&mut self, dispatch: &Dispatch) -> Option<Handle> {
+        // Classes with the same queue name are reported as one queue.
+        let (class, name) = self.classes.pop_front()?;
+        if name != self.name {
+            self.position = 0;
+            self.name = name;
+        }
+
+        // The class may have been removed, and its id reused, since the scan started.
+        let classes = dispatch.view().classes;
+        let has_restores = classes.in_use(class) && classes.at(class).key.kind == Kind::Restore;
+        Some(if has_restores { classes.at(class).list.head } else { Handle::NONE })
+    }
+}
+
 /// All reporting files.
 #[derive(Debug, Default)]
-pub struct Reports {
-    files: Interned<ReportId, String, File>,
+pub(crate) struct Reports {
+    files: Interned<ReportId, String, ReportFile>,
     /// Files that no request reports to.
     ended: BTreeSet<ReportId>,
     /// The number of files that at least one request reports to.
     in_use: u64,
     serial: u32,
-    walk: Option<Walk>,
+    scan: Option<ProgressScan>,
 }
 
 impl Reports {
@@ -73,13 +108,13 @@ impl Reports {
             self.serial = self.serial.wrapping_add(1);
             self.files.insert(
                 name.to_owned(),
-                File { name: name.to_owned(), serial: self.serial, ..File::default() },
+                ReportFile { name: name.to_owned(), serial: self.serial, ..ReportFile::default() },
             )
         });
         u64::from(id.raw()) << 32 | u64::from(self.files.at(id).serial)
     }
 
-    fn get(&mut self, report: u64) -> Option<(ReportId, &mut File)> {
+    fn get(&mut self, report: u64) -> Option<(ReportId, &mut ReportFile)> {
         if report == NO_REPORT {
             return None;
         }
@@ -102,6 +137,8 @@ impl Views {
         let Some(prefix) = &cx.config.reporting_hint else {
             return;
         };
+
+        // Requests with the same data share the reporting file, so its name is parsed only once.
         let data = cx.table.at(handle).data;
         let mut report = cx.table.data.at(data).report;
         if self.reports.get(report).is_none() {
@@ -112,6 +149,7 @@ impl Views {
             report = self.reports.intern(name);
             cx.table.set_report(data, report);
         }
+
         let Some((id, file)) = self.reports.get(report) else {
             return;
         };
@@ -126,15 +164,15 @@ impl Views {
 
     /// Starts the next interval, or arranges for it to start when the running scan ends.
     fn arm_report(&mut self, cx: &Context) {
-        if let Some(walk) = &mut self.reports.walk {
-            walk.rearm = true;
+        if let Some(scan) = &mut self.reports.scan {
+            scan.rearm = true;
         } else if !cx.config.reporting_interval.is_zero() && !self.timers.is_set(&ViewTimer::Report) {
             self.timers.set(ViewTimer::Report, cx.now.mono + cx.config.reporting_interval);
         }
     }
 
     /// Releases a completed request's reference to its reporting file.
-    pub(super) fn report_ended(&mut self, cx: &Context, handle: Handle) {
+    pub(super) fn report_completed(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
         if !request.has(REPORTED) {
             return;
@@ -158,32 +196,36 @@ impl Views {
     }
 
     /// Writes a line to the reporting file of a request, if it has one.
-    pub fn report(
+    pub(crate) fn report(
         &mut self,
         cx: &Context,
         dispatch: &Dispatch,
         handle: Handle,
-        line: Line,
+        line: ReportLine,
         effects: &mut Effects,
     ) {
         if !cx.table.at(handle).has(REPORTED) {
             return;
         }
+
         let dfid = cx.table.dfid(handle);
         let movers = &dispatch.movers;
         let mut write = |line| self.write_report(cx, handle, line, effects);
+
         match (line, dispatch.key_of(cx, handle).place) {
-            (Line::New, _) => write(format!("new {dfid}")),
-            (Line::Assign, Place::Host(host)) => write(format!("assign {dfid} {}", movers.host(host).name)),
-            (Line::Assign, _) => {}
-            (Line::Sent(mover), place) => {
+            (ReportLine::New, _) => write(format!("new {dfid}")),
+            (ReportLine::Assign, Place::Host(host)) => {
+                write(format!("assign {dfid} {}", movers.host(host).name))
+            }
+            (ReportLine::Assign, _) => {}
+            (ReportLine::Sent(mover), place) => {
                 if let Place::Set(_) = place {
                     write(format!("assign {dfid} {}", movers.at(mover).id));
                 }
                 write(format!("sent {dfid} {}", movers.at(mover).id));
             }
-            (Line::Done(dfid, status), _) => write(format!("done {dfid} {status}")),
-            (Line::Cancel, _) => write(format!("cancel {dfid}")),
+            (ReportLine::Done(dfid, status), _) => write(format!("done {dfid} {status}")),
+            (ReportLine::Cancel, _) => write(format!("cancel {dfid}")),
         }
     }
 
@@ -194,7 +236,7 @@ impl Views {
     }
 
     /// Stops the periodic reports if the new configuration has no reporting files.
-    pub fn reconfigure(&mut self, cx: &Context) {
+    pub(crate) fn reconfigure(&mut self, cx: &Context) {
         if cx.config.reporting_hint.is_none() {
             self.timers.clear(&ViewTimer::Report);
         }
@@ -202,7 +244,7 @@ impl Views {
 
     /// Handles the end of a reporting interval: removes unused files and starts to report the progress of
     /// queued restores.
-    pub fn due(&mut self, cx: &Context, dispatch: &Dispatch, timer: ViewTimer, effects: &mut Effects) {
+    pub(crate) fn due(&mut self, cx: &Context, dispatch: &Dispatch, timer: ViewTimer, effects: &mut Effects) {
         let ViewTimer::Report = timer;
         for id in self.reports.ended.clone() {
             let file = self.reports.files.at_mut(id);
@@ -212,72 +254,69 @@ impl Views {
                 effects.visible.push(Effect::RemoveReport { name });
             }
         }
-        let mut walk =
-            Walk { up_to: cx.table.sequence(), rearm: !self.reports.ended.is_empty(), ..Walk::default() };
+
+        // Files that are still waiting for their removal need another interval.
+        let rearm = !self.reports.ended.is_empty();
+        let mut scan = ProgressScan { up_to: cx.table.sequence(), rearm, ..ProgressScan::default() };
         if self.reports.in_use > 0 {
-            for &(place, kind, class) in dispatch.view().shown {
-                if kind != Kind::Restore as u8 {
-                    continue;
-                }
-                let name = match place {
-                    Place::Host(host) => dispatch.movers.host(host).name.to_string(),
-                    Place::Any | Place::Set(_) => "global_queue".to_owned(),
-                };
-                *walk.totals.entry(name.clone()).or_insert(0) +=
-                    u64::from(dispatch.view().classes.at(class).list.len);
-                walk.classes.push_back((class, name));
-            }
+            scan.add_restore_queues(dispatch);
         }
-        self.reports.walk = Some(walk);
+        self.reports.scan = Some(scan);
     }
 
-    /// Continues to write `progress` lines, within the budget `left`.
-    pub fn report_slice(
+    /// Continues to write `progress` lines, within `budget`.
+    pub(crate) fn report_slice(
         &mut self,
         cx: &mut Context,
         dispatch: &Dispatch,
-        left: &mut usize,
+        budget: &mut usize,
         effects: &mut Effects,
     ) {
-        let Some(mut walk) = self.reports.walk.take() else {
-            return;
-        };
-        let mut at = walk.at.take().map_or(Handle::NONE, |bookmark| cx.table.resume(bookmark));
-        while *left > 0 {
-            if at.is_none() {
-                let Some((class, name)) = walk.classes.pop_front() else {
-                    if walk.rearm {
-                        self.arm_report(cx);
-                    }
-                    return;
-                };
-                if name != walk.name {
-                    walk.position = 0;
-                    walk.name = name;
+        let Some(mut scan) = self.reports.scan.take() else { return };
+        let mut next = scan.at.take().map_or(Handle::NONE, |bookmark| cx.table.resume(bookmark));
+
+        while *budget > 0 {
+            if next.is_some() {
+                *budget -= 1;
+                self.report_progress(cx, &mut scan, next, effects);
+                next = cx.table.at(next).next;
+            } else if let Some(head) = scan.next_class(dispatch) {
+                next = head;
+            } else {
+                // The scan is complete.
+                if scan.rearm {
+                    self.arm_report(cx);
                 }
-                let classes = dispatch.view().classes;
-                if classes.in_use(class) && classes.at(class).key.kind == Kind::Restore {
-                    at = classes.at(class).list.head;
-                }
-                continue;
-            }
-            *left -= 1;
-            let handle = at;
-            let request = cx.table.at(handle);
-            at = request.next;
-            if request.linked > walk.up_to {
-                continue;
-            }
-            walk.position += 1;
-            if request.has(REPORTED) {
-                walk.rearm = true;
-                let total = walk.totals.get(&walk.name).copied().unwrap_or(0);
-                let line =
-                    format!("progress {} {} {}/{total}", cx.table.dfid(handle), walk.name, walk.position);
-                self.write_report(cx, handle, line, effects);
+                return;
             }
         }
-        walk.at = at.is_some().then(|| cx.table.bookmark(at));
-        self.reports.walk = Some(walk);
+
+        // The budget is used up. A bookmark stays valid even if its request leaves the queue.
+        if next.is_some() {
+            scan.at = Some(cx.table.bookmark(next));
+        }
+        self.reports.scan = Some(scan);
+    }
+
+    /// Counts a queued restore, and writes its position to its reporting file if it has one.
+    fn report_progress(
+        &mut self,
+        cx: &Context,
+        scan: &mut ProgressScan,
+        handle: Handle,
+        effects: &mut Effects,
+    ) {
+        let request = cx.table.at(handle);
+        if request.state_sequence > scan.up_to {
+            return;
+        }
+
+        scan.position += 1;
+        if request.has(REPORTED) {
+            scan.rearm = true;
+            let total = scan.totals.get(&scan.name).copied().unwrap_or(0);
+            let line = format!("progress {} {} {}/{total}", cx.table.dfid(handle), scan.name, scan.position);
+            self.write_report(cx, handle, line, effects);
+        }
     }
 }

@@ -3,7 +3,7 @@
 //! A reply omits requests that entered their current list after the reply started. Each request therefore
 //! appears at most once, and always appears if it does not move.
 
-use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Bound::{self, Excluded, Unbounded};
 
 use coordinatool_base::json::{ObjectWriter, push_string};
 use coordinatool_base::time::Now;
@@ -12,7 +12,8 @@ use coordinatool_hsm_protocol::message::Lock;
 use lustreapi_sys::Fid;
 
 use super::Inspector;
-use super::status_runs::{StatusRun, Step};
+use super::status_runs::{StatusRun, StatusStep};
+use crate::dispatch::movers::Mover;
 use crate::ids::{ClassId, Handle, HostSetId, Id, MoverId, TagId};
 use crate::table::Place;
 
@@ -20,7 +21,7 @@ use crate::table::Place;
 const MAX_SCANNED_REQUESTS: usize = 8192;
 
 /// The state for writing one chunk of a reply.
-struct Part<'a> {
+struct Chunk<'a> {
     now: Now,
     run: &'a mut StatusRun,
     out: &'a mut Vec<u8>,
@@ -29,12 +30,18 @@ struct Part<'a> {
     /// How many more requests may be examined for this chunk.
     scan_budget: usize,
     /// Steps that the current step has generated. They run before the remaining steps.
-    then: Vec<Step>,
+    then: Vec<StatusStep>,
 }
 
-impl Part<'_> {
+impl Chunk<'_> {
     fn is_full(&self) -> bool {
         self.out.len() >= self.end || self.scan_budget == 0
+    }
+
+    fn add_list(&mut self, head: Handle) {
+        if head.is_some() {
+            self.then.push(StatusStep::List(head));
+        }
     }
 
     fn request(&mut self, dfid: Fid, cookie: u64, data: &[u8]) {
@@ -53,134 +60,188 @@ impl Part<'_> {
 
 impl Inspector<'_> {
     /// Appends about `limit` bytes of a reply to `out`.
-    pub fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
+    pub(crate) fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
         let end = out.len().saturating_add(limit.max(1));
-        let mut part = Part { now, run, out, end, scan_budget: MAX_SCANNED_REQUESTS, then: Vec::new() };
-        while !part.is_full()
-            && let Some(step) = part.run.steps.pop_front()
+        let mut chunk = Chunk { now, run, out, end, scan_budget: MAX_SCANNED_REQUESTS, then: Vec::new() };
+        while !chunk.is_full()
+            && let Some(step) = chunk.run.steps.pop_front()
         {
-            self.status_step(&mut part, step);
-            while let Some(next) = part.then.pop() {
-                part.run.steps.push_front(next);
+            self.status_step(&mut chunk, step);
+            while let Some(next) = chunk.then.pop() {
+                chunk.run.steps.push_front(next);
             }
         }
     }
 
-    fn status_step(&self, part: &mut Part<'_>, step: Step) {
+    /// Writes one part of the reply, or breaks it down into further steps.
+    fn status_step(&self, chunk: &mut Chunk<'_>, step: StatusStep) {
         let table = &self.cx.table;
         let queues = &self.queues;
-        // Compare the serial number: the id of a client that has disconnected may have been reused.
-        let client = |mover, serial| Some(self.movers.at(mover)).filter(|entry| entry.serial == serial);
-        let list = |head: Handle| head.is_some().then_some(Step::List(head));
         match step {
-            Step::Text(text) => part.out.extend_from_slice(text.as_bytes()),
-            Step::Header => self.status_header(part),
-            Step::Client(mover, serial) => self.status_client(part, mover, serial),
-            Step::Active(mover, serial) => {
-                part.then.extend(client(mover, serial).and_then(|entry| list(entry.active.head)))
+            // The structure of the JSON document.
+            StatusStep::Text(text) => chunk.out.extend_from_slice(text.as_bytes()),
+            StatusStep::Header => self.status_header(chunk),
+            StatusStep::Array(key) => {
+                chunk.out.extend_from_slice(key.as_bytes());
+                chunk.out.extend_from_slice(b": [");
+                chunk.run.first = true;
             }
-            Step::Cancels(mover, serial) => {
-                let handles = client(mover, serial).into_iter().flat_map(|entry| &entry.cancels);
-                for cancel in handles.filter_map(|&handle| self.movers.cancel_of(handle)) {
-                    part.request(cancel.item.dfid, cancel.item.cookie, &cancel.item.data);
+            StatusStep::EndArray => {
+                chunk.out.push(b']');
+                chunk.run.first = false;
+            }
+
+            // One client.
+            StatusStep::Client(mover, serial) => self.status_client(chunk, mover, serial),
+            StatusStep::Active(mover, serial) => {
+                if let Some(client) = self.client(mover, serial) {
+                    chunk.add_list(client.active.head);
                 }
             }
-            Step::Slot(mover, serial, slot) => self.status_slot(part, mover, serial, slot),
-            Step::ClientEnd(mover, serial) => {
-                part.out.push(b']');
-                let away = client(mover, serial).filter(|entry| !entry.is_connected());
-                let since = away.map_or(0, |entry| entry.disconnected_at.0);
-                ObjectWriter::inside(part.out, true).int_or_nothing("disconnected_timestamp", since).end();
+            StatusStep::Cancels(mover, serial) => self.status_cancels(chunk, mover, serial),
+            StatusStep::Slot(mover, serial, slot) => self.status_slot(chunk, mover, serial, slot),
+            StatusStep::ClientEnd(mover, serial) => self.status_client_end(chunk, mover, serial),
+
+            // Queued requests.
+            StatusStep::List(first) => self.status_list(chunk, first),
+            StatusStep::Class(class) => chunk.add_list(queues.classes.at(class).list.head),
+            StatusStep::Classes(place, kind, from) => self.status_next_class(chunk, place, kind, from),
+            StatusStep::Tag(tag) => self.status_tag(chunk, tag),
+            StatusStep::Tags(place, from) => self.status_next_tag(chunk, place, from),
+
+            // Requests that are set aside, in ordered sets.
+            StatusStep::OversizedAt(place, kind, from) => {
+                let keys = queues.run_queue_at(place).oversized[kind.at()].by_time.range((from, Unbounded));
+                let set = keys.map(|&(due, state_sequence, handle)| {
+                    (handle, StatusStep::OversizedAt(place, kind, Excluded((due, state_sequence, handle))))
+                });
+                self.status_set(chunk, kind, set);
             }
-            Step::Array(key) => {
-                part.out.extend_from_slice(key.as_bytes());
-                part.out.extend_from_slice(b": [");
-                part.run.first = true;
-            }
-            Step::EndArray => {
-                part.out.push(b']');
-                part.run.first = false;
-            }
-            Step::List(first) => {
-                for at in table.list_from(first) {
-                    if part.is_full() {
-                        return part.then.push(Step::List(at));
-                    }
-                    part.scan_budget -= 1;
-                    self.status_entry(part, table.at(at).kind, at);
-                }
-            }
-            Step::Class(class) => part.then.extend(list(queues.classes.at(class).list.head)),
-            Step::Classes(place, kind, from) => {
-                let range = (place, kind as u8, from)..=(place, kind as u8, ClassId::NONE);
-                if let Some(&(_, _, class)) = queues.shown.range(range).next() {
-                    part.scan_budget -= 1;
-                    part.then.extend([Step::Class(class), Step::Classes(place, kind, class.advanced(1))]);
-                }
-            }
-            Step::Tag(tag) => {
-                let entry = queues.tags.at(tag);
-                if entry.moved <= part.run.up_to {
-                    part.then.extend(entry.classes.iter().map(|&class| Step::Class(class)));
-                    part.then.push(Step::OversizedOf(tag, Unbounded));
-                }
-            }
-            Step::Tags(place, from) => {
-                if let Some(&at) = queues.run_queue_at(place).tags.range((from, Unbounded)).next() {
-                    part.scan_budget -= 1;
-                    part.then.extend(queues.tags.at(at.1).slots.is_empty().then_some(Step::Tag(at.1)));
-                    part.then.push(Step::Tags(place, Excluded(at)));
-                }
-            }
-            Step::OversizedAt(place, kind, from) => {
-                let all = queues.run_queue_at(place).oversized[kind.at()].by_time.range((from, Unbounded));
-                self.status_set(
-                    part,
-                    kind,
-                    all.map(|&at| (at.2, Step::OversizedAt(place, kind, Excluded(at)))),
-                );
-            }
-            Step::OversizedOf(tag, from) => {
+            StatusStep::OversizedOf(tag, from) => {
                 let kind = Kind::Archive;
-                let all = queues.tags.at(tag).run_queue.oversized[kind.at()].by_time.range((from, Unbounded));
-                self.status_set(part, kind, all.map(|&at| (at.2, Step::OversizedOf(tag, Excluded(at)))));
+                let keys =
+                    queues.tags.at(tag).run_queue.oversized[kind.at()].by_time.range((from, Unbounded));
+                let set = keys.map(|&(due, state_sequence, handle)| {
+                    (handle, StatusStep::OversizedOf(tag, Excluded((due, state_sequence, handle))))
+                });
+                self.status_set(chunk, kind, set);
             }
-            Step::WaitsForFile(kind, from) => {
-                let all = table.file_waits_from(from);
-                self.status_set(part, kind, all.map(|at| (at.3, Step::WaitsForFile(kind, Excluded(at)))));
+            StatusStep::WaitsForFile(kind, from) => {
+                let keys = table.file_waits_from(from);
+                let set = keys
+                    .map(|key @ (_, _, _, handle)| (handle, StatusStep::WaitsForFile(kind, Excluded(key))));
+                self.status_set(chunk, kind, set);
             }
-            Step::Checks(kind, from) => {
-                let all = self.mdt.checked_from(from);
-                self.status_set(part, kind, all.map(|at| (at, Step::Checks(kind, Excluded(at)))));
+            StatusStep::Checks(kind, from) => {
+                let set = self
+                    .mdt
+                    .checked_from(from)
+                    .map(|handle| (handle, StatusStep::Checks(kind, Excluded(handle))));
+                self.status_set(chunk, kind, set);
             }
+
             // Bound and settling requests are short-lived, so they are written without splitting them across
             // chunks.
-            Step::Bound(kind) => self.mdt.bound_restores().for_each(|at| self.status_entry(part, kind, at)),
-            Step::Settling(kind) => {
-                table.list_from(table.settling().head).for_each(|at| self.status_entry(part, kind, at))
+            StatusStep::Bound(kind) => {
+                for handle in self.mdt.bound_restores() {
+                    self.status_entry(chunk, kind, handle);
+                }
+            }
+            StatusStep::Settling(kind) => {
+                for handle in table.list_from(table.settling().head) {
+                    self.status_entry(chunk, kind, handle);
+                }
             }
         }
+    }
+
+    /// Returns a client unless it has been removed. The serial number reveals that its id was reused.
+    fn client(&self, mover: MoverId, serial: u64) -> Option<&Mover> {
+        let entry = self.movers.at(mover);
+        (entry.serial == serial).then_some(entry)
+    }
+
+    fn status_cancels(&self, chunk: &mut Chunk<'_>, mover: MoverId, serial: u64) {
+        let Some(client) = self.client(mover, serial) else { return };
+        for cancel in client.cancels.iter().filter_map(|&handle| self.movers.cancel_of(handle)) {
+            chunk.request(cancel.item.dfid, cancel.item.cookie, &cancel.item.data);
+        }
+    }
+
+    fn status_client_end(&self, chunk: &mut Chunk<'_>, mover: MoverId, serial: u64) {
+        chunk.out.push(b']');
+        let since = match self.client(mover, serial) {
+            Some(client) if !client.is_connected() => client.disconnected_at.0,
+            _ => 0,
+        };
+        ObjectWriter::inside(chunk.out, true).int_or_nothing("disconnected_timestamp", since).end();
+    }
+
+    /// Writes the requests of a list from `first` onward, until the chunk is full.
+    fn status_list(&self, chunk: &mut Chunk<'_>, first: Handle) {
+        for handle in self.cx.table.list_from(first) {
+            if chunk.is_full() {
+                return chunk.then.push(StatusStep::List(handle));
+            }
+            chunk.scan_budget -= 1;
+            self.status_entry(chunk, self.cx.table.at(handle).kind, handle);
+        }
+    }
+
+    /// Adds the steps for the next class of a place, and for the classes after it.
+    fn status_next_class(&self, chunk: &mut Chunk<'_>, place: Place, kind: Kind, from: ClassId) {
+        let range = (place, kind as u8, from)..=(place, kind as u8, ClassId::NONE);
+        if let Some(&(_, _, class)) = self.queues.shown.range(range).next() {
+            chunk.scan_budget -= 1;
+            chunk
+                .then
+                .extend([StatusStep::Class(class), StatusStep::Classes(place, kind, class.advanced(1))]);
+        }
+    }
+
+    /// Adds the steps for the requests of a batch. A batch whose slots have changed since the reply started
+    /// is omitted, because it may already have been written elsewhere.
+    fn status_tag(&self, chunk: &mut Chunk<'_>, tag: TagId) {
+        let entry = self.queues.tags.at(tag);
+        if entry.moved <= chunk.run.up_to {
+            chunk.then.extend(entry.classes.iter().map(|&class| StatusStep::Class(class)));
+            chunk.then.push(StatusStep::OversizedOf(tag, Unbounded));
+        }
+    }
+
+    /// Adds the steps for the next batch that waits for a slot, and for the batches after it.
+    fn status_next_tag(&self, chunk: &mut Chunk<'_>, place: Place, from: Bound<(u64, TagId)>) {
+        let mut waiting = self.queues.run_queue_at(place).tags.range((from, Unbounded));
+        let Some(&(since, tag)) = waiting.next() else { return };
+        chunk.scan_budget -= 1;
+
+        // A batch that already holds a slot is written there.
+        if self.queues.tags.at(tag).slots.is_empty() {
+            chunk.then.push(StatusStep::Tag(tag));
+        }
+        chunk.then.push(StatusStep::Tags(place, Excluded((since, tag))));
     }
 
     /// Writes the requests of an ordered set. Each comes with the step that resumes the scan after it.
-    fn status_set(&self, part: &mut Part<'_>, kind: Kind, set: impl Iterator<Item = (Handle, Step)>) {
+    fn status_set(&self, chunk: &mut Chunk<'_>, kind: Kind, set: impl Iterator<Item = (Handle, StatusStep)>) {
         for (handle, rest) in set {
-            part.scan_budget -= 1;
-            self.status_entry(part, kind, handle);
-            if part.is_full() {
-                return part.then.push(rest);
+            chunk.scan_budget -= 1;
+            self.status_entry(chunk, kind, handle);
+            if chunk.is_full() {
+                return chunk.then.push(rest);
             }
         }
     }
 
-    fn status_entry(&self, part: &mut Part<'_>, kind: Kind, handle: Handle) {
+    fn status_entry(&self, chunk: &mut Chunk<'_>, kind: Kind, handle: Handle) {
         let request = self.cx.table.at(handle);
-        if request.kind == kind && request.linked <= part.run.up_to {
-            part.request(self.cx.table.dfid(handle), request.cookie, self.cx.table.sent_data(handle));
+        if request.kind == kind && request.state_sequence <= chunk.run.up_to {
+            chunk.request(self.cx.table.dfid(handle), request.cookie, self.cx.table.sent_data(handle));
         }
     }
 
-    fn status_header(&self, Part { run, then, out, .. }: &mut Part<'_>) {
+    /// Writes the counters, and adds the steps for the rest of the reply.
+    fn status_header(&self, Chunk { run, then, out, .. }: &mut Chunk<'_>) {
         let mut object = ObjectWriter::new(out, true);
         object.string("command", b"status");
         write_counts(&mut object, "running", self.cx.counts.running);
@@ -188,7 +249,7 @@ impl Inspector<'_> {
         object.int_or_nothing("pending_cancel", self.cx.counts.pending_cancel as i64);
         write_counts(&mut object, "done", self.cx.counts.done);
         object.int_or_nothing("done_cancel", self.cx.counts.done_cancel as i64);
-        object.int_or_nothing("clients_connected", self.roster.connected.len() as i64);
+        object.int_or_nothing("clients_connected", self.movers_view.connected.len() as i64);
         let locked = match self.cx.effective_lock() {
             Lock::Unlocked => 0,
             Lock::Locked => 1,
@@ -199,44 +260,48 @@ impl Inspector<'_> {
         if let Some(requests) = self.read_so_far {
             object.int("recovering", requests as i64);
         }
-        then.push(Step::Array(", \"clients\""));
-        let connected = self.roster.connected.values().rev();
-        let clients = connected.chain(self.roster.absent.values().rev());
-        then.extend(clients.map(|&mover| Step::Client(mover, self.movers.at(mover).serial)));
-        then.push(Step::EndArray);
+
+        // Connected clients come first, and within each group the newest.
+        then.push(StatusStep::Array(", \"clients\""));
+        let connected = self.movers_view.connected.values().rev();
+        let clients = connected.chain(self.movers_view.absent.values().rev());
+        then.extend(clients.map(|&mover| StatusStep::Client(mover, self.movers.at(mover).serial)));
+        then.push(StatusStep::EndArray);
+
+        // The waiting requests that are not listed under a client.
         if run.verbose {
             for (kind, key) in waiting_keys() {
-                then.push(Step::Array(key));
+                then.push(StatusStep::Array(key));
                 self.status_place(Place::Any, kind, then);
                 for (set, entry) in self.queues.sets.iter().enumerate() {
                     if entry.shown_at.is_none() && entry.moved <= run.up_to {
                         self.status_place(Place::Set(HostSetId::new(set as u32)), kind, then);
                     }
                 }
-                then.push(Step::WaitsForFile(kind, Unbounded));
-                then.push(Step::Settling(kind));
-                then.push(Step::Checks(kind, Unbounded));
-                then.push(Step::Bound(kind));
-                then.push(Step::EndArray);
+                then.push(StatusStep::WaitsForFile(kind, Unbounded));
+                then.push(StatusStep::Settling(kind));
+                then.push(StatusStep::Checks(kind, Unbounded));
+                then.push(StatusStep::Bound(kind));
+                then.push(StatusStep::EndArray);
             }
         }
-        then.push(Step::Text("}"));
+
+        then.push(StatusStep::Text("}"));
     }
 
     /// Adds the steps that write all requests which wait at a place and hold no batch slot.
-    fn status_place(&self, place: Place, kind: Kind, then: &mut Vec<Step>) {
-        then.push(Step::Classes(place, kind, ClassId::FIRST));
-        then.push(Step::OversizedAt(place, kind, Unbounded));
+    fn status_place(&self, place: Place, kind: Kind, then: &mut Vec<StatusStep>) {
+        then.push(StatusStep::Classes(place, kind, ClassId::FIRST));
+        then.push(StatusStep::OversizedAt(place, kind, Unbounded));
         if kind == Kind::Archive {
-            then.push(Step::Tags(place, Unbounded));
+            then.push(StatusStep::Tags(place, Unbounded));
         }
     }
 
-    fn status_client(&self, Part { run, then, out, .. }: &mut Part<'_>, mover: MoverId, serial: u64) {
-        let entry = self.movers.at(mover);
-        if entry.serial != serial {
-            return;
-        }
+    /// Writes the state of a client, and adds the steps for its requests and its batch slots.
+    fn status_client(&self, Chunk { run, then, out, .. }: &mut Chunk<'_>, mover: MoverId, serial: u64) {
+        let Some(entry) = self.client(mover, serial) else { return };
+
         out.extend_from_slice(if run.first { b"{\"client_id\": " } else { b", {\"client_id\": " });
         run.first = false;
         push_string(out, entry.id.as_bytes());
@@ -250,61 +315,75 @@ impl Inspector<'_> {
             (true, None) => "init",
         };
         object.string("status", status.as_bytes());
+
         if run.verbose {
-            then.push(Step::Array(", \"active_requests\""));
-            then.push(Step::Active(mover, serial));
-            then.push(Step::EndArray);
+            then.push(StatusStep::Array(", \"active_requests\""));
+            then.push(StatusStep::Active(mover, serial));
+            then.push(StatusStep::EndArray);
+
+            // The requests for this host alone, and those of the host sets that are shown under it.
             for (kind, key) in waiting_keys() {
-                then.push(Step::Array(key));
+                then.push(StatusStep::Array(key));
                 if entry.host.is_some() {
                     self.status_place(Place::Host(entry.host), kind, then);
                     for &set in &self.queues.hosts.at(entry.host).sets {
-                        let of = &self.queues.sets[set.index()];
-                        if of.shown_at == entry.host && of.moved <= run.up_to {
+                        let hosts = &self.queues.sets[set.index()];
+                        if hosts.shown_at == entry.host && hosts.moved <= run.up_to {
                             self.status_place(Place::Set(set), kind, then);
                         }
                     }
                 }
-                then.push(Step::EndArray);
+                then.push(StatusStep::EndArray);
             }
-            then.push(Step::Array(", \"cancels\""));
-            then.push(Step::Cancels(mover, serial));
-            then.push(Step::EndArray);
+
+            then.push(StatusStep::Array(", \"cancels\""));
+            then.push(StatusStep::Cancels(mover, serial));
+            then.push(StatusStep::EndArray);
         }
-        then.push(Step::Text(", \"batches\": ["));
+
+        then.push(StatusStep::Text(", \"batches\": ["));
         then.extend(
-            (0..self.queues.capacities.at(mover).slots.len()).map(|slot| Step::Slot(mover, serial, slot)),
+            (0..self.queues.capacities.at(mover).slots.len())
+                .map(|slot| StatusStep::Slot(mover, serial, slot)),
         );
-        then.push(Step::ClientEnd(mover, serial));
+        then.push(StatusStep::ClientEnd(mover, serial));
     }
 
-    fn status_slot(&self, part: &mut Part<'_>, mover: MoverId, serial: u64, slot: usize) {
+    /// Writes one batch slot of a client. The object is empty if the slot is free or the client is gone.
+    fn status_slot(&self, chunk: &mut Chunk<'_>, mover: MoverId, serial: u64, slot: usize) {
         if slot > 0 {
-            part.out.extend_from_slice(b", ");
+            chunk.out.extend_from_slice(b", ");
         }
-        let mut object = ObjectWriter::new(part.out, true);
+
+        let mut object = ObjectWriter::new(chunk.out, true);
         let capacity = self.queues.capacities.at(mover);
-        let same = self.movers.at(mover).serial == serial;
-        let slot = capacity.slots.get(slot).filter(|slot| same && slot.tag.is_some());
+        let exists = self.client(mover, serial).is_some();
+        let slot = capacity.slots.get(slot).filter(|slot| exists && slot.tag.is_some());
         if let Some(slot) = slot {
             let label = self.label(slot.tag);
             if !label.is_empty() {
                 object.string("hint", until_nul(label));
             }
             object.int_or_nothing("current_count", capacity.running_of(slot.tag).into());
-            object.int_or_nothing("expire_idle_s", part.now.wall_at(slot.idle_at).seconds());
-            object
-                .int_or_nothing("expire_max_s", slot.max_at.map_or(0, |max| part.now.wall_at(max).seconds()));
+            object.int_or_nothing("expire_idle_s", chunk.now.wall_at(slot.idle_at).seconds());
+            object.int_or_nothing(
+                "expire_max_s",
+                slot.max_at.map_or(0, |max| chunk.now.wall_at(max).seconds()),
+            );
         }
-        if part.run.verbose {
-            let key = if part.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
-            part.then.push(Step::Array(key));
+
+        if chunk.run.verbose {
+            let key = if chunk.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
+            chunk.then.push(StatusStep::Array(key));
             // A tag that holds several slots lists its requests only in the first.
-            let is_first = |tag: &TagId| self.queues.tags.at(*tag).slots.keys().next() == Some(&mover);
-            part.then.extend(slot.map(|slot| slot.tag).filter(is_first).map(Step::Tag));
-            part.then.push(Step::EndArray);
+            if let Some(slot) = slot
+                && self.queues.tags.at(slot.tag).slots.keys().next() == Some(&mover)
+            {
+                chunk.then.push(StatusStep::Tag(slot.tag));
+            }
+            chunk.then.push(StatusStep::EndArray);
         }
-        part.then.push(Step::Text("}"));
+        chunk.then.push(StatusStep::Text("}"));
     }
 }
 

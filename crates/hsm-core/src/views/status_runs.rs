@@ -18,7 +18,7 @@ const LIST_REQUESTS_VERBOSITY: i64 = 6;
 
 /// A part of a reply that remains to be written.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum StatusStep {
     Text(&'static str),
     Header,
     /// A client, identified by its mover id and serial number.
@@ -55,7 +55,7 @@ pub(crate) struct StatusRun {
     pub(super) verbose: bool,
     /// Requests that entered their list after this sequence number are omitted.
     pub(super) up_to: u64,
-    pub(super) steps: VecDeque<Step>,
+    pub(super) steps: VecDeque<StatusStep>,
     /// Whether the next entry is the first of the current JSON array.
     pub(super) first: bool,
     /// The position at which to resume, if the reply is suspended inside a list.
@@ -64,19 +64,19 @@ pub(crate) struct StatusRun {
 
 /// All `status` replies in progress.
 #[derive(Debug, Default)]
-pub struct StatusRuns {
+pub(crate) struct StatusRuns {
     runs: BTreeMap<u64, StatusRun>,
     next: u64,
 }
 
 impl Views {
-    pub fn start_status(&mut self, cx: &Context, conn: ConnId, verbose: i64, effects: &mut Effects) {
+    pub(crate) fn start_status(&mut self, cx: &Context, conn: ConnId, verbose: i64, effects: &mut Effects) {
         self.status.next += 1;
         let number = self.status.next;
         let run = StatusRun {
             verbose: verbose >= LIST_REQUESTS_VERBOSITY,
             up_to: cx.table.sequence(),
-            steps: VecDeque::from([Step::Header]),
+            steps: VecDeque::from([StatusStep::Header]),
             first: true,
             bookmark: None,
         };
@@ -85,21 +85,26 @@ impl Views {
     }
 
     /// Removes a suspended reply from the table and returns it, so that it can be continued.
-    pub fn resume_status(&mut self, cx: &mut Context, cursor: StatusCursor) -> Option<StatusRun> {
+    pub(crate) fn resume_status(&mut self, cx: &mut Context, cursor: StatusCursor) -> Option<StatusRun> {
         let mut run = self.status.runs.remove(&cursor.0)?;
         if let Some(bookmark) = run.bookmark.take() {
             // The request may have left the list while the reply was suspended. The bookmark has moved on in
             // that case.
-            run.steps[0] = Step::List(cx.table.resume(bookmark));
+            run.steps[0] = StatusStep::List(cx.table.resume(bookmark));
         }
         Some(run)
     }
 
     /// Keeps an unfinished reply for its next chunk. Returns `true` if the reply is complete instead.
-    pub fn suspend_status(&mut self, cx: &mut Context, cursor: StatusCursor, mut run: StatusRun) -> bool {
+    pub(crate) fn suspend_status(
+        &mut self,
+        cx: &mut Context,
+        cursor: StatusCursor,
+        mut run: StatusRun,
+    ) -> bool {
         match run.steps.front() {
             None => return true,
-            Some(&Step::List(at)) => run.bookmark = Some(cx.table.bookmark(at)),
+            Some(&StatusStep::List(at)) => run.bookmark = Some(cx.table.bookmark(at)),
             Some(_) => {}
         }
         self.status.runs.insert(cursor.0, run);

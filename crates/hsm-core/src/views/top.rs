@@ -17,9 +17,9 @@ use crate::ids::{ClassId, Handle, HostId, Id, MoverId, TagId};
 use crate::table::Place;
 
 /// The maximum number of classes, batches or owners scanned in one step.
-pub const MAX_SCANNED_PER_STEP: u32 = 4096;
+pub(crate) const MAX_SCANNED_PER_STEP: u32 = 4096;
 /// The maximum number of movers scanned in one step. It is lower because each mover is copied.
-pub const MAX_MOVERS_PER_STEP: usize = 256;
+pub(crate) const MAX_MOVERS_PER_STEP: usize = 256;
 
 fn rate(pace: Window, now: Now) -> f64 {
     let (failed, done) = pace.counts(RATE_WINDOW, now.mono);
@@ -28,7 +28,7 @@ fn rate(pace: Window, now: Now) -> f64 {
 
 /// The next stage of a scan.
 #[derive(Debug)]
-enum Stage {
+enum ScanStage {
     /// Find the busiest batches, starting at this tag.
     Tags(TagId),
     /// Scan the classes for their oldest requests and the load of each owner, starting at this class.
@@ -48,16 +48,16 @@ enum Stage {
 #[derive(Debug, Default)]
 pub struct TopWalk {
     most: usize,
-    stage: Option<Stage>,
+    stage: Option<ScanStage>,
     /// The busiest batches, as (number of requests, tag).
-    picked: BTreeSet<(u64, Reverse<TagId>)>,
-    with_work: usize,
+    busiest_tags: BTreeSet<(u64, Reverse<TagId>)>,
+    tags_with_work: usize,
     tags: BTreeMap<TagId, (TagKey, TagLoad)>,
     oldest: BTreeMap<(Kind, u32), Option<Duration>>,
-    own: BTreeMap<HostId, Option<Duration>>,
+    oldest_by_host: BTreeMap<HostId, Option<Duration>>,
     owners: BTreeMap<Owner, Load>,
     /// The busiest owners, ordered by their number of requests.
-    first_owners: BTreeMap<(u64, Reverse<Owner>), Load>,
+    busiest_owners: BTreeMap<(u64, Reverse<Owner>), Load>,
     owners_with_work: usize,
     /// All movers and peers, connected ones first.
     pub movers: Vec<MoverView>,
@@ -69,25 +69,25 @@ pub struct TopWalk {
 impl TopWalk {
     /// Starts a scan that reports at most `most` batches and `most` owners.
     pub fn new(most: usize) -> Self {
-        Self { most, stage: Some(Stage::Tags(TagId::FIRST)), ..Self::default() }
+        Self { most, stage: Some(ScanStage::Tags(TagId::FIRST)), ..Self::default() }
     }
 
-    fn pick_owners(&mut self) -> Stage {
+    fn pick_owners(&mut self) -> ScanStage {
         for _ in 0..MAX_SCANNED_PER_STEP {
             let Some((owner, owner_load)) = self.owners.pop_first() else {
-                return Stage::Movers(true, Bound::Unbounded);
+                return ScanStage::Movers(true, Bound::Unbounded);
             };
             let work = owner_load.waiting + owner_load.running;
             if work == 0 {
                 continue;
             }
             self.owners_with_work += 1;
-            self.first_owners.insert((work, Reverse(owner)), owner_load);
-            if self.first_owners.len() > self.most {
-                self.first_owners.pop_first();
+            self.busiest_owners.insert((work, Reverse(owner)), owner_load);
+            if self.busiest_owners.len() > self.most {
+                self.busiest_owners.pop_first();
             }
         }
-        Stage::Owners
+        ScanStage::Owners
     }
 }
 
@@ -96,17 +96,17 @@ impl Inspector<'_> {
         handle.is_some().then(|| now.mono.since(self.cx.table.at(handle).queued))
     }
 
-    pub fn top_step(&self, walk: &mut TopWalk, now: Now) -> bool {
+    pub(crate) fn top_step(&self, walk: &mut TopWalk, now: Now) -> bool {
         let Some(stage) = walk.stage.take() else {
             return true;
         };
         let next = match stage {
-            Stage::Tags(from) => self.walk_tags(walk, from),
-            Stage::Classes(from) => self.walk_classes(walk, from, now),
-            Stage::Owners => walk.pick_owners(),
-            Stage::Movers(connected, after) => self.walk_movers(walk, connected, after, now),
-            Stage::Awaited(after) => self.walk_awaited(walk, after, now),
-            Stage::Done => {
+            ScanStage::Tags(from) => self.walk_tags(walk, from),
+            ScanStage::Classes(from) => self.walk_classes(walk, from, now),
+            ScanStage::Owners => walk.pick_owners(),
+            ScanStage::Movers(connected, after) => self.walk_movers(walk, connected, after, now),
+            ScanStage::Awaited(after) => self.walk_awaited(walk, after, now),
+            ScanStage::Done => {
                 self.finish_top(walk, now);
                 return true;
             }
@@ -115,7 +115,9 @@ impl Inspector<'_> {
         false
     }
 
-    fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> Stage {
+    /// Scans some batches, and keeps the busiest. After the last one, copies the load of those that were
+    /// kept.
+    fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> ScanStage {
         let end = self.queues.tags.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
         for id in from.until(stop) {
@@ -124,16 +126,17 @@ impl Inspector<'_> {
             if work == 0 || !self.queues.tags.in_use(id) {
                 continue;
             }
-            walk.with_work += 1;
-            walk.picked.insert((work, Reverse(id)));
-            if walk.picked.len() > walk.most {
-                walk.picked.pop_first();
+            walk.tags_with_work += 1;
+            walk.busiest_tags.insert((work, Reverse(id)));
+            if walk.busiest_tags.len() > walk.most {
+                walk.busiest_tags.pop_first();
             }
         }
         if stop < end {
-            return Stage::Tags(stop);
+            return ScanStage::Tags(stop);
         }
-        for &(_, Reverse(id)) in &walk.picked {
+
+        for &(_, Reverse(id)) in &walk.busiest_tags {
             // The tag may have been removed since an earlier step picked it.
             if !self.queues.tags.in_use(id) {
                 continue;
@@ -149,28 +152,34 @@ impl Inspector<'_> {
             };
             walk.tags.insert(id, (entry.key, load));
         }
-        Stage::Classes(ClassId::FIRST)
+        ScanStage::Classes(ClassId::FIRST)
     }
 
-    fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> Stage {
+    /// Scans some classes, and adds each to the lines of its archive, mover, batch and owner.
+    fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> ScanStage {
         let end = self.queues.classes.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
         for id in from.until(stop).filter(|&id| self.queues.classes.in_use(id)) {
             let class = self.queues.classes.at(id);
             let key = class.key;
+
+            // The first request of a class is its oldest.
             let age = self.age(class.list.head, now);
             let oldest = walk.oldest.entry((key.kind, key.archive_id)).or_default();
             *oldest = age.max(*oldest);
+
             if let Place::Host(host) = key.place {
-                let oldest = walk.own.entry(host).or_default();
+                let oldest = walk.oldest_by_host.entry(host).or_default();
                 *oldest = age.max(*oldest);
             }
+
             // Compare the key: the id of a removed batch may have been reused.
-            if let Some((of, load)) = walk.tags.get_mut(&key.tag)
-                && *of == self.queues.tags.at(key.tag).key
+            if let Some((tag_key, load)) = walk.tags.get_mut(&key.tag)
+                && *tag_key == self.queues.tags.at(key.tag).key
             {
                 load.oldest = age.max(load.oldest);
             }
+
             if key.share.is_some() {
                 let owner = self.queues.owner(key.share);
                 if !walk.owners.contains_key(owner) {
@@ -183,21 +192,25 @@ impl Inspector<'_> {
                 }
             }
         }
-        if stop < end { Stage::Classes(stop) } else { Stage::Owners }
+
+        if stop < end { ScanStage::Classes(stop) } else { ScanStage::Owners }
     }
 
-    fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> Stage {
-        let movers = if connected { self.roster.connected } else { self.roster.absent };
+    /// Copies the state of some connected or disconnected movers.
+    fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> ScanStage {
+        let movers = if connected { self.movers_view.connected } else { self.movers_view.absent };
         let mut last = None;
         for (&order, &mover) in movers.range((after, Bound::Unbounded)).take(MAX_MOVERS_PER_STEP) {
             last = Some(order);
             let view = self.mover_view(mover, now);
+
+            // Clients are listed as peers, but have no load.
             if view.is_mover {
                 let entry = self.movers.at(mover);
                 let load = Load {
                     waiting: view.own_queue,
                     running: entry.load(),
-                    oldest: walk.own.get(&entry.host).copied().flatten(),
+                    oldest: walk.oldest_by_host.get(&entry.host).copied().flatten(),
                     done: entry.done.iter().sum::<u64>().saturating_sub(view.failed),
                     failed: view.failed,
                     rate: rate(entry.pace, now),
@@ -206,27 +219,30 @@ impl Inspector<'_> {
             }
             walk.movers.push(view);
         }
+
+        // The disconnected movers follow the connected ones.
         match last {
-            Some(order) => Stage::Movers(connected, Bound::Excluded(order)),
-            None if connected => Stage::Movers(false, Bound::Unbounded),
-            None => Stage::Awaited(None),
+            Some(order) => ScanStage::Movers(connected, Bound::Excluded(order)),
+            None if connected => ScanStage::Movers(false, Bound::Unbounded),
+            None => ScanStage::Awaited(None),
         }
     }
 
-    fn walk_awaited(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> Stage {
+    fn walk_awaited(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> ScanStage {
         let mut last = None;
-        for (name, policy) in self.roster.policies.after(after.as_deref()).take(MAX_MOVERS_PER_STEP) {
+        for (name, policy) in self.movers_view.policies.after(after.as_deref()).take(MAX_MOVERS_PER_STEP) {
             last = Some(name.into());
             if policy.is_restrictive() && self.movers.mover_named(name).is_none() {
                 let view = MoverView { id: name.to_owned(), is_mover: true, ..MoverView::default() };
                 walk.movers.push(self.with_policy(view, Some(policy), now));
             }
         }
-        if last.is_some() { Stage::Awaited(last) } else { Stage::Done }
+        if last.is_some() { ScanStage::Awaited(last) } else { ScanStage::Done }
     }
 
+    /// Combines the results of the scan with the statistics of completed requests.
     fn finish_top(&self, walk: &mut TopWalk, now: Now) {
-        let classes = self.views.history.flows.iter().map(|(key, flow)| {
+        let classes = self.views.history.flows.iter().map(|(key @ &(kind, archive_id), flow)| {
             let load = Load {
                 waiting: flow.waiting,
                 running: flow.running,
@@ -235,11 +251,13 @@ impl Inspector<'_> {
                 failed: flow.failed,
                 rate: self.views.history.paces.get(key).map_or(0.0, |pace| rate(*pace, now)),
             };
-            (key.0.action(), key.1, load)
+            (kind.action(), archive_id, load)
         });
-        let picked = walk.picked.iter().rev().filter_map(|(_, Reverse(id))| walk.tags.remove(id));
-        let tags: Vec<TagLoad> = picked.map(|(_, load)| load).collect();
-        let owners = std::mem::take(&mut walk.first_owners);
+
+        // Batches and owners are sorted by ascending load, and the busiest must come first.
+        let busiest_tags = walk.busiest_tags.iter().rev().filter_map(|(_, Reverse(id))| walk.tags.remove(id));
+        let tags: Vec<TagLoad> = busiest_tags.map(|(_, load)| load).collect();
+        let owners = std::mem::take(&mut walk.busiest_owners);
         let more_owners = walk.owners_with_work - owners.len();
         let owners = owners.into_iter().rev().map(|((_, Reverse(owner)), owner_load)| {
             let tally = self.views.history.owners.get(&owner);
@@ -251,10 +269,11 @@ impl Inspector<'_> {
             };
             OwnerLoad { kind: owner.kind(), name: owner.name(), load }
         });
+
         walk.top = Top {
             classes: classes.collect(),
             movers: std::mem::take(&mut walk.loads),
-            more_tags: walk.with_work.saturating_sub(tags.len()),
+            more_tags: walk.tags_with_work.saturating_sub(tags.len()),
             tags,
             owners: owners.collect(),
             more_owners,
@@ -265,8 +284,13 @@ impl Inspector<'_> {
         let entry = self.movers.at(mover);
         let policy = self.movers.policy(mover);
         let grace = self.movers.timers().at(&MoverTimer::Grace(mover)).unwrap_or(now.mono);
-        let slot = |tag: TagId| tag.is_some().then(|| self.label(tag).into());
-        let held_back = policy.is_some_and(|policy| policy.drained || policy.quarantine.is_some());
+        let slots = self.queues.capacities.at(mover).slots.iter();
+        let slots = slots.map(|slot| slot.tag.is_some().then(|| self.label(slot.tag).into())).collect();
+
+        // A drain and a quarantine also leave no allowance, but have their own fields.
+        let is_barred = policy.is_some_and(|policy| policy.drained || policy.quarantine.is_some());
+        let limited = entry.allowance == Some(0) && !is_barred;
+
         let view = MoverView {
             id: entry.id.to_string(),
             anonymous: entry.host.is_none(),
@@ -280,10 +304,10 @@ impl Inspector<'_> {
             done: entry.done,
             own_queue: self.dispatch.own_queue(mover),
             cancels: entry.cancels.len() as u64,
-            slots: self.queues.capacities.at(mover).slots.iter().map(|entry| slot(entry.tag)).collect(),
-            limited: entry.allowance == Some(0) && !held_back,
+            slots,
+            limited,
             lease_until: entry.lease_until.map(|at| now.wall_at(at)),
-            report: entry.report.as_deref().filter(|_| entry.is_connected()).cloned(),
+            report: if entry.is_connected() { entry.report.as_deref().cloned() } else { None },
             ..MoverView::default()
         };
         self.with_policy(view, policy, now)

@@ -1,5 +1,5 @@
-//! The queries that a policy engine makes several times per second. Their cost does not depend on the length of
-//! the queue.
+//! The queries that a policy engine makes several times per second. Their cost does not depend on the length
+//! of the queue.
 
 use std::collections::BTreeSet;
 
@@ -27,13 +27,16 @@ fn has_succeeded(request: &Ended) -> bool {
 }
 
 impl Inspector<'_> {
-    pub fn workload(&self) -> Workload {
+    /// Returns whether the daemon can use more requests, and for which archives it cannot.
+    pub(crate) fn workload(&self) -> Workload {
+        // Find the movers that accept requests.
         let mut has_unavailable_destination = false;
         let mut usable = Vec::new();
         for id in self.movers.connected_movers() {
             let mover = self.movers.at(id);
             let is_impaired = mover.report.as_ref().is_some_and(|report| !report.unavailable.is_empty());
             has_unavailable_destination |= is_impaired;
+
             // A mover without any available destination stays connected, but stops requesting work.
             let has_stopped = is_impaired && mover.waiting.is_none() && mover.load() == 0;
             let is_drained = self.movers.policy(id).is_some_and(|policy| policy.drained);
@@ -41,14 +44,17 @@ impl Inspector<'_> {
                 usable.push(mover);
             }
         }
-        let pauses = self.roster.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
+
+        let pauses = self.movers_view.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
         let mut paused: BTreeSet<u32> = pauses.map(|pause| pause.archive_id).collect();
-        // Movers report destinations, not archive ids. Without such a report, an id that has no mover may be a
-        // user's typing error.
+
+        // Movers report destinations, not archive ids. Without such a report, an id that has no mover may be
+        // a user's typing error.
         if has_unavailable_destination {
             let ids = self.views.history.flows.keys().map(|&(_, id)| id);
             paused.extend(ids.filter(|&id| !usable.iter().any(|mover| mover.serves(id))));
         }
+
         let (queued, running) = self.flow_totals();
         Workload {
             dispatching: self.cx.effective_lock() == Lock::Unlocked && !usable.is_empty(),
@@ -60,7 +66,7 @@ impl Inspector<'_> {
         }
     }
 
-    pub fn file_activities(&self, fids: &[Fid]) -> Vec<FileActivity> {
+    pub(crate) fn file_activities(&self, fids: &[Fid]) -> Vec<FileActivity> {
         let mut histories: FxHashMap<_, _> = fids.iter().map(|&fid| (fid, FileHistory::default())).collect();
         let newest_first = self.views.history.ring.iter().rev().take(MAX_SCANNED_COMPLETIONS);
         for request in newest_first.filter(|request| request.action != Action::Restore) {
@@ -76,7 +82,8 @@ impl Inspector<'_> {
     fn file_activity(&self, fid: Fid, history: &FileHistory<'_>) -> FileActivity {
         let pending = self.cx.table.of_file(fid, usize::MAX);
         let is_pending = |kind| pending.iter().any(|&handle| self.cx.table.at(handle).kind == kind);
-        // A mover can fail after it has deleted the copy. Failed requests survive a restart, unlike the history.
+        // A mover can fail after it has deleted the copy. Failed requests survive a restart, unlike the
+        // history.
         let has_failed_remove = match history.last_change_of_copy {
             Some(request) => !has_succeeded(request),
             None => self.mdt.has_failed_remove(fid),

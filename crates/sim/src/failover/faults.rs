@@ -1,4 +1,5 @@
-//! Injects the faults. Most of them hit an active daemon, and a redis failover often comes with a second fault.
+//! Injects the faults. Most of them hit an active daemon, and a redis failover often comes with a second
+//! fault.
 
 use super::daemon::wall_error;
 use super::redis::{Data, MasterId};
@@ -45,6 +46,7 @@ impl World {
         self.after(delay, Task::Fault(Fault::Random));
     }
 
+    /// Injects a fault, or performs one of the steps that an earlier fault has scheduled.
     pub fn inject(&mut self, fault: Fault) -> Step {
         match fault {
             Fault::Random | Fault::Companion if self.faults_are_over() => {}
@@ -54,6 +56,8 @@ impl World {
                 if self.fault_rng.one_in(2) { self.stall_replication() } else { self.disturb() }
             }
             Fault::Companion => self.disturb(),
+
+            // The steps of a failover of redis.
             Fault::LoseMaster(replica) => self.lose_master(replica),
             Fault::Promote(replica) => {
                 self.redis.promote(*replica);
@@ -63,6 +67,7 @@ impl World {
                 self.note(format_args!("fault: Sentinel demotes {master:?}"));
                 self.redis.stop(Some(master));
             }
+
             Fault::Start(node) => self.start_daemon(node),
             Fault::Exit(node) => self.kill_and_restart(node, false),
             Fault::SwitchOver(node) => self.switch_over(node),
@@ -97,12 +102,16 @@ impl World {
     fn disturb(&mut self) {
         let node = self.pick_node();
         let mover = self.fault_rng.below(self.movers.len() as u64) as usize;
+
         match self.fault_rng.below(16) {
+            // A daemon crashes or pauses.
             0..=2 => {
                 let is_silent = self.fault_rng.one_in(2);
                 self.kill_and_restart(node, is_silent);
             }
             3 | 4 => self.pause(node),
+
+            // A network partition.
             5 | 6 => {
                 let end = self.end_of_fault();
                 self.note(format_args!("fault: daemon{node} is cut off from redis until {end}"));
@@ -124,6 +133,7 @@ impl World {
                     }
                 }
             }
+
             12 | 13 => self.switch_over(node),
             14 if self.fault_rng.one_in(2) => {
                 self.note(format_args!("fault: mover{mover} restarts"));
@@ -175,7 +185,8 @@ impl World {
         ));
     }
 
-    /// Cuts the busiest mover off from the daemons that could take over, so that it cannot claim its requests.
+    /// Cuts the busiest mover off from the daemons that could take over, so that it cannot claim its
+    /// requests.
     fn hide_mover_from_standbys(&mut self) {
         let Some(mover) = (0..self.movers.len()).max_by_key(|mover| self.movers[*mover].shim.in_flight())
         else {
@@ -207,8 +218,12 @@ impl World {
         let clock = self.nodes[node].clock(self.now);
         let Some(process) = &self.nodes[node].process else { return };
         let Some(term) = &process.term else { return };
-        let successor =
-            process.election.successor(clock.mono, None).ok().filter(|_| !self.fault_rng.one_in(3));
+
+        // One time in three, the operator names no successor.
+        let mut successor = process.election.successor(clock.mono, None).ok();
+        if successor.is_some() && self.fault_rng.one_in(3) {
+            successor = None;
+        }
         self.note(format_args!("operator: daemon{node} hands over to {successor:?}"));
         self.after(0, Task::Term(term.id, TermTask::HandOver(successor)));
     }
@@ -222,11 +237,15 @@ impl World {
         self.after(lag, Task::Fault(Fault::LoseMaster(Box::new(replica))));
     }
 
+    /// Makes Sentinel replace the redis master with `replica`, which may lack the latest writes.
     fn lose_master(&mut self, replica: Box<Data>) {
         let Some(old) = self.redis.current.take() else { return };
         self.redis.stop(self.redis.replaced);
         let keeps_running = self.fault_rng.one_in(2);
         self.note(format_args!("fault: {old:?} is lost, keeps_running={keeps_running}"));
+
+        // A master that keeps running causes a split: mostly, the active daemon stays with it while the
+        // standbys follow the new master.
         if keeps_running {
             self.redis.replaced = Some(old);
             for node in &mut self.nodes {
@@ -246,8 +265,11 @@ impl World {
                 self.kill_and_restart(node, true);
             }
         }
+
         let delay = self.fault_rng.between(MILLI, TIMEOUT);
         self.after(delay, Task::Fault(Fault::Promote(replica)));
+
+        // Further faults during the failover make it harder.
         if self.fault_rng.one_in(2) {
             self.hide_mover_from_standbys();
         }

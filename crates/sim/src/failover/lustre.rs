@@ -96,7 +96,8 @@ impl World {
         self.deliver_lists();
     }
 
-    /// Writes the MDT's action lists to the daemons' pipes. A list is lost if its term ends before reading it.
+    /// Writes the MDT's action lists to the daemons' pipes. A list is lost if its term ends before reading
+    /// it.
     fn deliver_lists(&mut self) {
         while let Some(effect) = self.lustre.effects.pop() {
             let mdt::Effect::Deliver { delivery, client, frame } = effect else { continue };
@@ -173,7 +174,7 @@ impl World {
                 }
             }
             Effect::Operator { .. } => return Ok(()),
-            other => return Err(format!("unexpected effect from daemon{node}: {other:?}")),
+            other => return Err(format!("unexpected effect from daemon{node}: {other:?}").into()),
         };
         let delay = self.rng.below(2 * MILLI);
         self.after(delay, Task::Term(id, TermTask::Feed(Box::new(event))));
@@ -186,14 +187,20 @@ impl World {
     /// its predecessors. After `settle_ms` it adopts all requests.
     pub fn reconcile(&mut self, node: usize) -> Step {
         let state = &self.nodes[node];
-        let Some(term) = state.term().filter(|_| state.lustre_cut_until <= self.now) else { return Ok(()) };
+        if self.now < state.lustre_cut_until {
+            return Ok(());
+        }
+        let Some(term) = state.term() else { return Ok(()) };
         let Phase::Serving { since } = term.phase else { return Ok(()) };
+
+        // Skip the listing unless there is something to adopt.
         let is_known = |record: &mdt::Record| {
             term.queue.requests.contains_key(&RequestKey { cookie: record.cookie, fid: record.fid })
         };
         if self.lustre.fs.mdts().iter().flat_map(mdt::Mdt::running).all(|running| is_known(&running.record)) {
             return Ok(());
         }
+
         let text =
             self.lustre.fs.get_param("mdt.*.hsm.active_requests").map_err(|errno| errno.to_string())?;
         let mut feed = Feed::new(FSNAME);
@@ -201,6 +208,8 @@ impl World {
         let mut steps = vec![Reconcile::Begin(Listing { source: String::new(), all_mdts: true, adopt })];
         steps.extend(feed.push(text.as_bytes()));
         steps.extend(feed.finish().0);
+
+        // The coordinator adopts a request without an agent, and leaves one of another agent alone.
         let is_settled = self.now >= since + self.scenario.settle;
         for step in &mut steps {
             let Reconcile::Part(records) = step else { continue };
@@ -210,6 +219,7 @@ impl World {
                 record.agent = if is_settled || is_early { "" } else { "(withheld)" }.into();
             }
         }
+
         let ask = AskId(self.now);
         steps.into_iter().try_for_each(|step| self.feed(node, Event::Reconcile { ask, step }))
     }
@@ -221,12 +231,14 @@ impl World {
         }
         let delay = self.rng.below(3 * SECOND);
         self.after(delay, Task::User(number));
+
         let file = &self.lustre.files[number];
         let fid = file.fid;
         let is_busy = self.lustre.fs.ledger().any(|entry| entry.fid == fid && !entry.status.is_final());
         if is_busy || !self.is_satisfied(file) {
             return Ok(());
         }
+
         let action = if !self.lustre.fs.file(fid).is_some_and(|file| file.has(HS_ARCHIVED)) {
             Action::Archive
         } else if self.rng.one_in(3) && self.call(USERS, Call::Release { fid }).is_ok() {
@@ -234,11 +246,12 @@ impl World {
         } else {
             Action::Remove
         };
+
         self.note(format_args!("user: {action:?} {fid}"));
         self.lustre.files[number].request = Some((action, self.lustre.fs.ledger().count()));
         let request = UserRequest { archive_id: 1, ..UserRequest::new(action, [fid], b"") };
         let result = self.call(USERS, Call::Request(request));
-        result.map(drop).map_err(|errno| format!("the MDT rejects {action:?} {fid}: {errno}"))
+        result.map(drop).map_err(|errno| format!("the MDT rejects {action:?} {fid}: {errno}").into())
     }
 
     /// Returns whether the user's last request, or a resubmission of it, has succeeded.

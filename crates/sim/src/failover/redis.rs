@@ -1,4 +1,5 @@
-//! A model of redis with Sentinel: a series of masters, each of which starts from an outdated copy of another.
+//! A model of redis with Sentinel: a series of masters, each of which starts from an outdated copy of
+//! another.
 //!
 //! The exchange follows `hsm-store/src/redis/lease.rs`.
 
@@ -107,8 +108,14 @@ impl World {
     /// Returns the master to which a new connection from this node would lead.
     pub fn master_of(&self, node: usize) -> Option<MasterId> {
         let node = &self.nodes[node];
-        let master = self.redis.replaced.filter(|_| node.uses_replaced_master).or(self.redis.current);
-        master.filter(|_| node.redis_cut_until <= self.now)
+        if self.now < node.redis_cut_until {
+            return None;
+        }
+        if node.uses_replaced_master {
+            self.redis.replaced.or(self.redis.current)
+        } else {
+            self.redis.current
+        }
     }
 
     /// Executes an exchange, and schedules its result.
@@ -118,6 +125,7 @@ impl World {
         let Some((master, data)) = master.and_then(|master| Some((master, self.redis.data(master)?))) else {
             return self.fail_exchange(id);
         };
+
         data.members.extend(exchange.member);
         data.members.retain(|name, _| !exchange.forget.contains(name));
         let process = master.0.to_string();
@@ -126,6 +134,7 @@ impl World {
         if let Some(swap) = swap {
             data.lease = Some(swap.new);
         }
+
         let observation = Observation {
             process,
             swapped,
@@ -134,10 +143,12 @@ impl World {
             generation: data.stamp.map_or(0, |stamp| stamp.generation),
         };
         let last_epoch = data.last_epoch;
+
         if !self.faults_are_over() && self.rng.one_in(100) {
             // The reply is lost.
             return self.fail_exchange(id);
         }
+
         if let Some(process) = self.nodes[id.node].process.as_mut().filter(|process| process.id == id) {
             process.last_exchange = Some((master, sent, last_epoch));
         }

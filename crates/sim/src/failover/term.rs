@@ -1,6 +1,7 @@
 //! The shell of one term: its coordinator, its tenure, and its start and end.
 //!
-//! It follows `daemon/{failover,term,stop}.rs` and `shell` in `hsm-daemon/src`, and `hsm-store/src/tenure.rs`.
+//! It follows `daemon/{failover,term,stop}.rs` and `shell` in `hsm-daemon/src`, and
+//! `hsm-store/src/tenure.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -115,7 +116,7 @@ impl World {
 
         Check::TermBeginsWithLease.reached();
         let Some((master, sent, _)) = process.last_exchange else {
-            return Err(format!("daemon{node} begins a term without a reply from redis"));
+            return Err(format!("daemon{node} begins a term without a reply from redis").into());
         };
         let id = self.checker.term_began(self.now, node, master, sent, elected.epoch, &mut self.report)?;
         if let Some(data) = self.redis.data(master) {
@@ -160,8 +161,9 @@ impl World {
         node.term().and_then(|term| term.valid_until).is_some_and(|until| node.clock(self.now).mono < until)
     }
 
-    /// Checks the tenure against the clock, as the daemon does before each write.
-    pub fn may_act(&mut self, node: usize) -> bool {
+    /// Checks the tenure against the clock, as the daemon does before each write, and ends it if it has
+    /// expired. Returns whether it is still valid.
+    pub fn enforce_tenure(&mut self, node: usize) -> bool {
         let is_valid = self.is_valid(node);
         if !is_valid {
             self.end_tenure(node);
@@ -178,6 +180,7 @@ impl World {
         }
     }
 
+    /// Performs a task of the node's term.
     pub fn perform_in_term(&mut self, node: usize, task: TermTask) -> Step {
         match task {
             TermTask::Recover => self.recover(node),
@@ -185,6 +188,7 @@ impl World {
             TermTask::Feed(event) => self.feed(node, *event),
             TermTask::Call(effect) => self.call_for_term(node, *effect),
             TermTask::Probed(link) => self.probed(node, link),
+
             TermTask::Review => {
                 if let Some(id) = self.nodes[node].term().map(|term| term.id) {
                     self.after(REVIEW_INTERVAL, Task::Term(id, TermTask::Review));
@@ -192,6 +196,8 @@ impl World {
                 self.watch_store(node);
                 self.reconcile(node)
             }
+
+            // A clean stop first deregisters from Lustre, and then waits until all changes are stored.
             TermTask::HandOver(successor) => {
                 let Some(term) = self.nodes[node].term_mut().filter(|term| term.is_serving()) else {
                     return Ok(());
@@ -206,10 +212,11 @@ impl World {
 
     /// Continues a start or a clean stop once all changes are stored.
     pub fn advance_phase(&mut self, node: usize) -> Step {
-        let is_valid = self.may_act(node);
+        let is_valid = self.enforce_tenure(node);
         let Some(term) = self.nodes[node].term_mut().filter(|term| is_valid && term.gate.all_stored()) else {
             return Ok(());
         };
+
         let (id, master) = (term.id, term.master);
         match term.phase.clone() {
             Phase::Recovering | Phase::Serving { .. } => Ok(()),
@@ -219,6 +226,8 @@ impl World {
                 self.after(0, Task::Term(id, TermTask::Review));
                 self.elect(node, failover::Event::Serving { suspect })
             }
+
+            // Mark the store as cleanly closed, unless another term has written to it since.
             Phase::Stopping { successor } => {
                 let stamp = term.stamp;
                 if let Some(data) = self.redis.data(master).filter(|data| data.stamp == stamp) {
@@ -279,8 +288,9 @@ impl World {
         let id = term.id;
         let may_send = term.valid_until.is_some_and(|until| clock.mono < until);
         for effect in effects.visible {
-            if let Effect::Work { conn, list } = &effect
-                && let Some(link) = self.links.get(&LinkId(conn.0)).filter(|_| may_send)
+            if may_send
+                && let Effect::Work { conn, list } = &effect
+                && let Some(link) = self.links.get(&LinkId(conn.0))
             {
                 for item in &list.items {
                     self.checker.dispatched(self.now, id, link.mover, item)?;
@@ -299,8 +309,11 @@ impl World {
 
     /// Releases the messages and calls whose commits are stored, if the tenure is valid.
     pub fn flush(&mut self, node: usize) -> Step {
-        let is_valid = self.may_act(node);
-        let Some(term) = self.nodes[node].term_mut().filter(|_| is_valid) else { return Ok(()) };
+        if !self.enforce_tenure(node) {
+            return Ok(());
+        }
+        let Some(term) = self.nodes[node].term_mut() else { return Ok(()) };
+
         let id = term.id;
         let mut messages = Vec::new();
         let mut closed = Vec::new();
@@ -314,7 +327,7 @@ impl World {
                     }
                     Next::Wait => break,
                     Next::Close(_) => break closed.push(*link),
-                    Next::Produce(_) => return Err(format!("daemon{node} sends a status to a mover")),
+                    Next::Produce(_) => return Err(format!("daemon{node} sends a status to a mover").into()),
                 }
             }
         }

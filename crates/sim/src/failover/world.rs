@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_core::failover::{self, Epoch};
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use coordinatool_hsm_protocol::failover::Exchange;
@@ -32,7 +33,7 @@ const LIVENESS_LIMIT: u64 = 300 * SECOND;
 const MAX_EVENTS: u64 = 1_000_000;
 
 /// The result of a step. An error is a violated invariant.
-pub type Step = Result<(), String>;
+pub type Step = Result;
 
 /// The number of a term within the run, in the order in which the terms began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,6 +112,8 @@ impl World {
         if trace {
             println!("{scenario:#?}");
         }
+
+        // Faults and delays have separate streams, so that a change to one leaves the other as it is.
         let mut fault_rng = Rng::stream(seed, "failover faults");
         let mut world = Self {
             now: 0,
@@ -129,6 +132,7 @@ impl World {
             scenario,
             trace,
         };
+
         world.plan_start();
         world
     }
@@ -161,13 +165,14 @@ impl World {
     }
 
     /// Runs the event loop until all work has completed or a check fails.
-    pub fn run(mut self) -> Result<Report, String> {
+    pub fn run(mut self) -> Result<Report> {
         let mut next_review = self.scenario.faults_end;
         loop {
             let (at, due) = self.next_due();
             self.now = self.now.max(at);
             self.hash(self.now);
             self.report.events += 1;
+
             match due {
                 Due::Task => self.perform_next()?,
                 Due::Election(node) => self.elect(node, failover::Event::Tick)?,
@@ -175,9 +180,12 @@ impl World {
                 Due::Mover(mover) => self.shim(mover, shim::Event::Tick)?,
                 Due::Mdt => self.tick_mdt(),
             }
+
             if self.report.events > MAX_EVENTS {
-                return Err("the run exceeded the event limit".to_owned());
+                return Err("the run exceeded the event limit".into());
             }
+
+            // After the last fault, check twice per second whether all work has completed.
             if self.now >= next_review {
                 next_review = self.now + SECOND / 2;
                 let is_overdue = self.now > self.scenario.faults_end + LIVENESS_LIMIT;
@@ -189,10 +197,12 @@ impl World {
                     return Err(format!(
                         "work is unfinished long after the last fault: {}",
                         self.outstanding()
-                    ));
+                    )
+                    .into());
                 }
             }
         }
+
         self.count_requests();
         self.report.seconds = self.now / SECOND;
         Ok(self.report)
@@ -221,10 +231,14 @@ impl World {
         next
     }
 
+    /// Performs the first scheduled task.
     fn perform_next(&mut self) -> Step {
         let Some((_, task)) = self.schedule.pop_first() else {
-            return Err("the simulation is stuck: no event is scheduled".to_owned());
+            return Err("the simulation is stuck: no event is scheduled".into());
         };
+
+        // A task for a paused daemon waits. One for a process or term that has ended has no node, and is
+        // dropped.
         let node = match &task {
             Task::Election(id, _) => self.node_of_process(*id),
             Task::Term(id, _) => self.node_of_term(*id),
@@ -234,9 +248,12 @@ impl World {
             self.at(until, task);
             return Ok(());
         }
+
         match task {
             Task::Election(_, event) => node.map_or(Ok(()), |node| self.elect(node, *event)),
             Task::Term(_, task) => node.map_or(Ok(()), |node| self.perform_in_term(node, task)),
+
+            // Calls that have left their daemon take effect whatever has happened to it since.
             Task::Exchange(id, sent, exchange) => {
                 self.exchange(id, sent, *exchange);
                 Ok(())
@@ -249,6 +266,7 @@ impl World {
                 self.execute_write(*write);
                 Ok(())
             }
+
             Task::Deliver(link) => self.deliver(link),
             Task::Connect { mover, incarnation, conn, host } => self.connect(mover, incarnation, conn, host),
             Task::Copied { mover, key, attempt } => self.copied(mover, key, attempt),
@@ -259,8 +277,8 @@ impl World {
 
     /// Returns whether one daemon is active, all movers work for it, and all requests have completed.
     ///
-    /// The queue may keep a restore whose completion redis has lost. If the file was released again, the daemon
-    /// waits for a redelivery until the MDT's timeout, which is after the end of an overdue run.
+    /// The queue may keep a restore whose completion redis has lost. If the file was released again, the
+    /// daemon waits for a redelivery until the MDT's timeout, which is after the end of an overdue run.
     fn is_finished(&self, is_overdue: bool) -> bool {
         let mut terms = self.nodes.iter().filter_map(Node::term);
         let (Some(term), None) = (terms.next(), terms.next()) else { return false };

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::{Limit, QuarantineConfig, Rate};
 use coordinatool_hsm_core::views::Select;
 use coordinatool_hsm_core::{OperatorReply, Order};
@@ -34,15 +35,18 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
         return;
     }
     scenario.orders.mean_interval = rng.between(1, 20) * SECOND;
+
     // The first mover is never the faulty one, so that every request can complete.
     let movers = scenario.movers.len() as u64;
     if movers > 1 {
         scenario.orders.sick = Some(rng.between(1, movers - 1) as usize);
     }
+
     let config = &mut scenario.config;
     config.retry_limit = rng.below(3) as u32;
     config.retry_backoff = Duration::from_secs(rng.between(1, 30));
     config.dead_letters = *rng.pick(&[2, 1000]).unwrap_or(&1000);
+
     if rng.one_in(2) {
         config.quarantine = QuarantineConfig {
             errors: rng.between(1, 3) as u32,
@@ -50,6 +54,7 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
             time: Duration::from_secs(rng.between(5, 50)),
         };
     }
+
     if rng.one_in(2) {
         let max = Limit { max: Some(rng.between(1, 3) as u32), ..Limit::default() };
         let rate = Rate { count: rng.between(1, 5) as u32, per: Duration::from_secs(2) };
@@ -77,12 +82,14 @@ impl World {
     }
 
     /// Sends one random operator command and schedules the next.
-    pub(super) fn run_orders(&mut self) -> Result<(), String> {
+    pub(super) fn run_orders(&mut self) -> Result {
         if self.faults_over {
             return self.undo_orders();
         }
         let delay = 1 + self.order_rng.below(2 * self.scenario.orders.mean_interval);
         self.after(delay, Task::Orders);
+
+        // Choose a mover and some requests. The command below uses one or the other.
         let movers = self.movers.len() as u64;
         let mover = format!("mover{}", self.order_rng.below(movers));
         let select = match self.order_rng.below(5) {
@@ -98,6 +105,8 @@ impl World {
                 }
             }
         };
+
+        // A filter by state is rejected for failed requests.
         let failed = Select { running: None, ..select.clone() };
         let order = match self.order_rng.below(10) {
             0..=2 => Order::Drain { mover, on: true },
@@ -124,8 +133,8 @@ impl World {
         self.operator.cancelled.extend(selected.map(key_of));
     }
 
-    /// Handles a request that the daemon treats as cancelled. It need not be resubmitted if a user or an operator
-    /// has really cancelled it.
+    /// Handles a request that the daemon treats as cancelled. It need not be resubmitted if a user or an
+    /// operator has really cancelled it.
     pub(super) fn excuse_if_cancelled(&mut self, key: RequestKey) {
         let is_cancelled_by_user =
             self.fs.ledger().any(|entry| key_of(entry) == key && self.is_cancelled(entry));
@@ -134,7 +143,7 @@ impl World {
         }
     }
 
-    fn order(&mut self, order: Order) -> Result<(), String> {
+    fn order(&mut self, order: Order) -> Result {
         let clock = self.clock();
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         self.report.orders += 1;
@@ -160,7 +169,7 @@ impl World {
     }
 
     /// Undrains all movers.
-    pub(super) fn undo_orders(&mut self) -> Result<(), String> {
+    pub(super) fn undo_orders(&mut self) -> Result {
         let drained = self.daemon.as_ref().map(|daemon| daemon.core.drained()).unwrap_or_default();
         for mover in drained {
             self.order(Order::Drain { mover, on: false })?;

@@ -4,6 +4,7 @@
 //! A new process with the same mover id may connect much earlier and claim nothing, so the daemon dispatches
 //! the work again. The checker tolerates the concurrent work but still verifies its results.
 
+use coordinatool_base::error::Result;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Action;
 use libc::EBUSY;
@@ -67,13 +68,15 @@ impl World {
     }
 
     /// Executes the next step of an orphaned child.
-    pub(super) fn orphan_step(&mut self, number: u64) -> Result<(), String> {
+    pub(super) fn orphan_step(&mut self, number: u64) -> Result {
         let now = self.now;
         let Some(orphan) = self.orphans.get_mut(&number) else { return Ok(()) };
         let item = orphan.attempt.item.clone();
         let client = orphan.client;
         let volatile = orphan.attempt.volatile;
         let restores_nowhere = item.action == Action::Restore && volatile.is_none();
+
+        // The copy is still in progress.
         if now < orphan.until && !restores_nowhere && orphan.attempt.error == 0 && orphan.attempt.steps > 1 {
             orphan.attempt.steps -= 1;
             if orphan.progress && item.action != Action::Remove {
@@ -84,6 +87,8 @@ impl World {
             self.orphan_later(number);
             return Ok(());
         }
+
+        // This is the child's last step. It completes its request unless it has been killed first.
         let Some(Orphan { mut attempt, until, .. }) = self.orphans.remove(&number) else { return Ok(()) };
         // A child that cannot read its file blocks until it is killed.
         let blocked = item.action == Action::Archive && self.blocks_archive(item.fid);
@@ -91,7 +96,7 @@ impl World {
             if attempt.error == 0 {
                 attempt.error = self.copy(&attempt)?;
             }
-            let fid = volatile.filter(|_| attempt.error == 0).unwrap_or(item.fid);
+            let fid = if attempt.error == 0 { volatile.unwrap_or(item.fid) } else { item.fid };
             let is_archive = item.action == Action::Archive;
             let errno = if is_archive { self.archive_error(fid, attempt.error) } else { attempt.error };
             let end = end_of(&item, fid, errno, attempt.data_version);
@@ -103,6 +108,7 @@ impl World {
             let failed = attempt.error != 0;
             self.call(client, Call::CopyEnd(end), Continuation::OrphanEnded { key: item.key(), failed });
         }
+
         if let Some(fid) = volatile {
             // Close the volatile file late enough that the completion reaches the MDT first.
             self.after(

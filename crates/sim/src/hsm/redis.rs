@@ -92,8 +92,8 @@ pub struct Redis {
     behind: Option<Behind>,
     snapshots: u64,
     notes: BTreeMap<String, String>,
-    /// An earlier daemon died before its snapshot was complete. `needs_rewrite` is set instead if the snapshot was in
-    /// the spill but not yet on the server.
+    /// An earlier daemon died before its snapshot was complete. `needs_rewrite` is set instead if the
+    /// snapshot was in the spill but not yet on the server.
     unknown: bool,
     needs_rewrite: bool,
     /// Data was lost and cannot be recovered.
@@ -276,12 +276,15 @@ impl Store for Redis {
             self.fresh.clear();
             self.behind = Some(Behind::Running);
         }
+
         for (item, mover) in &part.requests {
             self.fresh.push(StoreOp::Put(item.clone()));
             if let Some(mover) = mover {
                 self.fresh.push(StoreOp::Assign { key: item.key(), mover: mover.clone() });
             }
         }
+
+        // The complete snapshot replaces the buffered changes.
         if part.last {
             let note = |(name, value): (&String, &String)| StoreOp::Note {
                 name: name.clone(),

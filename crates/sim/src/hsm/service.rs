@@ -1,6 +1,7 @@
-//! Drives the incarnation cycle of the simulated daemon (start, registration, stop and crash) and executes its
-//! outputs.
+//! Drives the incarnation cycle of the simulated daemon (start, registration, stop and crash) and executes
+//! its outputs.
 
+use coordinatool_base::error::Result;
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::{Effect, Event};
 use coordinatool_hsm_protocol::action::Action;
@@ -70,22 +71,21 @@ pub(crate) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errn
 
 impl World {
     /// Calls `act` on the daemon if it is running.
-    pub(super) fn with_daemon(
-        &mut self,
-        act: impl FnOnce(&mut Daemon, Now) -> Result<(), String>,
-    ) -> Result<(), String> {
+    pub(super) fn with_daemon(&mut self, act: impl FnOnce(&mut Daemon, Now) -> Result) -> Result {
         let clock = self.clock();
         self.daemon.as_mut().map_or(Ok(()), |daemon| act(daemon, clock))
     }
 
     /// Passes an event to the daemon if process number `boot` is still running.
-    pub(super) fn notify_daemon(&mut self, boot: u64, event: Event) -> Result<(), String> {
+    pub(super) fn notify_daemon(&mut self, boot: u64, event: Event) -> Result {
         self.with_daemon(|daemon, clock| if daemon.boot == boot { daemon.feed(clock, event) } else { Ok(()) })
     }
 
-    pub(super) fn daemon_output(&mut self, output: Output) -> Result<(), String> {
+    /// Carries out an output of the daemon.
+    pub(super) fn daemon_output(&mut self, output: Output) -> Result {
         let boot = self.boots;
         match output {
+            // Connections.
             Output::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
             Output::Close(link) => {
                 self.net.close(self.now, link, End::Daemon);
@@ -95,6 +95,8 @@ impl World {
                 let delay = self.rng.below(3 * SECOND);
                 self.after(delay, Task::Probed { boot, link: LinkId(conn.0) });
             }
+
+            // Calls to Lustre and to the locator.
             Output::Effect(Effect::EndAtLustre { item, errno }) => {
                 self.check_daemon_completion(&item, errno)?;
                 self.excuse_if_unwanted(&item);
@@ -111,13 +113,17 @@ impl World {
             }
             Output::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
             Output::Effect(Effect::Locate(sought)) => self.locate(boot, sought),
+
             Output::Effect(Effect::Operator { reply, .. }) => self.order_answered(&reply),
-            Output::Effect(other) => return Err(format!("unexpected effect from the daemon: {other:?}")),
+            Output::Effect(other) => {
+                return Err(format!("unexpected effect from the daemon: {other:?}").into());
+            }
         }
         Ok(())
     }
 
-    pub(super) fn start_daemon(&mut self) -> Result<(), String> {
+    /// Starts the daemon, unless it is running.
+    pub(super) fn start_daemon(&mut self) -> Result {
         if self.daemon.is_some() {
             return Ok(());
         }
@@ -126,6 +132,7 @@ impl World {
             self.after(SECOND, Task::DaemonStart);
             return Ok(());
         }
+
         self.boots += 1;
         let clock = self.clock();
         // Use small segments, so that the journal rotates and compacts.
@@ -137,6 +144,8 @@ impl World {
             }
             None => None,
         };
+
+        // The new process must have every request that was acknowledged, unless redis has lost it.
         let mut daemon = Daemon::start(self.boots, &self.scenario.config, self.seed, clock, store)?;
         if daemon.redis().is_some_and(Redis::take_lost) {
             self.forget_with_redis();
@@ -147,12 +156,14 @@ impl World {
         self.sync_planned = false;
         let boots = self.boots;
         self.note(format_args!("daemon: started as process {boots}"));
+
         if self.stale_pipe.is_some() {
             // The daemon first ends all registrations of its mount (`lustre/src/kuc.rs`).
             self.call(DAEMON, Call::Unregister { receiver: 0 }, Continuation::Unregistered { boot: boots });
         } else {
             self.register(boots);
         }
+
         if self.boots > 1 && !self.unaided() {
             // The operator requeues requests that were lost between the pipe and the store, or by a daemon
             // without a store.
@@ -174,7 +185,7 @@ impl World {
     ///
     /// This follows `Term::stop` in `hsm-daemon/src/daemon/stop.rs`, which closes the store only after
     /// `Copytool::stop` in `lustre/src/kuc.rs` has unregistered and read the pipe until it is empty.
-    fn drain_pipe(&mut self) -> Result<(), String> {
+    fn drain_pipe(&mut self) -> Result {
         let Some(boot) = self.daemon.as_ref().map(|daemon| daemon.boot) else { return Ok(()) };
         for frame in self.take_unread_frames(boot) {
             self.read_frame(&frame)?;
@@ -184,7 +195,7 @@ impl World {
     }
 
     /// Stops the daemon cleanly or crashes it, and schedules its restart.
-    pub(super) fn end_daemon(&mut self, cleanly: bool) -> Result<(), String> {
+    pub(super) fn end_daemon(&mut self, cleanly: bool) -> Result {
         if cleanly {
             self.drain_pipe()?;
         }

@@ -1,5 +1,6 @@
 //! Simulated users. They write, archive, release, read and remove files, and cancel requests.
 
+use coordinatool_base::error::Result;
 use lustre_sim::mdt::{Action, Call, NewFile, UserRequest};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_RELEASED};
@@ -26,8 +27,10 @@ impl World {
             let delay = self.rng.below(10 * SECOND);
             self.after(delay, Task::User { file: number });
         }
+
+        // A user who has no file, or has given up the last one, creates a new one.
         let Some(file) = self.users.get(number).cloned() else { return };
-        let Some(fid) = file.fid.filter(|_| !file.retired) else {
+        let (Some(fid), false) = (file.fid, file.retired) else {
             if self.faults_over {
                 return;
             }
@@ -42,6 +45,7 @@ impl World {
         if file.reading {
             return;
         }
+
         let Some(state) = self.fs.file(fid) else { return };
         let archived = state.has(HS_ARCHIVED);
         let dirty = state.has(HS_DIRTY);
@@ -51,6 +55,7 @@ impl World {
             .fs
             .ledger()
             .any(|e| e.fid == fid && !e.status.is_final() && e.action == Action::Archive && e.started > 0);
+
         let data = Scenario::data(&mut self.rng);
         let archive_id = self.rng.between(1, 2) as u32;
         let request = |action| {
@@ -58,6 +63,7 @@ impl World {
             request.archive_id = if action == Action::Archive { archive_id } else { 0 };
             Call::Request(request)
         };
+
         if self.faults_over {
             // After the last fault, only verify that every file is still readable.
             if released {
@@ -65,7 +71,9 @@ impl World {
             }
             return;
         }
+
         match (pending, self.rng.below(8)) {
+            // The file has a pending request, and these actions race with it.
             (true, 0) => {
                 self.report.cancels += 1;
                 self.call(USERS, request(Action::Cancel), Continuation::Ignore);
@@ -80,6 +88,8 @@ impl World {
                 self.call(USERS, Call::Release { fid }, Continuation::Ignore);
             }
             (true, _) => {}
+
+            // The file has no pending request. By default, it goes through archive, release and read.
             (false, 0 | 1) if !released => {
                 self.call(USERS, Call::Write { fid, version: None }, Continuation::Wrote { fid });
             }
@@ -112,7 +122,7 @@ impl World {
     }
 
     /// Handles the completion of a blocked read.
-    pub(super) fn has_read(&mut self, number: usize, fid: Fid, errno: i32) -> Result<(), String> {
+    pub(super) fn read_finished(&mut self, number: usize, fid: Fid, errno: i32) -> Result {
         if let Some(file) = self.users.get_mut(number).filter(|f| f.fid == Some(fid)) {
             file.reading = false;
         }

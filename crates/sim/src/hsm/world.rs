@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use coordinatool_base::error::Result;
 use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::action::RequestKey;
@@ -158,6 +159,7 @@ impl World {
         let behaviour = scenario.lustre.behaviour();
         let config = FsConfig { mdts: scenario.mdts, params, behaviour, ..FsConfig::default() };
         let fs = FileSystem::new(config, Time { mono: 0, wall: epoch(&scenario) });
+
         let movers = scenario.movers.iter().cloned().map(Mover::new).collect();
         let mut world = Self {
             now: 0,
@@ -224,6 +226,8 @@ impl World {
         if trace {
             println!("{:#?}", world.scenario);
         }
+
+        // Start the daemon, the movers and the users.
         for (client, uuid) in [(USERS, "users"), (DAEMON, "daemon")] {
             world.mdt_event(FsEvent::Mount { client, uuid: uuid.to_owned() });
         }
@@ -236,6 +240,8 @@ impl World {
             let delay = world.rng.below(10 * SECOND);
             world.after(delay, Task::User { file });
         }
+
+        // Start the recurring tasks that the scenario needs. Each schedules its own repetition.
         if world.scenario.fault_every > 0 {
             world.after(world.scenario.fault_every, Task::Fault);
         }
@@ -292,7 +298,8 @@ impl World {
         self.schedule.insert((self.now + delay, self.tasks), task);
     }
 
-    /// Removes the frames that daemon process `boot` has not read from its pipe yet, and returns them in order.
+    /// Removes the frames that daemon process `boot` has not read from its pipe yet, and returns them in
+    /// order.
     pub(super) fn take_unread_frames(&mut self, boot: u64) -> Vec<Vec<u8>> {
         let mut frames = Vec::new();
         self.schedule.retain(|_, task| match task {
@@ -306,7 +313,7 @@ impl World {
     }
 
     /// Runs the event loop until all work has completed or a check fails.
-    pub(super) fn run(mut self) -> Result<Report, String> {
+    pub(super) fn run(mut self) -> Result<Report> {
         self.run_until(|world| world.faults_over && world.finished())?;
         Check::AllWorkCompletes.reached();
 
@@ -319,7 +326,7 @@ impl World {
     }
 
     /// Handles events until `is_done` returns true or a check fails.
-    pub(super) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<(), String> {
+    pub(super) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result {
         loop {
             self.settle()?;
             if is_done(self) {
@@ -330,7 +337,8 @@ impl World {
                 return Err(format!(
                     "the simulation is stuck: no event is scheduled:\n{}",
                     self.outstanding()
-                ));
+                )
+                .into());
             };
             self.now = self.now.max(next);
 
@@ -338,10 +346,11 @@ impl World {
                 return Err(format!(
                     "work is still unfinished four hours after the last fault:\n{}",
                     self.outstanding()
-                ));
+                )
+                .into());
             }
             if self.report.events > 3_000_000 {
-                return Err(format!("the run exceeded the event limit:\n{}", self.outstanding()));
+                return Err(format!("the run exceeded the event limit:\n{}", self.outstanding()).into());
             }
 
             self.advance()?;
@@ -360,7 +369,7 @@ impl World {
     }
 
     /// Handles the next due arrivals, task or timer.
-    fn advance(&mut self) -> Result<(), String> {
+    fn advance(&mut self) -> Result {
         if self.net.next_arrival().is_some_and(|at| at <= self.now) {
             while let Some((link, end, arrival)) = self.net.take(self.now) {
                 self.arrival(link, end, arrival)?;
@@ -368,12 +377,15 @@ impl World {
             }
             return Ok(());
         }
+
         if let Some(entry) = self.schedule.first_entry()
             && entry.key().0 <= self.now
         {
             let task = entry.remove();
             return self.perform(task);
         }
+
+        // Only timers are left: the daemon's, a mover's, or else that of the MDTs.
         let clock = self.clock();
         if let Some(daemon) = &mut self.daemon
             && daemon.core.next_deadline().is_some_and(|at| at <= clock.mono)
@@ -386,6 +398,7 @@ impl World {
             self.note(format_args!("daemon: timer"));
             return Ok(());
         }
+
         let due = |m: &Mover| {
             m.paused_until <= clock.mono.0 && m.next_deadline().is_some_and(|at| at <= clock.mono)
         };
@@ -393,15 +406,17 @@ impl World {
             self.note(format_args!("mover{mover}: timer"));
             self.shim(mover, coordinatool_hsm_protocol::shim::Event::Tick)?;
             if due(&self.movers[mover]) {
-                return Err(format!("mover{mover}: the deadline is still due after it was handled"));
+                return Err(format!("mover{mover}: the deadline is still due after it was handled").into());
             }
             return Ok(());
         }
+
         self.mdt_event(FsEvent::Tick);
         Ok(())
     }
 
-    pub(super) fn arrival(&mut self, link: LinkId, end: End, arrival: Arrival) -> Result<(), String> {
+    /// Passes data, or the loss of a connection, to the process at one end of it.
+    pub(super) fn arrival(&mut self, link: LinkId, end: End, arrival: Arrival) -> Result {
         match (end, arrival) {
             (End::Daemon, Arrival::Bytes(bytes)) => {
                 self.note(format_args!("daemon: {} bytes from {link:?}", bytes.len()));
@@ -412,20 +427,23 @@ impl World {
                 self.note(format_args!("daemon: {link:?} is closed"));
                 self.with_daemon(|daemon, clock| daemon.gone(clock, link))
             }
+
             (End::Peer, arrival) => match self.link_owner.get(&link).copied() {
+                // A paused mover gets the data when it resumes.
                 Some(Owner::Mover { mover, incarnation, .. })
                     if self.lives(mover, incarnation) && self.movers[mover].paused_until > self.now =>
                 {
                     self.after(self.movers[mover].paused_until - self.now, Task::Frozen { link, arrival });
                     Ok(())
                 }
+
                 Some(Owner::Mover { mover, incarnation, conn, boot }) if self.lives(mover, incarnation) => {
                     match arrival {
                         Arrival::Bytes(bytes) => {
                             self.note(format_args!("mover{mover}: {} bytes", bytes.len()));
                             self.trace_bytes(&bytes);
-                            // Data in transit belongs to the daemon process that sent it, even if that process
-                            // has died since.
+                            // Data in transit belongs to the daemon process that sent it, even if that
+                            // process has died since.
                             self.movers[mover].connection_boot = boot;
                             self.shim(
                                 mover,
@@ -458,7 +476,7 @@ impl World {
 
     /// Executes the effects of the MDTs and the daemon until none are left, and schedules a sync if one is
     /// needed.
-    pub(super) fn settle(&mut self) -> Result<(), String> {
+    pub(super) fn settle(&mut self) -> Result {
         loop {
             if !self.fs_effects.is_empty() {
                 for effect in std::mem::take(&mut self.fs_effects) {
@@ -466,6 +484,8 @@ impl World {
                 }
                 continue;
             }
+
+            // Check what the daemon has dispatched before its output reaches a mover.
             if let Some(daemon) = &mut self.daemon {
                 let dispatched = std::mem::take(&mut daemon.dispatched);
                 let ended = std::mem::take(&mut daemon.ended);
@@ -479,6 +499,8 @@ impl World {
             let Some(output) = self.daemon.as_mut().and_then(|d| d.outputs.pop_front()) else { break };
             self.daemon_output(output)?;
         }
+
+        // Schedule the sync of the store. A planned crash comes just before it.
         if let Some(daemon) = &self.daemon
             && daemon.unsynced()
             && !self.sync_planned

@@ -11,12 +11,13 @@ use crate::dispatch::Dispatch;
 use crate::ids::MoverId;
 use crate::outcome::UntriedMover;
 
-/// How many copies a mover may miss in a row if `quarantine_errors` is not set. One miss can be a stale cache on its host.
+/// How many copies a mover may miss in a row if `quarantine_errors` is not set. One miss can be a stale cache
+/// on its host.
 const DEFAULT_MAX_MISSES: u32 = 3;
 
 /// A mover's reports of missing copies since it last found one, or since its quarantine changed.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct CopyMisses {
+pub(crate) struct CopyMisses {
     pub(super) reported: u32,
     /// How many of these copies another mover found.
     disproved: u32,
@@ -49,7 +50,7 @@ impl Movers {
     }
 
     /// Returns whether a mover is left that has not searched for the copy.
-    pub fn untried_for_copy(&self, target: Target, tried: &[String]) -> UntriedMover {
+    pub(crate) fn untried_for_copy(&self, target: Target, tried: &[String]) -> UntriedMover {
         let mut known = self.connected.values().chain(self.disconnected.values());
         if self.next_for_copy(target, tried).is_some() {
             UntriedMover::Available
@@ -67,16 +68,18 @@ impl Dispatch {
     ///
     /// The quarantine covers all actions: a mover whose archive is not mounted would write new copies to its
     /// local disk.
-    pub fn blame_for_missed_copy(&mut self, cx: &mut Context, mover: MoverId) -> Option<MoverChange> {
+    pub(crate) fn blame_for_missed_copy(&mut self, cx: &mut Context, mover: MoverId) -> Option<MoverChange> {
         let name = self.movers.entries.at(mover).id.clone();
         let policy = self.movers.policies.get_mut(&name);
         let misses = &mut policy.copy_misses;
+
         // The report is older than the mover's last success or its release from quarantine.
         if misses.disproved >= misses.reported {
             return None;
         }
         misses.disproved += 1;
         policy.window.add(cx.config.quarantine.window, cx.now.mono, false);
+
         let max_misses = match (policy.quarantine, cx.config.quarantine.errors) {
             (Some(Quarantine::Until(_)), _) => return None,
             (Some(Quarantine::Trial(_)), _) => 1,
@@ -87,7 +90,10 @@ impl Dispatch {
             mover = %name,
             "mover missed a copy that another mover found: check that the archive is mounted on its host"
         );
-        let too_many = misses.disproved >= max_misses;
-        (too_many && self.can_spare(mover)).then(|| self.movers.begin_quarantine(cx, &name))
+
+        if misses.disproved < max_misses || !self.can_spare(mover) {
+            return None;
+        }
+        Some(self.movers.begin_quarantine(cx, &name))
     }
 }

@@ -21,7 +21,7 @@ mod slow_start;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(crate) use absence::Retired;
+pub(crate) use absence::Cleanup;
 use cancels::Cancel;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
@@ -38,7 +38,7 @@ pub(crate) use registry::Mover;
 pub use registry::MoverChange;
 use rustc_hash::FxHashMap;
 pub(super) use sessions::MIN_BUFFER_BYTES;
-pub(crate) use sessions::{Answer, Hello, Peer};
+pub(crate) use sessions::{AcceptedEhlo, EHLO_TWICE, Peer, RecvReply};
 pub use silence::UnresponsiveMover;
 
 use crate::collections::{Deadlines, Interned, RATE_WINDOW, Slab};
@@ -112,16 +112,16 @@ pub(crate) enum MoverTimer {
 }
 
 impl Movers {
-    pub fn timers(&self) -> &Deadlines<MoverTimer> {
+    pub(crate) fn timers(&self) -> &Deadlines<MoverTimer> {
         &self.timers
     }
 
     /// Removes a timer that has expired. [`Self::due`] follows.
-    pub fn disarm(&mut self, timer: MoverTimer) {
+    pub(crate) fn disarm(&mut self, timer: MoverTimer) {
         self.timers.clear(&timer);
     }
 
-    pub fn view(&self) -> MoversView<'_> {
+    pub(crate) fn view(&self) -> MoversView<'_> {
         MoversView {
             connected: &self.connected,
             absent: &self.disconnected,
@@ -130,15 +130,15 @@ impl Movers {
         }
     }
 
-    pub fn at(&self, mover: MoverId) -> &Mover {
+    pub(crate) fn at(&self, mover: MoverId) -> &Mover {
         self.entries.at(mover)
     }
 
-    pub fn peer(&self, conn: ConnId) -> Option<Peer> {
+    pub(crate) fn peer(&self, conn: ConnId) -> Option<Peer> {
         self.conns.get(&conn).map(|&mover| Peer { conn, mover })
     }
 
-    pub fn connected_movers(&self) -> impl Iterator<Item = MoverId> {
+    pub(crate) fn connected_movers(&self) -> impl Iterator<Item = MoverId> {
         self.connected.values().copied()
     }
 
@@ -164,12 +164,12 @@ impl Movers {
         cx.table.unlink(&mut entry.active, handle);
         entry.running[cx.table.at(handle).kind.at()] -= 1;
         entry.blocked_archives.remove(&handle);
-        self.abort_try(handle);
+        self.abort_trial(handle);
     }
 
     /// Records a mover's `done` for a request, with any status. A pending cancel is dropped, because it is
     /// too late.
-    pub fn record_done(&mut self, cx: &mut Context, handle: Handle, good: bool) {
+    pub(crate) fn record_done(&mut self, cx: &mut Context, handle: Handle, good: bool) {
         self.drop_cancel(cx, handle);
         let entry = self.entries.at_mut(cx.table.at(handle).owner);
         entry.pace.add(RATE_WINDOW, cx.now.mono, good);
@@ -179,14 +179,19 @@ impl Movers {
     }
 
     /// Counts a completed request that was not cancelled.
-    pub fn count_done(&mut self, cx: &mut Context, mover: MoverId, kind: Kind) {
+    pub(crate) fn count_done(&mut self, cx: &mut Context, mover: MoverId, kind: Kind) {
         cx.counts.done[kind.at()] += 1;
         self.entries.at_mut(mover).done[kind.at()] += 1;
     }
 
     /// Handles an expired timer. Call it repeatedly until it returns `None` or a result that is documented as
     /// the last.
-    pub fn due(&mut self, cx: &mut Context, timer: MoverTimer, effects: &mut Effects) -> Option<MoverDue> {
+    pub(crate) fn due(
+        &mut self,
+        cx: &mut Context,
+        timer: MoverTimer,
+        effects: &mut Effects,
+    ) -> Option<MoverDue> {
         match timer {
             MoverTimer::Grace(mover) => return Some(MoverDue::GraceEnded(mover)),
             MoverTimer::Probe(host) => self.probe_ended(cx, host, effects),
@@ -203,12 +208,12 @@ impl Movers {
 
     /// Loads a store record about a paused archive or a mover's library. Returns `false` for any other
     /// record.
-    pub fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
+    pub(crate) fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         self.recovered_pause(cx, name, value) || self.recovered_movable(name)
     }
 
     /// Stores the quarantines and archive pauses that changed in this step.
-    pub fn persist(&mut self, cx: &Context, effects: &mut Effects) {
+    pub(crate) fn persist(&mut self, cx: &Context, effects: &mut Effects) {
         self.record_quarantines(cx, effects);
         self.record_pauses(cx, effects);
     }
@@ -227,6 +232,7 @@ impl Movers {
                 running[request.kind.at()] += 1;
             });
             assert_eq!(running, entry.running, "running counts of mover {}", entry.id);
+
             match entry.conn {
                 Some(conn) => assert_eq!(self.conns.get(&conn), Some(&mover)),
                 None => assert!(entry.waiting.is_none(), "a disconnected mover must not be waiting in recv"),
@@ -238,10 +244,13 @@ impl Movers {
                 assert!(self.cancels.contains_key(handle), "every unsent cancel must be in the cancel table");
             }
         }
+
         assert_eq!(self.conns.len(), self.connected.len());
         let unsent: u64 =
             self.everyone().iter().map(|&mover| self.entries.at(mover).cancels.len() as u64).sum();
         assert_eq!(cx.counts.pending_cancel, unsent, "number of unsent cancels");
+
+        // Each running request is in the list of a mover.
         for handle in cx.table.handles() {
             assert_eq!(cx.table.at(handle).state == State::Running, active.contains(&handle));
         }

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinatool_base::time::{Mono, Wall};
+use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_hsm_api::views::PausedArchive;
 use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS};
@@ -29,7 +29,7 @@ use crate::dispatch::capacity::AvailableMovers;
 use crate::effect::Effects;
 use crate::errno::{EACCES, EDQUOT, ENODEV, ENOSPC, ENOTCONN, ENXIO, EPERM, EROFS, ESTALE};
 use crate::ids::{Handle, MoverId};
-use crate::operator::OrderError;
+use crate::operator::CommandError;
 use crate::outcome::Blame;
 
 /// Errors that always point to the archive.
@@ -47,17 +47,17 @@ const RECONNECT_PERIOD: Duration = Duration::from_secs(60);
 const RECORD: &str = "paused/";
 
 /// Returns whether an error always points to the archive, even if its request was being cancelled.
-pub fn is_archive_error(errno: i32) -> bool {
+pub(crate) fn is_archive_error(errno: i32) -> bool {
     ARCHIVE_ERRNOS.contains(&errno)
 }
 
 /// A mover that failed to write to the archive.
 #[derive(Debug, Default)]
-struct Failed {
+struct PausedMover {
     /// The sequence number of its last trial.
     tried: u64,
     /// Whether it may take one trial request now.
-    may: bool,
+    may_try: bool,
 }
 
 #[derive(Debug, Default)]
@@ -73,39 +73,50 @@ struct Pause {
     due: Option<Mono>,
     /// The trial request that is running, or `NONE`.
     trial: Handle,
-    movers: BTreeMap<Box<str>, Failed>,
+    movers: BTreeMap<Box<str>, PausedMover>,
     /// Whether a connected mover that has not failed serves the archive.
     has_healthy_mover: bool,
 }
 
 impl Pause {
     fn blocks(&self, mover: &str) -> bool {
-        self.movers.get(mover).is_some_and(|failed| !failed.may)
+        self.movers.get(mover).is_some_and(|failed| !failed.may_try)
     }
 
     fn is_closed(&self) -> bool {
-        self.movers.values().all(|failed| !failed.may)
+        self.movers.values().all(|failed| !failed.may_try)
     }
 
     /// Blocks all failed movers for the next pause, which doubles with each failed trial.
     fn close(&mut self, now: Mono, first: Duration) {
         let time = first.saturating_mul(1 << self.times.min(20)).min(MAX_PAUSE.max(first));
         self.due = Some(now + time);
-        self.movers.values_mut().for_each(|failed| failed.may = false);
+        self.movers.values_mut().for_each(|failed| failed.may_try = false);
+    }
+
+    fn to_record(&self, now: Now) -> Record {
+        Record {
+            version: 1,
+            errno: self.errno,
+            since: self.since.0,
+            until: self.due.map_or(now.wall, |at| now.wall_at(at)).0,
+            times: self.times,
+            movers: self.movers.keys().map(ToString::to_string).collect(),
+        }
     }
 
     /// Allows a trial for whichever failed mover requests work first.
     fn open(&mut self) {
         self.due = None;
-        self.movers.values_mut().for_each(|failed| failed.may = true);
+        self.movers.values_mut().for_each(|failed| failed.may_try = true);
     }
 
     /// Allows a trial for the mover whose last trial is oldest, and for the other movers shortly afterwards.
     fn open_in_turn(&mut self, now: Mono) {
-        let only = self.movers.len() == 1;
-        match self.movers.values_mut().min_by_key(|failed| failed.tried).filter(|_| !only) {
-            Some(first) if !first.may => {
-                first.may = true;
+        let has_several_movers = self.movers.len() > 1;
+        match self.movers.values_mut().min_by_key(|failed| failed.tried) {
+            Some(first) if has_several_movers && !first.may_try => {
+                first.may_try = true;
                 self.due = Some(now + TRIAL_HEAD_START);
             }
             _ => self.open(),
@@ -126,7 +137,7 @@ struct Record {
 
 /// All archives that at least one mover cannot write to.
 #[derive(Debug, Default)]
-pub struct Pauses {
+pub(crate) struct Pauses {
     of: BTreeMap<u32, Pause>,
     /// For each mover and archive id, the requests that failed with ambiguous errors since the last success.
     suspects: BTreeMap<(Box<str>, u32), Vec<Target>>,
@@ -137,7 +148,7 @@ pub struct Pauses {
 }
 
 /// The change in an archive's state after a request has completed.
-pub enum ArchiveHealth {
+pub(crate) enum ArchiveHealth {
     /// The set of failed movers is unchanged.
     Unchanged(Blame),
     /// The mover was paused. The listed requests are now known to have failed because of the archive.
@@ -148,62 +159,80 @@ pub enum ArchiveHealth {
 
 impl Movers {
     /// Updates the pause state of an archive with the result of a request.
-    pub fn update_archive_health(&mut self, cx: &mut Context, handle: Handle, errno: i32) -> ArchiveHealth {
-        let quiet = self.pauses.of.is_empty() && self.pauses.suspects.is_empty();
+    pub(crate) fn update_archive_health(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        errno: i32,
+    ) -> ArchiveHealth {
+        // Return early in the normal case, a success while all archives work, because the rest allocates.
+        let is_all_well = self.pauses.of.is_empty() && self.pauses.suspects.is_empty();
         let request = cx.table.at(handle);
-        if request.kind != Kind::Archive || cx.config.archive_pause.is_zero() || (quiet && errno == 0) {
+        if request.kind != Kind::Archive || cx.config.archive_pause.is_zero() || (is_all_well && errno == 0) {
             return ArchiveHealth::Unchanged(Blame::No);
         }
+
         let archive_id = cx.table.archive_id(handle);
-        let given = request.linked;
-        let target = cx.table.target(handle);
-        let name: Box<str> = (*self.entries.at(request.owner).id).into();
-        let pause = self.pauses.of.get(&archive_id).filter(|pause| pause.movers.contains_key(&name));
-        let listed = pause.is_some();
-        let later = pause.is_some_and(|pause| given > pause.began);
-        // Also compare the handle: another mover may have failed, and advanced `began`, after this trial
-        // started.
-        let tried = later || pause.is_some_and(|pause| pause.trial == handle);
+        let mover: Box<str> = (*self.entries.at(request.owner).id).into();
+        let pause = self.pauses.of.get_mut(&archive_id).filter(|pause| pause.movers.contains_key(&mover));
+        let started_after_pause = pause.as_ref().is_some_and(|pause| request.state_sequence > pause.began);
+
+        // Only a request that started after the failure proves that the archive works again.
         if errno == 0 {
-            self.pauses.suspects.remove(&(name, archive_id));
-            if later {
+            self.pauses.suspects.remove(&(mover, archive_id));
+            if started_after_pause {
                 tracing::info!(archive_id, "archive is writable again; resuming ARCHIVE requests");
                 return ArchiveHealth::Back(self.end_pause(archive_id));
             }
             return ArchiveHealth::Unchanged(Blame::No);
         }
-        // EBUSY: the file changed while it was archived.
+
+        // These errors say nothing about the archive. EBUSY means that the file changed while it was
+        // archived.
         if [ECANCELED, EBUSY, ENOSYS].contains(&errno) {
             return ArchiveHealth::Unchanged(Blame::No);
         }
-        if tried && let Some(pause) = self.pauses.of.get_mut(&archive_id) {
+        let Some(pause) = pause else { return self.pause_if_archive_fails(cx, handle, mover, errno) };
+
+        // The mover is already paused. To recognize a trial, also compare the handle: another mover may have
+        // failed, and advanced `began`, after this trial started.
+        let was_trial = started_after_pause || pause.trial == handle;
+        if was_trial {
             pause.times = pause.times.saturating_add(1);
             pause.trial = Handle::NONE;
             pause.errno = errno;
-            pause.close(cx.now.mono, cx.config.archive_pause);
-            self.pause_changed(archive_id);
-        } else if listed
-            && is_archive_error(errno)
-            && let Some(pause) = self.pauses.of.get_mut(&archive_id)
-        {
-            // The request is older than the pause, but its error is the latest evidence.
+        }
+        // Even the error of a request that is older than the pause is the latest evidence.
+        if was_trial || is_archive_error(errno) {
             pause.close(cx.now.mono, cx.config.archive_pause);
             self.pause_changed(archive_id);
         }
-        match (is_archive_error(errno), AMBIGUOUS_ERRNOS.contains(&errno)) {
-            (false, false) => return ArchiveHealth::Unchanged(Blame::No),
-            _ if listed => return ArchiveHealth::Unchanged(Blame::Yes),
-            (true, _) => {}
-            (false, true) => {
-                let suspects = self.pauses.suspects.entry((name.clone(), archive_id)).or_default();
-                suspects.push(target);
-                if suspects.len() < AMBIGUOUS_ERROR_THRESHOLD {
-                    return ArchiveHealth::Unchanged(Blame::Perhaps);
-                }
+
+        let points_to_archive = is_archive_error(errno) || AMBIGUOUS_ERRNOS.contains(&errno);
+        ArchiveHealth::Unchanged(if points_to_archive { Blame::Yes } else { Blame::No })
+    }
+
+    /// Handles the error of an ARCHIVE on a mover that is not paused.
+    fn pause_if_archive_fails(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        mover: Box<str>,
+        errno: i32,
+    ) -> ArchiveHealth {
+        let archive_id = cx.table.archive_id(handle);
+        if AMBIGUOUS_ERRNOS.contains(&errno) {
+            let suspects = self.pauses.suspects.entry((mover.clone(), archive_id)).or_default();
+            suspects.push(cx.table.target(handle));
+            if suspects.len() < AMBIGUOUS_ERROR_THRESHOLD {
+                return ArchiveHealth::Unchanged(Blame::Perhaps);
             }
+        } else if !is_archive_error(errno) {
+            return ArchiveHealth::Unchanged(Blame::No);
         }
-        let failed = self.pauses.suspects.remove(&(name.clone(), archive_id)).unwrap_or_default();
-        self.begin_pause(cx, archive_id, name, errno);
+
+        let failed = self.pauses.suspects.remove(&(mover.clone(), archive_id)).unwrap_or_default();
+        self.begin_pause(cx, archive_id, mover, errno);
         ArchiveHealth::Failed(failed)
     }
 
@@ -213,14 +242,16 @@ impl Movers {
             "mover cannot write to the archive; pausing its ARCHIVE requests and retrying \
                  periodically with a single request"
         );
+
         let began = cx.table.sequence();
         let now = cx.now;
         let new = || Pause { since: now.wall, trial: Handle::NONE, ..Pause::default() };
         let pause = self.pauses.of.entry(archive_id).or_insert_with(new);
         pause.errno = errno;
         pause.began = began;
-        pause.movers.insert(mover, Failed { tried: began, may: false });
+        pause.movers.insert(mover, PausedMover { tried: began, may_try: false });
         pause.close(now.mono, cx.config.archive_pause);
+
         cx.counts.archive_pauses += 1;
         self.pause_changed(archive_id);
     }
@@ -246,6 +277,7 @@ impl Movers {
         if !std::mem::take(&mut self.pauses.review) || self.pauses.of.is_empty() {
             return None;
         }
+
         let mut pauses = std::mem::take(&mut self.pauses.of);
         for (&archive_id, pause) in &mut pauses {
             pause.has_healthy_mover = self.connected_movers().any(|mover| {
@@ -257,8 +289,9 @@ impl Movers {
             });
         }
         self.pauses.of = pauses;
-        let failed = |name: &str| self.pauses.of.values().any(|pause| pause.movers.contains_key(name));
-        Some(self.connected_movers().filter(|&mover| failed(&self.entries.at(mover).id)).collect())
+
+        let has_failed = |name: &str| self.pauses.of.values().any(|pause| pause.movers.contains_key(name));
+        Some(self.connected_movers().filter(|&mover| has_failed(&self.entries.at(mover).id)).collect())
     }
 
     /// Schedules a review of the pauses after a mover's availability has changed.
@@ -267,7 +300,7 @@ impl Movers {
     }
 
     /// Returns whether a pause blocks requests of this kind and archive id for the mover.
-    pub fn is_paused_for(&self, mover: MoverId, kind: Kind, archive_id: u32) -> bool {
+    pub(crate) fn is_paused_for(&self, mover: MoverId, kind: Kind, archive_id: u32) -> bool {
         kind == Kind::Archive
             && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.blocks(&self.entries.at(mover).id))
     }
@@ -292,12 +325,12 @@ impl Movers {
     }
 
     /// Makes a dispatched ARCHIVE the trial request if its mover has failed to write to the archive before.
-    pub fn try_archive(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
+    pub(crate) fn mark_if_trial(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
         if self.pauses.of.is_empty() || cx.table.at(handle).kind != Kind::Archive {
             return;
         }
         let archive_id = cx.table.archive_id(handle);
-        let given = cx.table.at(handle).linked;
+        let given = cx.table.at(handle).state_sequence;
         let now = cx.now.mono;
         let first = cx.config.archive_pause;
         let Some(pause) = self.pauses.of.get_mut(&archive_id) else { return };
@@ -310,7 +343,7 @@ impl Movers {
     }
 
     /// Allows another trial if `handle` was a trial request that left its mover without a result.
-    pub(super) fn abort_try(&mut self, handle: Handle) {
+    pub(super) fn abort_trial(&mut self, handle: Handle) {
         let tried = self.pauses.of.iter_mut().find(|(_, pause)| pause.trial == handle);
         if let Some((&archive_id, pause)) = tried {
             pause.trial = Handle::NONE;
@@ -324,7 +357,7 @@ impl Movers {
         let name = &*self.entries.at(mover).id;
         for pause in self.pauses.of.values_mut() {
             if let Some(failed) = pause.movers.get_mut(name) {
-                failed.may = true;
+                failed.may_try = true;
             }
         }
         self.pauses.review = true;
@@ -339,16 +372,17 @@ impl Movers {
     /// disconnected.
     pub(super) fn pauses_due(&mut self, cx: &Context) {
         let now = cx.now.mono;
-        let here: BTreeSet<&str> =
+        let connected: BTreeSet<&str> =
             self.connected.values().map(|&mover| &*self.entries.at(mover).id).collect();
         let mut due = Vec::new();
         for (&archive_id, pause) in &mut self.pauses.of {
             if pause.due.is_some_and(|at| at <= now) {
-                pause.movers.retain(|name, _| here.contains(&**name));
+                pause.movers.retain(|name, _| connected.contains(&**name));
                 pause.open_in_turn(now);
                 due.push((archive_id, pause.movers.is_empty()));
             }
         }
+
         for (archive_id, is_over) in due {
             if is_over {
                 tracing::info!(
@@ -369,17 +403,10 @@ impl Movers {
             return;
         }
         for archive_id in std::mem::take(&mut self.pauses.changed) {
-            let record = |pause: &Pause| Record {
-                version: 1,
-                errno: pause.errno,
-                since: pause.since.0,
-                until: pause.due.map_or(cx.now.wall, |at| cx.now.wall_at(at)).0,
-                times: pause.times,
-                movers: pause.movers.keys().map(ToString::to_string).collect(),
-            };
             // Serializing this plain struct cannot fail.
             let value = self.pauses.of.get(&archive_id);
-            let value = value.map(|pause| serde_json::to_string(&record(pause)).unwrap_or_default());
+            let value =
+                value.map(|pause| serde_json::to_string(&pause.to_record(cx.now)).unwrap_or_default());
             effects.record(format!("{RECORD}{archive_id}"), value);
         }
     }
@@ -400,14 +427,20 @@ impl Movers {
                 return true;
             }
         };
+
+        // Pauses have been turned off. Marking the archive as changed deletes its record.
         if cx.config.archive_pause.is_zero() {
             self.pauses.changed.insert(archive_id);
             return true;
         }
+
         tracing::warn!(archive_id, errno = record.errno, "archive is still paused from before the restart");
+
+        // Give the movers time to reconnect, and limit the remaining time in case the clock was wrong.
         let left = u64::try_from(record.until.saturating_sub(cx.now.wall.0)).unwrap_or(0);
         let longest = MAX_PAUSE.max(cx.config.archive_pause).max(RECONNECT_PERIOD);
         let left = Duration::from_nanos(left).clamp(RECONNECT_PERIOD, longest);
+
         let pause = Pause {
             errno: record.errno,
             since: Wall(record.since),
@@ -415,7 +448,7 @@ impl Movers {
             times: record.times,
             due: Some(cx.now.mono + left),
             trial: Handle::NONE,
-            movers: record.movers.into_iter().map(|mover| (mover.into(), Failed::default())).collect(),
+            movers: record.movers.into_iter().map(|mover| (mover.into(), PausedMover::default())).collect(),
             has_healthy_mover: false,
         };
         self.pauses.of.insert(archive_id, pause);
@@ -425,24 +458,24 @@ impl Movers {
 }
 
 impl MoversView<'_> {
-    pub fn paused_archives(&self, cx: &Context) -> Vec<PausedArchive> {
-        let view = |(&archive_id, pause): (&u32, &Pause)| PausedArchive {
+    pub(crate) fn paused_archives(&self, cx: &Context) -> Vec<PausedArchive> {
+        let paused = self.movers.pauses.of.iter().map(|(&archive_id, pause)| PausedArchive {
             archive_id,
             errno: pause.errno,
             since: pause.since,
-            until: pause.due.filter(|_| pause.is_closed()).map(|at| cx.now.wall_at(at)),
+            until: if pause.is_closed() { pause.due.map(|at| cx.now.wall_at(at)) } else { None },
             movers: pause.movers.keys().map(ToString::to_string).collect(),
             whole: !pause.has_healthy_mover,
-        };
-        self.movers.pauses.of.iter().map(view).collect()
+        });
+        paused.collect()
     }
 }
 
 impl Dispatch {
     /// Ends the pause of an archive at an operator's request.
-    pub fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), OrderError> {
+    pub(crate) fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), CommandError> {
         if !self.movers.pauses.of.contains_key(&archive_id) {
-            return Err(OrderError::NotPaused(archive_id));
+            return Err(CommandError::NotPaused(archive_id));
         }
         let movers = self.movers.end_pause(archive_id);
         self.capacities_changed(cx, movers);

@@ -21,17 +21,20 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The smallest receive buffer that `recv` accepts, in bytes. As in the C coordinatool 0.4, this is one item
 /// plus 100 bytes.
-pub const MIN_BUFFER_BYTES: u64 = 172;
+pub(crate) const MIN_BUFFER_BYTES: u64 = 172;
+
+/// The error of the C coordinatool for a second `ehlo` on one connection.
+pub(crate) const EHLO_TWICE: &str = "Client cannot send EHLO twice";
 
 /// A connection, and the record of the mover or client behind it.
 #[derive(Debug, Clone, Copy)]
-pub struct Peer {
+pub(crate) struct Peer {
     pub conn: ConnId,
     pub mover: MoverId,
 }
 
 /// An `ehlo` that has been accepted but not answered yet.
-pub struct Hello {
+pub(crate) struct AcceptedEhlo {
     pub peer: Peer,
     /// The requests that the mover claims to be running.
     pub running: Vec<ActionItem>,
@@ -40,7 +43,7 @@ pub struct Hello {
 }
 
 /// The initial state of a reply to `recv`.
-pub struct Answer {
+pub(crate) struct RecvReply {
     pub conn: ConnId,
     pub max_bytes: u64,
     /// The sequence number at which the mover started to wait.
@@ -50,40 +53,49 @@ pub struct Answer {
 }
 
 impl Movers {
-    pub fn ehlo_bad_archive_id(&self, Peer { conn, mover }: Peer, effects: &mut Effects) {
-        let error = if self.entries.at(mover).sent_ehlo {
-            "Client cannot send EHLO twice"
-        } else {
-            "Bad archive id in list"
-        };
+    pub(crate) fn ehlo_bad_archive_id(&self, Peer { conn, mover }: Peer, effects: &mut Effects) {
+        let error = if self.entries.at(mover).sent_ehlo { EHLO_TWICE } else { "Bad archive id in list" };
         effects.refuse(conn, "ehlo", EINVAL, error);
     }
 
     /// Handles an `ehlo`. Returns `None` if it was refused, or if it must wait for the probe of another
     /// connection with the same id.
-    pub fn ehlo(&mut self, cx: &Context, peer: Peer, ehlo: Ehlo, effects: &mut Effects) -> Option<Hello> {
+    pub(crate) fn ehlo(
+        &mut self,
+        cx: &Context,
+        peer: Peer,
+        ehlo: Ehlo,
+        effects: &mut Effects,
+    ) -> Option<AcceptedEhlo> {
         let Peer { conn, mover } = peer;
         if self.entries.at(mover).sent_ehlo {
-            effects.refuse(conn, "ehlo", EINVAL, "Client cannot send EHLO twice");
+            effects.refuse(conn, "ehlo", EINVAL, EHLO_TWICE);
             return None;
         }
+
+        // A peer without an id is a client or an anonymous mover.
         let Some(id) = ehlo.id.clone() else {
             return Some(self.introduce(peer, ehlo));
         };
+
+        // If no connection has this id, the peer gets it.
         let host = self.intern_host(&id);
         let first = self.host(host).mover;
-        let live = first.is_some().then(|| self.entries.at(first).conn).flatten();
-        let Some(live) = live else {
-            let hello = self.adopt(peer, host, ehlo);
-            self.record_movable(cx, hello.peer.mover, effects);
-            return Some(hello);
+        let first_conn = if first.is_some() { self.entries.at(first).conn } else { None };
+        let Some(first_conn) = first_conn else {
+            let accepted = self.adopt(peer, host, ehlo);
+            self.record_movable(cx, accepted.peer.mover, effects);
+            return Some(accepted);
         };
+
         if self.claims.contains_key(&host) {
-            // This is no proof of a second copytool: while the daemon is stopped, one mover leaves several abandoned connections
-            // in the listen queue. The running probe decides.
+            // This is no proof of a second copytool: while the daemon is stopped, one mover leaves several
+            // abandoned connections in the listen queue. The running probe decides.
             effects.refuse(conn, "ehlo", EEXIST, "id already used by another client");
             return None;
         }
+
+        // The first connection may be dead without the daemon having noticed. The reply waits for the probe.
         tracing::info!(
             mover = %id,
             "a new connection claims the id of a connected mover; probing the existing connection"
@@ -91,7 +103,7 @@ impl Movers {
         self.entries.at_mut(mover).sent_ehlo = true;
         self.claims.insert(host, (conn, ehlo, cx.now.mono + PROBE_TIMEOUT));
         self.timers.set(MoverTimer::Probe(host), cx.now.mono + PROBE_TIMEOUT);
-        effects.visible.push(Effect::Probe { conn: live });
+        effects.visible.push(Effect::Probe { conn: first_conn });
         None
     }
 
@@ -116,7 +128,7 @@ impl Movers {
     }
 
     /// Copies the archive ids and features from an `ehlo` into the peer's record.
-    fn introduce(&mut self, peer: Peer, ehlo: Ehlo) -> Hello {
+    fn introduce(&mut self, peer: Peer, ehlo: Ehlo) -> AcceptedEhlo {
         let mut ids = ehlo.archive_ids;
         ids.sort_unstable();
         ids.dedup();
@@ -125,11 +137,11 @@ impl Movers {
         entry.report = None;
         entry.features = ehlo.features;
         entry.sent_ehlo = true;
-        Hello { peer, running: ehlo.hai_list.unwrap_or_default(), refused: Vec::new() }
+        AcceptedEhlo { peer, running: ehlo.hai_list.unwrap_or_default(), refused: Vec::new() }
     }
 
     /// Makes a connection the mover for `host`. It inherits the state of a disconnected mover with that name.
-    pub(super) fn adopt(&mut self, peer: Peer, host: HostId, ehlo: Ehlo) -> Hello {
+    pub(super) fn adopt(&mut self, peer: Peer, host: HostId, ehlo: Ehlo) -> AcceptedEhlo {
         let Peer { conn, mover: fresh } = peer;
         let old = self.host(host).mover;
         let mover = if old.is_none() {
@@ -151,6 +163,7 @@ impl Movers {
             tracing::info!(mover = %entry.id, "mover reconnected");
             old
         };
+
         let name = (*self.host(host).name).into();
         let entry = self.entries.at_mut(mover);
         entry.id = name;
@@ -161,7 +174,7 @@ impl Movers {
 
     /// Confirms that a reconnected mover still runs a request. The request gets a new sequence number and
     /// moves to the end of the mover's list, so that it is not requeued.
-    pub fn relink_active(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
+    pub(crate) fn relink_active(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let active = &mut self.entries.at_mut(mover).active;
         cx.table.unlink(active, handle);
         cx.table.link(active, Handle::NONE, handle);
@@ -172,7 +185,7 @@ impl Movers {
 
     /// Returns whether the peer has sent an `ehlo` and is not waiting for the probe of another connection
     /// with its id.
-    pub fn is_introduced(&self, mover: MoverId) -> bool {
+    pub(crate) fn is_introduced(&self, mover: MoverId) -> bool {
         let entry = self.entries.at(mover);
         entry.sent_ehlo
             && (entry.host.is_some() || !self.claims.values().any(|(conn, ..)| Some(*conn) == entry.conn))
@@ -180,12 +193,21 @@ impl Movers {
 
     /// Replies to an `ehlo` with the requests that the mover must abandon. Its unclaimed requests up to the
     /// sequence number `before` are requeued.
-    pub fn welcome(&mut self, cx: &Context, hello: Hello, before: u64, effects: &mut Effects) {
-        let Hello { peer: Peer { conn, mover }, refused, .. } = hello;
+    pub(crate) fn finish_ehlo(
+        &mut self,
+        cx: &Context,
+        accepted: AcceptedEhlo,
+        before: u64,
+        effects: &mut Effects,
+    ) {
+        let AcceptedEhlo { peer: Peer { conn, mover }, refused, .. } = accepted;
         self.retire(mover, before);
         let lease_ms = self.grant_lease(cx, mover);
-        let refused = if self.entries.at(mover).features.lease { refused } else { Vec::new() };
-        let leadership = cx.leadership.filter(|_| self.entries.at(mover).features.lease);
+
+        // Only a mover with our library understands these fields.
+        let has_our_library = self.entries.at(mover).features.lease;
+        let (refused, leadership) =
+            if has_our_library { (refused, cx.leadership) } else { (Vec::new(), None) };
         effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused, leadership }));
         if self.entries.at(mover).host.is_some() {
             self.allow_trial_after_reconnect(mover);
@@ -193,7 +215,7 @@ impl Movers {
     }
 
     /// Replies to an `ehlo` while the store is still being read. The message itself is processed later.
-    pub fn answer_early(
+    pub(crate) fn answer_early(
         &mut self,
         cx: &Context,
         Peer { conn, mover }: Peer,
@@ -202,21 +224,21 @@ impl Movers {
     ) {
         self.entries.at_mut(mover).features = ehlo.features;
         let lease_ms = self.grant_lease(cx, mover);
-        let leadership = cx.leadership.filter(|_| ehlo.features.lease);
+        let leadership = if ehlo.features.lease { cx.leadership } else { None };
         effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused: Vec::new(), leadership }));
     }
 
     /// Clears a mover's waiting state and starts its reply. Returns `None` if it is not waiting in `recv`.
-    pub fn stop_waiting(&mut self, cx: &mut Context, mover: MoverId) -> Option<Answer> {
+    pub(crate) fn stop_waiting(&mut self, cx: &mut Context, mover: MoverId) -> Option<RecvReply> {
         let entry = self.entries.at_mut(mover);
         let conn = entry.conn?;
         let max_bytes = entry.recv?.max_bytes;
         let since = entry.waiting.take()?;
-        Some(Answer { conn, max_bytes, since, cancels: self.take_cancels(cx, mover, max_bytes) })
+        Some(RecvReply { conn, max_bytes, since, cancels: self.take_cancels(cx, mover, max_bytes) })
     }
 
     /// Restores the waiting state of a mover for which there was no work, so that it keeps its position.
-    pub fn keep_waiting(&mut self, mover: MoverId, since: u64) {
+    pub(crate) fn keep_waiting(&mut self, mover: MoverId, since: u64) {
         self.entries.at_mut(mover).waiting = Some(since);
     }
 }
@@ -224,7 +246,7 @@ impl Movers {
 impl Dispatch {
     /// Handles a `recv`, after which the mover waits for work. Returns whether this was the first accepted
     /// `recv` on its connection.
-    pub fn recv(
+    pub(crate) fn recv(
         &mut self,
         cx: &mut Context,
         Peer { conn, mover }: Peer,
@@ -240,11 +262,14 @@ impl Dispatch {
             effects.refuse(conn, "recv", EINVAL, "Buffer too small");
             return false;
         }
+
         let since = cx.table.next_sequence();
         let entry = self.movers.entries.at_mut(mover);
         let is_first = entry.recv.replace(recv).is_none();
         entry.last_recv = Some(recv);
         entry.waiting = Some(since);
+
+        // An anonymous peer turns out to be a mover only now.
         if !std::mem::replace(&mut entry.is_mover, true) {
             self.place_mover(cx, mover);
         }

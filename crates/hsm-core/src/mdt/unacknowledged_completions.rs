@@ -4,7 +4,7 @@
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 
-use super::lost_requests::{LostRequest, Stage};
+use super::lost_requests::{LostRequest, LostStage};
 use super::missing_copies::{CopySearch, is_restore_without_copy};
 use super::retries::FollowUp;
 use super::{Decision, Mdt};
@@ -13,7 +13,9 @@ use crate::effect::Effects;
 use crate::errno::{EIO, ENOTCONN, ESHUTDOWN};
 use crate::ids::Handle;
 use crate::outcome::Blame;
-use crate::table::{CLAIMED, ENDED_BEFORE, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED};
+use crate::table::{
+    CLAIMED, COMPLETED_BEFORE, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED,
+};
 
 /// The errors of operations that an MDT restart interrupted. A restarting MDT evicts clients that do not
 /// recover in time. It always evicts clients on its own node that are mounted without `localrecov` (Lustre
@@ -22,7 +24,7 @@ const EVICTION_ERRNOS: [i32; 3] = [EIO, ENOTCONN, ESHUTDOWN];
 
 /// The result of one attempt at a request.
 #[derive(Debug, Clone, Copy)]
-pub struct Completion<'a> {
+pub(crate) struct Completion<'a> {
     pub handle: Handle,
     /// The mover's id; empty for a request that failed without a mover.
     pub mover: &'a str,
@@ -32,17 +34,17 @@ pub struct Completion<'a> {
 
 /// Whether the MDT rejected the completion of a copytool that had succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Acknowledgement {
+pub(crate) enum Acknowledgement {
     /// The mover reported a rejection.
-    Refused,
+    Rejected,
     /// The mover uses our library, and would have reported a rejection.
-    NotRefused,
+    NotRejected,
     /// The mover cannot distinguish a rejection from an error of its copytool.
     Unknown,
 }
 
 /// The next step for a request that a mover has finished.
-pub enum AfterEnd {
+pub(crate) enum AfterCompletion {
     /// The request is complete.
     Final,
     /// Investigate the request, because the MDT may still be waiting for it.
@@ -55,50 +57,60 @@ pub enum AfterEnd {
 
 impl Mdt {
     /// Records the result of a request that was not cancelled, and decides its next step.
-    pub fn ended_by_mover(
+    pub(crate) fn completed_by_mover(
         &mut self,
         cx: &mut Context,
         completion: Completion<'_>,
         blame: Blame,
         effects: &mut Effects,
-    ) -> AfterEnd {
+    ) -> AfterCompletion {
         let Completion { handle, mover, status } = completion;
         if status == 0 {
             self.clear_failure(cx.table.target(handle), effects);
             self.clear_opposite_failure(cx.table.target(handle), effects);
-            return AfterEnd::Final;
+            return AfterCompletion::Final;
         }
+
         let request = cx.table.at(handle);
         let kind = request.kind;
-        let again = request.has(REDELIVERED);
+        let was_redelivered = request.has(REDELIVERED);
         let then = match blame {
-            _ if again => FollowUp::Again,
+            _ if was_redelivered => FollowUp::Again,
             Blame::No => FollowUp::Retry,
             Blame::Perhaps => FollowUp::Suspect,
             Blame::Yes => FollowUp::Resume,
         };
-        // `check_missing_copy` records such a failure once it is clear that the error did not come from the MDT.
+        // `check_missing_copy` records such a failure once it is clear that the error did not come from the
+        // MDT.
         if !is_restore_without_copy(cx, handle, status) {
-            self.keep_failed(cx, completion, then, effects);
+            self.record_failure(cx, completion, then, effects);
         }
+
+        // Readers stay blocked if the MDT has not received the error.
         if kind == Kind::Restore
-            && let Some(lost) = self.unacknowledged_restore(cx, handle, status)
+            && let Some(lost) = self.investigation_for_failed_restore(cx, handle, status)
         {
-            return AfterEnd::Investigate(LostRequest { mover: mover.to_owned(), ..lost });
+            return AfterCompletion::Investigate(LostRequest { mover: mover.to_owned(), ..lost });
         }
-        if again {
+
+        if was_redelivered {
             cx.table.set(handle, REDELIVERED, false);
             // An archive or remove may have been delivered twice although it is needed only once, so have it
             // checked first. A restore is delivered again after an MDT restart, and is still needed.
-            cx.table.set(handle, ENDED_BEFORE, kind != Kind::Restore);
-            return AfterEnd::Requeue;
+            cx.table.set(handle, COMPLETED_BEFORE, kind != Kind::Restore);
+            return AfterCompletion::Requeue;
         }
-        if self.was_refused_as_bound(cx, handle, status) { AfterEnd::Unbind } else { AfterEnd::Final }
+
+        if self.was_rejected_as_bound(cx, handle, status) {
+            AfterCompletion::Unbind
+        } else {
+            AfterCompletion::Final
+        }
     }
 
     /// Returns an investigation for an archive or remove whose error may have come from the MDT. This applies
     /// to ENOENT, to eviction errors, and to any error after the MDT had forgotten the request.
-    pub fn unacknowledged_end(
+    pub(crate) fn investigation_for_error(
         &mut self,
         cx: &Context,
         handle: Handle,
@@ -109,27 +121,39 @@ impl Mdt {
         let key = request.key();
         let kind = request.kind;
         let lost_at_mdt = request.has(LOST_AT_MDT);
-        let refused = acknowledgement == Acknowledgement::Refused;
-        let evicted = EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRefused;
+        let was_rejected = acknowledgement == Acknowledgement::Rejected;
+        let may_be_evicted =
+            EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRejected;
+
         // A copytool's own error never reaches an MDT that has forgotten the request.
-        let unacknowledged =
-            status == ENOENT || evicted || (lost_at_mdt && ![0, ECANCELED].contains(&status));
-        if kind == Kind::Restore || !unacknowledged || !self.can_investigate(cx) {
+        let may_have_missed_mdt =
+            status == ENOENT || may_be_evicted || (lost_at_mdt && ![0, ECANCELED].contains(&status));
+        if kind == Kind::Restore || !may_have_missed_mdt || !self.can_investigate(cx) {
             return None;
         }
-        if refused && status == ENOENT {
+
+        // An MDT that has forgotten this request may have forgotten the queued ARCHIVEs too.
+        if was_rejected && status == ENOENT {
             self.restart_checks.suspect_restart(cx.now.mono);
         }
-        let again = self.lost.recent_investigations.again((key.fid, kind, evicted), cx.now.mono);
-        if again && !lost_at_mdt && !refused {
+
+        // Without evidence against the MDT, a repeated error is the copytool's own, and is final.
+        let is_new_error =
+            self.lost.recent_investigations.insert((key.fid, kind, may_be_evicted), cx.now.mono);
+        if !is_new_error && !lost_at_mdt && !was_rejected {
             return None;
         }
+
         tracing::info!(
             %key, status, lost_at_mdt,
             "request failed; checking whether the MDT received the completion"
         );
         // An MDT that was only briefly unreachable still has the request, so send a keepalive first.
-        Some(LostRequest::new(if evicted && !lost_at_mdt { Stage::Confirm } else { Stage::CheckFile }))
+        Some(LostRequest::new(if may_be_evicted && !lost_at_mdt {
+            LostStage::Confirm
+        } else {
+            LostStage::CheckFile
+        }))
     }
 
     /// Returns an investigation for a failed restore that the MDT may still be waiting for.
@@ -142,31 +166,39 @@ impl Mdt {
     ///
     /// If the MDT still has the restore, it is run once more. If the MDT is still waiting after that, the
     /// coordinator reports the error itself, so that readers do not have to wait for the MDT's timeout.
-    fn unacknowledged_restore(
+    fn investigation_for_failed_restore(
         &mut self,
         cx: &mut Context,
         handle: Handle,
         status: i32,
     ) -> Option<LostRequest> {
-        if !self.can_investigate(cx) {
+        if !self.can_investigate(cx) || [0, ECANCELED].contains(&status) {
             return None;
         }
-        let bound = self.was_refused_as_bound(cx, handle, status);
+
+        // A restore that was delivered again is rerun without querying the MDT, and a bound one is
+        // resubmitted. That is not enough if a delivery may have been missed.
         let request = cx.table.at(handle);
-        let old = request.has(RECOVERED) || request.has(CLAIMED) || request.has(REJOINED);
-        // A restore that was delivered again is rerun without querying the MDT.
-        let fresh = !bound && !request.has(REDELIVERED);
-        let last = !old && request.has(UNACKNOWLEDGED);
-        if !(old || fresh) || [0, ECANCELED].contains(&status) {
+        let key = request.key();
+        let may_have_missed_delivery = request.has(RECOVERED | CLAIMED | REJOINED);
+        let has_next_step = request.has(REDELIVERED) || self.was_rejected_as_bound(cx, handle, status);
+        if has_next_step && !may_have_missed_delivery {
             return None;
         }
+
+        // Only an attempt that the coordinator has followed from its start counts as one of the two.
+        let is_second_attempt = !may_have_missed_delivery && request.has(UNACKNOWLEDGED);
         cx.table.set(handle, RECOVERED, false);
-        if !old {
+        if !may_have_missed_delivery {
             cx.table.set(handle, UNACKNOWLEDGED, true);
         }
-        let key = cx.table.at(handle).key();
+
         tracing::info!(%key, status, "restore failed; checking whether the MDT received the completion");
-        Some(LostRequest { status, last, ..LostRequest::new(Stage::Acknowledged) })
+        Some(LostRequest {
+            status,
+            is_last_attempt: is_second_attempt,
+            ..LostRequest::new(LostStage::Acknowledged)
+        })
     }
 
     /// Returns the mover and the errno of a failed request that is being investigated.
@@ -174,8 +206,8 @@ impl Mdt {
         self.lost.of.get(&handle).map_or((None, ENOENT), |lost| (Some(lost.mover.clone()), lost.status))
     }
 
-    fn was_refused(&self, handle: Handle) -> bool {
-        self.lost.of.get(&handle).is_some_and(|lost| lost.was_refused)
+    fn was_rejected(&self, handle: Handle) -> bool {
+        self.lost.of.get(&handle).is_some_and(|lost| lost.was_rejected)
     }
 
     /// Handles a successful keepalive, which shows that the MDT knows the request.
@@ -186,50 +218,55 @@ impl Mdt {
         number: u64,
         effects: &mut Effects,
     ) -> Decision {
-        let last = |lost: &LostRequest| lost.stage == Stage::Acknowledged && lost.last;
-        if !self.lost.of.get(&handle).is_some_and(last)
-            || self.lost.answered(handle, number, &[Stage::Acknowledged]).is_none()
-        {
+        let lost = self.lost.of.get(&handle);
+        let has_failed_twice =
+            lost.is_some_and(|lost| lost.stage == LostStage::Acknowledged && lost.is_last_attempt);
+        if !has_failed_twice || self.lost.answered(handle, number, &[LostStage::Acknowledged]).is_none() {
             return self.known_at_mdt(cx, handle);
         }
+
+        // The errors of the movers do not reach the MDT, and readers would wait until its timeout.
         let (mover, status) = self.reported_failure(handle);
-        let item = cx.table.item(handle, true);
+        let item = cx.table.item(handle);
         tracing::warn!(
             key = %item.key(), status,
             "MDT is still waiting for a restore after two failed attempts; reporting the error to the MDT \
              directly"
         );
-        let recorded = self.record_end(cx, &item, status, effects);
-        if !self.was_refused(handle) {
+
+        let recorded = self.store_completion(cx, &item, status, effects);
+        if !self.was_rejected(handle) {
             self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
         }
-        self.end_at_lustre(item, status, recorded, effects);
-        Decision::Failed(handle, status)
+        self.send_completion(item, status, recorded, effects);
+        Decision::ErrorIsFinal(handle, status)
     }
 
     /// Handles a reply that the MDT no longer knows a failed restore, which indicates that it received the
     /// completion.
-    pub(super) fn end_acknowledged(
+    pub(super) fn completion_acknowledged(
         &mut self,
         cx: &mut Context,
         handle: Handle,
         effects: &mut Effects,
     ) -> Decision {
-        if let Some(lost) = self.lost.of.get_mut(&handle).filter(|lost| !lost.back) {
+        if let Some(lost) = self.lost.of.get_mut(&handle)
+            && !lost.was_unknown_once
+        {
             // Require a second such reply: the first may belong to a query from before the MDT delivered the
             // restore again.
-            lost.back = true;
-            self.ask_later(cx, handle);
+            lost.was_unknown_once = true;
+            self.query_later(cx, handle);
             return Decision::Wait;
         }
-        if self.was_refused(handle) {
+        if self.was_rejected(handle) {
             // The MDT has forgotten the restore instead, and delivers it again if a restart was the cause.
-            self.ask_now(cx, handle, Stage::Wanted);
+            self.query_now(cx, handle, LostStage::StillNeeded);
             return Decision::Wait;
         }
 
         let (mover, status) = self.reported_failure(handle);
         self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
-        Decision::Failed(handle, status)
+        Decision::ErrorIsFinal(handle, status)
     }
 }

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
 use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS, TRANSIENT_ERRNOS};
-use coordinatool_hsm_protocol::store_op::StoreOp;
 use lustreapi_sys::Fid;
 
 use super::MdtTimer;
@@ -26,6 +25,7 @@ use super::{Decision, Mdt};
 use crate::context::{Context, SLICE_SIZE};
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
+use crate::outcome::CancelledBy;
 
 /// The delay before a completion that the MDT could not accept is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ const VERSION: &str = "1";
 
 /// A completion that the MDT has not accepted yet.
 #[derive(Debug)]
-struct PendingEnd {
+struct PendingCompletion {
     item: ActionItem,
     errno: i32,
     /// Whether the request was cancelled.
@@ -50,28 +50,28 @@ struct PendingEnd {
 
 /// All pending completions.
 #[derive(Debug, Default)]
-pub struct PendingEnds {
-    of: BTreeMap<RequestKey, PendingEnd>,
+pub(crate) struct PendingCompletions {
+    of: BTreeMap<RequestKey, PendingCompletion>,
     /// The completions to send when the timer expires, because they failed or were recovered from the store.
     again: BTreeSet<RequestKey>,
-    /// Recovered records of pending completions that are to be deleted. Their requests were still in the store,
-    /// so they continue as ordinary requests.
+    /// Recovered records of pending completions that are to be deleted. Their requests were still in the
+    /// store, so they continue as ordinary requests.
     obsolete_records: Vec<RequestKey>,
     /// The (file, cookie) of each completion that would damage its file if the file were archived before the
     /// MDT accepts it.
     harmful: BTreeSet<(Fid, u64)>,
 }
 
-impl PendingEnd {
+impl PendingCompletion {
     /// Returns whether the completion could mark an archived file dirty. A cancel counts too, because it may
-    /// refer to an ARCHIVE. So does a REMOVE: until the MDT accepts the error, an earlier mover can still report
-    /// success, which clears the flag `exists`.
+    /// refer to an ARCHIVE. So does a REMOVE: until the MDT accepts the error, an earlier mover can still
+    /// report success, which clears the flag `exists`.
     fn is_harmful(&self) -> bool {
         self.item.action != Action::Restore && self.errno != EALREADY
     }
 }
 
-impl PendingEnds {
+impl PendingCompletions {
     pub(super) fn len(&self) -> usize {
         self.of.len()
     }
@@ -85,14 +85,14 @@ impl PendingEnds {
         !self.harmful.is_empty() && self.harmful.range((fid, 0)..=(fid, u64::MAX)).next().is_some()
     }
 
-    fn insert(&mut self, key: RequestKey, end: PendingEnd) {
-        if end.is_harmful() {
+    fn insert(&mut self, key: RequestKey, completion: PendingCompletion) {
+        if completion.is_harmful() {
             self.harmful.insert((key.fid, key.cookie));
         }
-        self.of.insert(key, end);
+        self.of.insert(key, completion);
     }
 
-    fn remove(&mut self, key: &RequestKey) -> Option<PendingEnd> {
+    fn remove(&mut self, key: &RequestKey) -> Option<PendingCompletion> {
         self.again.remove(key);
         self.harmful.remove(&(key.fid, key.cookie));
         self.of.remove(key)
@@ -105,7 +105,7 @@ impl PendingEnds {
             self.again.iter().all(|key| self.of.contains_key(key)),
             "every completion to be resent must be pending"
         );
-        let harmful = self.of.iter().filter(|(_, end)| end.is_harmful());
+        let harmful = self.of.iter().filter(|(_, completion)| completion.is_harmful());
         let harmful: BTreeSet<_> = harmful.map(|(key, _)| (key.fid, key.cookie)).collect();
         assert_eq!(harmful, self.harmful, "index of harmful completions");
     }
@@ -142,27 +142,33 @@ fn key_of(name: &str) -> Option<RequestKey> {
 
 impl Mdt {
     /// Fails a request at its MDT. Call this before the request is removed.
-    pub fn end(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
+    pub(crate) fn fail_at_mdt(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
         // The error would end the restore that has the cookie now.
         if self.reused_cookies.is_taken(cx, item.key()) {
             return;
         }
 
-        let recorded = self.record_end(cx, &item, errno, effects);
-        self.end_at_lustre(item, errno, recorded, effects);
+        let recorded = self.store_completion(cx, &item, errno, effects);
+        self.send_completion(item, errno, recorded, effects);
     }
 
     /// Fails a waiting request at its MDT with `errno`, or with EALREADY if `errno` could damage its file.
-    pub fn fail_waiting(&mut self, cx: &Context, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.end(cx, cx.table.item(handle, true), self.harmless_error(cx, handle, errno), effects);
+    pub(crate) fn fail_waiting(&mut self, cx: &Context, handle: Handle, errno: i32, effects: &mut Effects) {
+        self.fail_at_mdt(cx, cx.table.item(handle), self.harmless_error(cx, handle, errno), effects);
     }
 
     /// Completes a cancelled request at its MDT. `errno` comes from [`Self::cancel_error`].
-    pub fn end_cancelled(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
+    pub(crate) fn complete_cancelled_at_mdt(
+        &mut self,
+        cx: &Context,
+        item: ActionItem,
+        errno: i32,
+        effects: &mut Effects,
+    ) {
         let key = item.key();
-        self.end(cx, item, errno, effects);
-        if let Some(end) = self.pending_ends.of.get_mut(&key) {
-            end.cancelled = true;
+        self.fail_at_mdt(cx, item, errno, effects);
+        if let Some(completion) = self.pending_completions.of.get_mut(&key) {
+            completion.cancelled = true;
         }
     }
 
@@ -172,19 +178,17 @@ impl Mdt {
     /// cancel has no such record, so ECANCELED would make the request a success in `hsm/actions` although
     /// nothing was done. ENOSYS makes it FAILED there, and ECANCELED in the changelog. An ARCHIVE gets
     /// EALREADY instead, the only error that never marks a file dirty (Lustre `hsm_cdt_request_completed`).
-    pub fn cancel_error(&self, cx: &Context, handle: Handle, by_operator: bool) -> i32 {
-        if !by_operator {
-            self.harmless_error(cx, handle, ECANCELED)
-        } else if cx.table.at(handle).kind == Kind::Archive {
-            EALREADY
-        } else {
-            ENOSYS
+    pub(crate) fn cancel_error(&self, cx: &Context, handle: Handle, cancelled_by: CancelledBy) -> i32 {
+        match cancelled_by {
+            CancelledBy::User => self.harmless_error(cx, handle, ECANCELED),
+            CancelledBy::Operator if cx.table.at(handle).kind == Kind::Archive => EALREADY,
+            CancelledBy::Operator => ENOSYS,
         }
     }
 
     /// Writes the store record for a pending completion. Call this before the request is removed. Returns
     /// `false` if the store is full, because a full store accepts only removals.
-    pub(super) fn record_end(
+    pub(super) fn store_completion(
         &self,
         cx: &Context,
         item: &ActionItem,
@@ -200,13 +204,13 @@ impl Mdt {
     }
 
     /// Sends an error completion to the MDT and retries until the MDT replies conclusively. `recorded` is the
-    /// result of [`Self::record_end`].
+    /// result of [`Self::store_completion`].
     ///
     /// # Panics
     /// If `errno` is not positive. Only the mover that did the work may report success; for a restore, the
     /// MDT would otherwise treat the file's data as restored. The success of an already removed copy is
     /// reported by [`super::removed_copies`].
-    pub(super) fn end_at_lustre(
+    pub(super) fn send_completion(
         &mut self,
         item: ActionItem,
         errno: i32,
@@ -215,69 +219,76 @@ impl Mdt {
     ) {
         assert!(errno > 0, "the coordinator must not report success for a request");
         let key = item.key();
-        if let Some(end) = self.pending_ends.of.get_mut(&key) {
-            end.recorded |= recorded;
+        if let Some(completion) = self.pending_completions.of.get_mut(&key) {
+            completion.recorded |= recorded;
             return;
         }
         effects.visible.push(Effect::EndAtLustre { item: Box::new(item.clone()), errno });
         let cancelled = errno == ECANCELED;
-        self.pending_ends.insert(key, PendingEnd { item, errno, cancelled, recorded, tries: 1 });
+        self.pending_completions
+            .insert(key, PendingCompletion { item, errno, cancelled, recorded, tries: 1 });
     }
 
     /// Handles the MDT's reply to a completion.
-    pub fn lustre_ended(
+    pub(crate) fn completion_answered(
         &mut self,
         cx: &mut Context,
         key: RequestKey,
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        let Some(end) = self.pending_ends.of.get(&key) else {
-            return self.removal_ended(cx, key, errno, effects);
+        // The only other completion is the success of a REMOVE whose copy was already gone.
+        let Some(completion) = self.pending_completions.of.get(&key) else {
+            return self.removal_report_answered(cx, key, errno, effects);
         };
-        if TRANSIENT_ERRNOS.contains(&errno) && end.tries < MAX_ATTEMPTS {
-            self.pending_ends.again.insert(key);
-            if !self.timers.is_set(&MdtTimer::PendingEnd) {
-                self.timers.set(MdtTimer::PendingEnd, cx.now.mono + RETRY_AFTER);
+
+        if TRANSIENT_ERRNOS.contains(&errno) && completion.tries < MAX_ATTEMPTS {
+            self.pending_completions.again.insert(key);
+            if !self.timers.is_set(&MdtTimer::PendingCompletion) {
+                self.timers.set(MdtTimer::PendingCompletion, cx.now.mono + RETRY_AFTER);
             }
             return Decision::Wait;
         }
-        let cancelled = end.cancelled || end.item.action == Action::Cancel;
-        self.remove_end(key, effects);
+
+        let cancelled = completion.cancelled || completion.item.action == Action::Cancel;
+        self.remove_completion(key, effects);
         match errno {
             0 => cx.counts.done_cancel += u64::from(cancelled),
             ENOENT => tracing::info!(%key, "MDT no longer knew the request when its completion was reported"),
             _ => tracing::error!(%key, errno, "MDT did not accept the completion of the request; giving up"),
         }
-        self.bound_ended(cx, key, errno, effects)
+
+        // If this was the failure of a bound restore, its resubmission follows.
+        self.bound_restore_failed(cx, key, errno, effects)
     }
 
-    fn remove_end(&mut self, key: RequestKey, effects: &mut Effects) {
-        if self.pending_ends.remove(&key).is_some_and(|end| end.recorded) {
+    fn remove_completion(&mut self, key: RequestKey, effects: &mut Effects) {
+        if self.pending_completions.remove(&key).is_some_and(|completion| completion.recorded) {
             effects.record(record_name(key), None);
         }
     }
 
     /// Resends pending completions and deletes obsolete records.
-    pub(super) fn ends_due(&mut self, cx: &Context, effects: &mut Effects) {
-        let forget = |key| StoreOp::Note { name: record_name(key), value: None };
-        effects.store.extend(self.pending_ends.obsolete_records.drain(..).map(forget));
-        for _ in 0..SLICE_SIZE {
-            let Some(key) = self.pending_ends.again.pop_first() else { return };
-            let Some(end) = self.pending_ends.of.get_mut(&key) else { continue };
-            end.tries += 1;
-            let item = Box::new(end.item.clone());
-            effects.visible.push(Effect::EndAtLustre { item, errno: end.errno });
+    pub(super) fn completions_due(&mut self, cx: &Context, effects: &mut Effects) {
+        for key in self.pending_completions.obsolete_records.drain(..) {
+            effects.record(record_name(key), None);
         }
-        if !self.pending_ends.again.is_empty() {
-            self.timers.set(MdtTimer::PendingEnd, cx.now.mono);
+
+        for _ in 0..SLICE_SIZE {
+            let Some(key) = self.pending_completions.again.pop_first() else { return };
+            let Some(completion) = self.pending_completions.of.get_mut(&key) else { continue };
+            completion.tries += 1;
+            let item = Box::new(completion.item.clone());
+            effects.visible.push(Effect::EndAtLustre { item, errno: completion.errno });
+        }
+        if !self.pending_completions.again.is_empty() {
+            self.timers.set(MdtTimer::PendingCompletion, cx.now.mono);
         }
     }
 
     /// Loads the store record of a pending completion. It is sent as soon as the store has been read.
-    pub(super) fn recovered_end(&mut self, cx: &Context, name: &str, value: &str) {
-        let Some((key, (item, errno))) = key_of(name).and_then(|key| Some((key, from_record(key, value)?)))
-        else {
+    pub(super) fn recovered_completion(&mut self, cx: &Context, name: &str, value: &str) {
+        let Some((item, errno)) = key_of(name).and_then(|key| from_record(key, value)) else {
             tracing::error!(
                 name,
                 value,
@@ -285,21 +296,26 @@ impl Mdt {
             );
             return;
         };
-        self.timers.set(MdtTimer::PendingEnd, cx.now.mono);
+        let key = item.key();
+        self.timers.set(MdtTimer::PendingCompletion, cx.now.mono);
+
         if cx.table.find(key).is_some() {
             // The daemon crashed before the request's removal was durable, so the completion was never sent
             // and the request is still valid.
-            self.pending_ends.obsolete_records.push(key);
+            self.pending_completions.obsolete_records.push(key);
             return;
         }
+
         // The file may have been archived in the meantime, and a cancel may refer to an ARCHIVE. Only
         // EALREADY leaves an archived file intact.
-        let harmless = matches!(item.action, Action::Archive | Action::Cancel) && cx.config.ask_lustre;
-        let errno = if harmless { EALREADY } else { errno };
+        let may_be_archive = matches!(item.action, Action::Archive | Action::Cancel) && cx.config.ask_lustre;
+        let errno = if may_be_archive { EALREADY } else { errno };
+
         // Reject the claim of a mover that reconnects with this request.
         self.tombstones.add(key, ());
         let cancelled = errno == ECANCELED;
-        self.pending_ends.insert(key, PendingEnd { item, errno, cancelled, recorded: true, tries: 0 });
-        self.pending_ends.again.insert(key);
+        self.pending_completions
+            .insert(key, PendingCompletion { item, errno, cancelled, recorded: true, tries: 0 });
+        self.pending_completions.again.insert(key);
     }
 }

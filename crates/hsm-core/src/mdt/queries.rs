@@ -12,7 +12,7 @@ use crate::table::Table;
 
 /// An MDT's reply to a query about a request.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Answer<T> {
+pub(super) struct MdtReply<T> {
     pub key: RequestKey,
     /// The sequence number of the query.
     pub number: u64,
@@ -21,17 +21,17 @@ pub(super) struct Answer<T> {
 
 /// Holds at most one open query per key, with a value that the caller needs when the reply arrives.
 #[derive(Debug)]
-pub(super) struct Questions<K, V = ()>(BTreeMap<K, (u64, V)>);
+pub(super) struct OpenQueries<K, V = ()>(BTreeMap<K, (u64, V)>);
 
-impl<K, V> Default for Questions<K, V> {
+impl<K, V> Default for OpenQueries<K, V> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<K: Ord, V> Questions<K, V> {
+impl<K: Ord, V> OpenQueries<K, V> {
     /// Opens a query and returns the number to send with it.
-    pub(super) fn ask(&mut self, table: &mut Table, key: K, value: V) -> u64 {
+    pub(super) fn open(&mut self, table: &mut Table, key: K, value: V) -> u64 {
         let number = table.next_sequence();
         self.0.insert(key, (number, value));
         number
@@ -50,8 +50,8 @@ impl<K: Ord, V> Questions<K, V> {
 
     /// Closes a query only if the reply has exactly its number.
     pub(super) fn take_own(&mut self, key: &K, number: u64) -> Option<V> {
-        self.0.get(key).filter(|(asked, _)| number == *asked)?;
-        self.withdraw(key)
+        let (asked, _) = self.0.get(key)?;
+        if number == *asked { self.withdraw(key) } else { None }
     }
 
     /// Closes a query without a reply, so that a later reply is ignored.
@@ -65,6 +65,10 @@ impl<K: Ord, V> Questions<K, V> {
 
     pub(super) fn get(&self, key: &K) -> Option<&V> {
         self.0.get(key).map(|(_, value)| value)
+    }
+
+    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.0.get_mut(key).map(|(_, value)| value)
     }
 
     pub(super) fn len(&self) -> usize {
