@@ -44,9 +44,14 @@ impl Engine {
         let mut unproven = BTreeSet::new();
         for definition in self.resources.values() {
             let Some(known) = definition.on.get(host) else { continue };
-            let set = if known.left_stopped { &mut stopped } else { &mut unproven };
-            set.insert(definition.identity.clone());
+            if known.left_stopped {
+                stopped.insert(definition.identity.clone());
+            } else {
+                unproven.insert(definition.identity.clone());
+            }
         }
+
+        // A device counts as stopped only if all its definitions were seen stopped.
         self.change_absent_host(host, |facts| facts.shutdown = Some(&stopped - &unproven));
     }
 
@@ -85,15 +90,15 @@ impl Engine {
     /// Stores that the current takeover replaces `manager`, for each host that the takeover has not reached.
     pub(super) fn store_replaced_manager(&mut self, manager: ManagerId) {
         let replaced = ReplacedManager { manager, takeover_epoch: self.state.epoch };
-        let is_stored = |host: &HostId| {
-            self.state.absent_hosts.get(host).is_some_and(|facts| facts.replaced_managers.contains(&replaced))
-        };
-        let pending =
-            self.hosts.keys().filter(|host| self.leadership.is_taking_over(host) && !is_stored(host));
-        for host in pending.cloned().collect::<Vec<_>>() {
+        let unreached: Vec<HostId> =
+            self.hosts.keys().filter(|host| self.leadership.is_taking_over(host)).cloned().collect();
+
+        for host in unreached {
             self.change_absent_host(&host, |facts| {
-                facts.replaced_managers.retain(|old| old.manager != manager);
-                facts.replaced_managers.push(replaced);
+                if !facts.replaced_managers.contains(&replaced) {
+                    facts.replaced_managers.retain(|old| old.manager != manager);
+                    facts.replaced_managers.push(replaced);
+                }
             });
         }
     }

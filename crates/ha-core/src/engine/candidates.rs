@@ -13,7 +13,7 @@ use coordinatool_ha_model::state::record::CandidateHost;
 
 use super::machine::Engine;
 use super::parts::hosts::Configured;
-use super::parts::resources::{DefinitionId, StateOnHost};
+use super::parts::resources::{DefinitionId, MAX_FAILED_STOPS};
 use super::timers::Timer;
 
 impl Engine {
@@ -21,35 +21,44 @@ impl Engine {
     /// Observed resource states are kept.
     pub(super) fn apply_configuration(&mut self, now: Now) {
         self.configure_hosts(now);
+        self.configure_resources();
+        self.index_groups();
+
+        for definition in self.resources.keys().copied().collect::<Vec<_>>() {
+            for host in self.resources.candidates(definition) {
+                self.schedule_first_probe(now, definition, &host);
+            }
+        }
+
+        self.configure_file_systems(now);
+        self.configure_service_nodes(now);
+        self.configure_protection_checks(now);
+        self.groups.touch_all();
+    }
+
+    fn configure_resources(&mut self) {
         self.resources.begin_reconfiguration(self.config.reused_storage_names());
         self.record_scopes_of_reused_names();
+
         for resource in self.config.resources.values().cloned().collect::<Vec<_>>() {
-            let group = self.config.groups.get(&resource.group).filter(|group| !group.rules.floats);
-            let hosts: Vec<HostId> = group.into_iter().flat_map(|group| group.hosts()).cloned().collect();
+            // A floating group gets a candidate only when a host is chosen for it.
+            let hosts: Vec<HostId> = match self.config.groups.get(&resource.group) {
+                Some(group) if !group.rules.floats => group.hosts().cloned().collect(),
+                _ => Vec::new(),
+            };
+
             let spec = Arc::new(resource.definition());
             self.resources.configure(&spec, &resource.identity, &hosts);
             for host in &hosts {
                 self.add_candidate(&spec, &resource.identity, host);
             }
         }
-        // The stored state may list further hosts and older definitions.
+
+        // The stored state may list further hosts and older definitions, which may still be active.
         for (identity, host, CandidateHost { spec, .. }) in self.stored_candidates() {
             self.resources.add_former(&spec, &identity, host);
         }
         self.resources.end_reconfiguration();
-        self.index_groups();
-        let all: Vec<(DefinitionId, HostId)> = self
-            .resources
-            .iter()
-            .flat_map(|(id, definition)| definition.on.keys().map(move |host| (*id, host.clone())))
-            .collect();
-        for (definition, host) in all {
-            self.schedule_first_probe(now, definition, &host);
-        }
-        self.configure_file_systems(now);
-        self.configure_service_nodes(now);
-        self.configure_protection_checks(now);
-        self.groups.touch_all();
     }
 
     /// Migrates candidates that an older version stored under a different identity. Older versions could
@@ -61,10 +70,14 @@ impl Engine {
                 continue;
             }
             self.state.record(Record::NoCandidate { identity: old, host: host.clone() });
-            if !self.state.candidates.get(&identity).is_some_and(|hosts| hosts.contains_key(&host)) {
+            if !self.is_stored_candidate(&identity, &host) {
                 self.state.record(Record::Candidate { identity, spec, host, address, port });
             }
         }
+    }
+
+    pub(super) fn is_stored_candidate(&self, identity: &Identity, host: &HostId) -> bool {
+        self.state.candidates.get(identity).is_some_and(|hosts| hosts.contains_key(host))
     }
 
     fn stored_candidates(&self) -> Vec<(Identity, HostId, CandidateHost)> {
@@ -100,7 +113,7 @@ impl Engine {
     pub(super) fn add_candidate(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: &HostId) {
         // If an older definition may be active on the host, that record stays until the older definition is
         // proven stopped.
-        if self.state.candidates.get(identity).is_some_and(|hosts| hosts.contains_key(host)) {
+        if self.is_stored_candidate(identity, host) {
             return self.state.share_spec(identity, host, spec);
         }
         let Some(entry) = self.hosts.get(host) else { return };
@@ -119,7 +132,7 @@ impl Engine {
         let mut is_new = false;
         for spec in started {
             let identity = Resource::identify(spec);
-            if self.state.candidates.get(&identity).is_some_and(|hosts| hosts.contains_key(host)) {
+            if self.is_stored_candidate(&identity, host) {
                 continue;
             }
             is_new = true;
@@ -143,25 +156,29 @@ impl Engine {
         }
     }
 
+    /// Removes a candidate host of a definition. The caller must have the proof that it is inactive there.
     pub(super) fn drop_candidate(&mut self, definition: DefinitionId, host: &HostId) {
         let Some(entry) = self.resources.get(&definition) else { return };
         let identity = entry.identity.clone();
         let spec = entry.spec.clone();
         self.resources.remove_candidate(definition, host);
         self.timers.cancel(&Timer::Monitor(definition, host.clone()));
+
+        // The state stores one definition for each device and host. If it was this one, the current
+        // definition of the same device takes its place.
         let stored = self.state.candidates.get(&identity).and_then(|hosts| hosts.get(host));
         if stored.is_some_and(|stored| stored.spec == spec) {
             self.state.record(Record::NoCandidate { identity: identity.clone(), host: host.clone() });
-            // Record the current definition of the same device as the candidate instead.
-            let present = self
+            let successor = self
                 .resources
                 .values()
                 .find(|other| other.current && other.identity == identity && other.on.contains_key(host))
                 .map(|other| other.spec.clone());
-            if let Some(spec) = present {
+            if let Some(spec) = successor {
                 self.add_candidate(&spec, &identity, host);
             }
         }
+
         self.drop_unneeded_hosts();
         self.index_groups();
         self.groups.touch_all();
@@ -170,10 +187,11 @@ impl Engine {
     /// Stops a resource that was removed from the configuration, was left running, and has since died. It
     /// belongs to no group, so no other code would run the stop that its stopped-proof requires.
     fn stop_dead_former_resource(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
-        let dead = |known: &StateOnHost| known.is_quiet() && known.does_not_run() && known.unstopped;
-        let known = self.resources.known_on(definition, host);
-        let tries = known.filter(|known| dead(known)).map_or(2, |known| known.failed_stops);
-        if tries < 2
+        let Some(known) = self.resources.known_on(definition, host) else { return };
+        let needs_stop = known.is_quiet() && known.does_not_run() && known.unstopped;
+
+        if needs_stop
+            && known.failed_stops < MAX_FAILED_STOPS
             && self.view().acts()
             && self.resources.same_resource(definition).all(|(_, other)| !other.current)
         {

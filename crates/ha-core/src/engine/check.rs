@@ -33,25 +33,23 @@ impl Engine {
     fn check_starts(&self) {
         let mut starting: BTreeMap<(&Identity, Option<DefinitionId>), &HostId> = BTreeMap::new();
         for (id, definition) in self.resources.iter() {
+            let name = &definition.spec.id;
+            // With a scoped storage name, equal identities can be different devices.
+            let device = (&definition.identity, if definition.scoped { Some(*id) } else { None });
+
             for (host, known) in &definition.on {
                 if !matches!(known.pending, Some((_, Action::Start))) {
                     continue;
                 }
-                let other = starting.insert((&definition.identity, definition.scoped.then_some(*id)), host);
+
+                let other = starting.insert(device, host);
                 assert!(
                     other.is_none_or(|other| other == host),
-                    "{} has pending starts on both {host} and {other:?}",
-                    definition.spec.id
+                    "{name} has pending starts on both {host} and {other:?}"
                 );
-                let recorded = self
-                    .state
-                    .candidates
-                    .get(&definition.identity)
-                    .is_some_and(|hosts| hosts.contains_key(host));
                 assert!(
-                    recorded,
-                    "{} is starting on {host}, which is not a recorded candidate",
-                    definition.spec.id
+                    self.is_stored_candidate(&definition.identity, host),
+                    "{name} is starting on {host}, which is not a recorded candidate"
                 );
             }
         }
@@ -61,26 +59,25 @@ impl Engine {
     /// connected host.
     fn check_orders(&self) {
         for (id, sent) in self.operations.orders() {
-            let known = self.resources.known_on(sent.definition, &sent.host);
-            if let Some(known) = known {
-                assert_eq!(
-                    known.pending.map(|(id, _)| id),
-                    Some(*id),
-                    "a pending operation is not recorded on its resource"
-                );
+            if let Some(known) = self.resources.known_on(sent.definition, &sent.host) {
+                let recorded = known.pending.map(|(id, _)| id);
+                assert_eq!(recorded, Some(*id), "a pending operation is not recorded on its resource");
             }
-            let up = self.hosts.is_up(&sent.host);
-            assert!(up, "an operation is pending on {}, which is not connected", sent.host);
+            assert!(
+                self.hosts.is_up(&sent.host),
+                "an operation is pending on {}, which is not connected",
+                sent.host
+            );
         }
+
         for definition in self.resources.values() {
             for (host, known) in &definition.on {
-                if let Some((id, _)) = known.pending {
-                    let name = &definition.spec.id;
-                    assert!(
-                        self.operations.orders().contains_key(&id),
-                        "{name} on {host} refers to an unknown pending operation"
-                    );
-                }
+                let Some((id, _)) = known.pending else { continue };
+                assert!(
+                    self.operations.orders().contains_key(&id),
+                    "{} on {host} refers to an unknown pending operation",
+                    definition.spec.id
+                );
             }
         }
     }
@@ -120,9 +117,8 @@ impl Engine {
                 );
                 continue;
             };
-            let open = self.state.fences.get(host).into_iter().flatten();
             assert!(
-                open.clone().any(|attempt| attempt.id == id && attempt.result.is_none()),
+                self.state.fence_attempts(host).iter().any(|attempt| attempt.id == id && attempt.is_open()),
                 "the power state of {host} is being changed without a recorded intent"
             );
         }
@@ -130,12 +126,19 @@ impl Engine {
 
     /// Checks that every frozen or failed group has an alert.
     fn check_alerts(&self) {
-        let down = |phase| matches!(phase, Phase::Frozen | Phase::Failed);
-        if !self.groups.values().any(|group| down(group.phase)) {
+        let mut down = self
+            .groups
+            .iter()
+            .filter(|(_, group)| matches!(group.phase, Phase::Frozen | Phase::Failed))
+            .peekable();
+        if down.peek().is_none() {
             return;
         }
-        let alerts = self.view().alerts(self.leadership.clock());
-        for (id, group) in self.groups.iter().filter(|(_, group)| down(group.phase)) {
+
+        let view = self.view();
+        let alerts: Vec<_> =
+            view.group_alerts(self.leadership.clock()).chain(view.multi_mount_alerts()).collect();
+        for (id, group) in down {
             let alert = alerts.iter().find(|alert| alert.object == id.as_str());
             assert!(
                 alert.is_some_and(|alert| !alert.text.is_empty()),

@@ -37,21 +37,32 @@ impl Engine {
 
     pub(super) fn record_clock_if_needed(&mut self, now: Now) {
         self.timers.set(Timer::Clock, now.mono + RECORD_INTERVAL);
-        let then = Now { wall: self.state.clock.map_or(now.wall, Wall), ..now };
+
+        // A successor resumes from the recorded time. So a deadline counts as pending until a time after it
+        // has been recorded.
+        let recorded = Now { wall: self.state.clock.map_or(now.wall, Wall), ..now };
+        if self.has_pending_deadline(recorded) {
+            self.record_clock(now, now.wall);
+        }
+    }
+
+    /// Returns true if a maintenance period, a soft failure or a counted fencing has not expired at `at`.
+    fn has_pending_deadline(&self, at: Now) -> bool {
+        if self.commands.next_maintenance_end().is_some() {
+            return true;
+        }
+
         let view = self.view();
-        let mut failures = self.state.failures.keys().flat_map(|id| view.counting_failures(then, id));
-        let fencings = || match self.config.settings.fence_attempts {
+        let mut failures = self.state.failures.keys().flat_map(|id| view.counting_failures(at, id));
+        if failures.any(|failure| failure.recovery == Recovery::Soft) {
+            return true;
+        }
+
+        match self.config.settings.fence_attempts {
             FenceAttempts::OnceUntilReset => false,
             FenceAttempts::Within { window, .. } => {
-                self.state.fences.keys().any(|host| self.view().fencings_within(then, host, window) > 0)
+                self.state.fences.keys().any(|host| view.fencings_within(at, host, window) > 0)
             }
-        };
-        let is_awaited = self.commands.next_maintenance_end().is_some()
-            || failures.any(|failure| failure.recovery == Recovery::Soft)
-            || fencings();
-        drop(failures);
-        if is_awaited {
-            self.record_clock(now, now.wall);
         }
     }
 

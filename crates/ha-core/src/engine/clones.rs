@@ -7,29 +7,30 @@
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
 use super::steps::Pass;
-use super::timers::Timer;
 
 impl Engine {
     /// Returns true if a group's start on a host must wait for a preferred clone there, and adds the reason
     /// to the status.
-    pub(super) fn awaits_clone(&mut self, pass: &mut Pass<'_>, host: &HostId) -> bool {
+    pub(super) fn wait_for_clone(&mut self, pass: &mut Pass<'_>, host: &HostId) -> bool {
         let Pass { now, group, .. } = *pass;
         let view = self.view();
-        let Some((since, instance)) = view.down_on(now, group, host) else { return false };
-        let until = since + self.config.settings.leave_after;
+        let Some((down_since, instance)) = view.down_on(now, group, host) else { return false };
+        let until = down_since + self.config.settings.leave_after;
         if now.mono >= until {
             return false;
         }
-        let seconds = until.since(now.mono).as_secs_f64().ceil();
-        pass.waits.push(format!(
-            "{} is waiting for {} to start; it will start regardless in {seconds:.0} s",
-            group.id, instance.id
-        ));
-        self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
+
+        pass.waits.push(WaitReason::PreferredClone {
+            group: group.id.clone(),
+            instance: instance.id.clone(),
+            seconds_left: pass.seconds_until(until),
+        });
+        self.reconcile_by(group, until);
         true
     }
 
@@ -37,24 +38,24 @@ impl Engine {
     /// group may have to move at any time.
     pub(super) fn watch_health(&mut self, now: Now, group: &Group, location: &HostId) {
         if self.view().down_on(now, group, location).is_some() {
-            self.timers.set_if_earlier(
-                Timer::Group(group.id.clone()),
-                now.mono + self.config.settings.heartbeat_interval,
-            );
+            self.reconcile_by(group, now.mono + self.config.settings.heartbeat_interval);
         }
     }
 
     /// Records whether a clone instance is up. If that has changed, marks the groups of its host for
     /// reconciliation.
     pub(super) fn follow_instance(&mut self, now: Now, instance: &Group, phase: Phase) {
-        let is_up = matches!(phase, Phase::Running | Phase::Partial);
         if instance.clone_of.is_none() {
             return;
         }
+
+        let is_up = matches!(phase, Phase::Running | Phase::Partial);
         let should_run = self.view().instance_counts(instance);
-        if !self.groups.track_instance(&instance.id, is_up, should_run, now.mono) {
+        let has_changed = self.groups.track_instance(&instance.id, is_up, should_run, now.mono);
+        if !has_changed {
             return;
         }
+
         self.groups.touch_host(&instance.home);
         if is_up {
             // The failure may have affected all hosts. Retry the other instances now, so that no host looks
@@ -65,7 +66,7 @@ impl Engine {
 
     /// Returns true while a clone instance must keep running on a host that is being vacated. Clones stop
     /// last, because other groups may need them in order to stop.
-    pub(super) fn stops_last(&mut self, instance: &Group) -> bool {
+    pub(super) fn hold_clone_until_host_is_empty(&mut self, instance: &Group) -> bool {
         let waits = instance.clone_of.is_some()
             && self.view().groups_on(&instance.home).iter().any(|id| self.view().is_managed(id));
         if waits {

@@ -38,6 +38,40 @@ pub enum Released {
     TooLate(Effect, Event),
 }
 
+/// Whether an effect must wait for the disk. Connection handling, heartbeat acknowledgements and read-only
+/// operations bypass a slow disk. Otherwise agents would consider themselves cut off, and the engine would
+/// consider hosts or operations hung.
+enum EffectClass {
+    /// Opens or closes a connection, or is part of its handshake. It waits only for the records that
+    /// [`must_precede_registration`].
+    Connection,
+    /// Never waits.
+    Harmless,
+    /// Waits for all earlier records.
+    NeedsRecords,
+}
+
+impl EffectClass {
+    fn of(effect: &Effect) -> Self {
+        match effect {
+            Effect::Connect { .. } | Effect::Close { .. } => Self::Connection,
+            Effect::Send { message, .. } => match message {
+                ToAgent::Hello(_) => Self::Connection,
+                ToAgent::Seal(seal) if !seal.takeover => Self::Connection,
+                ToAgent::Acknowledge { .. } => Self::Harmless,
+                ToAgent::Order(_) if !effect.changes_a_host() => Self::Harmless,
+                _ => Self::NeedsRecords,
+            },
+            _ => Self::NeedsRecords,
+        }
+    }
+}
+
+/// Returns true for a record that must be durable before this manager registers its epoch with an agent.
+fn must_precede_registration(record: &Record) -> bool {
+    matches!(record, Record::Reign { .. } | Record::WentBack { .. } | Record::Watchdog { armed: None, .. })
+}
+
 impl CommitGate {
     /// Begins a commit whose records are now being written to the journal, and returns its number.
     pub fn begin(&mut self, now: Now) -> u64 {
@@ -49,14 +83,12 @@ impl CommitGate {
     /// a commit even without records, because storing it confirms that this manager still leads.
     pub fn begin_step(&mut self, now: Now, step: &Effects, with_etcd: bool) -> Option<u64> {
         let confirms = with_etcd && step.effects.iter().any(Effect::changes_a_host);
-        let commit = (confirms || !step.records.is_empty()).then(|| self.begin(now))?;
-        let precedes_seals = |record: &_| {
-            matches!(
-                record,
-                Record::Reign { .. } | Record::WentBack { .. } | Record::Watchdog { armed: None, .. }
-            )
-        };
-        if step.records.iter().any(precedes_seals) {
+        if !confirms && step.records.is_empty() {
+            return None;
+        }
+
+        let commit = self.begin(now);
+        if step.records.iter().any(must_precede_registration) {
             self.before_seals = commit;
         }
         Some(commit)
@@ -75,32 +107,17 @@ impl CommitGate {
         if self.gate.all_stored() {
             return effects;
         }
-        // Connection handling, heartbeat acknowledgements and read-only operations bypass a slow disk.
-        // Otherwise agents would consider themselves cut off, and the engine would consider hosts or
-        // operations hung.
+
         let mut immediate = Vec::new();
         let mut later = Vec::new();
         for effect in effects {
-            let connects = match &effect {
-                Effect::Send { message: ToAgent::Seal(seal), .. } => !seal.takeover,
-                Effect::Connect { .. }
-                | Effect::Close { .. }
-                | Effect::Send { message: ToAgent::Hello(_), .. } => true,
-                _ => false,
-            };
-            let overtakes = match &effect {
-                Effect::Send { message: ToAgent::Acknowledge { .. }, .. } => true,
-                Effect::Send { message: ToAgent::Order(_), .. } => !effect.changes_a_host(),
-                _ => false,
-            };
-            if connects && self.holds_connections() {
-                self.connections.push(effect);
-            } else if connects || overtakes {
-                immediate.push(effect);
-            } else {
-                later.push(effect);
+            match EffectClass::of(&effect) {
+                EffectClass::Connection if self.holds_connections() => self.connections.push(effect),
+                EffectClass::Connection | EffectClass::Harmless => immediate.push(effect),
+                EffectClass::NeedsRecords => later.push(effect),
             }
         }
+
         if !later.is_empty() {
             self.gate.hold(self.gate.last(), (now.mono, later));
         }
@@ -138,7 +155,7 @@ impl CommitGate {
 
     /// Returns the latest commit, unless it is already durable.
     pub fn unstored(&self) -> Option<u64> {
-        (!self.gate.all_stored()).then(|| self.gate.last())
+        if self.gate.all_stored() { None } else { Some(self.gate.last()) }
     }
 
     /// Returns the number of held steps and connection effects.
@@ -148,15 +165,19 @@ impl CommitGate {
 
     /// Returns an alert while storing fails or hangs. Operator commands are refused with its text.
     pub fn alert(&self, now: Now) -> Option<Alert> {
-        let hangs = || {
-            let waiting_since = self.waiting_since?;
-            let waited = now.mono.since(waiting_since.mono);
-            let why = || format!("the write has been pending for {} s", waited.as_secs());
-            (waited > LATE).then(|| (why(), waiting_since.wall.0))
-        };
-        let (why, since) = self.failing.clone().or_else(hangs)?;
+        let (why, since) = self.failing.clone().or_else(|| self.hanging_write(now))?;
         let text = format!("cannot store the manager state: {why}; starts, stops and fencing are suspended");
         Some(Alert::new(AlertKind::StateNotStored, "cluster", text, since))
+    }
+
+    /// Describes a write that has taken longer than [`LATE`], and returns the wall-clock time of its start.
+    fn hanging_write(&self, now: Now) -> Option<(String, i64)> {
+        let began = self.waiting_since?;
+        let waited = now.mono.since(began.mono);
+        if waited <= LATE {
+            return None;
+        }
+        Some((format!("the write has been pending for {} s", waited.as_secs()), began.wall.0))
     }
 }
 

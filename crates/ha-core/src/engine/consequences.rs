@@ -1,10 +1,12 @@
 //! The preview of a reload: its effect on running resources.
 //!
-//! The preview applies the new configuration to a scratch engine, so it identifies resources by the same code as the reload.
+//! The preview applies the new configuration to a scratch engine, so it identifies resources by the same code as
+//! the reload.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::{Config, Group};
 use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::reasons::join;
 use coordinatool_ha_model::state::State;
 
 use super::event::{LostState, Start};
@@ -18,6 +20,7 @@ impl View<'_> {
             consequences
                 .push("the changed etcd settings take effect on each manager when it restarts".to_owned());
         }
+
         let scratch = self.scratch_with(now, new);
         let after = scratch.view();
         for group in self.config.groups.values() {
@@ -26,6 +29,7 @@ impl View<'_> {
         for group in new.groups.values() {
             consequences.extend(self.consequences_for_group(group, &after));
         }
+
         for (id, resource) in &new.resources {
             if self.config.resources.get(id).is_some_and(|old| old.definition() != resource.definition()) {
                 consequences.push(format!(
@@ -51,6 +55,7 @@ impl View<'_> {
             retired: self.state.retired.clone(),
             ..State::default()
         };
+
         let start = Start {
             config: config.clone(),
             manage: self.leadership.manages_by_default(),
@@ -59,6 +64,8 @@ impl View<'_> {
             new_manager: self.leadership.manager(),
             run: self.leadership.run(),
         };
+
+        // Whether the manager may act decides what happens to each group, so the scratch engine needs that too.
         let mut scratch = Engine::idle(now, start, self.resources.clone());
         if let Some(epoch) = self.leadership.superseded() {
             scratch.leadership.supersede(epoch);
@@ -72,98 +79,108 @@ impl View<'_> {
         let id = &group.id;
         let host = self.location(group)?;
         let is_removed = !after.config.groups.contains_key(id);
+
+        // Removed processes are stopped. All other removed resources keep running.
         if group.rules.level.is_some() {
-            return is_removed.then(|| format!("{id} will be stopped on {host}"));
+            return if is_removed { Some(format!("{id} will be stopped on {host}")) } else { None };
         }
-        let is_in_a_group = |name: &ResourceId| {
-            after
-                .config
-                .resources
-                .get(name)
-                .is_some_and(|resource| after.config.groups.contains_key(&resource.group))
-        };
-        let is_forgotten = |member: &&ResourceId| {
-            let definition = self.resources.definition_of(member).into_iter();
-            definition
-                .flat_map(|(definition, _)| after.resources.same_resource(definition))
-                .all(|(_, other)| !is_in_a_group(&other.spec.id))
-        };
-        let forgotten: Vec<&ResourceId> = group.members.iter().filter(is_forgotten).collect();
-        if is_removed && forgotten.len() == group.members.len() {
+
+        let mut dropped: Vec<&ResourceId> =
+            group.members.iter().filter(|member| !self.has_replacement(member, after)).collect();
+        if is_removed && dropped.len() == group.members.len() {
             return Some(format!("{id} will no longer be managed; it keeps running on {host}"));
         }
-        let runs =
-            |member: &&ResourceId| self.resources.known(member, &host).is_some_and(|known| known.is_here());
-        let names: Vec<&str> = forgotten.into_iter().filter(runs).map(ResourceId::as_str).collect();
-        (!names.is_empty()).then(|| {
-            format!(
-                "these resources will no longer be managed but keep running on {host}: {}",
-                names.join(", ")
-            )
-        })
+
+        dropped.retain(|member| self.resources.known(member, &host).is_some_and(|known| known.is_here()));
+        if dropped.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "these resources will no longer be managed but keep running on {host}: {}",
+            join(&dropped, ", ")
+        ))
+    }
+
+    /// Returns true if a group of the new configuration contains a resource, under any name.
+    fn has_replacement(&self, member: &ResourceId, after: &View<'_>) -> bool {
+        let Some((definition, _)) = self.resources.definition_of(member) else { return false };
+        after
+            .resources
+            .same_resource(definition)
+            .filter_map(|(_, other)| after.config.resources.get(&other.spec.id))
+            .any(|resource| after.config.groups.contains_key(&resource.group))
     }
 
     /// Describes the effect on a group of the new configuration.
     fn consequences_for_group(&self, group: &Group, after: &View<'_>) -> Vec<String> {
         let id = &group.id;
         let old = self.config.groups.get(id);
-        let is_managed = after.acts() && after.is_managed(id);
-        let is_stopped = after.is_stopped_by_operator(group);
+
+        // A reload can combine resources that run on different hosts into one group.
         let places = after.members_by_host(group);
         if places.len() > 1 && !after.is_shared(group) {
-            if old.is_some_and(|old| self.members_by_host(old).len() > 1) {
+            let was_frozen = old.is_some_and(|old| self.members_by_host(old).len() > 1);
+            if was_frozen {
                 return Vec::new();
             }
-            let hosts: Vec<&str> = places.keys().map(HostId::as_str).collect();
+            let hosts: Vec<&HostId> = places.keys().collect();
             return vec![format!(
                 "{id} will be frozen: its resources are active on more than one host ({})",
-                hosts.join(", ")
+                join(&hosts, ", ")
             )];
         }
+
+        // The scratch engine does not know which of the hosts that mount a remote file system is the group's.
         let location = if after.is_shared(group) {
             old.and_then(|old| self.location(old))
         } else {
             after.location(group)
         };
-        let Some(host) = location else {
-            let then = if is_managed && !is_stopped {
-                "and started if it is not running anywhere"
-            } else {
-                "but not started"
-            };
-            return old
-                .is_none()
-                .then(|| format!("{id} will be probed on all its hosts {then}"))
-                .into_iter()
-                .collect();
-        };
+        match location {
+            Some(host) => self.consequences_for_running_group(group, &host, after),
+            None if old.is_some() => Vec::new(),
+            None if after.acts() && after.is_managed(id) && !after.is_stopped_by_operator(group) => {
+                vec![format!(
+                    "{id} will be probed on all its hosts and started if it is not running anywhere"
+                )]
+            }
+            None => vec![format!("{id} will be probed on all its hosts but not started")],
+        }
+    }
+
+    /// Describes the effect on a group of the new configuration whose resources are running on `host`.
+    fn consequences_for_running_group(&self, group: &Group, host: &HostId, after: &View<'_>) -> Vec<String> {
+        let id = &group.id;
+        let old = self.config.groups.get(id);
+        let may_stay = group.hosts().any(|own| own == host);
+
+        // A member with a new name may be a running resource that was renamed.
         let mut consequences = Vec::new();
-        let stays = group.hosts().any(|own| *own == host);
         for member in group.members.iter().filter(|member| !self.config.resources.contains_key(*member)) {
-            let Some(previous) = after.active_under_other_name(member, &host) else { continue };
+            let Some(previous) = after.active_under_other_name(member, host) else { continue };
             let mut text = format!("{member} is the same resource as {previous}, which is running on {host}");
-            if stays {
+            if may_stay {
                 text.push_str(&format!(
-                    "; it keeps running if its resource agent detects it with the new definition, \
-                         otherwise you must stop and start {id}"
+                    "; it keeps running if its resource agent detects it with the new definition, otherwise \
+                     you must stop and start {id}"
                 ));
             }
             consequences.push(text);
         }
-        if !stays && is_managed {
+
+        if !may_stay && after.acts() && after.is_managed(id) {
             consequences.push(format!(
-                "{id} will move away from {host}, which is no longer one of its hosts; it will be \
-                     stopped there as soon as one of its hosts can run it"
+                "{id} will move away from {host}, which is no longer one of its hosts; it will be stopped \
+                 there as soon as one of its hosts can run it"
             ));
-        } else if !stays {
+        } else if !may_stay {
             consequences.push(format!(
-                "{id} stays on {host} until it is managed again, although {host} is no longer one \
-                     of its hosts"
+                "{id} stays on {host} until it is managed again, although {host} is no longer one of its hosts"
             ));
         } else if old.is_some_and(|old| old.rules.level != group.rules.level) {
             consequences.push(format!(
-                "processes of {id} that are not part of its new level will be stopped on {host}, \
-                     then the missing ones will be started"
+                "processes of {id} that are not part of its new level will be stopped on {host}, then the \
+                 missing ones will be started"
             ));
         } else if old.is_none() && consequences.is_empty() {
             consequences.push(format!("{id} stays on {host}, where its resources are running"));

@@ -2,8 +2,10 @@
 //! the agent may exit. A resource that was seen stopped during the shutdown needs no off-proof, because the
 //! agent has guaranteed to start nothing more.
 
-use coordinatool_base::time::Now;
-use coordinatool_ha_model::config::Group;
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_model::reasons::WaitReason;
+
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::protocol::ToAgent;
 
@@ -11,15 +13,15 @@ use super::event::Effect;
 use super::machine::Engine;
 use super::parts::hosts::DepartureStage;
 use super::parts::resources::DefinitionId;
-use super::timers::Timer;
+use super::steps::Pass;
 
 impl Engine {
     /// Handles an agent's announcement that its host is shutting down.
     pub(super) fn host_leaves(&mut self, now: Now, id: &HostId) {
         self.hosts.begin_departure(id, now.mono);
         self.record_joined(id, None);
-        let comment = "the host is shutting down; its resources are being stopped first".to_owned();
-        self.record_event(now, "leaving", id.as_str(), None, Some(comment));
+        let comment = "the host is shutting down; its resources are being stopped first";
+        self.record_host_event(now, EventKind::Leaving, id, comment);
         self.assess_host(now, id);
         self.groups.touch_host(id);
     }
@@ -29,36 +31,48 @@ impl Engine {
     pub(super) fn release_hosts(&mut self, now: Now) {
         self.hosts.forget_departures_of_removed_hosts();
         for id in self.hosts.departing().clone() {
-            let Some(host) = self.hosts.get(&id) else { continue };
-            let Some(departure) =
-                host.departure.filter(|departure| departure.stage == DepartureStage::Leaving)
-            else {
-                continue;
-            };
-            let (Some(link), true) = (host.link(), host.is_up()) else { continue };
-            let ours = |definition: DefinitionId| {
-                self.view().acts()
-                    && self.view().group_of(definition).is_some_and(|group| self.view().is_managed(&group))
-            };
-            let there = self
-                .resources
-                .iter()
-                .filter_map(|(definition, entry)| Some((*definition, entry.on.get(&id)?)));
-            let left: Vec<(DefinitionId, bool)> = there
-                .filter(|(definition, known)| !known.was_seen_stopped(departure.since) && ours(*definition))
-                .map(|(definition, known)| {
-                    (definition, known.is_quiet() && known.requested_at < departure.since)
-                })
-                .collect();
-            if left.is_empty() {
-                self.hosts.release(&id);
-                self.record_watchdog(&id, None);
-                self.effect(Effect::Send { link, message: ToAgent::Leave });
-            }
-            for (definition, _) in left.into_iter().filter(|(_, needs_probe)| *needs_probe) {
-                self.probe(now, definition, &id);
+            self.release_host_if_empty(now, &id);
+        }
+    }
+
+    fn release_host_if_empty(&mut self, now: Now, id: &HostId) {
+        let Some(host) = self.hosts.get(id).filter(|host| host.is_up()) else { return };
+        let (Some(link), Some(departure)) = (host.link(), host.departure) else { return };
+        if departure.stage != DepartureStage::Leaving {
+            return;
+        }
+
+        let remaining = self.not_seen_stopped(id, departure.since);
+        if remaining.is_empty() {
+            self.hosts.release(id);
+            // An agent that has exited disarms its watchdog, so no manager may rely on that any more.
+            self.record_watchdog(id, None);
+            self.effect(Effect::Send { link, message: ToAgent::Leave });
+        }
+
+        // Only a probe that is sent after the announcement of the shutdown counts.
+        for definition in remaining {
+            let known = self.resources.known_on(definition, id);
+            if known.is_some_and(|known| known.is_quiet() && known.requested_at < departure.since) {
+                self.probe(now, definition, id);
             }
         }
+    }
+
+    /// Returns the managed definitions that no probe has found stopped on a host since its shutdown began.
+    fn not_seen_stopped(&self, host: &HostId, shutdown_began: Mono) -> Vec<DefinitionId> {
+        let view = self.view();
+        let mut remaining = Vec::new();
+        for (id, definition) in self.resources.iter() {
+            let Some(known) = definition.on.get(host) else { continue };
+            if !known.was_seen_stopped(shutdown_began)
+                && view.acts()
+                && view.group_of(*id).is_some_and(|group| view.is_managed(&group))
+            {
+                remaining.push(*id);
+            }
+        }
+        remaining
     }
 
     /// Handles an agent's confirmation that it will start nothing more before its host goes down.
@@ -66,8 +80,8 @@ impl Engine {
         let Some(since) = self.hosts.complete_departure(id) else { return };
         self.resources.host_left(id, since);
         self.store_shutdown(id);
-        let comment = "the host has shut down after its managed resources were stopped".to_owned();
-        self.record_event(now, "left", id.as_str(), None, Some(comment));
+        let comment = "the host has shut down after its managed resources were stopped";
+        self.record_host_event(now, EventKind::Left, id, comment);
         self.lose_link(now, id, "the host was shut down");
         self.assess_host(now, id);
     }
@@ -91,17 +105,19 @@ impl Engine {
     }
 
     /// Returns true while a group waits for its previous host to return from a shutdown (`shutdown_wait`).
-    pub(super) fn awaits_return(&mut self, now: Now, group: &Group, waits: &mut Vec<String>) -> bool {
-        let place = self.groups.get(&group.id).and_then(|entry| entry.place.clone());
-        let Some(host) = place else { return false };
+    pub(super) fn wait_for_host_to_return(&mut self, pass: &mut Pass<'_>) -> bool {
+        let Pass { now, group, .. } = *pass;
+        let Some(host) = self.groups.get(&group.id).and_then(|entry| entry.place.clone()) else {
+            return false;
+        };
         let Some(departure) = self.hosts.get(&host).and_then(|host| host.departure) else { return false };
         let until = departure.since + self.config.settings.shutdown_wait;
         if now.mono >= until {
             return false;
         }
-        let seconds = until.since(now.mono).as_secs_f64().ceil();
-        waits.push(format!("waiting another {seconds:.0} s for {host} to return from its shutdown"));
-        self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
+
+        pass.waits.push(WaitReason::HostMayReturn { host, seconds_left: pass.seconds_until(until) });
+        self.reconcile_by(group, until);
         true
     }
 }

@@ -1,6 +1,7 @@
 //! Checks fence devices before they are needed: each must work and must control the right machine.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, same_machine};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::state::Record;
@@ -44,33 +45,42 @@ impl Engine {
     /// Handles a message from a host: distrusts each fence level whose devices had all reported the host as
     /// off.
     pub(super) fn contradict_devices(&mut self, now: Now, host: &HostId) {
-        let off = self.fencing.refute_devices(host, now.mono, self.config.settings.heartbeat_interval);
-        if off.is_empty() {
+        let refuted = self.fencing.refute_devices(host, now.mono, self.config.settings.heartbeat_interval);
+        if refuted.is_empty() {
             return;
         }
         let Some(config) = self.hosts.get(host).and_then(|host| host.config.clone()) else { return };
-        for (level, devices) in config.fencing.iter().enumerate() {
-            let all = (0..devices.devices.len()).all(|device| off.contains(&DeviceSlot { level, device }));
-            let known = self.state.distrusted_devices.get(host);
-            let Some(device) = devices
-                .devices
-                .first()
-                .filter(|device| all && !known.is_some_and(|devices| devices.contains_key(&device.name)))
-            else {
-                continue;
-            };
-            let why = format!(
-                "fence device {} reports the host as off although it is running, so the device is \
-                     no longer used; check its plug or host name setting",
-                device.name
-            );
-            let device = Some(device.name.clone());
-            let comment = Some(why.clone());
-            self.state.record(Record::Distrusted { host: host.clone(), device, why: why.clone() });
-            self.record_event(now, "fence_device", host.as_str(), None, comment);
-            if self.view().levels(host).is_empty() {
-                self.distrust(now, host, why);
+
+        // One device of a level may rightly be off, such as one of two power supplies. A level is wrong only
+        // if all its devices are off while the host runs.
+        for (level, configured) in config.fencing.iter().enumerate() {
+            let is_wrong =
+                (0..configured.devices.len()).all(|device| refuted.contains(&DeviceSlot { level, device }));
+            if is_wrong && let Some(first) = configured.devices.first() {
+                self.distrust_device(now, host, &first.name);
             }
+        }
+    }
+
+    /// Stops using the fence level of a device that has reported a running host as off.
+    fn distrust_device(&mut self, now: Now, host: &HostId, name: &str) {
+        if self.state.distrusted_devices.get(host).is_some_and(|devices| devices.contains_key(name)) {
+            return;
+        }
+
+        let why = format!(
+            "fence device {name} reports the host as off although it is running, so the device is no longer \
+             used; check its plug or host name setting"
+        );
+        self.state.record(Record::Distrusted {
+            host: host.clone(),
+            device: Some(name.to_owned()),
+            why: why.clone(),
+        });
+        self.record_host_event(now, EventKind::FenceDevice, host, &why);
+
+        if self.view().levels(host).is_empty() {
+            self.distrust(now, host, why);
         }
     }
 
@@ -105,6 +115,7 @@ impl Engine {
         device.map_or_else(|| "(unknown)".to_owned(), |device| device.name.clone())
     }
 
+    /// Handles the result of a regular check of a fence device.
     pub(super) fn device_checked(
         &mut self,
         now: Now,
@@ -118,18 +129,23 @@ impl Engine {
             DeviceAnswer::TimedOut => Some(format!("fence device {name} is not responding")),
             _ => None,
         };
-        if self.fencing.device_checked(host, slot, problem.clone()) {
+
+        let has_changed = self.fencing.device_checked(host, slot, problem.clone());
+        if has_changed {
             let text = problem.unwrap_or_else(|| format!("fence device {name} is working again"));
-            self.record_event(now, "fence_device", host.as_str(), None, Some(text));
+            self.record_host_event(now, EventKind::FenceDevice, host, text);
         }
-        if self.hosts.is_up(host) {
-            match answer {
-                DeviceAnswer::On => self.hosts.checked_as_on(host, now.wall),
-                DeviceAnswer::Off | DeviceAnswer::OffWithoutWord => {
-                    self.fencing.suspect_device(host, slot, now.mono)
-                }
-                _ => {}
+
+        if !self.hosts.is_up(host) {
+            return;
+        }
+        match answer {
+            DeviceAnswer::On => self.hosts.checked_as_on(host, now.wall),
+            // The host may have just lost power. Only a later message from it shows that the device is wrong.
+            DeviceAnswer::Off | DeviceAnswer::OffWithoutWord => {
+                self.fencing.suspect_device(host, slot, now.mono)
             }
+            _ => {}
         }
     }
 

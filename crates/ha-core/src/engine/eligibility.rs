@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::{HostId, OrderId};
 use coordinatool_ha_model::process::Task;
-use coordinatool_ha_model::protocol::{Action, Operation, Refusal};
+use coordinatool_ha_model::protocol::{Action, Finished, Operation, Refusal};
 
 use super::machine::Engine;
 use super::timers::Timer;
@@ -15,91 +16,121 @@ use super::timers::Timer;
 /// How long a passed test permits a start. Also the retry delay for a failed test that has no interval.
 const TEST_VALIDITY: Duration = Duration::from_secs(60);
 
+/// Whether a test also runs its commands that clean up after the group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cleanup {
+    Run,
+    /// The group is active somewhere, or was tested on the host before.
+    Skip,
+}
+
 impl Engine {
     /// Returns true if the group has no test or recently passed it on the host. Starts the test if there is
     /// no valid pass.
-    pub(super) fn passes_test(&mut self, now: Now, group: &Group, host: &HostId) -> bool {
-        let verdict = self.eligibility.result(&group.id, host);
-        let passed = verdict.is_some_and(|verdict| {
-            verdict.failure.is_none() && !verdict.used && now.mono < verdict.at + TEST_VALIDITY
-        });
-        if !passed {
-            self.run_test(group, host, self.view().location(group).is_none());
+    pub(super) fn require_test(&mut self, now: Now, group: &Group, host: &HostId) -> bool {
+        if group.rules.test.is_none() {
+            return true;
         }
-        passed || group.rules.test.is_none()
+
+        let has_passed = self.eligibility.result(&group.id, host).is_some_and(|result| {
+            result.failure.is_none() && !result.used && now.mono < result.at + TEST_VALIDITY
+        });
+        if !has_passed {
+            let cleanup = if self.view().location(group).is_none() { Cleanup::Run } else { Cleanup::Skip };
+            self.run_test(group, host, cleanup);
+        }
+        has_passed
     }
 
     /// Repeats a group's test on its current host and on the hosts where the test failed.
     pub(super) fn repeat_tests(&mut self, now: Now, group: &Group, location: Option<&HostId>) {
-        let Some(test) = group.rules.test.as_ref().filter(|_| !self.view().is_stopped_by_operator(group))
-        else {
+        let Some(test) = &group.rules.test else { return };
+        if self.view().is_stopped_by_operator(group) {
             return;
-        };
+        }
         if let Some(host) = location {
             self.eligibility.use_result(&group.id, host, now.mono);
         }
+
         let interval = if test.interval.is_zero() { TEST_VALIDITY } else { test.interval };
         let mut due = Vec::new();
-        for (host, verdict) in self.eligibility.results(&group.id) {
-            if verdict.failure.is_none() && (test.interval.is_zero() || Some(host) != location) {
+        for (host, result) in self.eligibility.results(&group.id) {
+            let is_periodic = !test.interval.is_zero() && Some(host) == location;
+            if result.failure.is_none() && !is_periodic {
                 continue;
             }
-            match verdict.at + interval {
-                at if at <= now.mono => due.push(host.clone()),
-                at => self.timers.set_if_earlier(Timer::Group(group.id.clone()), at),
+
+            let repeat_at = result.at + interval;
+            if repeat_at <= now.mono {
+                due.push(host.clone());
+            } else {
+                self.timers.set_if_earlier(Timer::Group(group.id.clone()), repeat_at);
             }
         }
-        due.iter().for_each(|host| self.run_test(group, host, false));
+
+        for host in due {
+            self.run_test(group, &host, Cleanup::Skip);
+        }
     }
 
-    fn run_test(&mut self, group: &Group, host: &HostId, cleans_up: bool) {
-        let Some(test) = group.rules.test.as_ref().filter(|_| !self.eligibility.is_running(&group.id, host))
-        else {
+    fn run_test(&mut self, group: &Group, host: &HostId, cleanup: Cleanup) {
+        let Some(test) = &group.rules.test else { return };
+        if self.eligibility.is_running(&group.id, host) {
             return;
+        }
+
+        let cleanup_commands = match cleanup {
+            Cleanup::Run => test.cleanup.clone(),
+            Cleanup::Skip => Vec::new(),
         };
-        let task =
-            Task::Eligibility(test.checks.clone(), if cleans_up { test.cleanup.clone() } else { Vec::new() });
-        let resource = task.spec(format!("{} (test)", group.id).into(), &group.id);
+        let task = Task::Eligibility(test.checks.clone(), cleanup_commands);
         let operation = Operation {
-            resource,
+            resource: task.spec(format!("{} (test)", group.id).into(), &group.id),
             action: Action::Probe,
             timeout_ms: test.timeout.as_millis().try_into().ok(),
         };
+
         if let Some(order) = self.send_order(host, operation) {
             self.eligibility.test_begun(order, group.id.clone(), host.clone());
         }
     }
 
-    /// Records the result of an operation if it was a test. Returns false for any other operation.
-    pub(super) fn test_ended(
-        &mut self,
-        now: Now,
-        order: OrderId,
-        failure: impl FnOnce() -> Option<String>,
-    ) -> bool {
-        let Some((group, host)) = self.eligibility.test_of(order).cloned() else { return false };
-        let failure = failure();
-        if failure.is_some() != self.eligibility.failure(&group, &host).is_some() {
-            let event = if failure.is_some() { "test_failed" } else { "test_passed" };
-            self.record_event(now, event, group.as_str(), Some(&host), failure.clone());
-        }
-        self.eligibility.test_ended(order, failure, now.mono);
-        self.groups.touch(group);
-        true
+    /// Handles the result of a test.
+    pub(super) fn test_finished(&mut self, now: Now, finished: &Finished) {
+        let failure = if finished.outcome.succeeded() {
+            None
+        } else if finished.reason.is_empty() {
+            Some(finished.outcome.to_string())
+        } else {
+            Some(finished.reason.clone())
+        };
+        self.record_test_result(now, finished.order, failure);
     }
 
-    /// Handles an agent's refusal to run a test, and returns false if the operation was not a test. The usual
-    /// cause is that a test from an earlier connection is still running, so a refusal does not move a group
-    /// off its current host.
-    pub(super) fn test_refused(&mut self, now: Now, order: OrderId, why: &Refusal) -> bool {
-        let Some((group, host)) = self.eligibility.test_of(order) else { return false };
-        let is_there = self.config.groups.get(group).and_then(|group| self.view().location(group)).as_ref()
-            == Some(host);
-        let failure = if is_there {
+    fn record_test_result(&mut self, now: Now, order: OrderId, failure: Option<String>) {
+        let Some((group, host)) = self.eligibility.test_of(order).cloned() else { return };
+
+        let had_failed = self.eligibility.failure(&group, &host).is_some();
+        if failure.is_some() != had_failed {
+            let kind = if had_failed { EventKind::TestPassed } else { EventKind::TestFailed };
+            self.record_event(now, kind, group.as_str(), Some(&host), failure.clone());
+        }
+
+        self.eligibility.test_ended(order, failure, now.mono);
+        self.groups.touch(group);
+    }
+
+    /// Handles an agent's refusal to run a test. The usual cause is that a test from an earlier connection is
+    /// still running, so a refusal does not move a group off its current host.
+    pub(super) fn test_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
+        let Some((group, host)) = self.eligibility.test_of(order) else { return };
+        let location = self.config.groups.get(group).and_then(|group| self.view().location(group));
+
+        let failure = if location.as_ref() == Some(host) {
             self.eligibility.failure(group, host).cloned()
         } else {
             Some(format!("the agent refused to run the test: {why}"))
         };
-        self.test_ended(now, order, || failure)
+        self.record_test_result(now, order, failure);
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::{Epoch, HostId};
 use coordinatool_ha_model::protocol::{Rejected, VERSION, Welcome};
 use coordinatool_ha_model::state::Record;
@@ -17,22 +18,26 @@ impl Engine {
     /// Handles an agent that has registered this epoch or a higher one from another manager process. Raises
     /// this manager's epoch if that is allowed. Returns true if the registration should proceed.
     pub(super) fn raise_epoch(&mut self, now: Now, id: &HostId, welcome: &Welcome) -> bool {
-        let takeover = self.leadership.is_taking_over(id);
-        let ours = welcome.obeys.is_none_or(|manager| manager == self.leadership.manager());
-        if !ours && !takeover {
+        let is_takeover = self.leadership.is_taking_over(id);
+        let has_other_manager = welcome.obeys.is_some_and(|manager| manager != self.leadership.manager());
+        if has_other_manager && !is_takeover {
             // Leave the decision to the agent: it will reject the registration and name its manager.
             return true;
         }
+
+        // If the stored state is complete, a higher epoch can only come from a newer process of this manager.
         // With etcd it is safe to raise the epoch, because only the current leader can store it.
-        if *self.leadership.lost_state() == LostState::No && !takeover && !self.view().uses_etcd() {
+        if *self.leadership.lost_state() == LostState::No && !is_takeover && !self.view().uses_etcd() {
             self.superseded_by(now, id, welcome.sealed);
             self.refuse_host(now, id, Rejection::Unusable("another manager has taken over".to_owned()));
             return false;
         }
+
         self.begin_epoch(Epoch(welcome.sealed.0.saturating_add(1)));
+
+        // The other hosts are registered with the old epoch, so their reports are no longer proofs.
         let others: Vec<HostId> = self.hosts.keys().filter(|other| *other != id).cloned().collect();
         for other in others {
-            // The other hosts are registered with the old epoch, so their reports are no longer proofs.
             self.lose_link(now, &other, "reconnecting to register a higher epoch");
         }
         true
@@ -48,7 +53,7 @@ impl Engine {
                  has epoch {}",
                 self.state.epoch
             );
-            self.record_event(now, "superseded", "cluster", Some(host), Some(text));
+            self.record_event(now, EventKind::Superseded, "cluster", Some(host), Some(text));
             self.groups.touch_all();
         }
     }
@@ -70,37 +75,48 @@ impl Engine {
         self.unfence_all(now);
     }
 
+    /// Lets starts proceed without the hosts that a takeover has not reached.
+    pub(super) fn time_out_takeover(&mut self) {
+        self.leadership.time_out_takeover();
+        self.groups.touch_all();
+    }
+
     /// Records that this manager now uses `epoch`.
     pub(super) fn begin_epoch(&mut self, epoch: Epoch) {
         self.state.record(Record::Reign { manager: self.leadership.manager(), epoch });
     }
 
+    /// Handles an agent's rejection of the handshake.
     pub(super) fn rejected(&mut self, now: Now, id: &HostId, why: &Rejected) {
-        let why = match why {
-            Rejected::Version { agent } => {
-                format!("incompatible protocol versions: the agent uses {agent}, this manager uses {VERSION}")
-            }
-            Rejected::Cluster { cluster } => format!("the agent belongs to a different cluster, {cluster:?}"),
-            Rejected::Host { host } if is_same_host(host.as_str(), id.as_str()) => format!(
-                "the agent uses the host name {host}; start it with `--host {id}` \
-                     (COORDINATOOL_AGENT_OPTS in /etc/sysconfig/coordinatool-agent), or rename the \
-                     host to {host} in the configuration"
-            ),
-            Rejected::Host { host } => {
-                format!("the agent at this address belongs to a different host, {host}")
-            }
-            Rejected::Manager { .. } => return self.refuse_host(now, id, Rejection::OtherManager),
-            Rejected::Epoch { sealed } => {
-                if *self.leadership.lost_state() == LostState::No
-                    && *sealed > self.state.epoch
-                    && !self.leadership.is_taking_over(id)
-                {
-                    self.superseded_by(now, id, *sealed);
-                }
-                format!("another manager process has registered epoch {sealed} with the agent")
-            }
-            Rejected::NotStored(why) => format!("the agent cannot store this manager's epoch: {why}"),
-        };
-        self.refuse_host(now, id, Rejection::Unusable(why));
+        // If the stored state is complete, a higher epoch can only come from a manager that has replaced this
+        // one.
+        if let Rejected::Epoch { sealed } = why
+            && *sealed > self.state.epoch
+            && *self.leadership.lost_state() == LostState::No
+            && !self.leadership.is_taking_over(id)
+        {
+            self.superseded_by(now, id, *sealed);
+        }
+
+        self.refuse_host(now, id, explain_rejection(id, why));
     }
+}
+
+fn explain_rejection(id: &HostId, why: &Rejected) -> Rejection {
+    Rejection::Unusable(match why {
+        Rejected::Manager { .. } => return Rejection::OtherManager,
+        Rejected::Version { agent } => {
+            format!("incompatible protocol versions: the agent uses {agent}, this manager uses {VERSION}")
+        }
+        Rejected::Cluster { cluster } => format!("the agent belongs to a different cluster, {cluster:?}"),
+        Rejected::Host { host } if is_same_host(host.as_str(), id.as_str()) => format!(
+            "the agent uses the host name {host}; start it with `--host {id}` (COORDINATOOL_AGENT_OPTS in \
+             /etc/sysconfig/coordinatool-agent), or rename the host to {host} in the configuration"
+        ),
+        Rejected::Host { host } => format!("the agent at this address belongs to a different host, {host}"),
+        Rejected::Epoch { sealed } => {
+            format!("another manager process has registered epoch {sealed} with the agent")
+        }
+        Rejected::NotStored(why) => format!("the agent cannot store this manager's epoch: {why}"),
+    })
 }

@@ -13,10 +13,16 @@ impl Engine {
     /// Makes `chosen` a candidate host of a floating group. Other candidates remain until the group is proven
     /// stopped on them.
     pub(super) fn float_to(&mut self, now: Now, group: &Group, chosen: Option<&HostId>) {
-        for member in group.members.iter().filter(|_| group.rules.floats) {
+        if !group.rules.floats {
+            return;
+        }
+
+        for member in &group.members {
             let Some((id, definition)) = self.resources.definition_of(member) else { continue };
             let others: Vec<HostId> =
                 definition.on.keys().filter(|host| Some(*host) != chosen).cloned().collect();
+
+            // A new candidate is stored before any operation is sent to it.
             if let Some((definition, host)) = self.resources.float_to(id, chosen).zip(chosen) {
                 let spec = definition.spec.clone();
                 let identity = definition.identity.clone();
@@ -24,19 +30,26 @@ impl Engine {
                 self.groups.add_host(&group.id, host);
                 self.probe(now, id, host);
             }
-            others.iter().for_each(|host| self.settle_former(now, id, host));
+
+            for host in &others {
+                self.settle_former(now, id, host);
+            }
         }
     }
 
     /// Drops the former candidates other than `target`. Call this only when the start on `target` has all its
     /// proofs, so that later starts need no proof from hosts that are off.
     pub(super) fn drop_other_candidates(&mut self, definition: DefinitionId, target: &HostId) {
-        let all = self
-            .resources
-            .same_resource(definition)
-            .flat_map(|(id, entry)| entry.on.iter().map(move |on| (*id, on)));
-        let others = all.filter(|(_, (host, known))| *host != target && known.former && known.is_quiet());
-        for (id, host) in others.map(|(id, (host, _))| (id, host.clone())).collect::<Vec<_>>() {
+        let mut obsolete = Vec::new();
+        for (id, entry) in self.resources.same_resource(definition) {
+            for (host, known) in &entry.on {
+                if host != target && known.former && known.is_quiet() {
+                    obsolete.push((*id, host.clone()));
+                }
+            }
+        }
+
+        for (id, host) in obsolete {
             self.drop_candidate(id, &host);
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Goal, Progress};
+use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
@@ -13,15 +14,15 @@ use coordinatool_ha_model::status::Phase;
 use super::machine::Engine;
 use super::parts::fencing::{PowerKind, PowerOutcome};
 use super::timers::Timer;
+use super::view::View;
 use super::view::shared::Need;
 
 impl Engine {
     /// Updates the progress of every running command.
     pub(super) fn follow_goals(&mut self, now: Now) {
         for (id, goal) in self.commands.goals().clone() {
-            match self.progress(now, &goal) {
-                Some(progress) => self.set_progress(id, progress),
-                None => continue,
+            if let Some(progress) = self.follow_goal(now, &goal) {
+                self.set_progress(id, progress);
             }
         }
     }
@@ -32,175 +33,53 @@ impl Engine {
             self.commands.stop_following(id);
             return;
         };
-        if command.progress != progress {
-            let what = command.what.clone();
-            let by = command.by.clone();
-            let reason = command.reason.clone();
-            let at = command.at;
-            self.state.record(Record::Command { id, what, by, reason, at, progress: progress.clone() });
-        }
+
         if !matches!(progress, Progress::Running { .. }) {
             self.commands.stop_following(id);
         }
+        if command.progress != progress {
+            let record = command.with_progress(id, progress);
+            self.state.record(record);
+        }
     }
 
-    fn progress(&mut self, now: Now, goal: &Goal) -> Option<Progress> {
-        let done = |result: &str| Some(Progress::Done { result: result.to_owned() });
-        let gone = |name: &str| {
-            Some(Progress::Failed { reason: format!("{name} is no longer in the configuration") })
-        };
-        match goal {
+    /// Returns the progress toward a goal, and clears the destination of each move that has ended. Returns
+    /// `None` for a power command, because its power run reports the result.
+    fn follow_goal(&mut self, now: Now, goal: &Goal) -> Option<Progress> {
+        Some(match goal {
             Goal::Instant => done("done"),
-            Goal::Power(_) => None,
+            Goal::Power(_) => return None,
             Goal::All(goals) => {
-                let mut all = goals.iter().filter_map(|goal| self.progress(now, goal));
-                all.find(|progress| !matches!(progress, Progress::Done { .. })).or_else(|| done("done"))
+                let mut parts = goals.iter().filter_map(|goal| self.follow_goal(now, goal));
+                parts.find(|part| !matches!(part, Progress::Done { .. })).unwrap_or_else(|| done("done"))
             }
-            Goal::On { groups, host } => {
-                let mut waiting = Vec::new();
-                for id in groups {
-                    let Some(group) = self.config.groups.get(id).cloned() else { return gone(id.as_str()) };
-                    let phase = self.groups.get(id).map(|entry| entry.phase);
-                    let location = self.view().location(&group);
-                    if location.as_ref() == Some(host)
-                        && matches!(phase, Some(Phase::Running | Phase::Partial))
-                    {
-                        self.forget_destination(id, host);
-                        continue;
-                    }
-                    let flags = self.state.groups.get(id);
-                    if flags.is_none_or(|flags| flags.wanted_on.as_ref() != Some(host)) {
-                        let reason =
-                            format!("the move of {id} was cancelled by another command or by a failure");
-                        return Some(Progress::Failed { reason });
-                    }
-                    if let Err(why) = self.view().can_run_on(now, &group, host)
-                        && !why.is_brief()
-                        && location.as_ref() != Some(host)
-                    {
-                        self.forget_destination(id, host);
-                        return Some(Progress::Failed { reason: format!("{id}: {why}") });
-                    }
-                    if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
-                        self.forget_destination(id, host);
-                        return Some(Progress::Failed {
-                            reason: format!("{id}: {}", self.view().waits_of(id)),
-                        });
-                    }
-                    waiting.push(self.view().describe_group(id));
-                }
-                if waiting.is_empty() {
-                    done("done")
-                } else {
-                    Some(Progress::Running { doing: waiting.join("; ") })
-                }
+            Goal::On { groups, host } => self.follow_moves(now, groups, host),
+            Goal::Empty(host) => self.view().progress_of_emptying(host),
+            Goal::Up { group, resource } => self.view().progress_of_start(group, resource),
+            Goal::Down { group, resource } => self.view().progress_of_stop(group, resource),
+        })
+    }
+
+    /// Follows the moves of several groups to one host. The first move that fails ends the command.
+    fn follow_moves(&mut self, now: Now, groups: &[GroupId], host: &HostId) -> Progress {
+        let mut under_way = Vec::new();
+        for id in groups {
+            let Some(group) = self.config.groups.get(id) else { return not_configured(id) };
+
+            // This also clears the destination of a move that has failed, so that the group does not move
+            // unexpectedly much later.
+            let progress = self.view().progress_of_move(now, group, host);
+            if !matches!(progress, Progress::Running { .. }) {
+                self.forget_destination(id, host);
             }
-            Goal::Empty(host) => {
-                if !self.state.hosts.get(host).is_some_and(|flags| flags.deactivated) {
-                    return Some(Progress::Failed {
-                        reason: format!("{host} was activated again before all its groups had left"),
-                    });
-                }
-                if !self.hosts.is_up(host) {
-                    return done("done; the host is not connected");
-                }
-                let there: Vec<GroupId> = self
-                    .config
-                    .groups
-                    .values()
-                    .filter(|group| group.clone_of.is_none() || self.view().must_be_vacated(host))
-                    .filter(|group| self.view().is_managed(&group.id) && self.view().may_be_on(group, host))
-                    .map(|group| group.id.clone())
-                    .collect();
-                let moving = self.config.groups.values().filter(|group| {
-                    self.view().is_managed(&group.id)
-                        && group.clone_of.is_none()
-                        && group.hosts().any(|other| other == host)
-                        && self.groups.get(&group.id).is_some_and(|entry| {
-                            matches!(entry.phase, Phase::Planned | Phase::Starting | Phase::Stopping)
-                        })
-                });
-                let mut doing: Vec<String> =
-                    moving.map(|group| self.view().describe_group(&group.id)).collect();
-                doing.extend(there.iter().map(|id| self.view().describe_group(id)));
-                doing.dedup();
-                if there.is_empty() && doing.is_empty() {
-                    done("done")
-                } else {
-                    Some(Progress::Running { doing: doing.join("; ") })
-                }
-            }
-            Goal::Up { group, resource } => {
-                let Some(entry) = self.config.groups.get(group).cloned() else { return gone(group.as_str()) };
-                let location = self.view().location(&entry);
-                let runs = |name: &ResourceId| {
-                    location.as_ref().is_some_and(|host| {
-                        self.resources.known(name, host).is_some_and(|known| known.is_running())
-                    })
-                };
-                let phase = self.groups.get(group).map(|entry| entry.phase);
-                let whole = *resource == entry.root;
-                if !self.config.resources.contains_key(resource) {
-                    return gone(resource.as_str());
-                }
-                if runs(resource) && (!whole || phase == Some(Phase::Running)) {
-                    return done("running");
-                }
-                if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
-                    return Some(Progress::Failed {
-                        reason: format!("{group}: {}", self.view().waits_of(group)),
-                    });
-                }
-                if !self.view().is_managed(group) {
-                    return Some(Progress::Failed { reason: format!("{group} is not managed") });
-                }
-                if self
-                    .view()
-                    .need_for(&entry)
-                    .is_some_and(|need| matches!(need, Need::Unneeded | Need::Unmanaged))
-                {
-                    let reason = format!("{group} starts only when a managed parent runs on {}", entry.home);
-                    return Some(Progress::Failed { reason });
-                }
-                Some(Progress::Running { doing: self.view().describe_group(group) })
-            }
-            Goal::Down { group, resource } => {
-                let Some((id, definition)) = self.resources.definition_of(resource) else {
-                    return gone(resource.as_str());
-                };
-                let hosts: Vec<HostId> = definition.on.keys().cloned().collect();
-                let running =
-                    definition.on.values().any(|known| !known.is_stopped() && known.may_be_active());
-                let children = hosts
-                    .iter()
-                    .all(|host| self.view().children_are_down(resource, host) || !self.hosts.is_up(host));
-                // During a start, the latest probe still shows the resource as stopped. The resource may also
-                // be running under an older definition.
-                let mut definitions =
-                    self.resources.same_resource(id).filter(|(other, entry)| **other == id || !entry.current);
-                let here = definitions.any(|(_, entry)| !entry.here().is_empty());
-                if !running && !here && children {
-                    return done("stopped");
-                }
-                if !self.view().is_managed(group) {
-                    return Some(Progress::Failed { reason: format!("{group} is not managed") });
-                }
-                // The rest of the group may keep running, so the group's phase does not describe this
-                // resource.
-                let part = resource.as_str() != group.as_str();
-                let phase = self.groups.get(group).map(|entry| entry.phase);
-                let doing = match phase {
-                    _ if part && self.hsm.is_stopping(group) && !self.view().waits_of(group).is_empty() => {
-                        self.view().waits_of(group)
-                    }
-                    Some(Phase::Starting | Phase::Running | Phase::Partial) if part => {
-                        format!("{resource} is stopping")
-                    }
-                    _ => self.view().describe_group(group),
-                };
-                Some(Progress::Running { doing })
+
+            match progress {
+                Progress::Done { .. } => {}
+                Progress::Running { doing } => under_way.push(doing),
+                Progress::Failed { .. } => return progress,
             }
         }
+        running_unless_empty(&under_way)
     }
 
     /// Clears the destination that an operator chose for a group, after the group has reached it or cannot
@@ -216,7 +95,7 @@ impl Engine {
     }
 
     /// Completes the operator command that requested a power change or power query.
-    pub(super) fn power_command_over(
+    pub(super) fn complete_power_command(
         &mut self,
         now: Now,
         host: &HostId,
@@ -224,26 +103,26 @@ impl Engine {
         kind: PowerKind,
         outcome: &PowerOutcome,
     ) {
-        let reached = match kind {
+        let has_succeeded = match kind {
             PowerKind::Fence { .. } => *outcome == PowerOutcome::Off,
             PowerKind::On => *outcome == PowerOutcome::On,
             PowerKind::Query | PowerKind::WaitOut | PowerKind::Unfence => {
                 matches!(outcome, PowerOutcome::On | PowerOutcome::Off)
             }
         };
-        if reached && self.fencing.check(host).is_some_and(|check| !check.problems.is_empty()) {
-            // A failing fence device seems to work again. Check it now, so that its alert does not remain
-            // until the next regular check.
+
+        // A failing fence device seems to work again. Check it now, so that its alert does not remain until
+        // the next regular check.
+        if has_succeeded && self.fencing.check(host).is_some_and(|check| !check.problems.is_empty()) {
             self.timers.set_if_earlier(Timer::Devices(host.clone()), now.mono + Duration::from_secs(1));
         }
-        let progress = if reached {
+
+        let progress = if has_succeeded {
             Progress::Done { result: outcome.to_string() }
         } else if matches!(kind, PowerKind::Fence { .. }) {
-            Progress::Failed {
-                reason: format!("Fence operation failed. The host is not powered off. ({host}: {outcome})"),
-            }
+            failed(format!("Fence operation failed. The host is not powered off. ({host}: {outcome})"))
         } else {
-            Progress::Failed { reason: format!("{host}: {outcome}") }
+            failed(format!("{host}: {outcome}"))
         };
         self.set_progress(command, progress);
     }
@@ -251,19 +130,154 @@ impl Engine {
     /// Fails the running commands of a previous manager process that have no stored goal. Their stored flags
     /// still take effect, but their progress can no longer be tracked.
     pub(super) fn end_interrupted_commands(&mut self) {
-        let open: Vec<CommandId> = self
-            .state
-            .commands
-            .iter()
-            .filter(|(_, command)| matches!(command.progress, Progress::Running { .. }))
+        let running = self.state.commands.iter().filter(|(_, command)| command.is_running());
+        let untracked: Vec<CommandId> = running
             .map(|(id, _)| *id)
             .filter(|id| !self.state.goals.contains_key(id) && !self.state.jobs.contains_key(id))
             .collect();
-        for id in open {
+
+        for id in untracked {
             let reason = "the manager restarted and lost track of the command; the requested change remains \
-                     in effect, so check `ctool ha status`"
-                .to_owned();
-            self.set_progress(id, Progress::Failed { reason });
+                          in effect, so check `ctool ha status`";
+            self.set_progress(id, failed(reason.to_owned()));
         }
     }
+}
+
+/// The progress toward each kind of goal.
+impl View<'_> {
+    fn progress_of_move(&self, now: Now, group: &Group, destination: &HostId) -> Progress {
+        let id = &group.id;
+        let phase = self.phase(id);
+        let is_there = self.location(group).as_ref() == Some(destination);
+        if is_there && matches!(phase, Some(Phase::Running | Phase::Partial)) {
+            return done("done");
+        }
+
+        if self.group_flags(id).wanted_on.as_ref() != Some(destination) {
+            return failed(format!("the move of {id} was cancelled by another command or by a failure"));
+        }
+        if !is_there
+            && let Err(obstacle) = self.can_run_on(now, group, destination)
+            && !obstacle.is_brief()
+        {
+            return failed(format!("{id}: {obstacle}"));
+        }
+        if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
+            return failed(format!("{id}: {}", self.waits_of(id)));
+        }
+
+        Progress::Running { doing: self.describe_group(id) }
+    }
+
+    fn progress_of_emptying(&self, host: &HostId) -> Progress {
+        if self.is_active(host) {
+            return failed(format!("{host} was activated again before all its groups had left"));
+        }
+        if !self.hosts.is_up(host) {
+            return done("done; the host is not connected");
+        }
+
+        // A group that has stopped on the host is followed until it runs elsewhere.
+        let managed = self.config.groups.values().filter(|group| self.is_managed(&group.id));
+        let moving = managed.clone().filter(|group| {
+            group.clone_of.is_none()
+                && group.hosts().any(|other| other == host)
+                && matches!(self.phase(&group.id), Some(Phase::Planned | Phase::Starting | Phase::Stopping))
+        });
+
+        // Clones stay on a host that is only deactivated.
+        let remaining = managed
+            .filter(|group| group.clone_of.is_none() || self.must_be_vacated(host))
+            .filter(|group| self.may_be_on(group, host));
+
+        let mut under_way: Vec<String> =
+            moving.chain(remaining).map(|group| self.describe_group(&group.id)).collect();
+        under_way.dedup();
+        running_unless_empty(&under_way)
+    }
+
+    fn progress_of_start(&self, id: &GroupId, resource: &ResourceId) -> Progress {
+        let Some(group) = self.config.groups.get(id) else { return not_configured(id) };
+        if !self.config.resources.contains_key(resource) {
+            return not_configured(resource);
+        }
+
+        // Starting the root means starting the whole group.
+        let phase = self.phase(id);
+        let is_running = self.location(group).is_some_and(|host| self.resources.is_running(resource, &host));
+        if is_running && (*resource != group.root || phase == Some(Phase::Running)) {
+            return done("running");
+        }
+
+        if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
+            return failed(format!("{id}: {}", self.waits_of(id)));
+        }
+        if !self.is_managed(id) {
+            return failed(format!("{id} is not managed"));
+        }
+        if matches!(self.need_for(group), Some(Need::Unneeded | Need::Unmanaged)) {
+            return failed(format!("{id} starts only when a managed parent runs on {}", group.home));
+        }
+
+        Progress::Running { doing: self.describe_group(id) }
+    }
+
+    fn progress_of_stop(&self, group: &GroupId, resource: &ResourceId) -> Progress {
+        let Some((id, definition)) = self.resources.definition_of(resource) else {
+            return not_configured(resource);
+        };
+
+        let may_be_active = definition.on.values().any(|known| !known.is_stopped() && known.may_be_active());
+        let are_children_down = definition
+            .on
+            .keys()
+            .all(|host| self.children_are_down(resource, host) || !self.hosts.is_up(host));
+        // During a start, the latest probe still shows the resource as stopped. The resource may also be
+        // running under an older definition.
+        let is_on_a_host = self
+            .resources
+            .same_resource(id)
+            .any(|(other, entry)| (*other == id || !entry.current) && !entry.here().is_empty());
+        if !may_be_active && !is_on_a_host && are_children_down {
+            return done("stopped");
+        }
+
+        if !self.is_managed(group) {
+            return failed(format!("{group} is not managed"));
+        }
+        Progress::Running { doing: self.describe_stop(group, resource) }
+    }
+
+    fn describe_stop(&self, group: &GroupId, resource: &ResourceId) -> String {
+        if resource.as_str() == group.as_str() {
+            return self.describe_group(group);
+        }
+
+        // The rest of the group may keep running, so the group's phase does not describe this resource.
+        let is_waiting = self.groups.get(group).is_some_and(|entry| !entry.waits_for.is_empty());
+        if self.hsm.is_stopping(group) && is_waiting {
+            self.waits_of(group)
+        } else if matches!(self.phase(group), Some(Phase::Starting | Phase::Running | Phase::Partial)) {
+            format!("{resource} is stopping")
+        } else {
+            self.describe_group(group)
+        }
+    }
+}
+
+fn done(result: &str) -> Progress {
+    Progress::Done { result: result.to_owned() }
+}
+
+fn failed(reason: String) -> Progress {
+    Progress::Failed { reason }
+}
+
+fn not_configured(name: impl std::fmt::Display) -> Progress {
+    failed(format!("{name} is no longer in the configuration"))
+}
+
+fn running_unless_empty(activities: &[String]) -> Progress {
+    if activities.is_empty() { done("done") } else { Progress::Running { doing: activities.join("; ") } }
 }

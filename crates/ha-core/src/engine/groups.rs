@@ -1,107 +1,112 @@
 //! Reconciles a group: after every relevant event, examines the whole group and decides its next operations.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_model::ids::GroupId;
+use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
 use super::steps::Pass;
-use super::timers::Timer;
 use super::view::location::Place;
 
 impl Engine {
     /// Examines a group, sends the operations that it needs next, and updates its phase.
     pub(super) fn reconcile(&mut self, now: Now, id: &GroupId) {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
+        // A job may be waiting for this group to start or stop.
         if !self.groups.is_steady(id) {
             self.touch_jobs(now);
         }
+
         let mut waits = Vec::new();
         self.hsm.forget_stop(id);
         self.end_explained_refusals(&group);
-        let phase = self.next_steps(now, &group, &mut waits);
+        let phase = self.take_next_steps(&mut Pass { now, group: &group, waits: &mut waits });
         self.locate_mdts(now, &group);
+
         // No event marks this group when one of its many hosts or another group stops blocking it, so poll.
         if group.rules != Default::default() && !waits.is_empty() {
-            self.timers
-                .set_if_earlier(Timer::Group(id.clone()), now.mono + self.config.settings.heartbeat_interval);
+            self.reconcile_by(&group, now.mono + self.config.settings.heartbeat_interval);
         }
-        waits.sort();
-        waits.dedup();
-        let why = waits.join("; ");
-        let Some(was) = self.groups.reconciled(id, phase, waits, now) else { return };
+
+        let Some(previous) = self.groups.reconciled(id, phase, in_display_order(waits), now) else { return };
         self.follow_instance(now, &group, phase);
         self.touch_shared_dependents(&group);
-        if was != phase
-            && matches!(phase, Phase::Running | Phase::Partial)
-            && let Some(host) = self.view().location(&group)
-        {
-            self.reread_service_nodes_of(now, &group, &host);
-            self.schedule_protection_check(now, &host);
-        }
-        // Clear the destination here as well, because no command tracks the move after a manager restart.
+
         if matches!(phase, Phase::Running | Phase::Partial)
             && let Some(host) = self.view().location(&group)
         {
+            if phase != previous {
+                self.reread_service_nodes_of(now, &group, &host);
+                self.schedule_protection_check(now, &host);
+            }
+            // Clear the destination here as well, because no command tracks the move after a manager restart.
             self.forget_destination(id, &host);
         }
-        if was != phase {
-            let event = match phase {
-                Phase::Frozen => "frozen",
-                Phase::Failed if self.view().is_tried_again(now, &group) => "failed_everywhere",
-                Phase::Failed => "gave_up",
-                Phase::Running if was != Phase::Partial => "running",
-                _ => return,
-            };
-            let location = self.view().location(&group);
-            let why = (!why.is_empty()).then_some(why);
-            self.record_event(now, event, id.as_str(), location.as_ref(), why);
+
+        if phase != previous {
+            self.record_phase_change(now, &group, previous, phase);
         }
     }
 
-    fn next_steps(&mut self, now: Now, group: &Arc<Group>, waits: &mut Vec<String>) -> Phase {
-        let view = self.view();
-        let found = view.place(group);
-        if matches!(found, Place::Several) {
-            let places: Vec<String> = self
-                .view()
-                .members_by_host(group)
-                .iter()
-                .map(|(host, members)| {
-                    let names: Vec<&str> = members.iter().map(ResourceId::as_str).collect();
-                    format!("{} on {host}", names.join(", "))
-                })
-                .collect();
-            waits.push(format!(
-                "active on more than one host ({}); the manager will not act on the group until \
-                     you stop it manually on all hosts but one",
-                places.join("; ")
-            ));
-            return Phase::Frozen;
-        }
-        let location = if let Place::On(host) = found { Some(host.clone()) } else { None };
-        // Remember the host only if a member is actually running there, not if a start merely failed there.
-        let runs = |host: &HostId| {
-            group
-                .members
-                .iter()
-                .any(|member| self.resources.known(member, host).is_some_and(|known| known.is_running()))
+    /// Sends the operations that a group needs next, and returns its phase.
+    fn take_next_steps(&mut self, pass: &mut Pass<'_>) -> Phase {
+        let Pass { now, group, .. } = *pass;
+        let location = match self.view().place(group) {
+            Place::Nowhere => None,
+            Place::On(host) => Some(host.clone()),
+            Place::Several => {
+                // The manager cannot tell which host is the right one, so an operator must decide.
+                pass.waits
+                    .push(WaitReason::ActiveOnSeveralHosts { members: self.view().members_by_host(group) });
+                return Phase::Frozen;
+            }
         };
-        if let Some(location) = location.clone().filter(runs) {
-            self.groups.settle_on(&group.id, location);
+
+        // Remember the host only if a member is actually running there, not if a start merely failed there.
+        if let Some(host) = &location
+            && group.members.iter().any(|member| self.resources.is_running(member, host))
+        {
+            self.groups.settle_on(&group.id, host.clone());
         }
+
         if !self.view().acts() || !self.view().is_managed(&group.id) {
             self.groups.forget_place(&group.id);
             self.groups.plan_on(&group.id, location.as_ref());
-            return self.view().phase_of_unmanaged(group, location.as_ref());
+            return self.view().observed_phase(group, location.as_ref());
         }
+
         self.repeat_tests(now, group, location.as_ref());
         match location.or_else(|| self.view().location_in_error(group)) {
-            Some(location) => self.steps_at(&mut Pass { now, group, waits }, &location),
-            None => self.steps_from_nowhere(&mut Pass { now, group, waits }),
+            Some(host) => self.reconcile_on_host(pass, &host),
+            None => self.reconcile_without_host(pass),
         }
     }
+
+    /// Adds a group's new phase to the history, if the group has come up or needs attention.
+    fn record_phase_change(&mut self, now: Now, group: &Group, previous: Phase, phase: Phase) {
+        let view = self.view();
+        let kind = match phase {
+            Phase::Frozen => EventKind::Frozen,
+            Phase::Failed if view.is_tried_again(now, group) => EventKind::FailedEverywhere,
+            Phase::Failed => EventKind::GaveUp,
+            Phase::Running if previous != Phase::Partial => EventKind::Running,
+            _ => return,
+        };
+
+        let location = view.location(group);
+        let comment = Some(view.waits_of(&group.id)).filter(|waits| !waits.is_empty());
+        self.record_event(now, kind, group.id.as_str(), location.as_ref(), comment);
+    }
+}
+
+/// Sorts reasons as they are shown, and removes repetitions. Several members often wait for the same host.
+fn in_display_order(reasons: Vec<WaitReason>) -> Vec<WaitReason> {
+    let by_text: BTreeMap<String, WaitReason> =
+        reasons.into_iter().map(|reason| (reason.to_string(), reason)).collect();
+    by_text.into_values().collect()
 }

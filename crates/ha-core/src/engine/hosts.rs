@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, earlier};
+use coordinatool_ha_model::events::{EventDetail, EventKind};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::status::HostState;
 
@@ -12,15 +13,18 @@ use super::timers::Timer;
 use super::view::liveness::Assessment;
 
 impl Engine {
-    /// Updates the state of a host, drops a connection that has timed out, and sets the timer for the next assessment.
+    /// Updates the state of a host, drops a connection that has timed out, and sets the timer for the next
+    /// assessment.
     pub(super) fn assess_host(&mut self, now: Now, id: &HostId) {
         if let Some(silent) = self.view().heartbeat_timeout(id, now.mono) {
             self.lose_link(now, id, &format!("no heartbeat for {:.1} s", silent.as_secs_f64()));
         }
+
         let Some(Assessment { liveness, recheck_at }) = self.view().assess(id, now.mono) else { return };
-        if let Some(was) = self.hosts.set_liveness(id, &liveness, now) {
-            self.host_state_changed(now, id, was, &liveness);
+        if let Some(previous) = self.hosts.set_liveness(id, &liveness, now) {
+            self.host_state_changed(now, id, previous, &liveness);
         }
+
         let handshake_deadline = self.handshake_deadline(id);
         if handshake_deadline.is_some_and(|deadline| now.mono >= deadline) {
             return self.lose_link(now, id, "the agent did not complete the handshake in time");
@@ -33,25 +37,36 @@ impl Engine {
     /// Returns the time by which an established connection must have completed the epoch registration.
     fn handshake_deadline(&self, id: &HostId) -> Option<Mono> {
         let host = self.hosts.get(id)?;
-        matches!(host.link, Some((_, Stage::Greeting | Stage::Sealing)))
-            .then(|| host.dialled + self.config.settings.detection_time)
+        match host.link {
+            Some((_, Stage::Greeting | Stage::Sealing)) => {
+                Some(host.dialled + self.config.settings.detection_time)
+            }
+            _ => None,
+        }
     }
 
-    fn host_state_changed(&mut self, now: Now, id: &HostId, was: HostState, liveness: &Liveness) {
+    fn host_state_changed(&mut self, now: Now, id: &HostId, previous: HostState, liveness: &Liveness) {
+        // The next leader must not expect this host to respond.
         let state = liveness.state();
         if matches!(state, HostState::Off | HostState::Unseen) {
             self.record_joined(id, None);
         }
-        let event = match state {
-            HostState::Connected if was != HostState::Suspect => Some("connected"),
-            HostState::Lost => Some("lost"),
-            HostState::AgentDown => Some("agent_down"),
-            HostState::Refused => Some("refused"),
+
+        let kind = match state {
+            HostState::Connected if previous != HostState::Suspect => Some(EventKind::Connected),
+            HostState::Lost => Some(EventKind::Lost),
+            HostState::AgentDown => Some(EventKind::AgentDown),
+            HostState::Refused => Some(EventKind::Refused),
             _ => None,
         };
-        if let Some(event) = event {
-            self.record_event(now, event, id.as_str(), None, Some(liveness.to_string()));
+        if let Some(kind) = kind {
+            self.record_host_event(now, kind, id, liveness);
+            if let Liveness::DetectionExpired(silence) = liveness {
+                let silent_ms = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
+                self.detail_last_event(EventDetail::Silence { silent_ms });
+            }
         }
+
         self.groups.touch_host(id);
     }
 

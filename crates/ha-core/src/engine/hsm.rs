@@ -6,17 +6,21 @@
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::hsm::{HOLD_TIME, HsmAnswer, HsmError, HsmErrorKind, HsmRequest};
+use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_model::hsm::{
+    HOLD_TIME, HsmAnswer, HsmError, HsmErrorKind, HsmRequest, running_requests,
+};
 use coordinatool_ha_model::ids::{CommandId, HostId, ResourceId};
+use coordinatool_ha_model::reasons::{WaitReason, join};
 use coordinatool_ha_model::status::Phase;
 
 use super::event::Effect;
 use super::machine::Engine;
-use super::parts::hsm::{Drain, MAX_HOLD_AFTER_DRAIN, Stage};
+use super::parts::hsm::{Drain, DrainOrigin, MAX_HOLD_AFTER_DRAIN, Stage};
 use super::parts::jobs::Halt;
 use super::steps::Pass;
 use super::timers::Timer;
-use super::view::hsm::{hsm_mdts, running_requests, stops};
+use super::view::hsm::{hsm_mdts, stops};
 
 /// The reason why the MDTs stop waiting for a drain.
 enum DrainEnd {
@@ -28,17 +32,41 @@ enum DrainEnd {
     Failed(String),
 }
 
+impl DrainEnd {
+    fn describe(&self, system: &str, drain: &Drain, now: Now) -> String {
+        let seconds = now.mono.since(drain.began.mono).as_secs();
+        let left =
+            drain.running.map(|count| format!(", with {}", running_requests(count))).unwrap_or_default();
+
+        let why = match self {
+            Self::Complete => return format!("the HSM work of {system} was drained in {seconds} s"),
+            Self::ByClient => format!("the client had already stopped waiting{left}"),
+            Self::Skipped => format!("an operator skipped the drain{left}"),
+            Self::TimedOut => format!("the time ran out after {seconds} s{left}"),
+            Self::Failed(why) => why.clone(),
+        };
+        format!("the HSM work of {system} was not drained: {why}")
+    }
+}
+
 /// The checks before a stop.
 impl Engine {
-    /// Returns the phase of a group that must keep running until HSM work is drained, or `None` if it may stop.
-    pub(super) fn phase_while_draining(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Option<Phase> {
+    /// Drains HSM work before the planned stop of a group. Returns the group's phase while it must keep running,
+    /// or `None` if it may stop.
+    pub(super) fn drain_before_group_stop(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Option<Phase> {
         let group = pass.group;
-        self.awaits_drain(pass, &group.root).then(|| self.view().phase_of_unmanaged(group, Some(host)))
+        if self.wait_for_drain(pass, &group.root) {
+            Some(self.view().observed_phase(group, Some(host)))
+        } else {
+            None
+        }
     }
 
     /// Returns true if the planned stop of a resource must wait for a drain, and adds the reason to the status.
-    pub(super) fn awaits_drain(&mut self, pass: &mut Pass<'_>, resource: &ResourceId) -> bool {
-        let Some(waits) = self.drain_for(pass.now, pass.group, resource, false) else { return false };
+    pub(super) fn wait_for_drain(&mut self, pass: &mut Pass<'_>, resource: &ResourceId) -> bool {
+        let Some(waits) = self.drain_for(pass.now, pass.group, resource, DrainOrigin::Group) else {
+            return false;
+        };
         self.hsm.want_stop(&pass.group.id);
         let must_wait = !waits.is_empty();
         pass.waits.extend(waits);
@@ -51,8 +79,8 @@ impl Engine {
         let group =
             self.config.resources.get(resource).and_then(|found| self.config.groups.get(&found.group));
         let Some(group) = group.cloned() else { return Ok(()) };
-        match self.drain_for(now, &group, resource, true) {
-            Some(waits) if !waits.is_empty() => Err(Halt::Waits(waits.join("; "))),
+        match self.drain_for(now, &group, resource, DrainOrigin::Job) {
+            Some(waits) if !waits.is_empty() => Err(Halt::Waits(join(&waits, "; "))),
             _ => Ok(()),
         }
     }
@@ -64,8 +92,9 @@ impl Engine {
         now: Now,
         group: &Group,
         resource: &ResourceId,
-        is_for_job: bool,
-    ) -> Option<Vec<String>> {
+        origin: DrainOrigin,
+    ) -> Option<Vec<WaitReason>> {
+        // The stop of a failing MDT is part of a failover, which must not wait.
         let view = self.view();
         let affected = hsm_mdts(&self.config).filter(|mdt| stops(&self.config, resource, mdt.resource));
         let healthy: Vec<_> = affected
@@ -76,11 +105,13 @@ impl Engine {
         if healthy.is_empty() {
             return None;
         }
+
         let mut waits = Vec::new();
-        for (system, mdt, host, wait) in healthy {
-            if self.hsm.join(&system, (&mdt, &host), now, wait, is_for_job) {
+        for (system, mdt, host, time_limit) in healthy {
+            let has_begun = self.hsm.join(&system, (&mdt, &host), now, time_limit, origin);
+            if has_begun {
                 let comment = format!("holding and draining HSM work before {mdt} stops");
-                self.record_event(now, "hsm_draining", &system, None, Some(comment));
+                self.record_event(now, EventKind::HsmDraining, &system, None, Some(comment));
             }
             waits.extend(self.view().draining(&system));
         }
@@ -96,7 +127,7 @@ impl Engine {
     pub(super) fn locate_mdts(&mut self, now: Now, group: &Group) {
         let acts = self.view().acts();
         for mdt in hsm_mdts(&self.config).filter(|mdt| group.members.contains(mdt.resource)) {
-            let host = self.resources.running_on(mdt.resource).filter(|_| acts);
+            let host = if acts { self.resources.running_on(mdt.resource) } else { None };
             self.hsm.locate(mdt.system, mdt.resource, host, now.mono);
         }
     }
@@ -120,7 +151,7 @@ impl Engine {
                     "ending the hold on HSM work, although the MDTs have not stopped or moved within {} s",
                     MAX_HOLD_AFTER_DRAIN.as_secs()
                 );
-                self.record_event(now, "hsm_hold_overdue", &system, None, Some(comment));
+                self.record_event(now, EventKind::HsmHoldOverdue, &system, None, Some(comment));
             }
         }
     }
@@ -132,27 +163,37 @@ impl Engine {
         }
         let systems = &self.config.file_systems;
         self.hsm.retain(|name| systems.get(name).is_some_and(|system| system.hsm.is_some()));
+
         let draining = self.hsm.iter().filter(|(_, entry)| entry.drain.is_some());
         for system in draining.map(|(system, _)| system.clone()).collect::<Vec<_>>() {
-            let Some(drain) = self.hsm.drain(&system) else { continue };
-            let is_needed = self.view().needs_hold(&system, drain);
-            if let Some(outcome) = drain.outcome.clone() {
-                for command in self.view().commands_of(drain) {
-                    self.hsm.note(command, &system, outcome.clone());
-                }
-            }
-            if !is_needed {
-                self.hsm.end_drain(&system, now.mono);
-            }
+            self.follow_drain(now, &system);
         }
+
         for (file_system, request) in self.hsm.begin_calls(now.mono) {
             let hsm = self.config.file_systems.get(&file_system).and_then(|system| system.hsm.as_ref());
             let daemons = hsm.map(|hsm| hsm.daemons.clone()).unwrap_or_default();
             self.effect(Effect::CallHsm { file_system, daemons, request });
         }
+
         match self.hsm.next_deadline() {
             Some(at) => self.timers.set(Timer::Hsm, at),
             None => self.timers.cancel(&Timer::Hsm),
+        }
+    }
+
+    /// Passes the outcome of a drain to the commands that caused it, and ends the drain if no MDT needs it.
+    fn follow_drain(&mut self, now: Now, system: &str) {
+        let Some(drain) = self.hsm.drain(system) else { return };
+        let is_needed = self.view().needs_hold(system, drain);
+
+        if let Some(outcome) = drain.outcome.clone() {
+            for command in self.view().commands_of(drain) {
+                self.hsm.note(command, system, outcome.clone());
+            }
+        }
+
+        if !is_needed {
+            self.hsm.end_drain(system, now.mono);
         }
     }
 
@@ -178,7 +219,7 @@ impl Engine {
         };
         match answer {
             Ok(HsmAnswer { running: 0, .. }) => self.end_draining(now, system, DrainEnd::Complete),
-            Ok(HsmAnswer { is_held_for_stop: true, .. }) if drain.is_for_job => {
+            Ok(HsmAnswer { is_held_for_stop: true, .. }) if drain.origin == DrainOrigin::Job => {
                 self.end_draining(now, system, DrainEnd::ByClient);
             }
             Ok(_) | Err(HsmError { kind: HsmErrorKind::Unavailable, .. }) => self.touch_drained(now, system),
@@ -191,10 +232,13 @@ impl Engine {
             return;
         }
         let (event, comment) = match error {
-            None => ("hsm_resumed", "the manager's hold on HSM work has ended".to_owned()),
+            None => (EventKind::HsmResumed, "the manager's hold on HSM work has ended".to_owned()),
             Some(HsmError { message, .. }) => {
                 let seconds = HOLD_TIME.as_secs();
-                ("hsm_not_resumed", format!("cannot end the hold: {message}; it expires within {seconds} s"))
+                (
+                    EventKind::HsmNotResumed,
+                    format!("cannot end the hold: {message}; it expires within {seconds} s"),
+                )
             }
         };
         self.record_event(now, event, system, None, Some(comment));
@@ -202,17 +246,19 @@ impl Engine {
 
     fn reconcile_answered(&mut self, now: Now, system: &str, error: Option<HsmError>) {
         let Some(entry) = self.hsm.get(system) else { return };
-        let is_repeated = entry.not_reconciled.is_some();
+        let had_failed = entry.not_reconciled.is_some();
         let Some(HsmError { kind, message }) = error else {
             self.hsm.reconcile_answered(system, now, None);
             let comment = "the HSM daemon is reconciling its requests with the MDTs".to_owned();
-            return self.record_event(now, "hsm_reconciling", system, None, Some(comment));
+            return self.record_event(now, EventKind::HsmReconciling, system, None, Some(comment));
         };
+
+        // A daemon that does not support the request is not asked again, and raises no alert.
         let text = format!("cannot start an HSM reconciliation after the start of an MDT: {message}");
         let is_final = kind == HsmErrorKind::Unsupported;
-        self.hsm.reconcile_answered(system, now, (!is_final).then(|| text.clone()));
-        if is_final || !is_repeated {
-            self.record_event(now, "hsm_not_reconciled", system, None, Some(text));
+        self.hsm.reconcile_answered(system, now, if is_final { None } else { Some(text.clone()) });
+        if is_final || !had_failed {
+            self.record_event(now, EventKind::HsmNotReconciled, system, None, Some(text));
         }
     }
 
@@ -222,20 +268,13 @@ impl Engine {
 
     /// Lets the MDTs stop, and records why.
     fn end_draining(&mut self, now: Now, system: &str, end: DrainEnd) {
-        let Some(Drain { began, running, .. }) = self.hsm.drain(system) else { return };
-        let seconds = now.mono.since(began.mono).as_secs();
-        let left = running.map_or_else(String::new, |count| format!(", with {}", running_requests(count)));
-        let event = if matches!(end, DrainEnd::Complete) { "hsm_drained" } else { "hsm_not_drained" };
+        let Some(drain) = self.hsm.drain(system) else { return };
+        let outcome = end.describe(system, drain, now);
+        let kind =
+            if matches!(end, DrainEnd::Complete) { EventKind::HsmDrained } else { EventKind::HsmNotDrained };
         let is_expected = !matches!(end, DrainEnd::TimedOut | DrainEnd::Failed(_));
-        let not_drained = |why: String| format!("the HSM work of {system} was not drained: {why}");
-        let outcome = match end {
-            DrainEnd::Complete => format!("the HSM work of {system} was drained in {seconds} s"),
-            DrainEnd::ByClient => not_drained(format!("the client had already stopped waiting{left}")),
-            DrainEnd::Skipped => not_drained(format!("an operator skipped the drain{left}")),
-            DrainEnd::TimedOut => not_drained(format!("the time ran out after {seconds} s{left}")),
-            DrainEnd::Failed(why) => not_drained(why),
-        };
-        self.record_event(now, event, system, None, Some(outcome.clone()));
+
+        self.record_event(now, kind, system, None, Some(outcome.clone()));
         self.hsm.end_draining(system, now, outcome, is_expected);
         self.touch_drained(now, system);
     }

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_model::ids::{GroupId, HostId};
 use coordinatool_ha_model::status::HostState;
 
 use super::machine::Engine;
@@ -21,40 +22,46 @@ impl Engine {
         if self.commands.interrupted_moves().is_empty() || !self.view().acts() {
             return;
         }
+
         for (id, interrupted) in self.commands.interrupted_moves().clone() {
-            let wanted = self.state.groups.get(&id).and_then(|flags| flags.wanted_on.as_ref());
-            let group = self.config.groups.get(&id).cloned();
-            let is_there = |host: &HostId| {
-                group.as_ref().and_then(|group| self.view().location(group)).as_ref() == Some(host)
-            };
+            let wanted_on = self.view().group_flags(&id).wanted_on;
             match interrupted {
-                InterruptedMove::Open(host) if wanted != Some(&host) => {
-                    self.commands.forget_move(&id);
+                InterruptedMove::Open(destination) if wanted_on.as_ref() == Some(&destination) => {
+                    self.abandon_move_if_impossible(now, id, destination);
                 }
-                InterruptedMove::Open(host) => {
-                    let Some(group) =
-                        group.as_ref().filter(|_| self.view().is_managed(&id) && !is_there(&host))
-                    else {
-                        continue;
+                InterruptedMove::Open(_) => self.commands.forget_move(&id),
+                InterruptedMove::GivenUp { destination, .. } => {
+                    // The alert ends with a new move, with the group's removal, or with its arrival.
+                    let is_resolved = match self.config.groups.get(&id) {
+                        Some(group) => {
+                            wanted_on.is_some() || self.view().location(group) == Some(destination)
+                        }
+                        None => true,
                     };
-                    let Err(why) = self.view().can_run_on(now, group, &host) else { continue };
-                    if self.may_change_soon(now, &host) {
-                        continue;
+                    if is_resolved {
+                        self.commands.forget_move(&id);
                     }
-                    self.forget_destination(&id, &host);
-                    let comment =
-                        format!("the move was interrupted by a manager restart and cannot continue: {why}");
-                    self.record_event(now, "move_given_up", id.as_str(), Some(&host), Some(comment));
-                    self.commands.give_up_move(id, host, why.to_string(), now.wall);
                 }
-                InterruptedMove::GivenUp { destination: host, .. }
-                    if wanted.is_some() || group.is_none() || is_there(&host) =>
-                {
-                    self.commands.forget_move(&id);
-                }
-                InterruptedMove::GivenUp { .. } => {}
             }
         }
+    }
+
+    fn abandon_move_if_impossible(&mut self, now: Now, id: GroupId, destination: HostId) {
+        let view = self.view();
+        let Some(group) = self.config.groups.get(&id) else { return };
+        if !view.is_managed(&id) || view.location(group).as_ref() == Some(&destination) {
+            return;
+        }
+        let Err(obstacle) = view.can_run_on(now, group, &destination) else { return };
+        if self.may_change_soon(now, &destination) {
+            return;
+        }
+
+        self.forget_destination(&id, &destination);
+        let comment =
+            format!("the move was interrupted by a manager restart and cannot continue: {obstacle}");
+        self.record_event(now, EventKind::MoveGivenUp, id.as_str(), Some(&destination), Some(comment));
+        self.commands.give_up_move(id, destination, obstacle, now.wall);
     }
 
     /// Returns true if a host that cannot run a group now may become able to shortly.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::ids::{HostId, LinkId};
 use coordinatool_ha_model::protocol::{
-    Action, FromAgent, Hello, Seal, ToAgent, Unfinished, VERSION, Welcome,
+    Action, Finished, FromAgent, Hello, ResourceSpec, Seal, ToAgent, Unfinished, VERSION, Welcome,
 };
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::status::HostState;
@@ -13,7 +13,7 @@ use coordinatool_ha_model::status::HostState;
 use super::event::{ConnectError, Effect};
 use super::machine::Engine;
 use super::monitors::spread;
-use super::parts::hosts::{HostEntry, Rejection, Stage};
+use super::parts::hosts::{Rejection, Stage};
 use super::timers::Timer;
 
 /// The upper limit for the time to establish a connection.
@@ -88,21 +88,23 @@ impl Engine {
 
     pub(super) fn disconnected(&mut self, now: Now, link: LinkId, error: &ConnectError) {
         let Some(id) = self.hosts.links().get(&link).cloned() else { return };
-        let quick = self.hosts.is_up(&id);
+        let was_up = self.hosts.is_up(&id);
         self.drop_link(now, &id, false);
         if let ConnectError::Untrusted(_) = error {
             self.note_no_connection(now, &id, error);
         }
-        self.schedule_dial(now, &id, quick);
-        self.accept_silence_as_off(now, &id, true);
+
+        // Reconnect at once after a working connection, but back off if handshakes keep failing.
+        self.schedule_dial(now, &id, was_up);
+        self.accept_silence(now, &id);
         self.assess_host(now, &id);
     }
 
     /// Handles a response from a host's address. This revokes an off-proof if the connection attempt began
     /// after the proof was obtained.
     fn kernel_answered(&mut self, now: Now, id: &HostId) {
-        let later = |host: &HostEntry| host.off.as_ref().is_some_and(|off| host.dialled > off.read);
-        if self.hosts.get(id).is_some_and(later) {
+        let Some(host) = self.hosts.get(id) else { return };
+        if host.off.as_ref().is_some_and(|off| host.dialled > off.read) {
             self.seen_on(now, id, "but its address is responding");
         }
     }
@@ -156,101 +158,141 @@ impl Engine {
     /// Dispatches a message from an agent.
     pub(super) fn received(&mut self, now: Now, link: LinkId, message: FromAgent) {
         let Some(id) = self.hosts.links().get(&link).cloned() else { return };
-        let Some(stage) = self.hosts.get(&id).and_then(|host| host.link).map(|(_, stage)| stage) else {
-            return;
-        };
+        let Some((_, stage)) = self.hosts.get(&id).and_then(|host| host.link) else { return };
+
         match (stage, message) {
-            (Stage::Greeting, FromAgent::Welcome(welcome)) => self.welcomed(now, &id, link, welcome),
+            (_, FromAgent::Heartbeat { number }) => self.heartbeat_received(now, &id, link, number),
+            (Stage::Up, message) => self.received_while_up(now, &id, link, message),
+
+            (Stage::Greeting, FromAgent::Welcome(welcome)) => self.welcome_received(now, &id, link, welcome),
             (Stage::Greeting | Stage::Sealing, FromAgent::Rejected(why)) => self.rejected(now, &id, &why),
             (Stage::Sealing, FromAgent::Sealed { epoch, unfinished, started })
                 if epoch == self.state.epoch =>
             {
-                self.add_started(&id, &started);
-                self.reread_nids_of(now, &id);
-                self.sealed(now, &id, link, unfinished);
-                self.schedule_protection_check(now, &id);
+                self.epoch_registered(now, &id, link, &unfinished, &started);
             }
-            (_, FromAgent::Heartbeat { number }) => {
-                self.hosts.heartbeat_received(&id, number, now.mono);
-                self.sign_of_life(now, &id);
-                if self.view().lease(&id).is_some() {
-                    self.effect(Effect::Send { link, message: ToAgent::Acknowledge { number } });
-                }
-                let settled = self.hosts.get(&id).is_some_and(|host| {
-                    host.state == HostState::Connected && self.timers.is_set(&Timer::Host(id.clone()))
-                });
-                if !settled {
-                    self.assess_host(now, &id);
-                }
-            }
-            (Stage::Up, FromAgent::Armed) if !self.hosts.departing().contains(&id) => {
-                self.record_watchdog(&id, self.view().watchdog(&id))
-            }
-            (Stage::Up, FromAgent::Leaving) => self.host_leaves(now, &id),
-            (Stage::Up, FromAgent::Left) => self.host_left(now, &id),
-            (Stage::Up, FromAgent::Finished(finished)) => {
-                self.sign_of_life(now, &id);
-                match finished.action {
-                    Action::Query => self.query_answered(now, finished),
-                    Action::Change => self.step_finished(now, &id, link, finished),
-                    _ => self.finished(now, &id, link, finished),
-                }
-            }
-            (Stage::Up, FromAgent::Emptied { order, .. }) => {
-                self.sign_of_life(now, &id);
-                self.step_emptied(now, order);
-                self.emptied(now, &id, order);
-            }
-            (Stage::Up, FromAgent::Refused { order, reason }) => {
-                self.sign_of_life(now, &id);
-                self.query_refused(now, order, &reason);
-                self.step_refused(now, order, &reason);
-                self.order_refused(now, &id, order, &reason);
-            }
+
             // Ignore messages that are left over from an earlier stage or invalid in this one.
             _ => {}
         }
     }
 
-    fn welcomed(&mut self, now: Now, id: &HostId, link: LinkId, welcome: Welcome) {
-        if welcome.host != *id {
-            let why = format!("the agent at this address belongs to a different host, {}", welcome.host);
-            return self.refuse_host(now, id, Rejection::Unusable(why));
+    /// Dispatches a message from an agent with which this manager's epoch is registered.
+    fn received_while_up(&mut self, now: Now, id: &HostId, link: LinkId, message: FromAgent) {
+        match message {
+            FromAgent::Armed if !self.hosts.departing().contains(id) => {
+                self.record_watchdog(id, self.view().watchdog(id));
+            }
+            FromAgent::Leaving => self.host_leaves(now, id),
+            FromAgent::Left => self.host_left(now, id),
+            FromAgent::Finished(finished) => {
+                self.sign_of_life(now, id);
+                self.result_received(now, id, link, finished);
+            }
+
+            // These two messages do not name the kind of their operation. Each handler ignores an operation
+            // that is not its own.
+            FromAgent::Emptied { order, .. } => {
+                self.sign_of_life(now, id);
+                self.step_emptied(now, order);
+                self.last_process_exited(now, id, order);
+            }
+            FromAgent::Refused { order, reason } => {
+                self.sign_of_life(now, id);
+                self.query_refused(now, order, &reason);
+                self.step_refused(now, order, &reason);
+                self.operation_refused(now, id, order, &reason);
+            }
+
+            _ => {}
         }
-        if welcome.sealed.0 > self.state.epoch.0.saturating_add(MAX_EPOCH_LEAD) {
-            let why = format!("the agent reports epoch {}, which is implausibly high", welcome.sealed);
-            return self.refuse_host(now, id, Rejection::Unusable(why));
+    }
+
+    fn result_received(&mut self, now: Now, id: &HostId, link: LinkId, finished: Finished) {
+        match finished.action {
+            Action::Query => self.query_answered(now, finished),
+            Action::Change => self.step_finished(now, id, link, finished),
+            _ => self.operation_finished(now, id, link, finished),
         }
-        let other = welcome.obeys.is_some_and(|manager| manager != self.leadership.manager());
-        if other && self.hosts.get(id).is_some_and(|host| host.seen) && !self.leadership.is_taking_over(id) {
-            // The agent was registered with this manager before, so an operator has confirmed a takeover by
-            // the other manager.
+    }
+
+    fn heartbeat_received(&mut self, now: Now, id: &HostId, link: LinkId, number: u64) {
+        self.hosts.heartbeat_received(id, number, now.mono);
+        self.sign_of_life(now, id);
+
+        // A self-protected host keeps feeding its watchdog only while its heartbeats are acknowledged.
+        if self.view().lease(id).is_some() {
+            self.effect(Effect::Send { link, message: ToAgent::Acknowledge { number } });
+        }
+
+        // Most heartbeats change nothing. The host's timer then makes the next assessment.
+        let is_connected = self.hosts.get(id).is_some_and(|host| host.state == HostState::Connected);
+        if !is_connected || !self.timers.is_set(&Timer::Host(id.clone())) {
+            self.assess_host(now, id);
+        }
+    }
+
+    /// Handles an agent's first message, and asks the agent to register this manager's epoch.
+    fn welcome_received(&mut self, now: Now, id: &HostId, link: LinkId, welcome: Welcome) {
+        if let Some(rejection) = self.check_welcome(id, &welcome) {
+            return self.refuse_host(now, id, rejection);
+        }
+
+        // If the agent was registered with this manager before and now has another one, an operator has
+        // confirmed a takeover by that manager.
+        let other_manager = welcome.obeys.filter(|manager| *manager != self.leadership.manager());
+        let was_ours = self.hosts.get(id).is_some_and(|host| host.seen);
+        if other_manager.is_some() && was_ours && !self.leadership.is_taking_over(id) {
             self.superseded_by(now, id, welcome.sealed);
         }
+
+        // The agent accepts only an epoch that is higher than that of any other manager process.
         self.compare_batches(now, id, &welcome);
-        if welcome.sealed >= self.state.epoch
-            && welcome.sealed_by != Some(self.leadership.run())
-            && !self.raise_epoch(now, id, &welcome)
-        {
+        let is_epoch_taken =
+            welcome.sealed >= self.state.epoch && welcome.sealed_by != Some(self.leadership.run());
+        if is_epoch_taken && !self.raise_epoch(now, id, &welcome) {
             return;
         }
-        if let Some(replaced) = welcome.obeys.filter(|_| other && self.leadership.is_taking_over(id)) {
+
+        if let Some(replaced) = other_manager
+            && self.leadership.is_taking_over(id)
+        {
             self.store_replaced_manager(replaced);
         }
         let takeover = self.leadership.is_taking_over(id) || self.missed_takeover(id, &welcome);
+
+        // The host is running, which ends the evidence that it was off or had shut down. These steps compare
+        // the new boot id with the previous one, so they come before the agent's facts are replaced.
         self.doubt_shutdowns_after_reboot(id, &welcome);
         self.handle_reported_boot(now, id, &welcome);
         self.host_returns(id);
         let lease = self.view().lease(id);
-        let stored = self.state.watchdogs.get(id).map(|armed| armed.lease);
-        self.hosts.renew_lease(id, &welcome.boot, lease, stored);
+        let stored_lease = self.state.watchdogs.get(id).map(|armed| armed.lease);
+        self.hosts.renew_lease(id, &welcome.boot, lease, stored_lease);
+
         self.hosts.begin_sealing(id, link, welcome.into());
         self.sign_of_life(now, id);
+
+        // No manager may rely on a changed watchdog until the agent has confirmed that it is armed.
         if self.state.watchdogs.get(id) != self.view().watchdog(id).as_ref() {
             self.record_watchdog(id, None);
         }
+
         let seal = Seal { epoch: self.state.epoch, takeover };
         self.effect(Effect::Send { link, message: ToAgent::Seal(seal) });
+    }
+
+    /// Returns why the agent that has sent a `Welcome` cannot be used, if it cannot.
+    fn check_welcome(&self, id: &HostId, welcome: &Welcome) -> Option<Rejection> {
+        if welcome.host != *id {
+            let why = format!("the agent at this address belongs to a different host, {}", welcome.host);
+            return Some(Rejection::Unusable(why));
+        }
+        if welcome.sealed.0 > self.state.epoch.0.saturating_add(MAX_EPOCH_LEAD) {
+            let why = format!("the agent reports epoch {}, which is implausibly high", welcome.sealed);
+            return Some(Rejection::Unusable(why));
+        }
+        None
     }
 
     pub(super) fn refuse_host(&mut self, now: Now, id: &HostId, rejection: Rejection) {
@@ -261,11 +303,25 @@ impl Engine {
         self.groups.touch_host(id);
     }
 
-    fn sealed(&mut self, now: Now, id: &HostId, link: LinkId, unfinished: Vec<Unfinished>) {
-        let lost = self.hosts.values().any(|host| host.lost_at.is_some() && host.off.is_none());
-        if lost && self.view().outside_blast_radius(now).is_some() {
+    /// Completes the handshake. From now on, the agent accepts no operation of an older manager.
+    fn epoch_registered(
+        &mut self,
+        now: Now,
+        id: &HostId,
+        link: LinkId,
+        unfinished: &[Unfinished],
+        started: &[ResourceSpec],
+    ) {
+        self.add_started(id, started);
+        self.reread_nids_of(now, id);
+
+        // This host may be the first to return from an outage. Record the outage while it is still visible,
+        // so that the other hosts get time to reconnect before they are fenced.
+        let is_any_lost = self.hosts.values().any(|host| host.lost_at.is_some() && host.off.is_none());
+        if is_any_lost && self.view().widespread_outage(now).is_some() {
             self.hosts.note_cut_off(now.mono);
         }
+
         self.hosts.sealed(id, link, now.mono);
         if self.leadership.take_over_host(id) {
             self.groups.touch_all();
@@ -276,27 +332,32 @@ impl Engine {
         self.delete_replaced_managers(id);
         self.host_joined(now, id);
         self.cancel_fence_retry(now, id);
+
+        // Nothing from an earlier connection is a proof. Operations that are still running block new proofs,
+        // whichever manager has requested them.
         self.forget_knowledge(now, id);
-        for left in unfinished {
-            match left.action {
+        for operation in unfinished {
+            match operation.action {
                 Action::Query => {}
-                Action::Change => self.note_unfinished_step(now, id, &left),
-                _ => self.note_unfinished(now, id, &left),
+                Action::Change => self.note_unfinished_step(now, id, operation),
+                _ => self.note_unfinished(now, id, operation),
             }
         }
+
         self.assess_host(now, id);
         self.unfence_if_needed(now, id);
         self.identify_machine(id);
-        let definitions: Vec<_> = self
-            .resources
-            .iter()
-            .filter(|(_, definition)| definition.on.contains_key(id))
-            .map(|(definition, _)| *definition)
-            .collect();
-        for definition in definitions {
-            self.probe(now, definition, id);
-        }
+        self.probe_all_on(now, id);
         self.groups.touch_host(id);
+        self.schedule_protection_check(now, id);
+    }
+
+    /// Probes every definition that has a host as a candidate.
+    fn probe_all_on(&mut self, now: Now, host: &HostId) {
+        let on_host = self.resources.iter().filter(|(_, definition)| definition.on.contains_key(host));
+        for definition in on_host.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.probe(now, definition, host);
+        }
     }
 
     /// Revokes the off-proof of a host whose agent responds. If the host has not rebooted, the proof was

@@ -1,15 +1,19 @@
 //! The engine's state and its event dispatch.
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::command::Denial;
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::events::{DetailedEvent, EventDetail, EventKind};
 use coordinatool_ha_model::fencing::DeviceAnswer;
-use coordinatool_ha_model::ids::{CallId, Epoch, HostId};
+use coordinatool_ha_model::ids::{CallId, Epoch, HostId, ReplyToken};
+use coordinatool_ha_model::jobs::task::ListingQuery;
 use coordinatool_ha_model::state::{Event as HistoryEvent, Record, State};
 
 use super::event::{Effect, Effects, Event, Start};
 use super::parts::answers::Answers;
 use super::parts::commands::Commands;
 use super::parts::eligibility::Eligibility;
+use super::parts::event_details::EventDetails;
 use super::parts::fencing::{Caller, Fencing};
 use super::parts::groups::Groups;
 use super::parts::hosts::{Hosts, OffEvidence};
@@ -23,6 +27,10 @@ use super::parts::service_nodes::Nids;
 use super::parts::stored::Stored;
 use super::timers::{Timer, Timers};
 use super::view::View;
+
+/// Reconciling a group can mark other groups, for example by fencing a shared host. It rarely marks itself
+/// again, so a few rounds for each event suffice.
+const MAX_RECONCILE_ROUNDS: usize = 8;
 
 /// Decides which resources to start, stop and move, and which hosts to fence.
 #[derive(Debug)]
@@ -43,6 +51,9 @@ pub struct Engine {
     pub(super) hsm: HsmState,
     pub(super) answers: Answers,
     pub(super) timers: Timers,
+    event_details: EventDetails,
+    /// Why the last operator command was rejected, if it was.
+    pub(super) last_denial: Option<Denial>,
     /// The effects of the current event.
     effects: Vec<Effect>,
 }
@@ -54,14 +65,19 @@ impl Engine {
         let new_manager = start.new_manager;
         let epoch = Epoch(start.state.epoch.0.saturating_add(1));
         let mut engine = Self::idle(now, start, Resources::default());
+
         engine.detach_copy(new_manager);
         engine.begin_epoch(epoch);
         engine.resume_clock(now);
         let mode = if engine.leadership.manages() { "manage mode" } else { "observe mode" };
-        engine.record_event(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
+        let comment = format!("epoch {epoch}, {mode}");
+        engine.record_event(now, EventKind::ManagerStarted, "cluster", None, Some(comment));
+
         engine.groups.configure(&engine.config, now);
         engine.identify_candidates();
         engine.apply_configuration(now);
+
+        // Continue where the previous manager process has stopped.
         engine.load_absent_hosts();
         engine.begin_succession(now);
         engine.recover_intents(now);
@@ -69,6 +85,7 @@ impl Engine {
         engine.resume_jobs(now);
         engine.commands.resume_moves(&engine.state);
         engine.schedule_maintenance(now);
+
         engine.settle(now);
         engine.drain_effects(effects);
         engine
@@ -93,6 +110,8 @@ impl Engine {
             hsm: HsmState::default(),
             answers: Answers::default(),
             timers: Timers::default(),
+            event_details: EventDetails::default(),
+            last_denial: None,
             effects: Vec::new(),
         }
     }
@@ -118,11 +137,50 @@ impl Engine {
     /// Processes one event and appends the resulting records and effects. The caller must deliver all
     /// received messages before [`Event::Tick`].
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
+        let is_tick = event == Event::Tick;
+        self.process_input(now, is_tick, effects, |engine| engine.dispatch(now, event));
+    }
+
+    /// Like [`Self::handle`] with an [`Event::Query`], for a query that the released event cannot hold.
+    pub fn handle_listing_query(
+        &mut self,
+        now: Now,
+        token: ReplyToken,
+        host: &HostId,
+        query: &ListingQuery,
+        effects: &mut Effects,
+    ) {
+        self.process_input(now, false, effects, |engine| {
+            engine.forward_query(token, host, |name| query.operation(name));
+        });
+    }
+
+    /// Runs the handler of an input, between the steps that every input needs.
+    fn process_input(
+        &mut self,
+        now: Now,
+        is_tick: bool,
+        effects: &mut Effects,
+        handler: impl FnOnce(&mut Self),
+    ) {
         self.notice_clock_step(now);
-        let paused = self.notice_pause(now);
+        let was_paused = self.notice_pause(now);
+
+        handler(self);
+
         // Run timers only on a tick or after a pause, so that a backlog of messages is not mistaken for
         // missed heartbeats.
-        let time = paused || event == Event::Tick;
+        if is_tick || was_paused {
+            while let Some(timer) = self.timers.pop_due(now.mono) {
+                self.timer_fired(now, timer);
+            }
+        }
+
+        self.settle(now);
+        self.drain_effects(effects);
+    }
+
+    fn dispatch(&mut self, now: Now, event: Event) {
         match event {
             Event::Connected { link } => self.connected(now, link),
             Event::ConnectFailed { link, error } => self.connect_failed(now, link, &error),
@@ -130,17 +188,14 @@ impl Engine {
             Event::Received { link, message } => self.received(now, link, message),
             Event::Fenced { call, answer } => self.device_answered(now, call, answer),
             Event::Request(request) => self.requested(now, request),
-            Event::Query { token, host, query } => self.forward_query(token, &host, &query),
+            Event::Query { token, host, query } => {
+                self.forward_query(token, &host, |name| query.operation(name))
+            }
             Event::HsmAnswered { file_system, request, answer } => {
                 self.hsm_answered(now, &file_system, request, answer);
             }
             Event::Tick => {}
         }
-        while time && let Some(timer) = self.timers.due(now.mono) {
-            self.timer_fired(now, timer);
-        }
-        self.settle(now);
-        self.drain_effects(effects);
     }
 
     /// Returns the time by which the caller must deliver the next [`Event::Tick`].
@@ -151,6 +206,17 @@ impl Engine {
     /// Returns the durable state, including all records that the engine has produced so far.
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// Adds its structured details to an event of [`Self::state`], if this manager process has recorded it.
+    pub fn detailed_event(&self, event: &HistoryEvent) -> DetailedEvent {
+        DetailedEvent { stored: event.clone(), detail: self.event_details.of(event).cloned() }
+    }
+
+    /// Returns why the last [`Event::Request`] was rejected, or `None` if it was accepted. Its
+    /// [`Effect::Reply`] has the same information as one text.
+    pub fn last_denial(&self) -> Option<&Denial> {
+        self.last_denial.as_ref()
     }
 
     /// Returns the active configuration.
@@ -173,20 +239,12 @@ impl Engine {
     fn timer_fired(&mut self, now: Now, timer: Timer) {
         match timer {
             Timer::Dial(host) => self.dial(now, &host),
-            Timer::Host(host) => {
-                self.accept_silence_as_off(now, &host, false);
-                self.assess_host(now, &host);
-                self.unfence_if_needed(now, &host);
-                self.groups.touch_unsteady(&host);
-            }
+            Timer::Host(host) => self.host_timer_fired(now, &host),
             Timer::Monitor(definition, host) => self.monitor_due(now, definition, &host),
             Timer::Group(group) => self.groups.touch(group),
             Timer::Power(host) => self.drive_power(now, &host, None),
             Timer::Devices(host) => self.check_devices(now, &host),
-            Timer::Takeover => {
-                self.leadership.time_out_takeover();
-                self.groups.touch_all();
-            }
+            Timer::Takeover => self.time_out_takeover(),
             Timer::Succession => self.end_succession(),
             Timer::Jobs => self.follow_jobs(now),
             Timer::ServiceNodes => self.poll_service_nodes(now),
@@ -195,6 +253,14 @@ impl Engine {
             Timer::Clock => self.record_clock_if_needed(now),
             Timer::Maintenance => self.end_maintenance(now),
         }
+    }
+
+    /// A host has one timer for all its deadlines, so this checks each of them.
+    fn host_timer_fired(&mut self, now: Now, host: &HostId) {
+        self.accept_silence_if_due(now, host);
+        self.assess_host(now, host);
+        self.unfence_if_needed(now, host);
+        self.groups.touch_unsteady(host);
     }
 
     fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
@@ -208,9 +274,7 @@ impl Engine {
 
     /// Reconciles all marked groups until none remain, then runs the checks that follow every event.
     fn settle(&mut self, now: Now) {
-        // Reconciling a group can mark other groups, for example by fencing a shared host. It rarely marks
-        // itself again, so a few rounds suffice.
-        for _ in 0..8 {
+        for _ in 0..MAX_RECONCILE_ROUNDS {
             let touched = self.groups.take_touched();
             if touched.is_empty() {
                 break;
@@ -219,6 +283,7 @@ impl Engine {
                 self.reconcile(now, &group);
             }
         }
+
         self.stop_retired_processes(now);
         self.release_hosts(now);
         self.power_on_fenced(now);
@@ -245,19 +310,37 @@ impl Engine {
     pub(super) fn record_event(
         &mut self,
         now: Now,
-        event: &str,
+        kind: EventKind,
         object: &str,
         host: Option<&HostId>,
         comment: Option<String>,
     ) {
-        self.record_event_by(now, event, object, host, "manager", comment);
+        self.record_event_by(now, kind, object, host, HistoryEvent::BY_MANAGER, comment);
+    }
+
+    /// Adds an event about a host to the history.
+    pub(super) fn record_host_event(
+        &mut self,
+        now: Now,
+        kind: EventKind,
+        host: &HostId,
+        comment: impl ToString,
+    ) {
+        self.record_event(now, kind, host.as_str(), None, Some(comment.to_string()));
+    }
+
+    /// Adds structured details to the event that was recorded last.
+    pub(super) fn detail_last_event(&mut self, detail: EventDetail) {
+        if let Some(event) = self.state.events.back() {
+            self.event_details.insert(event, detail);
+        }
     }
 
     /// Adds an event to the history, attributed to `by`.
     pub(super) fn record_event_by(
         &mut self,
         now: Now,
-        event: &str,
+        kind: EventKind,
         object: &str,
         host: Option<&HostId>,
         by: &str,
@@ -265,7 +348,7 @@ impl Engine {
     ) {
         self.state.record(Record::Event(HistoryEvent {
             at: now.wall.0,
-            event: event.to_owned(),
+            event: kind.as_str().to_owned(),
             object: object.to_owned(),
             host: host.cloned(),
             by: by.to_owned(),

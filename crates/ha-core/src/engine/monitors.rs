@@ -16,6 +16,7 @@ const IDLE_HOST_INTERVAL_FACTOR: u32 = 6;
 /// The number of time slots in a monitor cycle. Groups share slots, because a separate wake-up per group
 /// would cost more than its monitors.
 const MONITOR_SLOTS: u32 = 100;
+const MIN_MONITOR_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Maps a name to a fixed offset within `interval`, so that periodic work is spread over time.
 pub(super) fn spread(name: &str, interval: Duration) -> Duration {
@@ -38,10 +39,13 @@ fn hash_offset(name: impl Iterator<Item = u8>, interval: Duration) -> Duration {
 /// offsets, a burst of work is spread out again within one cycle, and slow responses do not lengthen the
 /// cycle.
 pub(super) fn next_in_cycle(now: Mono, interval: Duration, place: Duration) -> Mono {
-    let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-    let cycle = nanos(interval).max(1);
-    let since = (now.0 % cycle + cycle - nanos(place) % cycle) % cycle;
-    now + Duration::from_nanos(cycle - since)
+    let cycle = nanoseconds(interval).max(1);
+    let since_last = (now.0 % cycle + cycle - nanoseconds(place) % cycle) % cycle;
+    now + Duration::from_nanos(cycle - since_last)
+}
+
+fn nanoseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 impl Engine {
@@ -66,12 +70,14 @@ impl Engine {
         }
     }
 
+    /// Sends the periodic monitor of a running resource, or the periodic probe of any other.
     pub(super) fn monitor_due(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
         if self.is_overdue(now, definition, host) {
             self.lose_link(now, host, "reconnecting because the result of an operation is overdue");
         }
         let Some(entry) = self.resources.get(&definition) else { return };
         let Some(known) = entry.on.get(host) else { return };
+
         // Probe even if an operation is unfinished: an agent that restarted during a start needs a probe to
         // adopt the remaining processes as the resource.
         if known.pending.is_none() && self.hosts.is_up(host) {
@@ -86,6 +92,7 @@ impl Engine {
             };
             self.order(now, definition, host, action);
         }
+
         self.schedule_probe(now, definition, host);
     }
 
@@ -97,20 +104,21 @@ impl Engine {
         sent: &PendingOperation,
         finished: &Finished,
     ) -> bool {
-        let succeeded = matches!(sent.action, Action::Monitor { .. })
+        let has_succeeded = matches!(sent.action, Action::Monitor { .. })
             && finished.outcome.succeeded()
             && !finished.unfinished;
-        let is_alone = self.resources.named(&finished.resource).count() == 1;
-        let Some(group) = self
-            .view()
-            .group_of(sent.definition)
-            .filter(|group| succeeded && is_alone && self.groups.is_steady(group))
-        else {
-            return false;
-        };
-        if !self.resources.confirm_running(sent, finished, now.mono) {
+        // Other definitions with the same name may be waiting for their turn.
+        let is_only_definition = self.resources.named(&finished.resource).count() == 1;
+        if !has_succeeded || !is_only_definition {
             return false;
         }
+
+        let Some(group) = self.view().group_of(sent.definition) else { return false };
+        if !self.groups.is_steady(&group) || !self.resources.confirm_running(sent, finished, now.mono) {
+            return false;
+        }
+
+        // A steady group is reconciled once in each monitor cycle, when the monitor of its root ends.
         if group.as_str() == finished.resource.as_str() {
             self.groups.touch(group);
         }
@@ -120,16 +128,16 @@ impl Engine {
     /// Probes the other definitions with the same name that are due. They had to wait, because an agent runs
     /// one operation per name at a time.
     pub(super) fn probe_same_name(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
-        let Some(name) = self.resources.get(&definition).map(|definition| &definition.spec.id) else {
-            return;
-        };
-        let named = self.resources.named(name);
-        let due = |other: &DefinitionId| {
-            let known = self.resources.known_on(*other, host);
-            *other != definition
-                && known.is_some_and(|known| now.mono.since(known.received_at) >= self.interval(*other, host))
-        };
-        let due: Vec<DefinitionId> = named.filter(due).collect();
+        let Some(entry) = self.resources.get(&definition) else { return };
+
+        let mut due = Vec::new();
+        for other in self.resources.named(&entry.spec.id).filter(|other| *other != definition) {
+            let Some(known) = self.resources.known_on(other, host) else { continue };
+            if now.mono.since(known.received_at) >= self.interval(other, host) {
+                due.push(other);
+            }
+        }
+
         for other in due {
             self.monitor_due(now, other, host);
         }
@@ -137,16 +145,21 @@ impl Engine {
 
     /// Returns the probe or monitor interval of a definition on a host.
     fn interval(&self, definition: DefinitionId, host: &HostId) -> Duration {
-        let settings = &self.config.settings;
-        let Some(entry) = self.resources.get(&definition) else { return settings.monitor_interval };
-        let resource = self.config.resources.get(&entry.spec.id).filter(|_| entry.current);
+        let default = self.config.settings.monitor_interval;
+        let Some(entry) = self.resources.get(&definition) else { return default };
+
+        let resource = if entry.current { self.config.resources.get(&entry.spec.id) } else { None };
+        let configured = resource.and_then(|resource| resource.monitor_interval);
         let advised =
             entry.on.get(host).and_then(|known| known.advised_interval_ms).map(Duration::from_millis);
-        let own = resource.and_then(|resource| resource.monitor_interval).or(advised);
-        let interval = own.unwrap_or(settings.monitor_interval).max(Duration::from_millis(10));
-        let elsewhere = entry.on.iter().any(|(other, known)| known.is_here() && other != host);
-        let managed = || self.view().group_of(definition).is_some_and(|group| self.view().is_managed(&group));
-        if elsewhere && managed() && self.view().acts() {
+        let interval = configured.or(advised).unwrap_or(default).max(MIN_MONITOR_INTERVAL);
+
+        let view = self.view();
+        let is_elsewhere = entry.on.iter().any(|(other, known)| known.is_here() && other != host);
+        if is_elsewhere
+            && view.acts()
+            && view.group_of(definition).is_some_and(|group| view.is_managed(&group))
+        {
             interval * IDLE_HOST_INTERVAL_FACTOR
         } else {
             interval

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::multi_mount::{Disk, DiskQuery, ProtectionReport};
 use coordinatool_ha_model::ocf::Recovery;
@@ -17,7 +18,7 @@ use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::status::Failure;
 
 use super::machine::Engine;
-use super::parts::operations::QueryOrigin;
+use super::parts::operations::{QueryError, QueryOrigin};
 use super::timers::Timer;
 
 /// How often the protection is read again, in order to detect manual changes.
@@ -31,7 +32,7 @@ impl Engine {
     /// Blocks all starts of a resource, because its disk has refused a start on `host`. `user` describes who is
     /// using the disk.
     pub(super) fn start_refused_by_disk(&mut self, now: Now, name: &ResourceId, host: &HostId, user: &str) {
-        self.record_event(now, "disk_in_use", name.as_str(), Some(host), Some(user.to_owned()));
+        self.record_event(now, EventKind::DiskInUse, name.as_str(), Some(host), Some(user.to_owned()));
         let Some(resource) = self.config.resources.get(name) else { return };
 
         let failure = Failure {
@@ -96,7 +97,12 @@ impl Engine {
     }
 
     /// Handles the result of a check. For a disk that could not be read, the previous result remains.
-    pub(super) fn protection_answered(&mut self, now: Now, host: &HostId, answer: Result<String, String>) {
+    pub(super) fn protection_answered(
+        &mut self,
+        now: Now,
+        host: &HostId,
+        answer: Result<String, QueryError>,
+    ) {
         let report = answer.ok().and_then(|answer| serde_json::from_str::<ProtectionReport>(&answer).ok());
         let Some(report) = report else {
             return self.timers.set_if_earlier(Timer::Protection(host.clone()), now.mono + RETRY_DELAY);

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::{HostId, LinkId, OrderId, ResourceId};
 use coordinatool_ha_model::multi_mount::{Disk, zfs};
 use coordinatool_ha_model::ocf::{Outcome, Recovery};
 use coordinatool_ha_model::protocol::{Action, Finished, Operation, Order, Refusal, ToAgent, Unfinished};
+use coordinatool_ha_model::status::Failure;
 
 use super::event::Effect;
 use super::failures::Fault;
@@ -23,6 +25,9 @@ const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(600);
 /// two seconds later, and reports the result.
 const KILL_TIME: Duration = Duration::from_secs(5);
 
+/// The number of heartbeat intervals after which a stop that the agent refused is sent again.
+const REFUSED_STOP_RETRY_HEARTBEATS: u32 = 5;
+
 impl Engine {
     /// Sends an operation to a host's agent. Returns false if it cannot be sent now. Panics if a start lacks
     /// a required proof.
@@ -33,32 +38,35 @@ impl Engine {
         host: &HostId,
         action: Action,
     ) -> bool {
-        let changes = matches!(action, Action::Start | Action::Stop);
         if self.leadership.superseded().is_some() {
             return false;
         }
-        assert!(
-            !changes || self.view().acts(),
-            "a manager that only observes must not start or stop resources"
-        );
+
+        // Every start and stop passes here. If a bug in a caller breaks one of these rules, a crash of the
+        // manager is better than a double mount.
+        if matches!(action, Action::Start | Action::Stop) {
+            assert!(self.view().acts(), "a manager that only observes must not start or stop resources");
+        }
         if action == Action::Start {
             let missing = self.view().missing_for_start(definition, host, now.mono);
             assert!(missing.is_empty(), "attempted a start with missing proofs: {missing:?}");
         }
-        if self.is_busy(definition, host) {
+
+        let Some(entry) = self.resources.get(&definition) else { return false };
+        if !entry.on.contains_key(host)
+            || self.is_busy(definition, host)
+            || self.view().has_retired_with_same_name(entry, host)
+        {
             return false;
         }
-        let Some(entry) = self.resources.get(&definition).filter(|entry| {
-            entry.on.contains_key(host) && !self.view().has_retired_with_same_name(entry, host)
-        }) else {
-            return false;
-        };
+
         let operation = Operation {
             resource: (*entry.spec).clone(),
             action,
             timeout_ms: self.timeout_of(definition, action),
         };
         let Some(id) = self.send_order(host, operation) else { return false };
+
         let sent = PendingOperation { host: host.clone(), definition, action, at: now.mono };
         self.resources.order_sent(id, &sent, now.wall);
         self.operations.order_sent(id, sent);
@@ -101,13 +109,12 @@ impl Engine {
     }
 
     /// Handles the result of a start, stop, probe, monitor or test.
-    pub(super) fn finished(&mut self, now: Now, host: &HostId, link: LinkId, finished: Finished) {
-        let why = || {
-            if finished.reason.is_empty() { finished.outcome.to_string() } else { finished.reason.clone() }
-        };
-        if self.test_ended(now, finished.order, || (!finished.outcome.succeeded()).then(why)) {
-            return;
+    pub(super) fn operation_finished(&mut self, now: Now, host: &HostId, link: LinkId, finished: Finished) {
+        if self.eligibility.test_of(finished.order).is_some() {
+            return self.test_finished(now, &finished);
         }
+
+        // The agent keeps the result of a start or stop until the manager confirms it.
         if matches!(finished.action, Action::Start | Action::Stop) {
             self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![finished.order] } });
         }
@@ -120,56 +127,69 @@ impl Engine {
         let sent = self.operations.end_order(finished.order, host);
         if !finished.unfinished {
             // Another definition with the same name may have waited for this operation.
-            self.emptied(now, host, finished.order);
+            self.last_process_exited(now, host, finished.order);
         }
-        let deadline = self.unfinished_deadline(now);
-        let Some(sent) = sent else {
-            // The engine no longer tracks this operation, so only a new probe shows its effect.
-            if finished.unfinished {
-                self.resources.limit_unfinished(host, finished.order, deadline);
+
+        match sent {
+            Some(sent) => self.pending_operation_finished(now, &sent, &finished),
+            None => {
+                // The engine no longer tracks this operation, so only a new probe shows its effect.
+                if finished.unfinished {
+                    self.resources.limit_unfinished(host, finished.order, self.unfinished_deadline(now));
+                }
+                self.probe_by_name(now, host, &finished.resource);
             }
-            return self.probe_by_name(now, host, &finished.resource);
-        };
-        if self.accept_unchanged_monitor(now, &sent, &finished) {
+        }
+    }
+
+    fn pending_operation_finished(&mut self, now: Now, sent: &PendingOperation, finished: &Finished) {
+        if self.accept_unchanged_monitor(now, sent, finished) {
             return;
         }
-        let definition =
-            self.resources.get(&sent.definition).filter(|definition| definition.on.contains_key(host));
-        let Some(name) = definition.map(|definition| definition.spec.id.clone()) else { return };
-        self.resources.order_finished(&sent, &finished, deadline);
+        let Some(name) = self.name_on_candidate(sent) else { return };
+
+        self.resources.order_finished(sent, finished, self.unfinished_deadline(now));
         match sent.action {
-            Action::Probe | Action::Monitor { .. } => self.monitored(now, &sent, &finished),
-            Action::Start => self.start_finished(now, &sent, &name, &finished),
-            Action::Stop => self.stop_finished(now, &sent, &name, &finished),
+            Action::Probe | Action::Monitor { .. } => self.monitor_finished(now, sent, finished),
+            Action::Start => self.start_finished(now, sent, &name, finished),
+            Action::Stop => self.stop_finished(now, sent, &name, finished),
             Action::Query | Action::Change => {}
         }
         self.touch_definition(sent.definition);
     }
 
+    /// Returns the name of an operation's resource, unless its host is no longer a candidate.
+    fn name_on_candidate(&self, sent: &PendingOperation) -> Option<ResourceId> {
+        let definition = self.resources.get(&sent.definition)?;
+        if definition.on.contains_key(&sent.host) { Some(definition.spec.id.clone()) } else { None }
+    }
+
     fn start_finished(&mut self, now: Now, sent: &PendingOperation, name: &ResourceId, finished: &Finished) {
         if !finished.outcome.succeeded() {
+            // A refusal by the disk is already recorded, as a fatal failure.
             if finished.outcome != Outcome::DISK_IN_USE {
-                self.failed(now, sent, Fault::of_start(&finished.outcome, &finished.reason));
+                self.record_failure(now, sent, Fault::of_start(&finished.outcome, &finished.reason));
             }
+
+            // A failed start may have left the resource active.
             self.resources.await_probe(sent, &finished.reason, now.wall);
             return self.probe(now, sent.definition, &sent.host);
         }
-        let text = format!("took {:.1} s", finished.took_ms as f64 / 1000.0);
-        self.record_event(now, "start", name.as_str(), Some(&sent.host), Some(text));
+
+        let comment = format!("took {:.1} s", finished.took_ms as f64 / 1000.0);
+        self.record_event(now, EventKind::Start, name.as_str(), Some(&sent.host), Some(comment));
         self.groups.forget_retry_delays(name);
         self.groups.touch_held_back();
-        let running = Observation {
-            state: KnownState::Running { degraded: false },
-            requested_at: sent.at,
-            comment: None,
-        };
+
+        let state = KnownState::Running { degraded: false };
+        let running = Observation { state, requested_at: sent.at, comment: None };
         self.resources.observe(sent.definition, &sent.host, running, now);
         self.schedule_probe(now, sent.definition, &sent.host);
     }
 
     fn stop_finished(&mut self, now: Now, sent: &PendingOperation, name: &ResourceId, finished: &Finished) {
         if finished.outcome.succeeded() {
-            self.record_event(now, "stop", name.as_str(), Some(&sent.host), None);
+            self.record_event(now, EventKind::Stop, name.as_str(), Some(&sent.host), None);
             self.resources.stop_succeeded(sent);
         } else {
             self.stop_failed(now, sent, &finished.outcome, &finished.reason);
@@ -179,49 +199,54 @@ impl Engine {
         self.probe(now, sent.definition, &sent.host);
     }
 
-    fn monitored(&mut self, now: Now, sent: &PendingOperation, finished: &Finished) {
-        let host = &sent.host;
-        if self.resources.learn_unique(sent.definition, &finished.unique) {
+    /// Handles the result of a probe or monitor.
+    fn monitor_finished(&mut self, now: Now, sent: &PendingOperation, finished: &Finished) {
+        let PendingOperation { definition, ref host, .. } = *sent;
+
+        // New unique parameters can show that two definitions are the same resource.
+        if self.resources.learn_unique(definition, &finished.unique) {
             self.index_groups();
             self.groups.touch_all();
         }
-        let was_not_run = matches!(finished.outcome, Outcome::NotRun(_));
-        let state = if was_not_run && !finished.unstopped && self.view().is_only_chosen(sent.definition, host)
-        {
-            // The host probably lacks the resource agent. The start will fail there, and another host will be
-            // chosen.
-            KnownState::NotInstalled
-        } else {
-            KnownState::from(finished.outcome.monitored())
-        };
-        let comment = match state {
-            KnownState::Failed(_) => Some(finished.outcome.with_reason(&finished.reason)),
-            KnownState::Running { degraded: true } if finished.reason.is_empty() => {
-                Some("degraded".to_owned())
-            }
-            KnownState::Running { degraded: true } => Some(finished.reason.clone()),
-            _ => None,
-        };
-        let was_running = self.resources.known_on(sent.definition, host).is_some_and(StateOnHost::is_running);
-        let claimed = self.resources.probe_finished(sent, finished);
-        if claimed && matches!(state, KnownState::Running { .. } | KnownState::Failed(_)) {
+
+        let state = self.reported_state(sent, finished);
+        let was_running = self.resources.known_on(definition, host).is_some_and(StateOnHost::is_running);
+
+        // A resource agent can report a successful stop although the resource is still active.
+        let follows_successful_stop = self.resources.probe_finished(sent, finished);
+        if follows_successful_stop && matches!(state, KnownState::Running { .. } | KnownState::Failed(_)) {
             let reason =
                 format!("the stop reported success, but the following probe returned {}", finished.outcome);
             self.stop_failed(now, sent, &Outcome::Exited(1), &reason);
         }
+
         let has_failed = was_running && !matches!(state, KnownState::Running { .. });
-        if has_failed && self.view().should_run(sent.definition, host) {
+        if has_failed && self.view().should_run(definition, host) {
             if self.recheck_before_failing(now, sent, state, finished) {
                 return;
             }
-            self.failed(now, sent, Fault::of_monitor(&finished.outcome, &finished.reason));
+            self.record_failure(now, sent, Fault::of_monitor(&finished.outcome, &finished.reason));
         }
+
+        let comment = comment_on(state, finished);
         let observation = Observation { state, requested_at: sent.at, comment: comment.as_deref() };
-        self.resources.observe(sent.definition, host, observation, now);
-        self.schedule_probe(now, sent.definition, host);
-        self.cancel_required_fencing_if_resolved(now, sent.definition, host);
-        self.settle_former(now, sent.definition, host);
-        self.probe_same_name(now, sent.definition, host);
+        self.resources.observe(definition, host, observation, now);
+
+        self.schedule_probe(now, definition, host);
+        self.cancel_required_fencing_if_resolved(now, definition, host);
+        self.settle_former(now, definition, host);
+        self.probe_same_name(now, definition, host);
+    }
+
+    /// Returns the state that the result of a probe or monitor shows.
+    fn reported_state(&self, sent: &PendingOperation, finished: &Finished) -> KnownState {
+        let was_not_run = matches!(finished.outcome, Outcome::NotRun(_));
+        if was_not_run && !finished.unstopped && self.view().is_only_chosen(sent.definition, &sent.host) {
+            // The host probably lacks the resource agent. The start will fail there, and another host will be
+            // chosen.
+            return KnownState::NotInstalled;
+        }
+        KnownState::from(finished.outcome.monitored())
     }
 
     /// Returns true if a failed monitor of a running resource is tolerated for now, and schedules another
@@ -233,28 +258,30 @@ impl Engine {
         state: KnownState,
         finished: &Finished,
     ) -> bool {
-        let Some(name) = self.resources.get(&sent.definition).map(|definition| definition.spec.id.clone())
-        else {
-            return false;
-        };
-        let limit = self.config.resources.get(&name).and_then(|resource| resource.monitor_failures);
-        if !self.resources.count_failed_monitor(sent, limit.unwrap_or(self.config.settings.monitor_failures))
-        {
+        let Some(definition) = self.resources.get(&sent.definition) else { return false };
+        let name = definition.spec.id.clone();
+        let own_limit = self.config.resources.get(&name).and_then(|resource| resource.monitor_failures);
+        let limit = own_limit.unwrap_or(self.config.settings.monitor_failures);
+
+        let is_tolerated = self.resources.count_failed_monitor(sent, limit);
+        if !is_tolerated {
             return false;
         }
-        let outcome = &finished.outcome;
-        let reason = &finished.reason;
-        let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-        let text = format!("monitor failed: {outcome}{reason}; checking again before taking action");
+
+        let Finished { outcome, reason, .. } = finished;
+        let separator = if reason.is_empty() { "" } else { ": " };
+        let text =
+            format!("monitor failed: {outcome}{separator}{reason}; checking again before taking action");
         self.resources.tolerate_failed_monitor(sent, state, &text, now.wall);
-        self.record_event(now, "doubted", name.as_str(), Some(&sent.host), Some(text));
+        self.record_event(now, EventKind::Doubted, name.as_str(), Some(&sent.host), Some(text));
+
         let again = now.mono + self.config.settings.heartbeat_interval;
         self.timers.set(Timer::Monitor(sent.definition, sent.host.clone()), again);
         true
     }
 
     /// Handles the exit of an operation's last process, and probes the affected resources to find its effect.
-    pub(super) fn emptied(&mut self, now: Now, host: &HostId, order: OrderId) {
+    pub(super) fn last_process_exited(&mut self, now: Now, host: &HostId, order: OrderId) {
         for definition in self.resources.end_unfinished(host, order) {
             self.probe(now, definition, host);
             self.touch_definition(definition);
@@ -311,67 +338,81 @@ impl Engine {
         sent.is_some_and(|sent| now.mono >= sent.at + self.max_duration(definition, sent.action))
     }
 
-    pub(super) fn order_refused(&mut self, now: Now, host: &HostId, order: OrderId, reason: &Refusal) {
-        if self.test_refused(now, order, reason) {
-            return;
+    /// Handles an agent's refusal to run a start, stop, probe, monitor or test.
+    pub(super) fn operation_refused(&mut self, now: Now, host: &HostId, order: OrderId, refusal: &Refusal) {
+        if self.eligibility.test_of(order).is_some() {
+            return self.test_refused(now, order, refusal);
         }
         let Some(sent) = self.operations.end_order(order, host) else { return };
-        let Some(definition) = self.resources.get(&sent.definition) else { return };
-        let name = definition.spec.id.clone();
-        let Some(running) = definition.on.get(host).map(|known| known.is_running()) else { return };
+        let Some(name) = self.name_on_candidate(&sent) else { return };
         self.resources.order_refused(&sent);
-        let refused = match reason {
-            Refusal::Unacceptable(why) => Some((why.clone(), Recovery::Hard)),
-            // The agent's disk may be full. That is not the fault of the resource.
-            Refusal::NotStored(why) => Some((why.clone(), Recovery::Soft)),
+
+        match refusal {
             // An operation that this manager did not know about is running. The agent will report its
             // completion.
-            Refusal::Busy(other) => {
-                self.resources.blocked_by(&sent, *other, now.mono + UNKNOWN_TIMEOUT);
-                None
-            }
-            Refusal::Sealed(epoch) => {
-                let epoch = *epoch;
-                self.superseded_by(now, host, epoch);
-                None
-            }
-            Refusal::NotSealed | Refusal::StaleHeartbeat(_) | Refusal::OtherRun => None,
-        };
+            Refusal::Busy(other) => self.resources.blocked_by(&sent, *other, now.mono + UNKNOWN_TIMEOUT),
+            Refusal::Sealed(epoch) => self.superseded_by(now, host, *epoch),
+            _ => {}
+        }
+
         if matches!(sent.action, Action::Start | Action::Stop) {
-            let text = format!("the agent refused the operation: {reason}");
-            self.record_event(now, "refused", name.as_str(), Some(host), Some(text));
+            let comment = format!("the agent refused the operation: {refusal}");
+            self.record_event(now, EventKind::Refused, name.as_str(), Some(host), Some(comment));
         }
-        if let Some((why, recovery)) = refused {
-            let outcome = Outcome::NotRun(why.clone());
-            match sent.action {
-                Action::Start => {
-                    self.failed(now, &sent, Fault { action: "start", what: outcome.to_string(), recovery })
-                }
-                Action::Stop => {
-                    // The stop was not attempted, so this is not a failed stop. The resource may still be
-                    // running normally.
-                    let again = now.mono + self.config.settings.heartbeat_interval * 5;
-                    self.resources.stop_refused(&sent, &why, now.mono, again);
-                }
-                Action::Query | Action::Change => {}
-                // A running resource has not failed just because the agent is too busy to monitor it.
-                Action::Probe | Action::Monitor { .. } if running => {}
-                Action::Probe | Action::Monitor { .. } => {
-                    let comment = outcome.to_string();
-                    let failed = Observation {
-                        state: KnownState::Failed(recovery),
-                        requested_at: sent.at,
-                        comment: Some(&comment),
-                    };
-                    self.resources.observe(sent.definition, host, failed, now);
-                }
-            }
+
+        match refusal {
+            Refusal::Unacceptable(why) => self.agent_cannot_run(now, &sent, why, Recovery::Hard),
+            // The agent's disk may be full. That is not the fault of the resource.
+            Refusal::NotStored(why) => self.agent_cannot_run(now, &sent, why, Recovery::Soft),
+            // These concern the connection or the moment, not the operation.
+            Refusal::Busy(_)
+            | Refusal::Sealed(_)
+            | Refusal::NotSealed
+            | Refusal::StaleHeartbeat(_)
+            | Refusal::OtherRun => {}
         }
+
         // After any refusal, probe and reconcile again a little later.
         self.schedule_probe(now, sent.definition, host);
         if let Some(group) = self.view().group_of(sent.definition) {
             self.timers
                 .set_if_earlier(Timer::Group(group), now.mono + self.config.settings.heartbeat_interval);
         }
+    }
+
+    /// Handles a refusal that an immediate repetition of the operation would get too.
+    fn agent_cannot_run(&mut self, now: Now, sent: &PendingOperation, why: &str, recovery: Recovery) {
+        let what = Outcome::NotRun(why.to_owned()).to_string();
+        let is_running =
+            self.resources.known_on(sent.definition, &sent.host).is_some_and(StateOnHost::is_running);
+
+        match sent.action {
+            Action::Start => self.record_failure(now, sent, Fault { action: Failure::START, what, recovery }),
+            Action::Stop => {
+                // The stop was not attempted, so this is not a failed stop. The resource may still be running
+                // normally.
+                let again =
+                    now.mono + self.config.settings.heartbeat_interval * REFUSED_STOP_RETRY_HEARTBEATS;
+                self.resources.stop_refused(sent, why, now.mono, again);
+            }
+            // A running resource has not failed just because the agent is too busy to monitor it.
+            Action::Probe | Action::Monitor { .. } if is_running => {}
+            Action::Probe | Action::Monitor { .. } => {
+                let state = KnownState::Failed(recovery);
+                let failed = Observation { state, requested_at: sent.at, comment: Some(&what) };
+                self.resources.observe(sent.definition, &sent.host, failed, now);
+            }
+            Action::Query | Action::Change => {}
+        }
+    }
+}
+
+/// Returns the explanation that the status shows beside the state from a probe or monitor.
+fn comment_on(state: KnownState, finished: &Finished) -> Option<String> {
+    match state {
+        KnownState::Failed(_) => Some(finished.outcome.with_reason(&finished.reason)),
+        KnownState::Running { degraded: true } if finished.reason.is_empty() => Some("degraded".to_owned()),
+        KnownState::Running { degraded: true } => Some(finished.reason.clone()),
+        _ => None,
     }
 }

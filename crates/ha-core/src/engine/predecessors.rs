@@ -9,33 +9,38 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::ids::ResourceId;
+use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
 use super::steps::Pass;
-use super::timers::Timer;
 
 /// How long other resources wait for a predecessor, counted from when it went down.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Engine {
     /// Returns true if a resource's start must wait for a predecessor, and adds the reason to the status.
-    pub(super) fn awaits_predecessor(&mut self, pass: &mut Pass<'_>, member: &ResourceId) -> bool {
+    pub(super) fn wait_for_predecessor(&mut self, pass: &mut Pass<'_>, member: &ResourceId) -> bool {
         let Pass { now, group, .. } = *pass;
-        let Some(resource) = self.config.resources.get(member).cloned() else { return false };
-        let targets = resource.targets_before.iter().filter(|_| self.config.settings.lustre_order);
-        let awaited = resource.after.iter().chain(targets).find_map(|before| {
-            let until = self.awaited_until(now, before).filter(|until| now.mono < *until)?;
-            Some((before, until))
-        });
-        let Some((before, until)) = awaited else { return false };
-        let seconds = until.since(now.mono).as_secs_f64().ceil();
-        pass.waits.push(format!(
-            "{member} is waiting for {before} to start; it will start regardless in {seconds:.0} s"
-        ));
-        self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
+        let Some((predecessor, until)) = self.awaited_predecessor(now, member) else { return false };
+
+        let seconds_left = pass.seconds_until(until);
+        pass.waits.push(WaitReason::Predecessor { resource: member.clone(), predecessor, seconds_left });
+        self.reconcile_by(group, until);
         self.groups.hold_back(group.id.clone());
         true
+    }
+
+    /// Returns the first predecessor that a resource still waits for, and the end of that wait.
+    fn awaited_predecessor(&self, now: Now, member: &ResourceId) -> Option<(ResourceId, Mono)> {
+        let resource = self.config.resources.get(member)?;
+        let earlier_targets =
+            if self.config.settings.lustre_order { &resource.targets_before[..] } else { &[] };
+
+        resource.after.iter().chain(earlier_targets).find_map(|predecessor| {
+            let until = self.awaited_until(now, predecessor).filter(|until| now.mono < *until)?;
+            Some((predecessor.clone(), until))
+        })
     }
 
     /// Returns until when a predecessor is awaited. Returns `None` if it is running or is not expected to
@@ -45,19 +50,17 @@ impl Engine {
         if definition.on.values().any(|known| known.is_running()) {
             return None;
         }
+
+        let view = self.view();
         let group = self.config.groups.get(&self.config.resources.get(resource)?.group)?;
-        let stopped = self.view().is_stopped_by_operator(group);
-        if stopped || !self.view().is_managed(&group.id) || self.view().is_to_be_down(resource) {
+        if view.is_stopped_by_operator(group) || !view.is_managed(&group.id) || view.is_to_be_down(resource) {
             return None;
         }
         let entry = self.groups.get(&group.id).filter(|entry| entry.phase != Phase::Frozen)?;
-        let mut at = Some(resource);
-        while let Some(name) = at {
-            // A resource that failed on every host is retried, but there is no telling when it will start.
-            if self.view().has_failed_everywhere(now, group, name) {
-                return None;
-            }
-            at = self.config.resources.get(name)?.parent.as_ref();
+
+        // A resource that failed on every host is retried, but there is no telling when it will start.
+        if view.with_ancestors(resource).any(|name| view.has_failed_everywhere(now, group, name)) {
+            return None;
         }
         Some(entry.down_since + PREDECESSOR_TIMEOUT)
     }

@@ -7,29 +7,38 @@ use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::Action;
 
 use super::machine::Engine;
-use super::parts::resources::{DefinitionId, KnownState};
+use super::parts::resources::{Definition, DefinitionId, KnownState, MAX_FAILED_STOPS, StateOnHost};
 
 impl Engine {
     pub(super) fn stop_retired_processes(&mut self, now: Now) {
         let mut due: Vec<(DefinitionId, HostId)> = Vec::new();
         for (id, definition) in self.resources.retired_processes() {
-            let group = group_of(&definition.spec).unwrap_or_default();
-            let is_ours = self.view().acts()
-                && self.config.groups.get(group).is_none_or(|group| self.view().is_managed(&group.id));
-            for (host, known) in
-                definition.on.iter().filter(|(host, _)| is_ours && !self.view().in_maintenance(host))
-            {
-                let is_active = known.state != KnownState::Unknown && !known.is_stopped();
-                let is_retry_delayed =
-                    known.stop_refused.as_ref().is_some_and(|refused| now.mono < refused.again);
-                let is_next = !definition.is_process_root() || self.view().retired_of(group, host).is_none();
-                if is_active && is_next && known.is_quiet() && known.failed_stops < 2 && !is_retry_delayed {
+            for (host, known) in &definition.on {
+                if is_ready_for_stop(now, known) && self.may_stop_retired(definition, host) {
                     due.push((*id, host.clone()));
                 }
             }
         }
+
         for (id, host) in due {
             self.order(now, id, &host, Action::Stop);
         }
     }
+
+    fn may_stop_retired(&self, definition: &Definition, host: &HostId) -> bool {
+        let view = self.view();
+        let group = group_of(&definition.spec).unwrap_or_default();
+        let is_managed = self.config.groups.get(group).is_none_or(|group| view.is_managed(&group.id));
+
+        // The root of a removed group stops after the group's processes.
+        let is_next = !definition.is_process_root() || view.retired_of(group, host).is_none();
+        view.acts() && is_managed && !view.in_maintenance(host) && is_next
+    }
+}
+
+/// Returns true if a process is known to need a stop, and nothing delays that stop.
+fn is_ready_for_stop(now: Now, known: &StateOnHost) -> bool {
+    let is_active = known.state != KnownState::Unknown && !known.is_stopped();
+    let is_retry_delayed = known.stop_refused.as_ref().is_some_and(|refused| now.mono < refused.again);
+    is_active && known.is_quiet() && known.failed_stops < MAX_FAILED_STOPS && !is_retry_delayed
 }

@@ -11,32 +11,39 @@ impl Engine {
     pub(super) fn reload(&mut self, now: Now, mut config: Config) {
         // A manager process keeps the store that it started with.
         config.settings.etcd.clone_from(&self.config.settings.etcd);
-        let before: Vec<(HostId, Hello)> = self.hosts.keys().map(|id| (id.clone(), self.hello(id))).collect();
-        let devices: Vec<_> = self
+
+        // Remember what the agents were told and which fence devices were used, to find the changes afterwards.
+        let old_hellos: Vec<(HostId, Hello)> =
+            self.hosts.keys().map(|id| (id.clone(), self.hello(id))).collect();
+        let old_devices: Vec<_> = self
             .hosts
             .iter()
-            .map(|(id, host)| (id.clone(), host.config.clone().map(|config| config.fencing.clone())))
+            .map(|(id, host)| (id.clone(), host.config.as_ref().map(|config| config.fencing.clone())))
             .collect();
-        self.leadership.configure(&config.settings);
+
+        // The results of a test that has changed say nothing about the new test.
         for (id, old) in &self.config.groups {
             if config.groups.get(id).is_none_or(|new| new.rules.test != old.rules.test) {
                 self.eligibility.forget_group(id);
             }
         }
+
+        self.leadership.configure(&config.settings);
         self.config = config;
         self.record_configuration();
         self.groups.configure(&self.config, now);
         // The reload may have replaced a fence agent.
         self.fencing.forget_agent_needs();
         self.apply_configuration(now);
-        for (id, hello) in before {
-            if self.hosts.contains_key(&id) && self.hello(&id) != hello {
-                // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the
-                // handshake.
+
+        // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the handshake.
+        for (id, old_hello) in old_hellos {
+            if self.hosts.contains_key(&id) && self.hello(&id) != old_hello {
                 self.lose_link(now, &id, "reconnecting to send changed settings to the agent");
             }
         }
-        for (id, fencing) in devices {
+
+        for (id, fencing) in old_devices {
             self.devices_changed(&id, fencing);
         }
         self.unfence_all(now);

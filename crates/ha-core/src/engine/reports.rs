@@ -1,6 +1,7 @@
 //! The public queries of the engine.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
 use coordinatool_ha_model::file_system::{FileSystem, Target};
@@ -12,8 +13,13 @@ use super::machine::Engine;
 
 impl Engine {
     /// Returns the status of the whole cluster.
-    pub fn status(&self, now: Now) -> Status {
+    pub fn detailed_status(&self, now: Now) -> DetailedStatus {
         self.view().status(now)
+    }
+
+    /// Returns the released form of [`Self::detailed_status`].
+    pub fn status(&self, now: Now) -> Status {
+        self.detailed_status(now).into()
     }
 
     /// Returns the status of an operator command. Commands are kept for longer than [`Status`] lists them.

@@ -59,27 +59,27 @@ impl Engine {
         let mut scoped = BTreeSet::new();
         let mut records = Vec::new();
         let no_scopes = StorageScopes::new();
+
         for (storage, users) in self.users_of_storage() {
+            // A name that is no longer reused keeps its scopes until its removed definitions are gone.
             let stored = self.state.storage_scopes.get(storage);
             let needs_scopes = self.resources.reused_names().contains(storage)
                 || (stored.is_some() && !users.removed.is_empty());
-            let mut scopes = StorageScopes::new();
-            if needs_scopes {
+            let old_scopes = stored.unwrap_or(&no_scopes);
+
+            let new_scopes = if needs_scopes {
                 scoped.extend(users.configured.iter().chain(&users.removed).map(|user| user.id));
-                scopes = users.link_within_scopes(stored.unwrap_or(&no_scopes), &mut links);
+                users.link_within_scopes(old_scopes, &mut links)
             } else {
-                for removed in &users.removed {
-                    let others = users
-                        .configured
-                        .iter()
-                        .filter(|user| user.definition.identity != removed.definition.identity);
-                    links.extend(users.links(removed, others));
-                }
-            }
-            if scopes != *stored.unwrap_or(&no_scopes) {
-                records.push(Record::StorageScopes { storage: storage.clone(), scopes });
+                users.link_across_cluster(&mut links);
+                StorageScopes::new()
+            };
+
+            if new_scopes != *old_scopes {
+                records.push(Record::StorageScopes { storage: storage.clone(), scopes: new_scopes });
             }
         }
+
         for record in records {
             self.state.record(record);
         }
@@ -97,13 +97,13 @@ impl Engine {
             let Some(users) = definition.storage.as_ref().and_then(|name| all.get_mut(name)) else {
                 continue;
             };
-            match self.config.resources.get(&definition.spec.id).filter(|_| definition.current) {
-                Some(resource) => users.configured.push(User {
+            match self.config.resources.get(&definition.spec.id) {
+                Some(resource) if definition.current => users.configured.push(User {
                     id: *id,
                     definition,
                     hosts: self.config.hosts_of(resource).collect(),
                 }),
-                None => users.removed.push(User { id: *id, definition, hosts: BTreeSet::new() }),
+                _ => users.removed.push(User { id: *id, definition, hosts: BTreeSet::new() }),
             }
         }
         all
@@ -114,6 +114,13 @@ impl<'a> User<'a> {
     /// Returns the definition's configured hosts and its candidate hosts.
     fn all_hosts(&self) -> impl Iterator<Item = &'a HostId> {
         self.hosts.iter().copied().chain(self.definition.on.keys())
+    }
+
+    /// Adds `hosts` to the scope of each of this definition's hosts.
+    fn widen_scopes(&self, scopes: &mut StorageScopes, hosts: &BTreeSet<&HostId>) {
+        for host in self.all_hosts() {
+            scopes.entry(host.clone()).or_default().extend(hosts.iter().copied().cloned());
+        }
     }
 
     fn has_name_of(&self, other: &Self) -> bool {
@@ -130,55 +137,77 @@ impl<'a> Users<'a> {
         successors: impl Iterator<Item = &'b User<'a>>,
     ) -> impl Iterator<Item = (DefinitionId, DefinitionId)> {
         let kept_its_name = self.configured.iter().any(|user| user.has_name_of(removed));
-        let replaces = move |user: &&User<'a>| {
+        let replacements = successors.filter(move |user| {
             user.definition.identity == removed.definition.identity
                 || (!kept_its_name && Resource::is_same_use(&user.definition.spec, &removed.definition.spec))
-        };
-        successors.filter(replaces).map(|user| (removed.id, user.id))
+        });
+        replacements.map(|user| (removed.id, user.id))
+    }
+
+    /// Links the removed definitions of a name that means one device on all hosts. Definitions with the same
+    /// identity need no link, because that identity already connects them.
+    fn link_across_cluster(&self, links: &mut Vec<(DefinitionId, DefinitionId)>) {
+        for removed in &self.removed {
+            let others =
+                self.configured.iter().filter(|user| user.definition.identity != removed.definition.identity);
+            links.extend(self.links(removed, others));
+        }
     }
 
     /// Links the removed definitions of a reused name, and returns the new scopes.
-    ///
-    /// The successors of a removed definition are the resources with its name or with a host in its scope. If there are none, it
-    /// may have been renamed and moved at once, so every resource that is new to this storage name is a successor. It then shares
-    /// a scope with its successors, which keeps the link until it is proven stopped everywhere.
     fn link_within_scopes(
         &self,
-        before: &StorageScopes,
+        old_scopes: &StorageScopes,
         links: &mut Vec<(DefinitionId, DefinitionId)>,
     ) -> StorageScopes {
+        // All hosts of a configured resource see the same device.
         let mut scopes = StorageScopes::new();
-        let mut widen = |user: &User<'a>, scope: &BTreeSet<&HostId>| {
-            for host in user.all_hosts() {
-                scopes.entry(host.clone()).or_default().extend(scope.iter().copied().cloned());
-            }
-        };
         for user in &self.configured {
-            widen(user, &user.all_hosts().collect());
+            user.widen_scopes(&mut scopes, &user.all_hosts().collect());
         }
-        let is_new = |user: &&User<'a>| {
-            !user.all_hosts().any(|host| before.contains_key(host))
-                && !self.removed.iter().any(|removed| removed.has_name_of(user))
-        };
-        let new: Vec<&User<'a>> = self.configured.iter().filter(is_new).collect();
+
         for removed in &self.removed {
-            // A host without a scope became a candidate through its agent's report, so its device may belong
-            // to any server pair.
-            let is_unknown = removed.all_hosts().any(|host| !before.contains_key(host));
             let mut scope: BTreeSet<&HostId> = removed.all_hosts().collect();
-            scope.extend(removed.all_hosts().filter_map(|host| before.get(host)).flatten());
-            let follows =
-                |user: &&User<'a>| is_unknown || user.has_name_of(removed) || !user.hosts.is_disjoint(&scope);
-            let mut successors: Vec<&User<'a>> = self.configured.iter().filter(follows).collect();
-            if successors.is_empty() {
-                successors.clone_from(&new);
-            }
+            scope.extend(removed.all_hosts().filter_map(|host| old_scopes.get(host)).flatten());
+            let successors = self.successors(removed, &scope, old_scopes);
+
+            // Sharing a scope with its successors keeps the link until the removed definition is proven
+            // stopped everywhere.
             scope.extend(successors.iter().flat_map(|user| user.hosts.iter().copied()));
             for user in successors.iter().chain([&removed]) {
-                widen(user, &scope);
+                user.widen_scopes(&mut scopes, &scope);
             }
             links.extend(self.links(removed, successors.into_iter()));
         }
         scopes
+    }
+
+    /// Returns the configured resources that may use the device of a removed definition: those with its name or
+    /// with a host in its `scope`.
+    fn successors(
+        &self,
+        removed: &User<'a>,
+        scope: &BTreeSet<&HostId>,
+        old_scopes: &StorageScopes,
+    ) -> Vec<&User<'a>> {
+        // A host without a scope became a candidate through its agent's report, so its device may belong to
+        // any server pair.
+        let may_be_anywhere = removed.all_hosts().any(|host| !old_scopes.contains_key(host));
+        let successors: Vec<&User<'a>> = self
+            .configured
+            .iter()
+            .filter(|user| may_be_anywhere || user.has_name_of(removed) || !user.hosts.is_disjoint(scope))
+            .collect();
+        if !successors.is_empty() {
+            return successors;
+        }
+
+        // The resource may have been renamed and moved at once, so every resource that is new to this storage
+        // name is a successor.
+        self.configured
+            .iter()
+            .filter(|user| !user.all_hosts().any(|host| old_scopes.contains_key(host)))
+            .filter(|user| !self.removed.iter().any(|removed| removed.has_name_of(user)))
+            .collect()
     }
 }

@@ -5,13 +5,13 @@
 //! reads the NIDs of hosts again.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::file_system::device::Survey;
-use coordinatool_ha_model::file_system::{FileSystem, Role, llog};
+use coordinatool_ha_model::file_system::{Role, llog};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query};
 use coordinatool_ha_model::state::Record;
@@ -56,12 +56,10 @@ impl Engine {
     /// Schedules a read of the NIDs after a group has started on a host. Mounting a target loads LNet and may
     /// register new NIDs.
     pub(super) fn reread_service_nodes_of(&mut self, now: Now, group: &Group, host: &HostId) {
-        let has_member = |system: &&Arc<FileSystem>| {
+        let affected = self.config.file_systems.values().filter(|system| {
             system.targets.iter().chain([&system.mgs]).any(|target| group.members.contains(&target.resource))
-        };
-        let names: Vec<String> =
-            self.config.file_systems.values().filter(has_member).map(|system| system.name.clone()).collect();
-        for name in names {
+        });
+        for name in affected.map(|system| system.name.clone()).collect::<Vec<_>>() {
             self.nids.make_due(&Source::ClientLog(name.clone()));
             self.nids.make_due(&Source::MountOptions(name));
             self.reread_nids_of(now, host);
@@ -108,76 +106,70 @@ impl Engine {
         self.timers.set_if_earlier(Timer::ServiceNodes, now.mono + REFRESH_INTERVAL / 10);
     }
 
+    /// Returns each source of NIDs that can be read now, with the host to query.
     fn service_node_queries(&self) -> Vec<(Source, HostId, Query)> {
         let mut queries = Vec::new();
         for host in self.config.hosts.keys() {
-            queries.push((
-                Source::Host(host.clone()),
-                host.clone(),
-                Query::Lctl(vec!["list_nids".to_owned()]),
-            ));
+            let query = Query::Lctl(vec!["list_nids".to_owned()]);
+            queries.push((Source::Host(host.clone()), host.clone(), query));
         }
+
         for (name, system) in &self.config.file_systems {
             if let Some(host) = self.target_location(&system.mgs) {
                 let query = Query::Lctl(llog::print(&format!("{name}-client")));
                 queries.push((Source::ClientLog(name.clone()), host.clone(), query));
             }
-            let has_own_mgt = system.targets.iter().any(|target| target.role == Role::Mgt);
-            let first_mdt =
-                system.targets.iter().find(|target| (target.role, target.index) == (Role::Mdt, 0));
-            if let Some(host) = first_mdt.filter(|_| has_own_mgt).and_then(|mdt| self.target_location(mdt)) {
-                queries.push((
-                    Source::MountOptions(name.clone()),
-                    host.clone(),
-                    Query::Survey { signatures: false },
-                ));
+
+            // No log lists the NIDs of a separate MGT, but MDT0000 is mounted with them.
+            if system.targets.iter().any(|target| target.role == Role::Mgt)
+                && let Some(first_mdt) =
+                    system.targets.iter().find(|target| target.role == Role::Mdt && target.index == 0)
+                && let Some(host) = self.target_location(first_mdt)
+            {
+                let query = Query::Survey { signatures: false };
+                queries.push((Source::MountOptions(name.clone()), host.clone(), query));
             }
         }
         queries
     }
 
-    /// Handles the result of a NID query. After a failure, the previously read NIDs remain in use.
-    pub(super) fn service_nodes_answered(
-        &mut self,
-        now: Now,
-        source: Source,
-        answer: Result<String, String>,
-    ) {
-        let Ok(answer) = answer else { return };
-        let output = || {
-            serde_json::from_str::<Printed>(&answer)
-                .ok()
-                .filter(|printed| printed.code == 0)
-                .map(|printed| printed.output)
-        };
+    /// Handles the answer to a query for NIDs.
+    pub(super) fn service_nodes_answered(&mut self, now: Now, source: Source, answer: &str) {
         match source {
-            Source::Host(host) => {
-                let nids: Vec<String> =
-                    output().unwrap_or_default().split_whitespace().map(str::to_owned).collect();
-                if self.nids.host_answered(host, nids) {
-                    self.schedule_service_nodes(now);
-                }
-            }
-            Source::ClientLog(name) => {
-                let (Some(system), Some(log)) = (self.config.file_systems.get(&name).cloned(), output())
-                else {
-                    return;
-                };
-                let mut registered = llog::targets(&log);
-                for target in system.targets.iter().filter(|target| target.role != Role::Mgt) {
-                    let nids = registered.remove(&target.name).unwrap_or_default();
-                    self.store_service_nodes(now, target.name.clone(), nids);
-                }
-            }
-            Source::MountOptions(name) => {
-                let Some(system) = self.config.file_systems.get(&name).cloned() else { return };
-                let survey: Survey = serde_json::from_str(&answer).unwrap_or_default();
-                let label = format!("{name}-MDT0000");
-                let Some(mdt) = survey.targets.iter().find(|target| target.label == label) else { return };
-                let nids = mdt.mgs_nodes.iter().flat_map(|node| node.split(',')).map(str::to_owned);
-                self.store_service_nodes(now, system.mgs.name.clone(), nids.collect());
-            }
+            Source::Host(host) => self.host_nids_read(now, host, answer),
+            Source::ClientLog(system) => self.client_log_read(now, &system, answer),
+            Source::MountOptions(system) => self.mount_options_read(now, &system, answer),
         }
+    }
+
+    fn host_nids_read(&mut self, now: Now, host: HostId, answer: &str) {
+        let Some(output) = lctl_output(answer) else { return };
+        let nids = output.split_whitespace().map(str::to_owned).collect();
+        if self.nids.host_answered(host, nids) {
+            self.schedule_service_nodes(now);
+        }
+    }
+
+    fn client_log_read(&mut self, now: Now, name: &str, answer: &str) {
+        let Some(system) = self.config.file_systems.get(name).cloned() else { return };
+        let Some(log) = lctl_output(answer) else { return };
+
+        let mut registered = llog::targets(&log);
+        for target in system.targets.iter().filter(|target| target.role != Role::Mgt) {
+            let nids = registered.remove(&target.name).unwrap_or_default();
+            self.store_service_nodes(now, target.name.clone(), nids);
+        }
+    }
+
+    /// Stores the MGS NIDs with which MDT0000 is mounted as the service nodes of the separate MGT.
+    fn mount_options_read(&mut self, now: Now, name: &str, answer: &str) {
+        let Some(system) = self.config.file_systems.get(name).cloned() else { return };
+        let survey: Survey = serde_json::from_str(answer).unwrap_or_default();
+        let label = format!("{name}-MDT0000");
+        let Some(mdt) = survey.targets.iter().find(|target| target.label == label) else { return };
+
+        let nids = mdt.mgs_nodes.iter().flat_map(|node| node.split(',')).map(str::to_owned);
+        self.store_service_nodes(now, system.mgs.name.clone(), nids.collect());
     }
 
     fn store_service_nodes(&mut self, now: Now, target: String, mut nids: Vec<String>) {
@@ -190,6 +182,7 @@ impl Engine {
         }
     }
 
+    /// Recomputes the hosts on which each group must not start, because clients would not find its targets there.
     fn exclude_hosts(&mut self) {
         let nodes = self.view().service_nodes();
         let mut excluded = Exclusions::new();
@@ -206,12 +199,22 @@ impl Engine {
                 }
             }
         }
-        // If no host is left, the NIDs are probably being changed. The target must then be able to start and register again.
+
+        // If no host is left, the NIDs are probably being changed. The target must then be able to start and
+        // register again.
         excluded.retain(|id, hosts| {
             self.config.groups.get(id).is_some_and(|group| hosts.len() < group.hosts().count())
         });
-        if self.nids.exclude(excluded) {
+
+        let has_changed = self.nids.exclude(excluded);
+        if has_changed {
             self.groups.touch_all();
         }
     }
+}
+
+/// Returns the output of a call of `lctl`, if it has succeeded.
+fn lctl_output(answer: &str) -> Option<String> {
+    let printed: Printed = serde_json::from_str(answer).ok()?;
+    if printed.code == 0 { Some(printed.output) } else { None }
 }

@@ -2,16 +2,17 @@
 
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::reasons::WaitReason;
 
 use super::machine::Engine;
 use super::steps::Pass;
-use super::timers::Timer;
+
 use super::view::shared::Need;
 
 impl Engine {
     /// Returns true if a resource's stop must wait for a shared resource that no other parent keeps on the host,
     /// and adds the reason to the status. The shared resource is stopped by its own reconciliation.
-    pub(super) fn awaits_shared_dependent(
+    pub(super) fn wait_for_shared_dependent(
         &mut self,
         pass: &mut Pass<'_>,
         member: &ResourceId,
@@ -26,11 +27,11 @@ impl Engine {
         });
         let Some(instance) = awaited else { return false };
 
-        pass.waits.push(format!("{member} is waiting for {} to stop", instance.id));
+        pass.waits
+            .push(WaitReason::SharedDependent { resource: member.clone(), instance: instance.id.clone() });
         self.groups.hold_back(group.id.clone());
         // Another parent can come up without a change of any phase, so poll as well.
-        let again = now.mono + self.config.settings.heartbeat_interval;
-        self.timers.set_if_earlier(Timer::Group(group.id.clone()), again);
+        self.reconcile_by(group, now.mono + self.config.settings.heartbeat_interval);
         true
     }
 

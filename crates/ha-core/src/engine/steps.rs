@@ -4,28 +4,44 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_base::time::Now;
+use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::reasons::{FenceReason, Obstacle, WaitReason};
 use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
-use super::parts::resources::{DefinitionId, KnownState};
+use super::parts::resources::{DefinitionId, KnownState, MAX_FAILED_STOPS};
 use super::timers::Timer;
-use super::view::placement::{Obstacle, describe_obstacles};
+use super::view::placement::Relocation;
 use super::view::proofs::Missing;
 use super::view::shared::Need;
+
+/// An operation that takes longer than this is reported in the status.
+const SLOW_OPERATION_THRESHOLD: Duration = Duration::from_secs(10);
+/// The shortest time between two checks whether a group may return to its home host.
+const MIN_FAILBACK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Replaces [`MAX_FAILED_STOPS`] while the host shuts down, because its service manager may be unmounting the
+/// same target.
+const MAX_FAILED_STOPS_IN_SHUTDOWN: u32 = 20;
 
 /// The context of one reconciliation of a group.
 pub(super) struct Pass<'a> {
     pub now: Now,
     pub group: &'a Arc<Group>,
     /// The reasons why the group is waiting, shown in the status.
-    pub waits: &'a mut Vec<String>,
+    pub waits: &'a mut Vec<WaitReason>,
 }
 
-/// The state of the proofs that a start needs.
+impl Pass<'_> {
+    /// Returns the seconds until a deadline, rounded up.
+    pub(super) fn seconds_until(&self, deadline: Mono) -> u64 {
+        deadline.since(self.now.mono).as_secs_f64().ceil() as u64
+    }
+}
+
+/// The state of the proofs that a start needs. The worst state of several proofs is their maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Proofs {
     Complete,
@@ -34,209 +50,290 @@ enum Proofs {
     InDoubt,
 }
 
-/// An operation that takes longer than this is reported in the status.
-const SLOW_OPERATION_THRESHOLD: Duration = Duration::from_secs(10);
+/// The state of one member on its group's host. The maximum of all members decides the group's phase.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum MemberState {
+    /// The member is running, or is not the manager's to start.
+    Settled,
+    /// The member is stopped, as an operator has requested.
+    KeptStopped,
+    /// The member is starting or stopping, or is waiting for that.
+    Changing,
+    /// The member has failed on every host, or is not started again.
+    Failed,
+    /// The member may be active on another host.
+    InDoubt,
+}
 
+impl MemberState {
+    fn phase(self) -> Phase {
+        match self {
+            Self::Settled => Phase::Running,
+            Self::KeptStopped => Phase::Partial,
+            Self::Changing => Phase::Starting,
+            Self::Failed => Phase::Failed,
+            Self::InDoubt => Phase::Frozen,
+        }
+    }
+}
+
+/// A group that is on one host.
 impl Engine {
-    /// Handles a group that is on one host: keeps all its members running there, or stops it so that it can
-    /// leave.
-    pub(super) fn steps_at(&mut self, pass: &mut Pass<'_>, location: &HostId) -> Phase {
+    /// Keeps all members of a group running on its host, or stops the group so that it can leave.
+    pub(super) fn reconcile_on_host(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
         let Pass { now, group, .. } = *pass;
-        self.groups.plan_on(&group.id, Some(location));
-        self.float_to(now, group, Some(location));
-        if let Some(old) = self.view().retired_of(group.id.as_str(), location) {
-            pass.waits.push(format!("waiting for the removed process {} to stop", old.spec.id));
+        self.groups.plan_on(&group.id, Some(host));
+        self.float_to(now, group, Some(host));
+
+        // Removed processes are stopped before any other action on their group.
+        if let Some(removed) = self.view().retired_of(group.id.as_str(), host) {
+            pass.waits.push(WaitReason::RemovedProcess { process: removed.spec.id.clone() });
             return Phase::Stopping;
         }
+
+        // Stop the group if it must not run here, whether or not another host can take it.
         let need = self.view().need_for(group);
         if need == Some(Need::Unneeded) {
-            return self.stop_all(pass, location);
+            return self.stop_group(pass, host);
         }
         if group.rules.is_stopped() || self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
-            if let Some(phase) = self.phase_while_draining(pass, location) {
-                return phase;
-            }
-            self.groups.forget_place(&group.id);
-            return self.stop_all(pass, location);
+            return self.stop_for_operator(pass, host);
         }
-        let goes_down = self.hosts.get(location).is_some_and(|host| host.departure.is_some());
-        if goes_down || self.view().must_be_vacated(location) {
-            pass.waits.push(format!(
-                "{location} {}",
-                if goes_down { "is shutting down" } else { "is leaving the cluster" }
-            ));
-            if let Some(phase) = self.phase_while_draining(pass, location) {
-                return phase;
-            }
-            if self.stops_last(group) {
-                return Phase::Stopping;
-            }
-            return self.stop_all(pass, location);
+        if self.view().is_shutting_down(host) || self.view().must_be_vacated(host) {
+            return self.vacate_host(pass, host);
         }
-        if let Some(at) =
-            self.view().returns_at(group).filter(|_| group.auto_failback && group.home != *location)
-        {
-            self.timers
-                .set_if_earlier(Timer::Group(group.id.clone()), at.max(now.mono + SLOW_OPERATION_THRESHOLD));
-        }
-        self.watch_health(now, group, location);
-        let is_stopping = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Stopping);
-        let leaves = self.view().wants_to_leave(now, group, location);
-        if let Some(Ok(destination)) = &leaves
-            && self.view().is_planned_move(group, location, destination)
-            && let Some(phase) = self.phase_while_draining(pass, location)
-        {
+
+        // For every other reason to leave, stop the group only once it has a destination.
+        self.schedule_failback(now, group, host);
+        self.watch_health(now, group, host);
+        if let Some(phase) = self.move_if_needed(pass, host) {
             return phase;
         }
-        match leaves {
-            Some(Ok(destination)) if !is_stopping && !self.passes_test(now, group, &destination) => {}
-            Some(Ok(destination)) => {
-                self.groups.forget_place(&group.id);
-                pass.waits.push(format!("moving to {destination}"));
-                return self.stop_all(pass, location);
-            }
-            Some(Err(why)) => pass.waits.push(why),
-            None => {}
-        }
+
         if matches!(need, Some(Need::Undecided | Need::Unmanaged)) {
-            return self.view().phase_of_unmanaged(group, Some(location));
+            return self.view().observed_phase(group, Some(host));
         }
-        self.bring_up(pass, location)
+        self.reconcile_members(pass, host)
+    }
+
+    fn stop_for_operator(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+        if let Some(phase) = self.drain_before_group_stop(pass, host) {
+            return phase;
+        }
+
+        self.groups.forget_place(&pass.group.id);
+        self.stop_group(pass, host)
+    }
+
+    /// Stops a group because its host is shutting down or leaving the cluster.
+    fn vacate_host(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+        pass.waits.push(if self.view().is_shutting_down(host) {
+            WaitReason::HostShuttingDown { host: host.clone() }
+        } else {
+            WaitReason::HostLeaving { host: host.clone() }
+        });
+
+        if let Some(phase) = self.drain_before_group_stop(pass, host) {
+            return phase;
+        }
+        if self.hold_clone_until_host_is_empty(pass.group) {
+            return Phase::Stopping;
+        }
+        self.stop_group(pass, host)
+    }
+
+    /// Sets a timer for the time at which a group with `auto_failback` may return to its home host.
+    fn schedule_failback(&mut self, now: Now, group: &Group, host: &HostId) {
+        if group.auto_failback
+            && group.home != *host
+            && let Some(at) = self.view().returns_at(group)
+        {
+            self.reconcile_by(group, at.max(now.mono + MIN_FAILBACK_CHECK_INTERVAL));
+        }
+    }
+
+    /// Stops a group that should move and has a destination. Returns `None` if the group stays for now.
+    fn move_if_needed(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Option<Phase> {
+        let Pass { now, group, .. } = *pass;
+        let destination = match self.view().relocation(now, group, host) {
+            Relocation::MoveTo(destination) => destination,
+            Relocation::Stay => return None,
+            Relocation::Blocked(reason) => {
+                pass.waits.push(reason);
+                return None;
+            }
+        };
+
+        // Only a planned move waits for HSM work. A failover must not be delayed.
+        if self.view().is_planned_move(group, host, &destination)
+            && let Some(phase) = self.drain_before_group_stop(pass, host)
+        {
+            return Some(phase);
+        }
+
+        // The group keeps running until it has passed its test on the destination. A stop that has begun
+        // continues, even if that result has expired.
+        let is_stopping = self.view().phase(&group.id) == Some(Phase::Stopping);
+        if !is_stopping && !self.require_test(now, group, &destination) {
+            return None;
+        }
+
+        self.groups.forget_place(&group.id);
+        pass.waits.push(WaitReason::Moving { destination });
+        Some(self.stop_group(pass, host))
     }
 
     /// Starts the missing members on the group's host. Parents start first, and siblings start in parallel.
-    fn bring_up(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
-        let Pass { now, group, .. } = *pass;
-        let mut complete = true;
-        let mut failed = false;
-        let mut held = false;
-        let mut doubt = false;
-        for member in &group.members {
-            let Some((_, entry)) = self.resources.definition_of(member) else { continue };
-            let Some(known) = entry.on.get(host) else { continue };
-            let running = known.is_running();
-            let broken = entry.is_broken_on(host);
-            if known.is_changing() {
-                complete = false;
-                if self.view().has_failed_everywhere(now, group, member) {
-                    failed = true;
-                    self.delays_retry(pass, member, host);
-                }
-                continue;
-            }
-            // Only its job mounts and unmounts a dataset that is not in service.
-            if self.groups.is_new(member) {
-                continue;
-            }
-            if self.view().is_to_be_down(member) {
-                held = true;
-                if !self.view().children_are_down(member, host)
-                    || self.awaits_drain(pass, member)
-                    || !self.stop_one(pass, member, host)
-                {
-                    complete = false;
-                }
-                continue;
-            }
-            if running {
-                continue;
-            }
-            complete = false;
-            if let Some(until) = self.view().given_up_until(now, member) {
-                failed = true;
-                self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
-                if broken {
-                    self.recover(pass, member, host);
-                }
-                pass.waits.push(self.view().describe_given_up(member));
-                continue;
-            }
-            failed |= self.view().has_failed_everywhere(now, group, member);
-            if self.delays_retry(pass, member, host) {
-                continue;
-            }
-            if broken {
-                self.recover(pass, member, host);
-                continue;
-            }
-            let parent = self.config.resources.get(member).and_then(|resource| resource.parent.clone());
-            let ready = self.view().ancestors_run(member, host);
-            let coming = parent.as_ref().is_some_and(|parent| {
-                self.resources
-                    .known(parent, host)
-                    .is_some_and(|known| matches!(known.pending, Some((_, Action::Start))))
-            });
-            if ready && !self.awaits_predecessor(pass, member) {
-                doubt |= self.start(pass, member, host) == Proofs::InDoubt;
-            } else if coming {
-                // Gather the proofs while the parent is starting, which saves time later.
-                self.gather_proofs(&mut Pass { now, group, waits: &mut Vec::new() }, member, host);
-            }
+    fn reconcile_members(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+        let mut worst = MemberState::Settled;
+        for member in &pass.group.members {
+            worst = worst.max(self.reconcile_member(pass, member, host));
         }
-        if doubt {
-            return Phase::Frozen;
-        }
-        match (complete, failed) {
-            (true, _) if held => Phase::Partial,
-            (true, _) => Phase::Running,
-            (false, true) => Phase::Failed,
-            (false, false) => Phase::Starting,
-        }
+        worst.phase()
     }
 
-    /// Stops a failed resource after its dependents. A later reconciliation starts it again.
-    fn recover(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) {
-        let children: Vec<ResourceId> = self.view().children_in_group(member).cloned().collect();
-        let mut down = true;
-        for child in children {
-            down &= self.stop_tree(pass, &child, host);
+    fn reconcile_member(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> MemberState {
+        let Pass { now, group, .. } = *pass;
+        let Some(known) = self.resources.known(member, host) else { return MemberState::Settled };
+
+        if known.is_changing() {
+            if !self.view().has_failed_everywhere(now, group, member) {
+                return MemberState::Changing;
+            }
+            // The group stays failed during a retry, and keeps showing the failure.
+            self.wait_for_retry(pass, member, host);
+            return MemberState::Failed;
         }
-        if down {
-            self.stop_one(pass, member, host);
+
+        // Only its job mounts and unmounts a dataset that is not in service.
+        if self.groups.is_new(member) {
+            return MemberState::Settled;
+        }
+
+        if self.view().is_to_be_down(member) {
+            let is_stopped = self.view().children_are_down(member, host)
+                && !self.wait_for_drain(pass, member)
+                && self.stop_resource(pass, member, host);
+            return if is_stopped { MemberState::KeptStopped } else { MemberState::Changing };
+        }
+
+        if known.is_running() {
+            return MemberState::Settled;
+        }
+        self.bring_member_up(pass, member, host)
+    }
+
+    /// Takes the next step for a member that should be running and is not.
+    fn bring_member_up(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> MemberState {
+        let Pass { now, group, .. } = *pass;
+        let is_broken =
+            self.resources.definition_of(member).is_some_and(|(_, definition)| definition.is_broken_on(host));
+
+        // A member that is not started again is still stopped, because it may be partly active.
+        if let Some(until) = self.view().given_up_until(now, member) {
+            self.reconcile_by(group, until);
+            if is_broken {
+                self.stop_failed_member(pass, member, host);
+            }
+            pass.waits.push(self.view().why_given_up(member));
+            return MemberState::Failed;
+        }
+
+        let state = if self.view().has_failed_everywhere(now, group, member) {
+            MemberState::Failed
+        } else {
+            MemberState::Changing
+        };
+        if self.wait_for_retry(pass, member, host) {
+            return state;
+        }
+        if is_broken {
+            self.stop_failed_member(pass, member, host);
+            return state;
+        }
+
+        if self.view().ancestors_run(member, host) && !self.wait_for_predecessor(pass, member) {
+            if self.start_if_proven(pass, member, host) == Proofs::InDoubt {
+                return MemberState::InDoubt;
+            }
+        } else if self.is_parent_starting(member, host) {
+            // Gather the proofs now, which saves time later. The member does not wait for them yet, so they
+            // are not shown.
+            self.gather_proofs(&mut Pass { now, group, waits: &mut Vec::new() }, member, host);
+        }
+        state
+    }
+
+    fn is_parent_starting(&self, member: &ResourceId, host: &HostId) -> bool {
+        let parent = self.config.resources.get(member).and_then(|resource| resource.parent.as_ref());
+        let known = parent.and_then(|parent| self.resources.known(parent, host));
+        known.is_some_and(|known| matches!(known.pending, Some((_, Action::Start))))
+    }
+
+    /// Makes sure that a group is reconciled again at `deadline` or earlier.
+    pub(super) fn reconcile_by(&mut self, group: &Group, deadline: Mono) {
+        self.timers.set_if_earlier(Timer::Group(group.id.clone()), deadline);
+    }
+}
+
+/// Stops.
+impl Engine {
+    /// Stops a failed resource after its dependents. A later reconciliation starts it again.
+    fn stop_failed_member(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) {
+        let children: Vec<ResourceId> = self.view().children_in_group(member).cloned().collect();
+        let mut are_children_stopped = true;
+        for child in children {
+            are_children_stopped &= self.stop_tree(pass, &child, host);
+        }
+
+        if are_children_stopped {
+            self.stop_resource(pass, member, host);
         }
     }
 
     /// Stops the whole group on a host, children first. Once all members are proven stopped, the group has no
     /// location.
-    fn stop_all(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+    fn stop_group(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
         let Pass { group, .. } = *pass;
-        let root = group.root.clone();
-        self.stop_tree(pass, &root, host);
+        self.stop_tree(pass, &group.root, host);
         Phase::Stopping
     }
 
     /// Stops a resource and its dependents. Returns true when all of them are stopped.
-    fn stop_tree(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
-        // Avoid recursion, because the configuration allows deep trees.
-        let mut order = vec![member.clone()];
+    fn stop_tree(&mut self, pass: &mut Pass<'_>, root: &ResourceId, host: &HostId) -> bool {
+        // List parents before their children. Avoid recursion, because the configuration allows deep trees.
+        let mut tree = vec![root.clone()];
         let mut next = 0;
-        while let Some(name) = order.get(next).cloned() {
-            order.extend(self.view().children_in_group(&name).cloned());
+        while let Some(parent) = tree.get(next).cloned() {
+            tree.extend(self.view().children_in_group(&parent).cloned());
             next += 1;
         }
-        let mut down = true;
-        for member in order.iter().rev() {
-            if self.view().children_are_down(member, host) {
-                down &= self.stop_one(pass, member, host);
-            } else {
-                down = false;
-            }
+
+        // Visit every resource, so that independent branches stop in parallel.
+        let mut are_all_stopped = true;
+        for member in tree.iter().rev() {
+            let is_stopped =
+                self.view().children_are_down(member, host) && self.stop_resource(pass, member, host);
+            are_all_stopped &= is_stopped;
         }
-        down
+        are_all_stopped
     }
 
     /// Stops one resource. Returns true when it is proven stopped.
-    fn stop_one(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
+    fn stop_resource(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
         let Some((current, _)) = self.resources.definition_of(member) else { return true };
-        // The resource may have been started under an older definition, so stop each definition in turn.
-        let mut all: Vec<DefinitionId> = self
+
+        // The resource may have been started under an older definition. Stop one definition after the other,
+        // beginning with the current one.
+        let mut definitions: Vec<DefinitionId> = self
             .resources
             .same_resource(current)
             .filter(|(id, other)| other.on.contains_key(host) && (**id == current || !other.current))
             .map(|(id, _)| *id)
             .collect();
-        all.sort_by_key(|id| *id != current);
-        all.into_iter().all(|definition| self.stop_definition(pass, member, definition, host))
+        definitions.sort_by_key(|id| *id != current);
+
+        definitions.into_iter().all(|definition| self.stop_definition(pass, member, definition, host))
     }
 
     /// Stops one current or former definition of a resource. Returns true when it is proven stopped.
@@ -248,215 +345,266 @@ impl Engine {
         host: &HostId,
     ) -> bool {
         let Pass { now, group, .. } = *pass;
-        let Some(known) = self.resources.known_on(definition, host) else {
-            return true;
-        };
+        let Some(known) = self.resources.known_on(definition, host) else { return true };
+
+        // While an operation has processes, the resource's state can still change, so no report is a proof.
         if !known.is_quiet() {
-            self.watch_unfinished(pass, definition, host);
+            self.wait_for_operation(pass, definition, host);
             return false;
         }
         if known.is_stopped() {
             return true;
         }
-        if matches!(known.state, KnownState::Unknown) {
+        if known.state == KnownState::Unknown {
             self.probe(now, definition, host);
             return false;
         }
-        // Allow more failed stops during a shutdown, because the service manager may be unmounting the same
-        // target.
-        let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
-        if known.failed_stops >= if leaves { 20 } else { 2 } {
-            self.fence_for(pass, definition, host, &format!("{member} could not be stopped"));
+
+        // If stops keep failing, only fencing lets the resource start elsewhere.
+        let stop_failed = FenceReason::StopFailed { resource: member.clone() };
+        let max_failed_stops =
+            if self.view().is_shutting_down(host) { MAX_FAILED_STOPS_IN_SHUTDOWN } else { MAX_FAILED_STOPS };
+        if known.failed_stops >= max_failed_stops {
+            self.fence_to_stop(pass, definition, host, stop_failed);
             return false;
         }
-        if let Some(refused) = known.stop_refused.clone() {
-            let limit = self.config.settings.unfinished_limit;
-            pass.waits.push(format!("the agent on {host} refused to stop {member}: {}", refused.why));
+
+        if let Some(refused) = &known.stop_refused {
+            let error = refused.why.to_string();
+            pass.waits.push(WaitReason::StopRefused { resource: member.clone(), host: host.clone(), error });
+
             // A healthy resource can keep running. A failed one must be stopped, by fencing if necessary.
-            if known.is_failed() && now.mono >= refused.since + limit {
-                self.fence_for(pass, definition, host, &format!("{member} could not be stopped"));
+            if known.is_failed() && now.mono >= refused.since + self.config.settings.unfinished_limit {
+                self.fence_to_stop(pass, definition, host, stop_failed);
                 return false;
             }
             if now.mono < refused.again {
-                self.timers.set_if_earlier(Timer::Group(group.id.clone()), refused.again);
+                self.reconcile_by(group, refused.again);
                 return false;
             }
         }
-        if self.awaits_shared_dependent(pass, member, host) {
-            return false;
+
+        if !self.wait_for_shared_dependent(pass, member, host) {
+            self.order(now, definition, host, Action::Stop);
         }
-        self.order(now, definition, host, Action::Stop);
         false
     }
 
+    /// Requires fencing of a host because that is the only way left to stop a resource there.
+    fn fence_to_stop(
+        &mut self,
+        pass: &mut Pass<'_>,
+        definition: DefinitionId,
+        host: &HostId,
+        reason: FenceReason,
+    ) {
+        self.require_fencing(pass.now, host, definition, reason);
+        self.wait_for_fencing(pass, host);
+    }
+
+    /// Fences a host if the policy allows it, and adds the state of that to the status.
+    fn wait_for_fencing(&mut self, pass: &mut Pass<'_>, host: &HostId) {
+        let wait = self.consider_fence(pass.now, host, pass.group);
+        pass.waits.push(WaitReason::Fencing { host: host.clone(), wait });
+    }
+
+    /// Waits for an operation in progress, and requires fencing of its host if the operation exceeds its
+    /// deadline.
+    fn wait_for_operation(&mut self, pass: &mut Pass<'_>, definition: DefinitionId, host: &HostId) {
+        let Pass { now, group, .. } = *pass;
+        let Some(entry) = self.resources.get(&definition) else { return };
+        let Some(known) = entry.on.get(host) else { return };
+        let resource = entry.spec.id.clone();
+
+        let Some(deadline) = known.unfinished.values().min().copied() else {
+            // The operation has no result yet. The monitor timer detects when it is overdue.
+            let sent = known.pending.and_then(|(order, _)| self.operations.orders().get(&order));
+            if sent.is_some_and(|sent| now.mono.since(sent.at) >= SLOW_OPERATION_THRESHOLD) {
+                pass.waits.push(WaitReason::SlowOperation { resource, host: host.clone() });
+            }
+            return;
+        };
+
+        if now.mono >= deadline {
+            self.fence_to_stop(pass, definition, host, FenceReason::OperationOverdue { resource });
+        } else {
+            pass.waits.push(WaitReason::UnfinishedOperation { resource, host: host.clone() });
+            self.reconcile_by(group, deadline);
+        }
+    }
+}
+
+/// Starts.
+impl Engine {
     /// Handles a group that is not known to run anywhere: chooses a host, probes all candidates, and starts
     /// the group.
-    pub(super) fn steps_from_nowhere(&mut self, pass: &mut Pass<'_>) -> Phase {
+    pub(super) fn reconcile_without_host(&mut self, pass: &mut Pass<'_>) -> Phase {
         let Pass { now, group, .. } = *pass;
-        let destination = self.destination(pass);
+        let destination = self.choose_destination(pass);
         self.groups.plan_on(&group.id, destination.as_ref().ok());
         self.float_to(now, group, destination.as_ref().ok());
-        destination.map_or_else(|phase| phase, |host| self.start_at(pass, &host))
+
+        match destination {
+            Ok(host) => self.start_group(pass, &host),
+            Err(phase) => phase,
+        }
     }
 
     /// Returns the host on which to start a group, or the group's phase if it cannot be started now.
-    fn destination(&mut self, pass: &mut Pass<'_>) -> Result<HostId, Phase> {
+    fn choose_destination(&mut self, pass: &mut Pass<'_>) -> Result<HostId, Phase> {
         let Pass { now, group, .. } = *pass;
-        if self.view().is_stopped_by_operator(group) || self.view().is_too_early_to_float(group) {
-            return Err(self.view().phase_of_unmanaged(group, None));
+        let view = self.view();
+        if view.is_stopped_by_operator(group)
+            || view.is_too_early_to_float(group)
+            || view.need_for(group).is_some_and(|need| need != Need::Needed)
+        {
+            return Err(view.observed_phase(group, None));
         }
-        if self.view().need_for(group).is_some_and(|need| need != Need::Needed) {
-            return Err(self.view().phase_of_unmanaged(group, None));
-        }
-        if let Some(until) = self.view().given_up_until(now, &group.root) {
-            self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
-            pass.waits.push(self.view().describe_given_up(&group.root));
+
+        if let Some(until) = view.given_up_until(now, &group.root) {
+            pass.waits.push(view.why_given_up(&group.root));
+            self.reconcile_by(group, until);
             return Err(Phase::Failed);
         }
-        if let Some(phase) = self.view().phase_without_host(group) {
+        if let Some(phase) = view.phase_without_host(group) {
             return Err(phase);
         }
-        if self.awaits_return(now, group, pass.waits) {
+        if self.wait_for_host_to_return(pass) {
             return Err(Phase::Planned);
         }
-        match self.view().choose_any(now, group) {
-            Ok(destination) => Ok(destination),
-            Err(obstacles) if matches!(*obstacles, [Obstacle::AwaitsUnfencing(_)]) => {
-                pass.waits.extend(describe_obstacles(&obstacles));
-                let unknown = self.view().phase_of_unmanaged(group, None);
-                Err(if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned })
-            }
-            Err(obstacles) => {
-                let reasons = describe_obstacles(&obstacles);
-                let mut obstacles =
-                    group.hosts().filter_map(|host| self.view().can_run_on(now, group, host).err());
-                let command = obstacles.find_map(|obstacle| obstacle.command());
-                let command = command.map_or_else(String::new, |command| format!("; run `{command}`"));
-                pass.waits.push(format!("no host can run the group: {}{command}", reasons.join(", ")));
-                // The periodic probes continue, and may still find the group running somewhere.
-                Err(self.view().phase_of_unmanaged(group, None))
-            }
+
+        self.view().host_to_start_on(now, group).map_err(|obstacles| self.wait_for_any_host(pass, obstacles))
+    }
+
+    /// Adds to the status why no host can run a group now, and returns the group's phase.
+    fn wait_for_any_host(&self, pass: &mut Pass<'_>, obstacles: Vec<Obstacle>) -> Phase {
+        let Pass { now, group, .. } = *pass;
+        if let [Obstacle::AwaitsUnfencing { host }] = &obstacles[..] {
+            pass.waits.push(WaitReason::Unfencing { host: host.clone() });
+            return self.phase_before_start(group);
+        }
+
+        // The list of obstacles may be incomplete, so look for a remedy on all hosts.
+        let view = self.view();
+        let suggested_command =
+            group.hosts().find_map(|host| view.can_run_on(now, group, host).err()?.suggested_command());
+        pass.waits.push(WaitReason::NoHost { obstacles, suggested_command });
+
+        // The periodic probes continue, and may still find the group running somewhere.
+        view.observed_phase(group, None)
+    }
+
+    /// Returns the phase of a group whose start is waiting. It counts as planned once it is known to be stopped.
+    fn phase_before_start(&self, group: &Group) -> Phase {
+        match self.view().observed_phase(group, None) {
+            Phase::Unknown => Phase::Unknown,
+            _ => Phase::Planned,
         }
     }
 
-    fn start_at(&mut self, pass: &mut Pass<'_>, destination: &HostId) -> Phase {
+    /// Starts the root of a group that is not running anywhere.
+    fn start_group(&mut self, pass: &mut Pass<'_>, destination: &HostId) -> Phase {
         let Pass { now, group, .. } = *pass;
-        // Probe every member on every candidate host before starting any of them.
+
+        // Probe every member on every candidate host before starting any of them. A stopped root does not
+        // show that its dependents are stopped.
         let mut proofs = Proofs::Complete;
         for member in &group.members {
             proofs = proofs.max(self.gather_proofs(pass, member, destination));
         }
-        if proofs == Proofs::InDoubt {
-            return Phase::Frozen;
+        match proofs {
+            Proofs::InDoubt => return Phase::Frozen,
+            Proofs::Missing => return self.phase_before_start(group),
+            Proofs::Complete => {}
         }
-        if proofs != Proofs::Complete {
-            let unknown = self.view().phase_of_unmanaged(group, None);
-            return if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned };
+
+        let has_failed = self.view().has_failed_everywhere(now, group, &group.root);
+        if self.wait_for_retry(pass, &group.root, destination) {
+            return if has_failed { Phase::Failed } else { Phase::Planned };
         }
-        let root = group.root.clone();
-        let failed = self.view().has_failed_everywhere(now, group, &root);
-        if self.delays_retry(pass, &root, destination) {
-            return if failed { Phase::Failed } else { Phase::Planned };
-        }
-        if self.awaits_predecessor(pass, &root) || self.awaits_clone(pass, destination) {
+        if self.wait_for_predecessor(pass, &group.root) || self.wait_for_clone(pass, destination) {
             return Phase::Planned;
         }
+
         // Run the test last, because its levels `plan` and `stop` must not run while the group is active
         // elsewhere.
-        if !self.passes_test(now, group, destination) {
+        if !self.require_test(now, group, destination) {
             return Phase::Planned;
         }
-        match self.start(pass, &root, destination) {
+
+        match self.start_if_proven(pass, &group.root, destination) {
             Proofs::InDoubt => Phase::Frozen,
-            _ if failed => Phase::Failed,
+            _ if has_failed => Phase::Failed,
             _ => Phase::Starting,
         }
     }
 
-    fn start(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> Proofs {
+    /// Starts a resource if it has all its proofs, and otherwise requests the missing ones.
+    fn start_if_proven(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> Proofs {
         let Pass { now, group, .. } = *pass;
         let proofs = self.gather_proofs(pass, member, host);
-        let shared = self.view().is_shared(group);
-        if proofs == Proofs::Complete
-            && let Some((definition, _)) = self.resources.definition_of(member)
-        {
-            if shared {
-                self.groups.settle_on(&group.id, host.clone());
-            }
-            if self.order(now, definition, host, Action::Start) && group.rules.floats {
-                self.drop_other_candidates(definition, host);
-            }
+        if proofs != Proofs::Complete {
+            return proofs;
+        }
+        let Some((definition, _)) = self.resources.definition_of(member) else { return proofs };
+
+        // Several hosts may have mounted a remote file system, so record which of them is the group's host.
+        if self.view().is_shared(group) {
+            self.groups.settle_on(&group.id, host.clone());
+        }
+
+        let was_sent = self.order(now, definition, host, Action::Start);
+        if was_sent && group.rules.floats {
+            self.drop_other_candidates(definition, host);
         }
         proofs
     }
 
     /// Requests every proof that a start still lacks, and returns the overall state of the proofs.
-    fn gather_proofs(&mut self, pass: &mut Pass<'_>, member: &ResourceId, target: &HostId) -> Proofs {
-        let Pass { now, group, .. } = *pass;
+    fn gather_proofs(&mut self, pass: &mut Pass<'_>, member: &ResourceId, destination: &HostId) -> Proofs {
+        let now = pass.now;
         let Some((definition, _)) = self.resources.definition_of(member) else { return Proofs::Missing };
+
         self.resources.request_proofs(definition, now.mono);
-        let missing = self.view().missing_for_start(definition, target, now.mono);
+        let missing = self.view().missing_for_start(definition, destination, now.mono);
         let awaits_probes =
-            missing.iter().any(|missing| matches!(missing, Missing::Probe(..) | Missing::Busy(..)));
+            missing.iter().any(|proof| matches!(proof, Missing::Probe(..) | Missing::Busy(..)));
+
         let mut proofs = if missing.is_empty() { Proofs::Complete } else { Proofs::Missing };
-        for missing in &missing {
-            match missing {
-                Missing::Probe(host, definition) => self.probe(now, *definition, host),
-                Missing::PowerStatus(host) => self.read_power(now, host),
-                Missing::Seal(host) => pass
-                    .waits
-                    .push(format!("waiting for {host} to report its active resources to the new manager")),
-                Missing::Host(host) => pass.waits.push(self.consider_fence(now, host, group)),
-                Missing::Busy(host, definition) => self.watch_unfinished(pass, *definition, host),
+        for proof in missing {
+            match proof {
+                Missing::Probe(host, definition) => self.probe(now, definition, &host),
+                Missing::PowerStatus(host) => self.read_power(now, &host),
+                Missing::Seal(host) => pass.waits.push(WaitReason::HostNotRegistered { host }),
+                Missing::Host(host) => self.wait_for_fencing(pass, &host),
+                Missing::Busy(host, definition) => self.wait_for_operation(pass, definition, &host),
                 // A stop is harmless if the resource is stopped, and necessary if it is not. Wait for the
                 // other probes first, because the resource may have been moved manually.
                 Missing::Stop(_) if awaits_probes => {}
                 Missing::Stop(host) => {
-                    self.stop_tree(pass, member, host);
+                    self.stop_tree(pass, member, &host);
                 }
                 Missing::Active(host, definition) => {
-                    let Some(entry) = self.resources.get(definition) else { continue };
-                    let Some(known) = entry.on.get(host) else { continue };
-                    let name = &entry.spec.id;
-                    let comment = known.comment.as_deref().unwrap_or("");
-                    proofs = Proofs::InDoubt;
-                    pass.waits.push(if known.is_running() {
-                        format!("{name} is active on {host}")
-                    } else {
-                        format!("{name} may be active on {host}, where its probe failed: {comment}")
-                    });
+                    if let Some(reason) = self.why_active(definition, host) {
+                        pass.waits.push(reason);
+                        proofs = Proofs::InDoubt;
+                    }
                 }
             }
         }
         proofs
     }
 
-    /// Requires fencing of a host because that is the only way left to stop a resource there.
-    fn fence_for(&mut self, pass: &mut Pass<'_>, definition: DefinitionId, host: &HostId, why: &str) {
-        self.must_fence(pass.now, host, definition, why);
-        pass.waits.push(self.consider_fence(pass.now, host, pass.group));
-    }
+    /// Returns the evidence that a definition is or may be active on a host.
+    fn why_active(&self, definition: DefinitionId, host: HostId) -> Option<WaitReason> {
+        let entry = self.resources.get(&definition)?;
+        let known = entry.on.get(&host)?;
+        let resource = entry.spec.id.clone();
 
-    /// Waits for an operation in progress, and requires fencing of its host if the operation exceeds its
-    /// deadline.
-    fn watch_unfinished(&mut self, pass: &mut Pass<'_>, definition: DefinitionId, host: &HostId) {
-        let Pass { now, group, .. } = *pass;
-        let Some(entry) = self.resources.get(&definition) else { return };
-        let Some(known) = entry.on.get(host) else { return };
-        let name = entry.spec.id.clone();
-        let Some(until) = known.unfinished.values().min().copied() else {
-            // The operation has no result yet. The monitor timer detects when it is overdue.
-            let sent = known.pending.and_then(|(order, _)| self.operations.orders().get(&order));
-            if sent.is_some_and(|sent| now.mono.since(sent.at) >= SLOW_OPERATION_THRESHOLD) {
-                pass.waits.push(format!("an operation on {name} is still running on {host}"));
-            }
-            return;
-        };
-        if now.mono >= until {
-            self.fence_for(pass, definition, host, &format!("an operation on {name} did not finish in time"));
-        } else {
-            pass.waits.push(format!("waiting for an unfinished operation on {name} on {host}"));
-            self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
+        if known.is_running() {
+            return Some(WaitReason::Active { resource, host });
         }
+        let error = known.comment.as_deref().unwrap_or_default().to_owned();
+        Some(WaitReason::ProbeFailed { resource, host, error })
     }
 }

@@ -2,6 +2,7 @@
 //! predecessor's records.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::{BootId, HostId, ManagerId};
 use coordinatool_ha_model::protocol::Welcome;
 use coordinatool_ha_model::state::record::Watchdog;
@@ -14,24 +15,28 @@ impl Engine {
     /// Returns true if this manager has lost every host that it had reached, and none of them is proven off.
     /// A standby may then have better connectivity.
     pub fn is_cut_off(&self, now: Now) -> bool {
+        let detection_time = self.config.settings.detection_time;
         let mut reached = self.hosts.values().filter(|host| host.seen).peekable();
-        let long_ago = |lost| now.mono.since(lost) >= self.config.settings.detection_time;
+
         reached.peek().is_some()
-            && reached.all(|host| host.unanswered && host.off.is_none() && host.lost_at.is_some_and(long_ago))
+            && reached.all(|host| {
+                let is_long_lost = host.lost_at.is_some_and(|at| now.mono.since(at) >= detection_time);
+                host.unanswered && host.off.is_none() && is_long_lost
+            })
     }
 
     /// Gives this manager a new identity if it uses a copy of the etcd state without etcd. Agents then never
     /// accept both it and the managers that still use etcd.
     pub(super) fn detach_copy(&mut self, identity: ManagerId) {
-        if let Some(last) =
-            self.state.lineage.last().filter(|_| !self.view().uses_etcd() && !self.state.detached)
-        {
-            let batch = last.batch.saturating_add(1);
-            self.leadership.detach(identity);
-            self.begin_epoch(self.state.epoch);
-            let position = Position { batch, run: self.leadership.run() };
-            self.state.record(Record::Batch { position, detached: true });
+        if self.view().uses_etcd() || self.state.detached {
+            return;
         }
+        let Some(last) = self.state.lineage.last() else { return };
+
+        let position = Position { batch: last.batch.saturating_add(1), run: self.leadership.run() };
+        self.leadership.detach(identity);
+        self.begin_epoch(self.state.epoch);
+        self.state.record(Record::Batch { position, detached: true });
     }
 
     pub(super) fn begin_succession(&mut self, now: Now) {
@@ -59,15 +64,20 @@ impl Engine {
         if self.leadership.hear_from(id) {
             self.groups.touch_all();
         }
-        let agent = self.hosts.get(id).and_then(|host| host.agent.as_ref());
-        let Some(boot) = agent.filter(|_| self.view().uses_etcd()).map(|agent| agent.boot.clone()) else {
+        if !self.view().uses_etcd() {
             return;
-        };
-        for (other, boot) in self.leadership.compare_boot(id, &boot) {
-            let stayed_up = self.leadership.site_stayed_up();
-            self.record_joined(&other, stayed_up.then_some(boot));
-            if stayed_up {
+        }
+        let Some(agent) = self.hosts.get(id).and_then(|host| host.agent.as_ref()) else { return };
+        let boot = agent.boot.clone();
+
+        // If this host is in the same boot as under the previous manager, the site has kept its power, and
+        // the other expected hosts must respond too. Otherwise they may be booting, and are no longer expected.
+        for (other, other_boot) in self.leadership.compare_boot(id, &boot) {
+            if self.leadership.site_stayed_up() {
+                self.record_joined(&other, Some(other_boot));
                 self.assess_host(now, &other);
+            } else {
+                self.record_joined(&other, None);
             }
         }
         self.record_joined(id, Some(boot));
@@ -89,25 +99,28 @@ impl Engine {
     /// Suspends starts, stops and fencing if an agent has seen a newer state than etcd holds, which means
     /// that etcd has lost data.
     pub(super) fn compare_batches(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
-        let Some(run) =
-            welcome.sealed_by.filter(|run| self.view().uses_etcd() && *run != self.leadership.run())
-        else {
+        let Some(run) = welcome.sealed_by else { return };
+        if !self.view().uses_etcd() || run == self.leadership.run() {
             return;
-        };
-        let position = Position { batch: welcome.batch.unwrap_or(0), run };
+        }
+
         // Older agents report only their epoch, not a batch.
+        let position = Position { batch: welcome.batch.unwrap_or(0), run };
+        let has_unknown_batch = welcome.batch.is_some() && !self.state.lineage.contains(position);
         let is_ahead = welcome.obeys == Some(self.leadership.manager())
-            && (welcome.sealed >= self.state.epoch
-                || (welcome.batch.is_some() && !self.state.lineage.contains(position)));
+            && (welcome.sealed >= self.state.epoch || has_unknown_batch);
         if !is_ahead || self.state.missing.contains(position) {
             return;
         }
+
         let why = format!(
             "the agent on {id} has seen records that etcd lacks (epoch {}, batch {})",
             welcome.sealed, position.batch
         );
         self.state.record(Record::WentBack { why: why.clone(), missing: Some(position) });
-        self.record_event(now, "went_back", "cluster", Some(id), Some(why));
+        self.record_event(now, EventKind::WentBack, "cluster", Some(id), Some(why));
+
+        // The lost records may have revoked what the state says about hosts, such as a `confirm-off`.
         self.leadership.forget_expected_hosts();
         for other in self.hosts.keys().cloned().collect::<Vec<_>>() {
             if self.hosts.revoke_standing_off_proof(&other) {

@@ -84,7 +84,7 @@ impl Timers {
     }
 
     /// Removes and returns one expired timer.
-    pub(super) fn due(&mut self, now: Mono) -> Option<Timer> {
+    pub(super) fn pop_due(&mut self, now: Mono) -> Option<Timer> {
         if self.next() > now {
             return None;
         }

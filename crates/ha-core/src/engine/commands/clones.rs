@@ -1,7 +1,8 @@
 //! Applies a command that names a clone to each instance of the clone.
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::{Command, Denied, Goal};
+use coordinatool_ha_model::command::{Command, Denial, Goal};
+use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::GroupId;
 
 use super::{Plan, Then};
@@ -10,7 +11,7 @@ use crate::engine::view::shared::Need;
 
 impl View<'_> {
     /// Plans a command for all instances of a clone. Returns `None` if the command does not name a clone.
-    pub(super) fn plan_for_clone(&self, now: Now, command: &Command) -> Option<Result<Plan, Denied>> {
+    pub(super) fn plan_for_clone(&self, now: Now, command: &Command) -> Option<Result<Plan, Denial>> {
         let (name, for_instance): (&str, fn(GroupId) -> Command) = match command {
             Command::Start { target } => (target, |id| Command::Start { target: id.to_string() }),
             Command::Stop { target } => (target, |id| Command::Stop { target: id.to_string() }),
@@ -21,23 +22,37 @@ impl View<'_> {
             Command::Unmanage { group } => (group.as_str(), |group| Command::Unmanage { group }),
             _ => return None,
         };
+
         let groups = self.config.groups.values();
         let instances =
             groups.filter(|group| group.clone_of.as_ref().is_some_and(|clone| clone.as_str() == name));
-        let plans = instances.map(|instance| {
-            let plan = self.plan(now, for_instance(instance.id.clone()))?;
-            // Do not wait for an unavailable host. The command takes effect there when the host returns.
-            // Likewise, a shared resource starts on a host only when one of its parents arrives there.
-            let away = self.phase_without_host(instance).is_some()
-                || self.need_for(instance) == Some(Need::Unneeded);
-            Ok(Plan {
-                object: name.to_owned(),
-                what: format!("{} {name}", plan.event),
-                goal: Goal::All(if away { Vec::new() } else { vec![plan.goal] }),
-                ..plan
-            })
-        });
-        plans.reduce(|all, next| Ok(all?.and(next?)))
+        let plans = instances
+            .map(|instance| self.plan_for_instance(now, name, instance, for_instance(instance.id.clone())));
+        plans.reduce(|merged, next| Ok(merged?.and(next?)))
+    }
+
+    /// Plans a command for one instance, as a part of the command for the whole `clone`.
+    fn plan_for_instance(
+        &self,
+        now: Now,
+        clone: &str,
+        instance: &Group,
+        command: Command,
+    ) -> Result<Plan, Denial> {
+        let plan = self.plan(now, command)?;
+
+        // Do not wait for an unavailable host. The command takes effect there when the host returns.
+        // Likewise, a shared resource starts on a host only when one of its parents arrives there.
+        let takes_effect_later =
+            self.phase_without_host(instance).is_some() || self.need_for(instance) == Some(Need::Unneeded);
+        let goals = if takes_effect_later { Vec::new() } else { vec![plan.goal] };
+
+        Ok(Plan {
+            object: clone.to_owned(),
+            what: format!("{} {clone}", plan.event),
+            goal: Goal::All(goals),
+            ..plan
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! The drain of HSM work as a part of commands.
 
-use coordinatool_ha_model::command::Denied;
+use coordinatool_ha_model::command::Denial;
+use coordinatool_ha_model::events::EventKind;
 
 use super::{Plan, Then};
 use crate::engine::view::View;
@@ -15,7 +16,7 @@ impl View<'_> {
         plan
     }
 
-    pub(super) fn plan_skip_drain(&self, system: String) -> Result<Plan, Denied> {
+    pub(super) fn plan_skip_drain(&self, system: String) -> Result<Plan, Denial> {
         self.require_acting()?;
         if !self.config.file_systems.contains_key(&system) {
             return not_found(format!("There is no file system '{system}' in the configuration."));
@@ -29,7 +30,7 @@ impl View<'_> {
                 "the waiting MDTs of {system} will stop although HSM requests may be running"
             )],
             then: Then::SkipDrain(system.clone()),
-            ..Plan::new("skip_drain", system)
+            ..Plan::new(EventKind::SkipDrain, system)
         })
     }
 }

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::{Denied, Goal};
+use coordinatool_ha_model::command::Denial;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::GroupId;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
@@ -26,51 +27,50 @@ fn format_duration(time: Duration) -> String {
 }
 
 impl View<'_> {
+    /// Plans the start of a maintenance period, or its end if `time` is zero.
     pub(super) fn plan_maintenance(
         &self,
         now: Now,
         target: Option<String>,
         time: Duration,
-    ) -> Result<Plan, Denied> {
+    ) -> Result<Plan, Denial> {
         self.require_acting()?;
-        let covered = match &target {
-            None => Covered::Cluster,
-            Some(name) => {
-                if let Some(group) = self.config.groups.get(name.as_str()) {
-                    Covered::Group(group.id.clone())
-                } else if let Some(host) = self.config.hosts.get(name.as_str()) {
-                    Covered::Host(host.id.clone())
-                } else {
-                    return not_found(format!("No group or host is named '{name}'."));
-                }
-            }
-        };
-        let until = (!time.is_zero()).then(|| now.wall_at(now.mono + time).0);
-        let (consequence, what, then) = match until {
-            Some(_) => (
-                format!(
-                    "the manager will not act on {covered} for {}, and will then probe its resources \
-                     again",
-                    format_duration(time)
-                ),
-                format!("maintenance of {covered}"),
-                Then::Nothing,
-            ),
-            None => (
-                format!("the manager will probe the resources of {covered} and resume managing them"),
-                format!("end the maintenance of {covered}"),
-                Then::Reprobe(self.groups_covered(&covered)),
-            ),
-        };
+        let scope = self.maintenance_scope(target.as_deref())?;
+
+        // The resources may have been changed manually, so the manager probes them before it acts again.
+        if time.is_zero() {
+            return Ok(Plan {
+                what: format!("end the maintenance of {scope}"),
+                consequences: vec![format!(
+                    "the manager will probe the resources of {scope} and resume managing them"
+                )],
+                records: vec![self.maintenance_record(&scope, None)],
+                then: Then::Reprobe(self.groups_covered(&scope)),
+                ..Plan::new(EventKind::Maintenance, &scope)
+            });
+        }
+
+        let until = now.wall_at(now.mono + time).0;
         Ok(Plan {
-            event: "maintenance",
-            what,
-            object: covered.to_string(),
-            consequences: vec![consequence],
-            records: vec![self.maintenance_record(&covered, until)],
-            then,
-            goal: Goal::Instant,
+            what: format!("maintenance of {scope}"),
+            consequences: vec![format!(
+                "the manager will not act on {scope} for {}, and will then probe its resources again",
+                format_duration(time)
+            )],
+            records: vec![self.maintenance_record(&scope, Some(until))],
+            ..Plan::new(EventKind::Maintenance, &scope)
         })
+    }
+
+    fn maintenance_scope(&self, target: Option<&str>) -> Result<Covered, Denial> {
+        let Some(name) = target else { return Ok(Covered::Cluster) };
+        if let Some(group) = self.config.groups.get(name) {
+            Ok(Covered::Group(group.id.clone()))
+        } else if let Some(host) = self.config.hosts.get(name) {
+            Ok(Covered::Host(host.id.clone()))
+        } else {
+            not_found(format!("No group or host is named '{name}'."))
+        }
     }
 
     fn maintenance_record(&self, covered: &Covered, until: Option<i64>) -> Record {
@@ -118,7 +118,7 @@ impl Engine {
         for covered in self.commands.ended_maintenances(now.mono) {
             let record = self.view().maintenance_record(&covered, None);
             self.state.record(record);
-            self.record_event(now, "maintenance_over", &covered.to_string(), None, None);
+            self.record_event(now, EventKind::MaintenanceOver, &covered.to_string(), None, None);
             for group in self.view().groups_covered(&covered) {
                 self.reprobe_group(now, &group);
             }

@@ -1,175 +1,218 @@
 //! Commands that move groups: deactivate, leave, failback and move.
 
-use std::sync::Arc;
-
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::{Denied, DeniedKind, Goal};
+use coordinatool_ha_model::command::{Denial, DeniedKind, DeniedOperation, Goal};
 use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::reasons::describe_obstacles;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 use coordinatool_ha_model::status::Phase;
 
-use super::{Plan, Then};
+use super::Plan;
 use crate::engine::view::View;
 use crate::engine::view::management::conflict;
 
+/// What happens to a group when its host is deactivated.
+enum Evacuation<'a> {
+    Unmanaged,
+    /// The group goes wherever the group of its `together_with` goes.
+    Follows(&'a GroupId),
+    MovesTo(HostId),
+    /// No other host can run the group, for these reasons.
+    Stranded(String),
+}
+
+/// Commands that empty a host.
 impl View<'_> {
-    pub(super) fn plan_deactivate(&self, now: Now, host: HostId, force: bool) -> Result<Plan, Denied> {
+    pub(super) fn plan_deactivate(&self, now: Now, host: HostId, force: bool) -> Result<Plan, Denial> {
         self.require_acting()?;
         self.require_host(&host)?;
-        let partners = self.partners(&host);
-        if !force && !partners.is_empty() && partners.iter().all(|partner| !self.is_active(partner)) {
-            return conflict(format!(
-                "Could not deactivate '{host}': Partner host is already deactivated. You cannot deactivate both hosts in a pair."
-            ));
+        if !force {
+            self.check_deactivation_strands_nothing(now, &host)?;
         }
+
         let mut consequences = Vec::new();
-        for id in self.groups_on(&host) {
-            let Some(group) = self.config.groups.get(&id) else { continue };
-            if !self.is_managed(&id) {
-                consequences.push(format!("{id} will not be moved, because it is not managed"));
-                continue;
-            }
-            if let Some(leader) = &group.rules.together_with {
-                consequences.push(format!("{id} will follow {leader}"));
-                continue;
-            }
-            match self.choose(now, group, Some(&host)) {
-                Ok(destination) => consequences.push(format!("{id} will move from {host} to {destination}")),
-                Err(reasons) if force => consequences.push(format!(
-                    "{id} will stay, because no other host can run it: {}",
-                    reasons.join(", ")
-                )),
-                Err(reasons) => {
-                    let why = reasons.join(", ");
-                    return conflict(format!(
-                        "Could not deactivate '{host}': no other host can run {id}: {why}"
-                    ));
+        for (id, evacuation) in self.evacuations(now, &host) {
+            consequences.push(match evacuation {
+                Evacuation::Unmanaged => format!("{id} will not be moved, because it is not managed"),
+                Evacuation::Follows(companion) => format!("{id} will follow {companion}"),
+                Evacuation::MovesTo(destination) => format!("{id} will move from {host} to {destination}"),
+                Evacuation::Stranded(why) => {
+                    format!("{id} will stay, because no other host can run it: {why}")
                 }
-            }
-        }
-        for group in self.groups_bound_for(now, &host).filter(|_| !force) {
-            if let Err(reasons) = self.choose(now, group, Some(&host)) {
-                let why = reasons.join(", ");
-                return conflict(format!(
-                    "Could not deactivate '{host}': {} is about to start there, and no other host \
-                         can run it: {why}",
-                    group.id
-                ));
-            }
+            });
         }
         if consequences.is_empty() {
             consequences.push(format!("no group will be placed on {host}; none is running there now"));
         }
+
         let flags = HostFlags { deactivated: true, ..self.host_flags(&host) };
         Ok(Plan {
             consequences,
             records: vec![Record::HostFlags { host: host.clone(), flags }],
             goal: Goal::Empty(host.clone()),
-            ..Plan::new("deactivate", host)
+            ..Plan::new(EventKind::Deactivate, host)
         })
     }
 
-    pub(super) fn plan_leave(&self, now: Now, host: HostId) -> Result<Plan, Denied> {
-        self.require_acting()?;
-        self.require_host(&host)?;
-        let fate = |group: &Arc<Group>| match (
-            &group.id,
-            &group.rules.together_with,
-            self.choose(now, group, Some(&host)),
-        ) {
-            (id, ..) if !self.is_managed(id) => format!("{id} will not be moved, because it is not managed"),
-            (id, Some(leader), _) => format!("{id} will follow {leader}"),
-            (id, _, Ok(_)) => format!("{id} will be stopped on {host} and started on another host"),
-            (id, _, Err(_)) => {
-                format!("{id} will be stopped and stay down, because no other host can run it")
+    /// Checks that every group that is on a host, or is about to start there, has another host.
+    fn check_deactivation_strands_nothing(&self, now: Now, host: &HostId) -> Result<(), Denial> {
+        let deactivate = DeniedOperation::Deactivate { host: host.clone() };
+
+        let partners = self.partners(host);
+        if !partners.is_empty() && partners.iter().all(|partner| !self.is_active(partner)) {
+            return Err(deactivate.because(
+                "Partner host is already deactivated. You cannot deactivate both hosts in a pair.",
+            ));
+        }
+
+        for (id, evacuation) in self.evacuations(now, host) {
+            if let Evacuation::Stranded(why) = evacuation {
+                return Err(deactivate.because(format!("no other host can run {id}: {why}")));
             }
-        };
-        let there = self.groups_on(&host).into_iter().filter_map(|id| self.config.groups.get(&id));
-        let flags = HostFlags { deactivated: true, left: true, ..self.host_flags(&host) };
-        Ok(Plan {
-            consequences: there
-                .map(fate)
-                .chain([format!("no group or clone will run on {host} until it is activated")])
-                .collect(),
-            records: vec![Record::HostFlags { host: host.clone(), flags }],
-            goal: Goal::Empty(host.clone()),
-            ..Plan::new("leave", host)
-        })
+        }
+
+        for group in self.groups.of_host(host).filter_map(|id| self.config.groups.get(id)) {
+            if self.is_bound_for(now, group, host)
+                && let Err(obstacles) = self.best_host(now, group, Some(host))
+            {
+                return Err(deactivate.because(format!(
+                    "{} is about to start there, and no other host can run it: {}",
+                    group.id,
+                    describe_obstacles(&obstacles)
+                )));
+            }
+        }
+        Ok(())
     }
 
-    /// Returns the groups that would be started on this host because they must leave their current host or
-    /// are not running.
-    fn groups_bound_for<'a>(&'a self, now: Now, host: &'a HostId) -> impl Iterator<Item = &'a Group> {
-        let groups = self.groups.of_host(host);
-        groups.filter_map(|id| self.config.groups.get(id)).map(AsRef::as_ref).filter(move |group| {
-            self.is_managed(&group.id)
-                && group.clone_of.is_none()
-                && !self.is_stopped_by_operator(group)
-                && match self.location(group) {
-                    Some(at) => at != *host && !self.is_active(&at),
-                    None => true,
-                }
-                && self.choose_any(now, group).is_ok_and(|destination| destination == *host)
-        })
+    /// Returns true if a group would be started on a host, because it must leave its current host or is not
+    /// running.
+    fn is_bound_for(&self, now: Now, group: &Group, host: &HostId) -> bool {
+        if !self.is_managed(&group.id) || group.clone_of.is_some() || self.is_stopped_by_operator(group) {
+            return false;
+        }
+
+        let needs_a_host =
+            self.location(group).is_none_or(|location| location != *host && !self.is_active(&location));
+        needs_a_host && self.host_to_start_on(now, group).is_ok_and(|destination| destination == *host)
     }
 
-    /// Returns the reason why a group is frozen, if it is. A frozen group cannot be moved.
-    fn why_frozen(&self, id: &GroupId) -> Option<String> {
-        let frozen = self.groups.get(id).is_some_and(|entry| entry.phase == Phase::Frozen);
-        frozen.then(|| format!("{id} is frozen: {}", self.waits_of(id)))
-    }
-
-    pub(super) fn plan_failback(&self, now: Now, host: HostId) -> Result<Plan, Denied> {
+    pub(super) fn plan_leave(&self, now: Now, host: HostId) -> Result<Plan, Denial> {
         self.require_acting()?;
         self.require_host(&host)?;
-        let refuse = |why: &str| conflict(format!("Could not perform failback onto '{host}': {why}"));
-        if self.partners(&host).is_empty() {
-            return Err(Denied {
-                kind: DeniedKind::Invalid,
-                message: "Host does not have a failover partner.".to_owned(),
+
+        let mut consequences = Vec::new();
+        for (id, evacuation) in self.evacuations(now, &host) {
+            consequences.push(match evacuation {
+                Evacuation::Unmanaged => format!("{id} will not be moved, because it is not managed"),
+                Evacuation::Follows(companion) => format!("{id} will follow {companion}"),
+                Evacuation::MovesTo(_) => {
+                    format!("{id} will be stopped on {host} and started on another host")
+                }
+                Evacuation::Stranded(_) => {
+                    format!("{id} will be stopped and stay down, because no other host can run it")
+                }
             });
         }
-        if !self.is_active(&host) {
-            return refuse("Host is deactivated. Please activate it before running resources on it.");
-        }
-        if !self.hosts.is_up(&host) {
-            return refuse("Host is not connected.");
-        }
-        let mut records = Vec::new();
-        let mut groups = Vec::new();
-        let mut consequences = Vec::new();
-        for group in
-            self.config.groups.values().filter(|group| group.home == host && self.is_managed(&group.id))
-        {
-            let has_no_home = group.rules.floats || group.rules.together_with.is_some();
-            if has_no_home || group.clone_of.is_some() || self.location(group).as_ref() == Some(&host) {
-                continue;
-            }
-            if let Some(why) = self.why_frozen(&group.id) {
-                return refuse(&why);
-            }
-            if let Err(why) = self.can_run_on(now, group, &host) {
-                return refuse(&why.to_string());
-            }
-            consequences.push(format!("{} will move from {} to {host}", group.id, self.located(group)));
-            let flags = GroupFlags { wanted_on: Some(host.clone()), ..self.group_flags(&group.id) };
-            records.push(Record::GroupFlags { group: group.id.clone(), flags });
-            groups.push(group.id.clone());
-        }
+        consequences.push(format!("no group or clone will run on {host} until it is activated"));
+
+        let flags = HostFlags { deactivated: true, left: true, ..self.host_flags(&host) };
         Ok(Plan {
-            event: "failback",
-            object: host.to_string(),
-            what: format!("failback onto {host}"),
             consequences,
-            records,
-            then: Then::Nothing,
-            goal: Goal::On { groups, host },
+            records: vec![Record::HostFlags { host: host.clone(), flags }],
+            goal: Goal::Empty(host.clone()),
+            ..Plan::new(EventKind::Leave, host)
         })
     }
 
-    pub(super) fn plan_move(&self, now: Now, id: &GroupId, to: Option<HostId>) -> Result<Plan, Denied> {
+    /// Returns the groups on a host, and what happens to each if the host is deactivated.
+    fn evacuations(&self, now: Now, host: &HostId) -> Vec<(&GroupId, Evacuation<'_>)> {
+        let groups = self.groups_on(host).into_iter().filter_map(|id| self.config.groups.get(&id));
+        groups.map(|group| (&group.id, self.evacuation(now, group, host))).collect()
+    }
+
+    fn evacuation<'a>(&self, now: Now, group: &'a Group, host: &HostId) -> Evacuation<'a> {
+        if !self.is_managed(&group.id) {
+            return Evacuation::Unmanaged;
+        }
+        if let Some(companion) = &group.rules.together_with {
+            return Evacuation::Follows(companion);
+        }
+
+        match self.best_host(now, group, Some(host)) {
+            Ok(destination) => Evacuation::MovesTo(destination),
+            Err(obstacles) => Evacuation::Stranded(describe_obstacles(&obstacles)),
+        }
+    }
+}
+
+/// Commands that choose the destination of groups.
+impl View<'_> {
+    pub(super) fn plan_failback(&self, now: Now, host: HostId) -> Result<Plan, Denial> {
+        self.require_acting()?;
+        self.require_host(&host)?;
+        let groups = self.groups_to_fail_back(now, &host)?;
+
+        let mut consequences = Vec::new();
+        for group in &groups {
+            let from =
+                self.location(group).map_or_else(|| "(not running)".to_owned(), |from| from.to_string());
+            consequences.push(format!("{} will move from {from} to {host}", group.id));
+        }
+
+        let ids: Vec<GroupId> = groups.iter().map(|group| group.id.clone()).collect();
+        Ok(Plan {
+            what: format!("failback onto {host}"),
+            consequences,
+            records: ids.iter().map(|id| self.destination_record(id, &host)).collect(),
+            goal: Goal::On { groups: ids, host: host.clone() },
+            ..Plan::new(EventKind::Failback, host)
+        })
+    }
+
+    /// Returns the managed groups that are away from their home `host`. Fails unless all of them can return.
+    fn groups_to_fail_back(&self, now: Now, host: &HostId) -> Result<Vec<&Group>, Denial> {
+        if self.partners(host).is_empty() {
+            let reason = "Host does not have a failover partner.".to_owned();
+            return Err(Denial { kind: DeniedKind::Invalid, operation: None, reason });
+        }
+
+        let failback = DeniedOperation::Failback { host: host.clone() };
+        if !self.is_active(host) {
+            return Err(
+                failback.because("Host is deactivated. Please activate it before running resources on it.")
+            );
+        }
+        if !self.hosts.is_up(host) {
+            return Err(failback.because("Host is not connected."));
+        }
+
+        let mut groups = Vec::new();
+        for group in self.config.groups.values().filter(|group| self.is_away_from_home(group, host)) {
+            if let Some(why) = self.why_frozen(&group.id) {
+                return Err(failback.because(why));
+            }
+            if let Err(obstacle) = self.can_run_on(now, group, host) {
+                return Err(failback.because(obstacle));
+            }
+            groups.push(group.as_ref());
+        }
+        Ok(groups)
+    }
+
+    /// Returns true for a managed group that has `host` as its home, and is not there.
+    fn is_away_from_home(&self, group: &Group, host: &HostId) -> bool {
+        let has_home = !group.rules.floats && group.rules.together_with.is_none() && group.clone_of.is_none();
+        has_home
+            && group.home == *host
+            && self.is_managed(&group.id)
+            && self.location(group).as_ref() != Some(host)
+    }
+
+    pub(super) fn plan_move(&self, now: Now, id: &GroupId, to: Option<HostId>) -> Result<Plan, Denial> {
         self.require_acting()?;
         let group = self.group(id)?;
         if group.clone_of.is_some() {
@@ -181,41 +224,59 @@ impl View<'_> {
         if let Some(why) = self.why_frozen(id) {
             return conflict(format!("Could not move '{id}': {why}."));
         }
+
         let location = self.location(group);
         let to = match to {
             Some(to) => {
-                self.require_host(&to)?;
-                if !group.hosts().any(|host| *host == to) {
-                    let hosts: Vec<&str> = group.hosts().map(HostId::as_str).collect();
-                    return conflict(format!(
-                        "Could not move '{id}' to '{to}': the group is configured to run only on {}.",
-                        hosts.join(", ")
-                    ));
-                }
-                if let Err(why) = self.can_run_on(now, group, &to) {
-                    return conflict(format!("Could not move '{id}' to '{to}': {why}."));
-                }
+                self.check_destination(now, group, &to)?;
                 to
             }
-            None => match self.choose(now, group, location.as_ref()) {
-                Ok(to) => to,
-                Err(reasons) => return conflict(format!("Could not move '{id}': {}.", reasons.join(", "))),
-            },
+            None => self.best_host(now, group, location.as_ref()).or_else(|obstacles| {
+                conflict(format!("Could not move '{id}': {}.", describe_obstacles(&obstacles)))
+            })?,
         };
+
         let consequence = match &location {
             Some(from) if *from == to => format!("{id} is already on {to}"),
             Some(from) => format!("{id} will be stopped on {from} and started on {to}"),
             None => format!("{id} will be started on {to}"),
         };
-        let flags = GroupFlags { wanted_on: Some(to.clone()), ..self.group_flags(id) };
         Ok(Plan {
-            event: "move",
-            object: id.to_string(),
             what: format!("move {id} to {to}"),
             consequences: vec![consequence],
-            records: vec![Record::GroupFlags { group: id.clone(), flags }],
-            then: Then::Nothing,
+            records: vec![self.destination_record(id, &to)],
             goal: Goal::On { groups: vec![id.clone()], host: to },
+            ..Plan::new(EventKind::Move, id)
         })
+    }
+
+    fn check_destination(&self, now: Now, group: &Group, to: &HostId) -> Result<(), Denial> {
+        self.require_host(to)?;
+        let id = &group.id;
+
+        if !group.hosts().any(|host| host == to) {
+            let hosts: Vec<&str> = group.hosts().map(HostId::as_str).collect();
+            return conflict(format!(
+                "Could not move '{id}' to '{to}': the group is configured to run only on {}.",
+                hosts.join(", ")
+            ));
+        }
+        match self.can_run_on(now, group, to) {
+            Ok(()) => Ok(()),
+            Err(obstacle) => conflict(format!("Could not move '{id}' to '{to}': {obstacle}.")),
+        }
+    }
+
+    /// Returns the reason why a group is frozen, if it is. A frozen group cannot be moved.
+    fn why_frozen(&self, id: &GroupId) -> Option<String> {
+        if self.phase(id) != Some(Phase::Frozen) {
+            return None;
+        }
+        Some(format!("{id} is frozen: {}", self.waits_of(id)))
+    }
+
+    fn destination_record(&self, group: &GroupId, destination: &HostId) -> Record {
+        let flags = GroupFlags { wanted_on: Some(destination.clone()), ..self.group_flags(group) };
+        Record::GroupFlags { group: group.clone(), flags }
     }
 }

@@ -1,9 +1,10 @@
-//! Commands for the power state of hosts: fence, power and confirm-off.
+//! Commands for the power state of hosts: fence, reset, power and confirm-off.
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::{Denied, Goal, PowerCommand};
-use coordinatool_ha_model::ids::{FenceId, HostId};
-use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::command::{Denial, DeniedOperation, Goal, PowerCommand};
+use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::{Plan, Then};
 use crate::engine::machine::Engine;
@@ -13,31 +14,50 @@ use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
 
 impl View<'_> {
-    pub(super) fn plan_fence(&self, host: &HostId, force: bool) -> Result<Plan, Denied> {
+    pub(super) fn plan_fence(&self, host: &HostId, force: bool) -> Result<Plan, Denial> {
         self.check_operator_fence(host, force)?;
+
         let mut consequences = vec![format!("{host} will be powered off")];
         for group in self.groups_on(host) {
             consequences.push(if self.is_managed(&group) {
                 format!("{group} will be started on another host once {host} is proven to be off")
             } else {
                 format!(
-                    "{group} will go down with the host and will not be started elsewhere, because it \
-                     is not managed"
+                    "{group} will go down with the host and will not be started elsewhere, because it is \
+                     not managed"
                 )
             });
         }
+
         Ok(Plan {
-            event: "fence_requested",
-            object: host.to_string(),
             what: format!("fence {host}"),
             consequences,
-            records: Vec::new(),
             then: Then::Power(host.clone(), PowerKind::Fence { automatic: false }),
             goal: Goal::Power(host.clone()),
+            ..Plan::new(EventKind::FenceRequested, host)
         })
     }
 
-    pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<Plan, Denied> {
+    pub(super) fn plan_reset(&self, host: HostId) -> Result<Plan, Denial> {
+        self.require_acting()?;
+        self.require_host(&host)?;
+
+        let has_something_to_reset = self.state.fences.contains_key(&host)
+            || self.state.distrusted_devices.contains_key(&host)
+            || self.hosts.get(&host).is_some_and(|host| host.distrust.is_some() || host.must_fence.is_some());
+        if !has_something_to_reset {
+            return Err(DeniedOperation::Reset { host }.because("Host has not been fenced."));
+        }
+
+        Ok(Plan {
+            consequences: vec![format!("automatic fencing of {host} will be enabled again")],
+            records: vec![Record::Reset { host: host.clone() }],
+            then: Then::ClearHost(host.clone()),
+            ..Plan::new(EventKind::Reset, host)
+        })
+    }
+
+    pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<Plan, Denial> {
         self.require_host(host)?;
         // The command may replace a running power query, but not a power change.
         if self.fencing.runs().get(host).is_some_and(|run| run.kind() != PowerKind::Query) {
@@ -45,80 +65,81 @@ impl View<'_> {
                 "A power operation on '{host}' is already in progress. Wait for it to finish."
             ));
         }
-        if !self.hosts.get(host).is_some_and(|host| host.can_be_fenced()) {
+        if !self.hosts.can_be_fenced(host) {
             return conflict(format!("'{host}' has no fence device."));
         }
-        let (event, what, kind) = match action {
-            PowerCommand::On => ("power_on_requested", "power on", PowerKind::On),
-            PowerCommand::Off => ("power_off_requested", "power off", PowerKind::Fence { automatic: false }),
-            PowerCommand::Status => ("power_status", "query the power state of", PowerKind::Query),
-        };
-        if kind != PowerKind::Query {
+
+        // A manager that only observes may still query the power state.
+        if action != PowerCommand::Status {
             self.require_acting()?;
         }
+
+        let (event, verb, kind) = match action {
+            PowerCommand::On => (EventKind::PowerOnRequested, "power on", PowerKind::On),
+            PowerCommand::Off => {
+                (EventKind::PowerOffRequested, "power off", PowerKind::Fence { automatic: false })
+            }
+            PowerCommand::Status => (EventKind::PowerStatus, "query the power state of", PowerKind::Query),
+        };
         Ok(Plan {
-            event,
-            object: host.to_string(),
-            what: format!("{what} {host}"),
-            consequences: vec![format!("{what} {host}")],
-            records: Vec::new(),
+            what: format!("{verb} {host}"),
+            consequences: vec![format!("{verb} {host}")],
             then: Then::Power(host.clone(), kind),
             goal: Goal::Power(host.clone()),
+            ..Plan::new(event, host)
         })
     }
 
-    pub(super) fn plan_confirm_off(&self, host: HostId) -> Result<Plan, Denied> {
+    pub(super) fn plan_confirm_off(&self, host: HostId) -> Result<Plan, Denial> {
         self.require_acting()?;
+        // The host need not be configured: a removed host can still block a start.
         let Some(entry) = self.hosts.get(&host) else {
             return not_found(format!("Host '{host}' not found."));
         };
+
+        // A wrong confirmation allows a double mount, so reject it if the host is or soon will be running.
+        let run = self.fencing.runs().get(&host);
         if entry.is_up() {
             return conflict(format!("Cannot confirm that '{host}' is off: its agent is connected."));
         }
-        if self.fencing.runs().get(&host).is_some_and(PowerRun::grants_access) {
+        if run.is_some_and(PowerRun::grants_access) {
             return conflict(format!(
                 "Cannot confirm that '{host}' is off: it is being powered on or unfenced."
             ));
         }
+
         let mut consequences = vec![format!(
-            "{host} will be treated as off until it responds again; if it is actually running, two \
-                 servers may mount the same target and destroy it"
+            "{host} will be treated as off until it responds again; if it is actually running, two servers \
+             may mount the same target and destroy it"
         )];
-        match self.fencing.runs().get(&host).map(PowerRun::kind) {
+        match run.map(PowerRun::kind) {
             Some(PowerKind::Fence { .. }) => consequences.push(format!(
-                "the running attempt to fence {host} will be cancelled; its fence device may still \
-                     execute a command that it has already received"
+                "the running attempt to fence {host} will be cancelled; its fence device may still execute a \
+                 command that it has already received"
             )),
             Some(PowerKind::WaitOut) => consequences.push(format!(
-                "a fence call from a previous manager may still power off {host}; power it on only \
-                     with `ctool ha power on {host}`, which is refused until that call has expired"
+                "a fence call from a previous manager may still power off {host}; power it on only with \
+                 `ctool ha power on {host}`, which is refused until that call has expired"
             )),
             _ => {}
         }
-        consequences.extend(
-            self.groups_on(&host).into_iter().map(|group| format!("{group} may be started on another host")),
-        );
+        for group in self.groups_on(&host) {
+            consequences.push(format!("{group} may be started on another host"));
+        }
+
         Ok(Plan {
             what: format!("confirm that {host} is off"),
             consequences,
             then: Then::ConfirmOff(host.clone()),
-            ..Plan::new("confirm_off", host)
+            ..Plan::new(EventKind::ConfirmOff, host)
         })
     }
 }
 
 impl Engine {
     pub(super) fn confirm_off(&mut self, now: Now, host: &HostId, by: &str) {
-        let id = FenceId(self.state.last_fence.0 + 1);
-        self.state.record(Record::FenceIntent {
-            id,
-            host: host.clone(),
-            action: "confirm".to_owned(),
-            until: now.wall.0,
-            automatic: false,
-            reason: by.to_owned(),
-            at: now.wall.0,
-        });
+        // The confirmation is stored as a successful attempt, so that the next manager process restores it.
+        let id = self.record_intent(now, host, FenceAction::Confirm, false, by.to_owned());
         let result = format!("{by} confirmed that the host is off");
         self.state.record(Record::FenceResult {
             id,
@@ -127,9 +148,11 @@ impl Engine {
             result,
             at: now.wall.0,
         });
-        self.abort_power_run(now, host, "an operator confirmed that the host is off");
+
+        let why = "an operator confirmed that the host is off";
+        self.abort_power_run(now, host, why);
         self.hosts.prove_off(host, OffEvidence::Operator, now.mono);
-        self.lose_link(now, host, "an operator confirmed that the host is off");
+        self.lose_link(now, host, why);
         self.host_is_off(now, host);
     }
 }

@@ -1,7 +1,9 @@
 //! Commands for individual resources and groups: start, stop and clear.
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::{Denied, Goal};
+use coordinatool_ha_model::command::{Denial, Goal};
+use coordinatool_ha_model::config::{Group, Resource};
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::{GroupId, ResourceId};
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
@@ -13,7 +15,7 @@ use crate::engine::view::management::{conflict, not_found};
 
 impl View<'_> {
     /// Rejects a start or stop in a group that an operator or a job currently controls.
-    fn require_managed(&self, verb: &str, target: &str, group: &GroupId) -> Result<(), Denied> {
+    fn require_managed(&self, verb: &str, target: &str, group: &GroupId) -> Result<(), Denial> {
         if self.groups.is_new(&target.into()) {
             return conflict(format!("Could not {verb} '{target}': it is not in service yet."));
         }
@@ -29,75 +31,78 @@ impl View<'_> {
         conflict(format!("Could not {verb} '{target}': {group} is unmanaged or in maintenance."))
     }
 
-    pub(in crate::engine) fn records_to_start(&self, resource: &ResourceId) -> Result<Vec<Record>, Denied> {
+    pub(in crate::engine) fn records_to_start(&self, resource: &ResourceId) -> Result<Vec<Record>, Denial> {
         Ok(self.plan_start(resource.as_str())?.records)
     }
 
-    pub(super) fn plan_start(&self, target: &str) -> Result<Plan, Denied> {
-        self.require_acting()?;
-        let Some(resource) = self.config.resources.get(target) else {
-            return not_found(format!("No group or resource is named '{target}'."));
-        };
-        let group = resource.group.clone();
-        self.require_managed("start", target, &group)?;
-        if self.group(&group)?.rules.is_stopped() {
+    pub(super) fn plan_start(&self, target: &str) -> Result<Plan, Denial> {
+        let resource = self.managed_resource("start", target)?;
+        let group = self.group(&resource.group)?;
+        if group.rules.is_stopped() {
             return conflict(format!(
                 "Could not start '{target}': its group is configured with `level: stop`."
             ));
         }
-        let flags = self.group_flags(&group);
-        let mut records = vec![Record::GroupFlags {
-            group: group.clone(),
-            flags: GroupFlags { stopped: false, ..flags.clone() },
-        }];
-        // Starting a resource also starts its ancestors. Starting the root starts the whole group.
-        let whole = resource.parent.is_none();
-        let mut path: Vec<ResourceId> = Vec::new();
-        let mut at = Some(resource.spec.id.clone());
-        while let Some(name) = at {
-            at = self.config.resources.get(&name).and_then(|resource| resource.parent.clone());
-            path.push(name);
-        }
-        let members = self.config.groups.get(&group).map(|group| group.members.clone()).unwrap_or_default();
-        for name in members {
-            let was = self.state.stopped.contains(&name);
-            let branch = self.config.resources.get(&name).and_then(|resource| resource.parent.as_ref());
-            let beside = branch.is_some_and(|parent| path.contains(parent)) && !path.contains(&name);
-            let stopped = if whole || path.contains(&name) {
-                false
-            } else {
-                // Only the named resource was requested. If the whole group was stopped, its other members
-                // stay stopped.
-                was || (flags.stopped && beside)
-            };
-            if was != stopped {
-                records.push(Record::ResourceStopped { resource: name, stopped });
-            }
-        }
+
         Ok(Plan {
             consequences: vec![format!("{target} and the resources that it depends on will be started")],
-            records,
-            goal: Goal::Up { group, resource: resource.spec.id.clone() },
-            ..Plan::new("start", target)
+            records: self.flags_for_start(group, resource),
+            goal: Goal::Up { group: group.id.clone(), resource: resource.spec.id.clone() },
+            ..Plan::new(EventKind::Start, target)
         })
     }
 
-    pub(super) fn plan_stop(&self, target: &str) -> Result<Plan, Denied> {
+    /// Returns the records that let a resource and its ancestors run. Starting the root starts the whole group.
+    fn flags_for_start(&self, group: &Group, resource: &Resource) -> Vec<Record> {
+        let flags = self.group_flags(&group.id);
+        let was_group_stopped = flags.stopped;
+        let mut records = vec![Record::GroupFlags {
+            group: group.id.clone(),
+            flags: GroupFlags { stopped: false, ..flags },
+        }];
+
+        let path: Vec<&ResourceId> = self.with_ancestors(&resource.spec.id).collect();
+        for member in &group.members {
+            let was_stopped = self.state.stopped.contains(member);
+            let stopped = if resource.parent.is_none() || path.contains(&member) {
+                false
+            } else {
+                // Only the named resource was requested. If the whole group was stopped, each branch that
+                // leaves the path to that resource gets its own flag, and stays stopped.
+                let parent = self.config.resources.get(member).and_then(|member| member.parent.as_ref());
+                let leaves_path = parent.is_some_and(|parent| path.contains(&parent));
+                was_stopped || (was_group_stopped && leaves_path)
+            };
+
+            if stopped != was_stopped {
+                records.push(Record::ResourceStopped { resource: member.clone(), stopped });
+            }
+        }
+        records
+    }
+
+    /// Returns the resource that a start or stop names, if the manager may act on it.
+    fn managed_resource(&self, verb: &str, target: &str) -> Result<&Resource, Denial> {
         self.require_acting()?;
         let Some(resource) = self.config.resources.get(target) else {
             return not_found(format!("No group or resource is named '{target}'."));
         };
+        self.require_managed(verb, target, &resource.group)?;
+        Ok(resource)
+    }
+
+    pub(super) fn plan_stop(&self, target: &str) -> Result<Plan, Denial> {
+        let resource = self.managed_resource("stop", target)?;
         let group = resource.group.clone();
-        self.require_managed("stop", target, &group)?;
-        let whole = resource.parent.is_none();
-        let record = if whole {
-            Record::GroupFlags {
-                group: group.clone(),
-                flags: GroupFlags { stopped: true, ..self.group_flags(&group) },
-            }
+
+        // Stopping the root stops the whole group.
+        let record = if resource.parent.is_none() {
+            let flags = GroupFlags { stopped: true, ..self.group_flags(&group) };
+            Record::GroupFlags { group: group.clone(), flags }
         } else {
             Record::ResourceStopped { resource: resource.spec.id.clone(), stopped: true }
         };
+
         let consequence = if resource.children.is_empty() {
             format!("{target} will be stopped and stay stopped until you start it")
         } else {
@@ -107,44 +112,44 @@ impl View<'_> {
             consequences: vec![consequence],
             records: vec![record],
             goal: Goal::Down { group, resource: resource.spec.id.clone() },
-            ..Plan::new("stop", target)
+            ..Plan::new(EventKind::Stop, target)
         })
     }
 
-    pub(super) fn plan_clear(&self, target: Option<String>) -> Result<Plan, Denied> {
-        let resources: Vec<ResourceId> = match &target {
+    pub(super) fn plan_clear(&self, target: Option<String>) -> Result<Plan, Denial> {
+        let resources = match &target {
+            Some(name) => self.resources_to_clear(name)?,
             None => self.config.resources.keys().cloned().collect(),
-            Some(name) => {
-                if let Some(group) = self.config.groups.get(name.as_str()) {
-                    group.members.clone()
-                } else if let Some(resource) = self.config.resources.get(name.as_str()) {
-                    vec![resource.spec.id.clone()]
-                } else if self.config.hosts.contains_key(name.as_str()) {
-                    let here = |failures: &Vec<coordinatool_ha_model::status::Failure>| {
-                        failures.iter().any(|failure| failure.host.as_str() == name)
-                    };
-                    self.state
-                        .failures
-                        .iter()
-                        .filter(|(_, failures)| here(failures))
-                        .map(|(id, _)| id.clone())
-                        .collect()
-                } else {
-                    return not_found(format!("No group, resource or host is named '{name}'."));
-                }
-            }
         };
+
         let object = target.unwrap_or_else(|| "cluster".to_owned());
         Ok(Plan {
             what: format!("clear the failures of {object}"),
             consequences: vec![
-                "the recorded failures will be cleared, and resources that they kept stopped will be \
-                 retried"
+                "the recorded failures will be cleared, and resources that they kept stopped will be retried"
                     .to_owned(),
             ],
             then: Then::ClearFailures(resources),
-            ..Plan::new("clear", object)
+            ..Plan::new(EventKind::Clear, object)
         })
+    }
+
+    /// Returns the members of a group, a single resource, or the resources that have failed on a host.
+    fn resources_to_clear(&self, name: &str) -> Result<Vec<ResourceId>, Denial> {
+        if let Some(group) = self.config.groups.get(name) {
+            return Ok(group.members.clone());
+        }
+        if let Some(resource) = self.config.resources.get(name) {
+            return Ok(vec![resource.spec.id.clone()]);
+        }
+        if !self.config.hosts.contains_key(name) {
+            return not_found(format!("No group, resource or host is named '{name}'."));
+        }
+
+        let all = self.state.failures.iter();
+        let on_host =
+            all.filter(|(_, failures)| failures.iter().any(|failure| failure.host.as_str() == name));
+        Ok(on_host.map(|(id, _)| id.clone()).collect())
     }
 }
 

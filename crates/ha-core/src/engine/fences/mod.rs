@@ -17,15 +17,18 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_ha_model::events::{EventDetail, EventKind};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Verdict};
-use coordinatool_ha_model::ids::{FenceId, HostId};
-use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::ids::{CommandId, FenceId, HostId};
+use coordinatool_ha_model::reasons::FenceReason;
+use coordinatool_ha_model::state::{FenceAction, Record};
 
 use self::off_proofs::OffReport;
 use super::event::Effect;
 use super::machine::Engine;
 use super::parts::fencing::{
-    Attempt, Course, PowerKind, PowerOutcome, PowerRequest, PowerRun, PowerStep, RunConditions, RunNumber,
+    Attempt, Course, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep, RunConditions,
+    RunNumber,
 };
 use super::parts::hosts::MustFence;
 use super::parts::resources::DefinitionId;
@@ -41,65 +44,83 @@ impl Engine {
     /// fencing that is waiting for a retry.
     pub(in crate::engine) fn begin_power(&mut self, now: Now, host: &HostId, request: PowerRequest) {
         let (course, action) = match request.kind {
-            PowerKind::Fence { .. } => (self.change(host, Goal::Off, now.mono), Some("off")),
-            PowerKind::On => (self.change(host, Goal::On, now.mono), Some("on")),
-            PowerKind::Query | PowerKind::WaitOut => (self.change(host, Goal::Status, now.mono), None),
-            PowerKind::Unfence => (Course::Unfence(self.unfencing(host)), Some("unfence")),
+            PowerKind::Fence { .. } => (self.plan_change(host, Goal::Off, now.mono), Some(FenceAction::Off)),
+            PowerKind::On => (self.plan_change(host, Goal::On, now.mono), Some(FenceAction::On)),
+            PowerKind::Query | PowerKind::WaitOut => (self.plan_change(host, Goal::Status, now.mono), None),
+            PowerKind::Unfence => (Course::Unfence(self.plan_unfencing(host)), Some(FenceAction::Unfence)),
         };
-        if let Some(other) = self.fencing.end_run(host) {
-            let idle = other.kind() == PowerKind::Query || other.awaits_retry();
-            assert!(idle, "cannot begin a power run while another is active: {:?}", other.kind());
-            let why = "replaced by another power command";
-            self.end_attempt(now, host, &other, false, why);
-            if let Some(command) = other.request().command {
-                self.power_command_over(
-                    now,
-                    host,
-                    command,
-                    PowerKind::Query,
-                    &PowerOutcome::Aborted(why.to_owned()),
-                );
-            }
-        }
+        self.replace_idle_run(now, host);
+
+        // The host may boot at any time from now on, so its off-proof ends.
         if request.kind == PowerKind::On {
-            // The host may boot at any time from now on, so its off-proof ends.
-            self.no_longer_off(now, host);
+            self.revoke_off_proof(now, host);
         }
+
+        // The intent is durable before any device is called, so that a successor waits for those calls.
         let automatic = request.kind == (PowerKind::Fence { automatic: true });
-        let reason = format!("{}: {}", request.by, request.why);
+        let reason = format!("{}: {}", request.by, request.reason);
         let intent = action.map(|action| self.record_intent(now, host, action, automatic, reason));
+
         if matches!(request.kind, PowerKind::Fence { .. }) {
             self.hosts.fencing_begun(host);
-            self.record_event_by(now, "fencing", host.as_str(), None, &request.by, Some(request.why.clone()));
+            let comment = Some(request.reason.to_string());
+            self.record_event_by(now, EventKind::Fencing, host.as_str(), None, &request.by, comment);
+            self.add_reason_to_last_event(&request.reason);
         }
+
         let attempt = Attempt { course, intent, bystanders: self.bystanders(host) };
         self.fencing.begin_run(host.clone(), request, attempt, None);
         self.assess_host(now, host);
         self.drive_power(now, host, None);
     }
 
+    /// Ends a host's current run to make room for a new one. Panics if that run may be switching a device.
+    fn replace_idle_run(&mut self, now: Now, host: &HostId) {
+        let Some(run) = self.fencing.end_run(host) else { return };
+        let is_idle = run.kind() == PowerKind::Query || run.awaits_retry();
+        assert!(is_idle, "cannot begin a power run while another is active: {:?}", run.kind());
+
+        let why = "replaced by another power command";
+        self.end_attempt(now, host, &run, false, why);
+        if let Some(command) = run.request().command {
+            let outcome = PowerOutcome::Aborted(why.to_owned());
+            self.complete_power_command(now, host, command, PowerKind::Query, &outcome);
+        }
+    }
+
+    fn add_reason_to_last_event(&mut self, reason: &PowerReason) {
+        if let PowerReason::Fence(reason) = reason {
+            self.detail_last_event(EventDetail::Fence { reason: reason.clone() });
+        }
+    }
+
     /// Creates a power change that begins at `from`. It has a fixed deadline, after which none of its fence
     /// calls can still be running.
-    fn change(&self, host: &HostId, goal: Goal, from: Mono) -> Course {
+    fn plan_change(&self, host: &HostId, goal: Goal, from: Mono) -> Course {
         let change = PowerChange::new(self.view().levels(host), goal);
         let end = from + change.budget();
         Course::Change(change.ending_by(end))
     }
 
-    fn record_intent(
+    pub(in crate::engine) fn record_intent(
         &mut self,
         now: Now,
         host: &HostId,
-        action: &str,
+        action: FenceAction,
         automatic: bool,
         reason: String,
     ) -> FenceId {
         let id = FenceId(self.state.last_fence.0 + 1);
-        // Each fence call later extends this deadline with its own record.
-        let until = now.wall.0;
-        let host = host.clone();
-        let action = action.to_owned();
-        self.state.record(Record::FenceIntent { id, host, action, until, automatic, reason, at: now.wall.0 });
+        self.state.record(Record::FenceIntent {
+            id,
+            host: host.clone(),
+            action: action.as_str().to_owned(),
+            // Each fence call later extends this deadline with its own record.
+            until: now.wall.0,
+            automatic,
+            reason,
+            at: now.wall.0,
+        });
         id
     }
 
@@ -125,73 +146,68 @@ impl Engine {
             Some(PowerStep::Call(device, action)) => self.call_device(now, host, device, action),
             Some(PowerStep::WaitUntil(until)) => self.timers.set(Timer::Power(host.clone()), until),
             Some(PowerStep::Verify) => self.await_bystanders(now, host),
-            Some(PowerStep::UnfencingOver) => self.unfencing_over(now, host),
-            Some(PowerStep::Over(verdict)) => self.power_over(now, host, verdict),
+            Some(PowerStep::UnfencingOver) => self.unfencing_finished(now, host),
+            Some(PowerStep::Over(verdict)) => self.power_run_finished(now, host, verdict),
         }
     }
 
     fn call_device(&mut self, now: Now, host: &HostId, device: Arc<FenceDevice>, action: DeviceAction) {
         let Some((call, intent)) = self.fencing.begin_run_call(host, action, now.mono) else { return };
-        if let Some(id) = intent.filter(|_| action != DeviceAction::Status) {
+
+        // Store until when this call can switch the host. A successor must not trust the power state before.
+        if action != DeviceAction::Status
+            && let Some(id) = intent
+        {
             // Unfencing runs the fence agent twice, because it also reads the agent's metadata.
             let times = if action == DeviceAction::Unfence { 2 } else { 1 };
             let until = now.wall_at(now.mono + device.timeout * times + PowerChange::AFTERLIFE).0;
             self.state.record(Record::FenceCall { id, host: host.clone(), until });
         }
+
         let timeout = device.timeout;
         self.effect(Effect::CallDevice { call, host: host.clone(), device, action, timeout });
     }
 
-    fn power_over(&mut self, now: Now, host: &HostId, verdict: Verdict) {
+    /// Handles the final result of a run's fence devices. A fencing may continue with a retry or a verification.
+    fn power_run_finished(&mut self, now: Now, host: &HostId, verdict: Verdict) {
         let Some(run) = self.fencing.end_run(host) else { return };
         let outcome = PowerOutcome::from(&verdict);
         self.hosts.power_run_ended(host, outcome.clone(), now);
+
         let mut command = run.request().command;
         match (run.kind(), verdict) {
-            (PowerKind::Fence { automatic }, Verdict::Failed(why))
-                if automatic
-                    && run.retries() < RETRY_DELAYS.len()
-                    && self.view().acts()
-                    && !self.view().is_distrusted(host)
-                    && !self.view().is_back(host) =>
-            {
-                return self.fence_again(now, host, run, why);
-            }
             (PowerKind::Fence { .. }, Verdict::Off { acted }) => {
+                // A device that was switched may control another machine, so the other hosts must respond
+                // before the result counts.
                 let unheard = self.bystanders_to_hear(&run);
                 if acted && !unheard.is_empty() {
                     self.fencing.verify(host.clone(), run, unheard, now.mono);
                     return self.await_bystanders(now, host);
                 }
-                self.fenced(now, host, &run, acted);
-                if self.take_off_proof(now, host, command) == OffReport::AwaitsSilence {
-                    // The command completes later, when the host either goes silent or sends a message.
-                    command = None;
-                }
+                command = self.fence_succeeded(now, host, &run, acted);
             }
-            (PowerKind::Fence { .. }, Verdict::On) => {
-                self.fence_failed(now, host, &run, "the fence devices report that the host is still on")
+            (PowerKind::Fence { .. }, Verdict::Failed(why)) if self.should_retry_fencing(host, &run) => {
+                return self.schedule_fence_retry(now, host, run, why);
             }
             (PowerKind::Fence { .. }, Verdict::Failed(why)) => self.fence_failed(now, host, &run, &why),
-            (PowerKind::WaitOut, _) => self.waited_out(now, host, &outcome),
-            (PowerKind::Query, Verdict::Off { .. }) => {
-                self.take_off_proof(now, host, None);
+            (PowerKind::Fence { .. }, Verdict::On) => {
+                self.fence_failed(now, host, &run, "the fence devices report that the host is still on");
             }
-            (PowerKind::Query, Verdict::On) => {
-                self.seen_on(now, host, "but its fence devices now report that it is on")
-            }
-            // The power state is unknown. It is queried again before the off-proof is used.
-            (PowerKind::Query, Verdict::Failed(_)) => self.retry_power_query_later(now, host),
-            (PowerKind::On, _) => self.switched_on(now, host, &run, &outcome),
-            // An unfencing normally ends in `unfencing_over`. It gets here only if it was aborted.
+            (PowerKind::Query, _) => self.power_query_finished(now, host, &outcome),
+            (PowerKind::WaitOut, _) => self.earlier_attempts_expired(now, host, &outcome),
+            (PowerKind::On, _) => self.power_on_finished(now, host, &run, &outcome),
+            // An unfencing normally ends in `unfencing_finished`. It gets here only if it was aborted.
             (PowerKind::Unfence, _) => {
                 self.fencing.release_agents();
                 self.end_attempt(now, host, &run, false, &outcome.to_string());
             }
         }
+
         if let Some(command) = command {
-            self.power_command_over(now, host, command, run.kind(), &outcome);
+            self.complete_power_command(now, host, command, run.kind(), &outcome);
         }
+
+        // Resume whatever has waited for this run.
         self.unfence_if_needed(now, host);
         self.assess_host(now, host);
         self.groups.touch_host(host);
@@ -200,17 +216,29 @@ impl Engine {
         }
     }
 
+    /// Returns true if a failed fencing was automatic, has retries left, and is still allowed and needed.
+    fn should_retry_fencing(&self, host: &HostId, run: &PowerRun) -> bool {
+        let view = self.view();
+        run.kind() == (PowerKind::Fence { automatic: true })
+            && run.retries() < RETRY_DELAYS.len()
+            && view.acts()
+            && !view.is_distrusted(host)
+            && !view.is_back(host)
+    }
+
     /// Schedules a retry of a failed automatic fencing.
-    fn fence_again(&mut self, now: Now, host: &HostId, run: PowerRun, why: String) {
-        let at = now.mono + RETRY_DELAYS[run.retries()];
+    fn schedule_fence_retry(&mut self, now: Now, host: &HostId, run: PowerRun, why: String) {
+        let retry_at = now.mono + RETRY_DELAYS[run.retries()];
         self.fence_failed(now, host, &run, &why);
-        let course = self.change(host, Goal::Off, at);
+
         // A retry is part of the same automatic attempt, so it does not count against `fence_attempts`.
-        let reason = format!("manager: {} (retry)", run.request().why);
-        let intent = Some(self.record_intent(now, host, "off", false, reason));
+        let course = self.plan_change(host, Goal::Off, retry_at);
+        let reason = format!("manager: {} (retry)", run.request().reason);
+        let intent = Some(self.record_intent(now, host, FenceAction::Off, false, reason));
         let attempt = Attempt { course, intent, bystanders: self.bystanders(host) };
-        self.fencing.retry(host.clone(), run, why, attempt, at);
-        self.timers.set(Timer::Power(host.clone()), at);
+        self.fencing.retry(host.clone(), run, why, attempt, retry_at);
+        self.timers.set(Timer::Power(host.clone()), retry_at);
+
         self.groups.touch_host(host);
         self.touch_disconnected_hosts();
     }
@@ -225,24 +253,28 @@ impl Engine {
 
     fn fence_failed(&mut self, now: Now, host: &HostId, run: &PowerRun, why: &str) {
         self.end_attempt(now, host, run, false, why);
-        self.record_event(now, "fence_failed", host.as_str(), None, Some(why.to_owned()));
+        self.record_host_event(now, EventKind::FenceFailed, host, why);
     }
 
     /// Records a successful fencing: the devices report the host as off, and no evidence contradicts them.
-    fn fenced(&mut self, now: Now, host: &HostId, run: &PowerRun, acted: bool) {
+    /// Returns the operator's command, if that is complete now.
+    fn fence_succeeded(&mut self, now: Now, host: &HostId, run: &PowerRun, acted: bool) -> Option<CommandId> {
+        let request = run.request();
         let result = if acted { "off" } else { "already off" };
         self.end_attempt(now, host, run, true, result);
-        self.record_event(
-            now,
-            "fence",
-            host.as_str(),
-            None,
-            Some(format!("{result} ({})", run.request().why)),
-        );
+        self.record_host_event(now, EventKind::Fence, host, format!("{result} ({})", request.reason));
+        self.add_reason_to_last_event(&request.reason);
+
         if run.kind() == (PowerKind::Fence { automatic: true }) && self.config.settings.power_on_after_fence {
             self.fencing.schedule_power_on(host.clone());
         }
         self.hosts.require_unfencing(host);
+
+        match self.reported_off(now, host, request.command) {
+            // The command completes later, when the host either goes silent or sends a message.
+            OffReport::AwaitsSilence => None,
+            OffReport::Accepted | OffReport::Ignored => request.command,
+        }
     }
 
     /// Aborts this manager's power run for a host, because the host has reconnected or an operator confirmed
@@ -254,26 +286,35 @@ impl Engine {
             return;
         }
         let Some(run) = self.fencing.end_run(host) else { return };
+
         // A fence agent that kept trying could switch the host off after an operator has powered it on again.
         for call in self.fencing.cancel_calls(host, &run) {
             self.effect(Effect::CancelCall { call });
         }
+
         self.end_attempt(now, host, &run, false, why);
         if let Some(command) = run.request().command {
-            self.power_command_over(now, host, command, run.kind(), &PowerOutcome::Aborted(why.to_owned()));
+            self.complete_power_command(
+                now,
+                host,
+                command,
+                run.kind(),
+                &PowerOutcome::Aborted(why.to_owned()),
+            );
         }
     }
 
     /// Marks a connected host for fencing, because one of its resources cannot be stopped.
-    pub(in crate::engine) fn must_fence(
+    pub(in crate::engine) fn require_fencing(
         &mut self,
         now: Now,
         host: &HostId,
         definition: DefinitionId,
-        why: &str,
+        reason: FenceReason,
     ) {
-        if self.hosts.require_fencing(host, MustFence { definition, why: why.to_owned() }) {
-            self.record_event(now, "must_fence", host.as_str(), None, Some(why.to_owned()));
+        if self.hosts.require_fencing(host, MustFence { definition, reason: reason.clone() }) {
+            self.record_host_event(now, EventKind::MustFence, host, &reason);
+            self.detail_last_event(EventDetail::Fence { reason });
             self.groups.touch_host(host);
         }
     }
@@ -286,8 +327,8 @@ impl Engine {
         host: &HostId,
     ) {
         if let Some(cause) = self.hosts.lift_required_fencing(host, definition) {
-            let text = format!("fencing is no longer required (the cause was: {})", cause.why);
-            self.record_event(now, "must_fence", host.as_str(), None, Some(text));
+            let text = format!("fencing is no longer required (the cause was: {})", cause.reason);
+            self.record_host_event(now, EventKind::MustFence, host, text);
             self.groups.touch_host(host);
         }
     }
@@ -301,9 +342,9 @@ impl Engine {
         host: &HostId,
     ) {
         let known = self.resources.known_on(definition, host);
-        let over =
+        let is_resolved =
             known.is_none_or(|known| known.is_quiet() && !known.is_failed() && known.failed_stops == 0);
-        if over {
+        if is_resolved {
             self.cancel_required_fencing(now, definition, host);
         }
     }
@@ -321,7 +362,7 @@ impl Engine {
             return;
         }
         self.state.record(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
-        self.record_event(now, "fence_failed", host.as_str(), None, Some(why));
+        self.record_host_event(now, EventKind::FenceFailed, host, why);
         self.groups.touch_host(host);
     }
 }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::{CommandId, HostId};
-use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::{FenceAction, Record};
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerRequest};
-use crate::engine::parts::hosts::{OffEvidence, Stage};
+use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerReason, PowerRequest};
+use crate::engine::parts::hosts::OffEvidence;
 use crate::engine::timers::Timer;
 
 /// The delay before a failed power query is repeated.
@@ -27,40 +28,56 @@ pub(super) enum OffReport {
 impl Engine {
     /// Handles a report from the fence devices that a host is off. If the host is still connected, the
     /// manager first waits for it to go silent, and `command` completes after that wait.
-    pub(super) fn take_off_proof(
-        &mut self,
-        now: Now,
-        host: &HostId,
-        command: Option<CommandId>,
-    ) -> OffReport {
+    pub(super) fn reported_off(&mut self, now: Now, host: &HostId, command: Option<CommandId>) -> OffReport {
         let Some(entry) = self.hosts.get(host).filter(|entry| entry.distrust.is_none()) else {
             return OffReport::Ignored;
         };
-        if entry.link.is_some_and(|(_, stage)| stage != Stage::Dialling) {
+
+        // A further message on the connection would show that the devices are wrong.
+        if entry.has_connection() {
             let until =
                 self.hosts.await_silence(host, command, now.mono, self.config.settings.heartbeat_interval);
             self.timers.set_if_earlier(Timer::Host(host.clone()), until);
             return OffReport::AwaitsSilence;
         }
+
         self.hosts.prove_off(host, OffEvidence::FenceDevice, now.mono);
         self.host_is_off(now, host);
         OffReport::Accepted
     }
 
-    /// Creates the off-proof for a host that was reported as off, once it has been silent for long enough or
-    /// its connection is `broken`.
-    pub(in crate::engine) fn accept_silence_as_off(&mut self, now: Now, host: &HostId, broken: bool) {
-        let Some(silence) = self.hosts.get(host).and_then(|entry| entry.silence) else { return };
-        if !broken && now.mono < silence.until {
-            self.timers.set_if_earlier(Timer::Host(host.clone()), silence.until);
-            return;
+    pub(super) fn power_query_finished(&mut self, now: Now, host: &HostId, outcome: &PowerOutcome) {
+        match outcome {
+            PowerOutcome::Off => {
+                self.reported_off(now, host, None);
+            }
+            PowerOutcome::On => self.seen_on(now, host, "but its fence devices now report that it is on"),
+            // The power state is queried again before the off-proof is used.
+            PowerOutcome::Unknown(_) | PowerOutcome::Aborted(_) => self.retry_power_query_later(now, host),
         }
-        self.hosts.stop_awaiting_silence(host);
+    }
+
+    /// Creates the off-proof for a host that was reported as off, if it has been silent for long enough.
+    pub(in crate::engine) fn accept_silence_if_due(&mut self, now: Now, host: &HostId) {
+        let Some(silence) = self.hosts.get(host).and_then(|entry| entry.silence) else { return };
+        if now.mono < silence.until {
+            self.timers.set_if_earlier(Timer::Host(host.clone()), silence.until);
+        } else {
+            self.accept_silence(now, host);
+        }
+    }
+
+    /// Creates the off-proof for a host that was reported as off, and can send no further message.
+    pub(in crate::engine) fn accept_silence(&mut self, now: Now, host: &HostId) {
+        let Some(silence) = self.hosts.stop_awaiting_silence(host) else { return };
         self.lose_link(now, host, "powered off");
+
+        // The proof is as old as the report of the fence devices.
         self.hosts.prove_off(host, OffEvidence::FenceDevice, silence.received_at);
         self.host_is_off(now, host);
+
         if let Some(command) = silence.command {
-            self.power_command_over(
+            self.complete_power_command(
                 now,
                 host,
                 command,
@@ -75,14 +92,10 @@ impl Engine {
         let Some(silence) = self.hosts.stop_awaiting_silence(host) else { return };
         let text = "a fence device reported the host as off, but its agent sent a message afterwards";
         self.distrust(now, host, text.to_owned());
+
         if let Some(command) = silence.command {
-            self.power_command_over(
-                now,
-                host,
-                command,
-                PowerKind::Fence { automatic: false },
-                &PowerOutcome::Aborted(text.to_owned()),
-            );
+            let outcome = PowerOutcome::Aborted(text.to_owned());
+            self.complete_power_command(now, host, command, PowerKind::Fence { automatic: false }, &outcome);
         }
     }
 
@@ -104,14 +117,10 @@ impl Engine {
             self.timers.set_if_earlier(Timer::Host(host.clone()), again);
             return;
         }
-        self.begin_power(
-            now,
-            host,
-            PowerRequest::by_manager(PowerKind::Query, "a fresh proof that the host is off is needed"),
-        );
+        self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Query, PowerReason::ProofNeeded));
     }
 
-    pub(super) fn retry_power_query_later(&mut self, now: Now, host: &HostId) {
+    fn retry_power_query_later(&mut self, now: Now, host: &HostId) {
         if self.hosts.contains_key(host) {
             self.hosts.defer_power_query(host, now.mono + POWER_QUERY_RETRY_DELAY);
             self.timers.set_if_earlier(Timer::Host(host.clone()), now.mono + POWER_QUERY_RETRY_DELAY);
@@ -125,12 +134,12 @@ impl Engine {
         let Some(entry) = self.hosts.get(host) else { return };
         let Some(off) = &entry.off else { return };
         let text = format!("the host was considered off ({}), {what}", off.evidence);
-        self.record_event(now, "power", host.as_str(), None, Some(text));
-        self.no_longer_off(now, host);
+        self.record_host_event(now, EventKind::Power, host, text);
+        self.revoke_off_proof(now, host);
     }
 
     /// Revokes any off-proof of a host. The host gets time to boot before it counts as lost.
-    pub(super) fn no_longer_off(&mut self, now: Now, host: &HostId) {
+    pub(super) fn revoke_off_proof(&mut self, now: Now, host: &HostId) {
         if !self.hosts.contains_key(host) {
             return;
         }
@@ -142,12 +151,7 @@ impl Engine {
 
     /// Records that an operator's `confirm-off` for a host is no longer valid.
     pub(in crate::engine) fn clear_confirmation(&mut self, host: &HostId) {
-        let confirmed = self
-            .state
-            .fences
-            .get(host)
-            .is_some_and(|all| all.iter().any(|attempt| attempt.action == "confirm"));
-        if confirmed {
+        if self.state.fence_attempts(host).iter().any(|attempt| attempt.is(FenceAction::Confirm)) {
             self.state.record(Record::Alive { host: host.clone() });
         }
     }

@@ -1,96 +1,93 @@
 //! Carries out the decisions of the [fencing policy](crate::engine::view::fence_policy).
 
-use std::sync::Arc;
-
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::reasons::FenceWait;
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{PowerKind, PowerRequest};
+use crate::engine::parts::fencing::{PowerKind, PowerReason, PowerRequest, PowerRun};
 use crate::engine::parts::hosts::OffEvidence;
-use crate::engine::timers::Timer;
-use crate::engine::view::fence_policy::Hold;
+
+use crate::engine::view::fence_policy::FenceDelay;
 
 impl Engine {
-    /// Fences a host if the policy allows it, because `group` needs proof that the host is off. Returns the
-    /// text for the group's status.
-    pub(in crate::engine) fn consider_fence(&mut self, now: Now, id: &HostId, group: &Arc<Group>) -> String {
-        if let Some(until) = self.view().watchdog_fired(id)
+    /// Fences a host if the policy allows it, because `group` needs proof that the host is off. Returns what
+    /// the group is now waiting for.
+    pub(in crate::engine) fn consider_fence(&mut self, now: Now, id: &HostId, group: &Group) -> FenceWait {
+        // A self-protected host resets itself. That is a proof even if its fence devices never respond.
+        if let Some(reset_by) = self.view().watchdog_fired(id)
             && self.hosts.get(id).is_some_and(|host| host.lost_at.is_some() && host.off.is_none())
         {
-            if now.mono >= until {
+            if now.mono >= reset_by {
                 self.hosts.prove_off(id, OffEvidence::Watchdog, now.mono);
-                self.record_event(now, "fence", id.as_str(), None, Some(OffEvidence::Watchdog.to_string()));
+                self.record_host_event(now, EventKind::Fence, id, OffEvidence::Watchdog);
                 self.host_is_off(now, id);
-                return format!("{id} is considered off, because its watchdog timeout has expired");
+                return FenceWait::WatchdogExpired;
             }
-            self.timers.set_if_earlier(Timer::Group(group.id.clone()), until);
+            self.reconcile_by(group, reset_by);
         }
+
+        // Let an earlier power run finish, because a host has only one at a time.
         if self.hosts.get(id).is_some_and(|host| host.silence.is_some()) {
-            return format!("{id} was reported as off; waiting for its heartbeats to stop");
+            return FenceWait::AwaitingSilence;
         }
         if let Some(run) = self.fencing.runs().get(id) {
-            return match run.kind() {
-                PowerKind::Fence { .. } if run.is_verifying() => {
-                    format!("{id} was powered off; verifying that no other host was affected")
-                }
-                PowerKind::Fence { .. } if run.awaits_retry() => {
-                    format!(
-                        "fencing {id} failed and will be retried: {}; if you have verified that \
-                             {id} is powered off, run `ctool ha confirm-off {id}`",
-                        run.last_failure()
-                    )
-                }
-                PowerKind::Fence { .. } => format!("{id} is being powered off"),
-                PowerKind::WaitOut => format!(
-                    "waiting for a previous manager's attempt to fence {id} to expire; if you have \
-                         verified that {id} is powered off, run `ctool ha confirm-off {id}`"
-                ),
-                PowerKind::On => format!("{id} is being powered on"),
-                PowerKind::Unfence => format!("{id} is being unfenced"),
-                // The power query repeats continually, so show the operator the more useful reason why the
-                // host is not fenced.
-                PowerKind::Query => match self.view().may_fence(now, id, group) {
-                    Err(Hold::Until(_, text) | Hold::QueryPower(text) | Hold::Operator(text)) => text,
-                    Ok(_) => format!("querying the power state of {id}"),
-                },
-            };
+            return self.progress_of_run(now, id, group, run);
         }
+
         match self.view().may_fence(now, id, group) {
-            Ok(why) => {
-                self.begin_power(
-                    now,
-                    id,
-                    PowerRequest::by_manager(PowerKind::Fence { automatic: true }, &why),
-                );
-                format!("{id} is being powered off")
+            Ok(reason) => {
+                let kind = PowerKind::Fence { automatic: true };
+                self.begin_power(now, id, PowerRequest::by_manager(kind, PowerReason::Fence(reason)));
+                FenceWait::PoweringOff
             }
-            Err(Hold::Until(at, text)) => {
-                self.timers.set_if_earlier(Timer::Group(group.id.clone()), at);
-                text
+            Err(FenceDelay::Until(at, wait)) => {
+                self.reconcile_by(group, at);
+                wait
             }
-            Err(Hold::QueryPower(text)) => {
+            Err(FenceDelay::Outage(wait)) => {
                 self.hosts.note_cut_off(now.mono);
                 // The hosts may already be off, for example after a rack lost power. They then need no
                 // fencing.
                 self.poll_power(now, id, group);
-                text
+                wait
             }
-            Err(Hold::Operator(text)) => {
+            Err(FenceDelay::Indefinite(wait)) => {
                 // A host that is already off needs neither fencing nor an operator.
                 if self.view().may_query_power(now, id) {
                     self.poll_power(now, id, group);
                 }
-                text
+                wait
             }
+        }
+    }
+
+    /// Returns what a group is waiting for while a host has a power run.
+    fn progress_of_run(&self, now: Now, id: &HostId, group: &Group, run: &PowerRun) -> FenceWait {
+        match run.kind() {
+            PowerKind::Fence { .. } if run.is_verifying() => FenceWait::VerifyingOtherHosts,
+            PowerKind::Fence { .. } if run.awaits_retry() => {
+                FenceWait::AwaitingRetry { error: run.last_failure().to_owned() }
+            }
+            PowerKind::Fence { .. } => FenceWait::PoweringOff,
+            PowerKind::WaitOut => FenceWait::AwaitingEarlierAttempt,
+            PowerKind::On => FenceWait::PoweringOn,
+            PowerKind::Unfence => FenceWait::Unfencing,
+            // The power query repeats continually, so show the operator the more useful reason why the host
+            // is not fenced.
+            PowerKind::Query => match self.view().may_fence(now, id, group) {
+                Err(delay) => delay.into_wait(),
+                Ok(_) => FenceWait::QueryingPower,
+            },
         }
     }
 
     /// Queries a host's power state periodically while a group needs to know whether the host is off.
     fn poll_power(&mut self, now: Now, id: &HostId, group: &Group) {
         if let Some(again) = self.query_power_if_due(now, id) {
-            self.timers.set_if_earlier(Timer::Group(group.id.clone()), again);
+            self.reconcile_by(group, again);
         }
     }
 

@@ -1,17 +1,26 @@
 //! Powers hosts on, either after a fencing (`power_on_after_fence`) or at an operator's request.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::state::FenceAction;
+use coordinatool_ha_model::state::record::FenceAttempt;
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerRequest, PowerRun};
+use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun};
 
 impl Engine {
     /// Handles the end of a power-on run.
-    pub(super) fn switched_on(&mut self, now: Now, host: &HostId, run: &PowerRun, outcome: &PowerOutcome) {
+    pub(super) fn power_on_finished(
+        &mut self,
+        now: Now,
+        host: &HostId,
+        run: &PowerRun,
+        outcome: &PowerOutcome,
+    ) {
         let success = *outcome == PowerOutcome::On;
         self.end_attempt(now, host, run, success, &outcome.to_string());
-        self.record_event(now, "power_on", host.as_str(), None, Some(outcome.to_string()));
+        self.record_host_event(now, EventKind::PowerOn, host, outcome);
         if !success {
             // The host may still be off, and a group may need that proof.
             self.hosts.power_on_failed(host, now.mono);
@@ -25,14 +34,9 @@ impl Engine {
         if !self.config.settings.power_on_after_fence {
             return;
         }
+
         for (host, attempts) in &self.state.fences {
-            let last_on =
-                attempts.iter().rposition(|attempt| attempt.action == "on" && attempt.result.is_some());
-            let since = attempts.get(last_on.map_or(0, |last| last + 1)..).unwrap_or_default();
-            let off = |attempt: &&coordinatool_ha_model::state::record::FenceAttempt| attempt.action == "off";
-            let automatic = since.iter().filter(off).any(|attempt| attempt.automatic);
-            let fenced = since.iter().rfind(off).is_some_and(|last| matches!(last.result, Some((true, _))));
-            if automatic && fenced && self.hosts.contains_key(host) {
+            if is_off_after_automatic_fencing(attempts) && self.hosts.contains_key(host) {
                 self.fencing.schedule_power_on(host.clone());
             }
         }
@@ -43,32 +47,50 @@ impl Engine {
         if self.fencing.to_power_on().is_empty() || !self.view().acts() {
             return;
         }
-        let wanted = self.config.settings.power_on_after_fence;
+
         for host in self.fencing.to_power_on().clone() {
-            let Some(entry) = self.hosts.get(&host) else {
-                self.fencing.unschedule_power_on(&host);
-                continue;
-            };
-            let alive = entry.is_up() || entry.booting.is_some();
-            if !wanted || alive || !self.view().is_fenced(&host) || entry.distrust.is_some() {
+            if !self.still_needs_power_on(&host) {
                 self.fencing.unschedule_power_on(&host);
                 continue;
             }
             if self.fencing.runs().contains_key(&host) || self.view().in_maintenance(&host) {
                 continue;
             }
-            match &entry.off {
-                None => self.read_power(now, &host),
-                Some(_) if self.view().is_needed_off(now, &host) => {}
-                Some(_) => {
-                    self.fencing.unschedule_power_on(&host);
-                    self.begin_power(
-                        now,
-                        &host,
-                        PowerRequest::by_manager(PowerKind::On, "no group needs the fenced host to stay off"),
-                    );
-                }
+
+            // Powering the host on ends its off-proof, so wait until no failover needs that proof.
+            let is_proven_off = self.hosts.get(&host).is_some_and(|entry| entry.off.is_some());
+            if !is_proven_off {
+                self.read_power(now, &host);
+            } else if !self.view().is_needed_off(now, &host) {
+                self.fencing.unschedule_power_on(&host);
+                self.begin_power(
+                    now,
+                    &host,
+                    PowerRequest::by_manager(PowerKind::On, PowerReason::NoLongerNeededOff),
+                );
             }
         }
     }
+
+    /// Returns false if a fenced host is on again or was reset, or if the manager may no longer power it on.
+    fn still_needs_power_on(&self, id: &HostId) -> bool {
+        let Some(host) = self.hosts.get(id) else { return false };
+        let is_on = host.is_up() || host.booting.is_some();
+        self.config.settings.power_on_after_fence
+            && !is_on
+            && self.view().is_fenced(id)
+            && host.distrust.is_none()
+    }
+}
+
+/// Returns true if the attempts since the host's last power-on include an automatic fencing, and the last
+/// fencing among them has succeeded.
+fn is_off_after_automatic_fencing(attempts: &[FenceAttempt]) -> bool {
+    let since_power_on =
+        attempts.iter().rev().take_while(|attempt| !attempt.is(FenceAction::On) || attempt.is_open());
+    let newest_first: Vec<&FenceAttempt> =
+        since_power_on.filter(|attempt| attempt.is(FenceAction::Off)).collect();
+
+    newest_first.iter().any(|attempt| attempt.automatic)
+        && newest_first.first().is_some_and(|last| last.has_succeeded())
 }

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::fencing::Goal;
-use coordinatool_ha_model::ids::{FenceId, HostId};
-use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{Attempt, Course, PowerKind, PowerOutcome, PowerRequest};
+use crate::engine::parts::fencing::{Attempt, Course, PowerKind, PowerOutcome, PowerReason, PowerRequest};
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
 use crate::engine::timers::Timer;
 use crate::power_change::PowerChange;
@@ -19,71 +20,80 @@ impl Engine {
     /// Restores operator confirmations and distrust of fence devices. For each attempt without a recorded
     /// result, waits until its calls have expired and then queries the power state.
     pub(in crate::engine) fn recover_intents(&mut self, now: Now) {
-        let mut open: BTreeMap<HostId, i64> = BTreeMap::new();
+        let mut open_until: BTreeMap<HostId, i64> = BTreeMap::new();
         for (host, attempts) in &self.state.fences {
             for attempt in attempts {
-                if attempt.action == "confirm" {
+                if attempt.is(FenceAction::Confirm) {
                     self.hosts.prove_off(host, OffEvidence::Operator, now.mono);
-                } else if attempt.result.is_none() {
-                    let until = open.entry(host.clone()).or_insert(attempt.until);
+                } else if attempt.is_open() {
+                    let until = open_until.entry(host.clone()).or_insert(attempt.until);
                     *until = attempt.until.max(*until);
                 }
             }
         }
+
         for (host, why) in &self.state.distrusted {
             self.hosts.distrust(host, why);
         }
-        for (host, until) in open {
-            // Limit the wait, in case the wall clock was changed in the meantime.
-            let longest = PowerChange::new(self.view().levels(&host), Goal::Off).budget()
-                + RETRY_DELAYS[RETRY_DELAYS.len() - 1];
-            let rest = Duration::from_nanos(u64::try_from(until.saturating_sub(now.wall.0)).unwrap_or(0))
-                .min(longest);
-            let request = PowerRequest::by_manager(
-                PowerKind::WaitOut,
-                "a previous manager process began a power change",
-            );
-            let course = Course::Change(PowerChange::new(self.view().levels(&host), Goal::Status));
-            let attempt = Attempt { course, intent: None, bystanders: BTreeSet::new() };
-            self.timers.set(Timer::Power(host.clone()), now.mono + rest);
-            self.fencing.begin_run(host, request, attempt, Some(now.mono + rest));
+
+        for (host, until) in open_until {
+            self.wait_for_earlier_attempts(now, host, until);
         }
         self.recover_power_on();
     }
 
+    /// Blocks all power changes of a host until the wall-clock time `until`. A fence agent of the previous
+    /// manager process may still be running, and could undo any change that is made before.
+    fn wait_for_earlier_attempts(&mut self, now: Now, host: HostId, until: i64) {
+        let levels = self.view().levels(&host);
+
+        // Limit the wait, in case the wall clock was changed in the meantime.
+        let longest =
+            PowerChange::new(levels.clone(), Goal::Off).budget() + RETRY_DELAYS[RETRY_DELAYS.len() - 1];
+        let remaining = Duration::from_nanos(u64::try_from(until.saturating_sub(now.wall.0)).unwrap_or(0));
+        let expires_at = now.mono + remaining.min(longest);
+
+        let request = PowerRequest::by_manager(PowerKind::WaitOut, PowerReason::EarlierAttempt);
+        let course = Course::Change(PowerChange::new(levels, Goal::Status));
+        let attempt = Attempt { course, intent: None, bystanders: BTreeSet::new() };
+        self.timers.set(Timer::Power(host.clone()), expires_at);
+        self.fencing.begin_run(host, request, attempt, Some(expires_at));
+    }
+
     /// Completes the attempts of a previous manager process, after their calls have expired and the power
     /// state was queried.
-    pub(super) fn waited_out(&mut self, now: Now, host: &HostId, outcome: &PowerOutcome) {
-        let off = *outcome == PowerOutcome::Off;
-        let on = *outcome == PowerOutcome::On;
-        let open: Vec<(FenceId, String)> = self
-            .state
-            .fences
-            .get(host)
-            .into_iter()
-            .flatten()
-            .filter(|attempt| attempt.result.is_none())
-            .map(|attempt| (attempt.id, attempt.action.clone()))
-            .collect();
+    pub(super) fn earlier_attempts_expired(&mut self, now: Now, host: &HostId, outcome: &PowerOutcome) {
+        let is_off = *outcome == PowerOutcome::Off;
+
+        // The power state is the only evidence of whether an attempt has succeeded.
         let result = format!("the manager restarted during the attempt; power state afterwards: {outcome}");
-        for (id, action) in open {
-            let success = if action == "off" { off } else { on };
-            let host = host.clone();
-            let result = result.clone();
-            if action == "off" && !off {
+        let open: Vec<_> =
+            self.state.fence_attempts(host).iter().filter(|attempt| attempt.is_open()).cloned().collect();
+        for attempt in open {
+            let was_fencing = attempt.is(FenceAction::Off);
+            if was_fencing && !is_off {
                 // The previous manager considered the host lost, and its attempt did not power it off. Allow
                 // this manager to repeat the attempt.
-                self.hosts.resume_fencing(&host);
+                self.hosts.resume_fencing(host);
             }
-            self.state.record(Record::FenceResult { id, host, success, result, at: now.wall.0 });
+            self.state.record(Record::FenceResult {
+                id: attempt.id,
+                host: host.clone(),
+                success: if was_fencing { is_off } else { *outcome == PowerOutcome::On },
+                result: result.clone(),
+                at: now.wall.0,
+            });
         }
-        let text = format!("an attempt by a previous manager process has expired; power state: {outcome}");
-        let event = if off { "fence" } else { "fence_failed" };
-        self.record_event(now, event, host.as_str(), None, Some(text));
-        let is_confirmed =
+
+        let kind = if is_off { EventKind::Fence } else { EventKind::FenceFailed };
+        let comment = format!("an attempt by a previous manager process has expired; power state: {outcome}");
+        self.record_host_event(now, kind, host, comment);
+
+        // Do not replace a proof that never expires by one that must be renewed.
+        let has_standing_proof =
             self.hosts.get(host).and_then(|entry| entry.off.as_ref()).is_some_and(OffProof::stands);
-        if off && !is_confirmed {
-            self.take_off_proof(now, host, None);
+        if is_off && !has_standing_proof {
+            self.reported_off(now, host, None);
         }
     }
 }

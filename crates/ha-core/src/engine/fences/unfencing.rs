@@ -4,17 +4,18 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::HostId;
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{Course, PowerKind, PowerRequest, Unfencing};
+use crate::engine::parts::fencing::{Course, PowerKind, PowerReason, PowerRequest, Unfencing};
 use crate::engine::timers::Timer;
 
 /// The delay before a failed unfencing is retried.
 const UNFENCE_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 impl Engine {
-    pub(super) fn unfencing(&self, host: &HostId) -> Unfencing {
+    pub(super) fn plan_unfencing(&self, host: &HostId) -> Unfencing {
         let agent = self.hosts.get(host).and_then(|entry| entry.agent.as_ref());
         let levels = self.view().levels(host);
         let devices = self.fencing.devices_to_unfence(&levels);
@@ -23,50 +24,52 @@ impl Engine {
 
     /// Begins the unfencing of a connected host, if it needs one and no retry delay is running.
     pub(in crate::engine) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
-        if !self.view().acts()
-            || self.fencing.runs().contains_key(host)
-            || !self.view().awaits_unfencing(host)
-        {
+        let view = self.view();
+        if !view.acts() || self.fencing.runs().contains_key(host) || !view.awaits_unfencing(host) {
             return;
         }
+
+        // A host that was just reported as off must not regain access, although it is still connected.
         let Some(entry) = self.hosts.get(host) else { return };
         if !entry.is_up() || entry.silence.is_some() {
             return;
         }
-        if let Some((_, again)) = entry.unfencing_failed.as_ref().filter(|(_, again)| now.mono < *again) {
-            self.timers.set_if_earlier(Timer::Host(host.clone()), *again);
+        if let Some((_, retry_at)) = entry.unfencing_failed
+            && now.mono < retry_at
+        {
+            self.timers.set_if_earlier(Timer::Host(host.clone()), retry_at);
             return;
         }
-        let devices = self.fencing.devices_to_unfence(&self.view().levels(host));
+
+        let devices = self.fencing.devices_to_unfence(&view.levels(host));
         if devices.is_empty() {
+            // The host's fence agents are known to have nothing to undo.
             let boot = entry.agent.as_ref().map(|agent| agent.boot.clone());
             self.hosts.unfencing_succeeded(host, boot);
             self.groups.touch_host(host);
-            return;
-        }
-        if self.fencing.reserve_agents(&devices) {
-            self.begin_power(
-                now,
-                host,
-                PowerRequest::by_manager(PowerKind::Unfence, "the host is joining the cluster"),
-            );
+        } else if self.fencing.reserve_agents(&devices) {
+            self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Unfence, PowerReason::HostJoins));
         }
     }
 
-    pub(super) fn unfencing_over(&mut self, now: Now, host: &HostId) {
+    pub(super) fn unfencing_finished(&mut self, now: Now, host: &HostId) {
         let Some(run) = self.fencing.end_run(host) else { return };
         let Course::Unfence(unfencing) = &run.attempt().course else { return };
         let failure = unfencing.failure();
         self.end_attempt(now, host, &run, failure.is_none(), failure.as_deref().unwrap_or("done"));
+
         let levels = self.view().levels(host);
         match &failure {
             None => self.hosts.unfencing_succeeded(host, unfencing.unfenced_boot(&levels)),
             Some(why) => self.hosts.unfencing_failed(host, why.clone(), now.mono + UNFENCE_RETRY_DELAY),
         }
+
+        // Most fence agents have nothing to undo. Calling them to find that out is no event.
         if self.fencing.was_needed(unfencing) {
-            let event = if failure.is_none() { "unfenced" } else { "unfence_failed" };
-            self.record_event(now, event, host.as_str(), None, failure);
+            let kind = if failure.is_none() { EventKind::Unfenced } else { EventKind::UnfenceFailed };
+            self.record_event(now, kind, host.as_str(), None, failure);
         }
+
         self.assess_host(now, host);
         self.groups.touch_host(host);
         self.unfence_all(now);

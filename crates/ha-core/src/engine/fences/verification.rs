@@ -21,37 +21,40 @@ impl Engine {
     /// Returns the bystanders that were running when a power run switched a device. Returns none if the run
     /// has already waited for them.
     pub(super) fn bystanders_to_hear(&self, run: &PowerRun) -> BTreeSet<HostId> {
-        let Some(switched) = run.switched_at().filter(|_| !run.is_verifying()) else {
+        let Some(switched_at) = run.switched_at() else { return BTreeSet::new() };
+        if run.is_verifying() {
             return BTreeSet::new();
-        };
-        let recently = switched - self.config.settings.heartbeat_interval * 2;
-        let was_alive = |host: &&HostId| {
-            self.hosts.get(*host).is_some_and(|entry| entry.last_sign.is_some_and(|sign| sign >= recently))
-        };
-        run.attempt().bystanders.iter().filter(was_alive).cloned().collect()
+        }
+
+        // The silence of a host that had already stopped responding says nothing about this fencing.
+        let recently = switched_at - self.config.settings.heartbeat_interval * 2;
+        let mut bystanders = run.attempt().bystanders.clone();
+        bystanders
+            .retain(|id| self.hosts.get(id).and_then(|host| host.last_sign).is_some_and(|at| at >= recently));
+        bystanders
     }
 
     /// Waits until every bystander has sent a message. If one stays silent, the fencing is assumed to have
     /// hit it instead, and fails.
     pub(super) fn await_bystanders(&mut self, now: Now, host: &HostId) {
-        let timeout = self.config.settings.detection_time;
         let Some(run) = self.fencing.runs().get(host) else { return };
         let Course::Verify { since, unheard } = &run.attempt().course else { return };
-        let end = *since + timeout;
-        let missing = unheard.first().cloned();
-        if missing.is_some() && now.mono < end {
-            self.timers.set(Timer::Power(host.clone()), end);
+        let Some(silent) = unheard.first() else {
+            return self.power_run_finished(now, host, Verdict::Off { acted: true });
+        };
+
+        let deadline = *since + self.config.settings.detection_time;
+        if now.mono < deadline {
+            self.timers.set(Timer::Power(host.clone()), deadline);
             return;
         }
-        let Some(other) = missing else {
-            return self.power_over(now, host, Verdict::Off { acted: true });
-        };
+
         let text = format!(
-            "{other} stopped responding when {host} was fenced; check that the fence device of {host} \
+            "{silent} stopped responding when {host} was fenced; check that the fence device of {host} \
              controls the right plug"
         );
         self.distrust(now, host, text.clone());
-        self.power_over(now, host, Verdict::Failed(text));
+        self.power_run_finished(now, host, Verdict::Failed(text));
     }
 
     /// Records a message from a host, which shows that no fencing of another host has hit it.

@@ -17,7 +17,7 @@ use super::JobContext;
 use crate::engine::machine::Engine;
 use crate::engine::parts::answers::{Answer, Fresh, Topic};
 use crate::engine::parts::jobs::Halt;
-use crate::engine::parts::operations::QueryOrigin;
+use crate::engine::parts::operations::{QueryError, QueryOrigin};
 
 /// Answers about pools are read again after this time, because a pool can move while a job waits.
 const MAX_POOL_ANSWER_AGE: Duration = Duration::from_secs(60);
@@ -76,8 +76,9 @@ impl Engine {
     pub(super) fn pool_imports(&mut self, context: &JobContext, host: &HostId) -> Result<Arc<Imports>, Halt> {
         self.await_zfs_agent(host)?;
         let fresh = Fresh { since: context.since, age: MAX_POOL_ANSWER_AGE };
-        let operation = |name| PoolQuery::PoolImports.operation(name);
-        match self.answer(context.now, host, Topic::PoolImports, fresh, operation)? {
+        match self.answer(context.now, host, Topic::PoolImports, fresh, |name| {
+            PoolQuery::PoolImports.operation(name)
+        })? {
             Some(Answer::Imports(imports)) => Ok(imports),
             _ => Err(Halt::Waits(format!("listing the pools of {host}"))),
         }
@@ -91,8 +92,10 @@ impl Engine {
     ) -> Result<Arc<[Member]>, Halt> {
         self.await_zfs_agent(host)?;
         let fresh = Fresh { since: context.since, age: MAX_POOL_ANSWER_AGE };
-        let operation = |name| PoolQuery::PoolMembers(pool.clone()).operation(name);
-        match self.answer(context.now, host, Topic::PoolMembers(pool.name.clone()), fresh, operation)? {
+        let topic = Topic::PoolMembers(pool.name.clone());
+        match self.answer(context.now, host, topic, fresh, |name| {
+            PoolQuery::PoolMembers(pool.clone()).operation(name)
+        })? {
             Some(Answer::Members(members)) if members.len() == pool.disks.len() => Ok(members),
             _ => Err(Halt::Waits(format!("examining the pool's disks on {host}"))),
         }
@@ -113,6 +116,8 @@ impl Engine {
         if let Some(answer) = self.answers.usable(host, &topic, fresh, now.mono) {
             return Ok(Some(answer.clone()));
         }
+
+        // Repeat a failed query only after a pause. The job shows the failure in the meantime.
         let failure = self.answers.failure(host, &topic);
         let pause = self.config.settings.heartbeat_interval;
         let is_due = failure.as_ref().is_none_or(|(_, received_at)| now.mono.since(*received_at) >= pause);
@@ -130,27 +135,36 @@ impl Engine {
         now: Now,
         host: &HostId,
         (topic, requested_at): (Topic, Mono),
-        outcome: Result<String, String>,
+        outcome: Result<String, QueryError>,
     ) {
-        let read = |text: String| match &topic {
-            Topic::Survey => serde_json::from_str(&text).map(Answer::Survey),
-            Topic::Device(_) => serde_json::from_str(&text).map(Answer::Condition),
-            Topic::PoolImports => serde_json::from_str(&text).map(Answer::Imports),
-            Topic::PoolMembers(_) => serde_json::from_str(&text).map(Answer::Members),
-            Topic::Lctl(_) => serde_json::from_str(&text).map(Answer::Printed),
+        let answer = match outcome {
+            Ok(json) => read_answer(host, &topic, &json),
+            Err(error) => Answer::Failed(error.to_string()),
         };
-        let answer = match outcome.map(read) {
-            Ok(Ok(Answer::Printed(printed))) if printed.code != 0 => Answer::Failed(format!(
-                "lctl on {host} failed with exit code {}: {}",
-                printed.code,
-                printed.errors.trim()
-            )),
-            Ok(Ok(answer)) => answer,
-            Ok(Err(error)) => Answer::Failed(format!("cannot parse the answer from {host}: {error}")),
-            Err(why) => Answer::Failed(why),
-        };
+
         if self.answers.end_query(host, (topic, requested_at), answer, now.mono) {
             self.touch_jobs(now);
         }
+    }
+}
+
+/// Parses an agent's answer. A call of `lctl` that has failed counts as a failed query.
+fn read_answer(host: &HostId, topic: &Topic, json: &str) -> Answer {
+    let parsed = match topic {
+        Topic::Survey => serde_json::from_str(json).map(Answer::Survey),
+        Topic::Device(_) => serde_json::from_str(json).map(Answer::Condition),
+        Topic::PoolImports => serde_json::from_str(json).map(Answer::Imports),
+        Topic::PoolMembers(_) => serde_json::from_str(json).map(Answer::Members),
+        Topic::Lctl(_) => serde_json::from_str(json).map(Answer::Printed),
+    };
+
+    match parsed {
+        Ok(Answer::Printed(printed)) if printed.code != 0 => Answer::Failed(format!(
+            "lctl on {host} failed with exit code {}: {}",
+            printed.code,
+            printed.errors.trim()
+        )),
+        Ok(answer) => answer,
+        Err(error) => Answer::Failed(format!("cannot parse the answer from {host}: {error}")),
     }
 }

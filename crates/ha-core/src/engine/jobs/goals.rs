@@ -17,7 +17,7 @@ use coordinatool_ha_model::status::Phase;
 use super::JobContext;
 use crate::engine::machine::Engine;
 use crate::engine::parts::answers::Fresh;
-use crate::engine::parts::fencing::{PowerKind, PowerRequest};
+use crate::engine::parts::fencing::{PowerKind, PowerReason, PowerRequest};
 use crate::engine::parts::hosts::OffEvidence;
 use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::resources::StateOnHost;
@@ -28,27 +28,29 @@ const POWER_OFF_TIME: Duration = Duration::from_secs(300);
 impl Engine {
     /// Takes the next step towards a job's goal. Returns `Ok` once the goal is reached.
     pub(super) fn advance_to_goal(&mut self, context: &JobContext, goal: &JobGoal) -> Result<(), Halt> {
-        let host = || HostId::from(context.object.as_str());
         match goal {
             JobGoal::InService(system) => match pool_in_key(&context.object) {
                 Some(pool) => self.put_pool_into_service(context, pool),
                 None => self.put_into_service(context, system),
             },
             JobGoal::Running(resource) => {
-                self.keep_stopped(context, resource, false)?;
+                self.set_stopped_flag(context, resource, false)?;
                 self.await_running(resource)
             }
             JobGoal::Stopped { resource, with_site } => {
-                if self.keep_stopped(context, resource, true)? && *with_site {
+                // A group that was already stopped must stay stopped when the site starts again.
+                let has_stopped_it = self.set_stopped_flag(context, resource, true)?;
+                if has_stopped_it && *with_site {
                     let group = self.group_for_job(resource)?;
                     self.record_job(JobRecord::StoppedWithSite { group });
                 }
                 self.await_stopped(context, resource)
             }
             JobGoal::Changed { place, change } => self.change_once(context, place, change),
-            JobGoal::HasNids(nids) => self.await_nids(context, &host(), nids),
-            JobGoal::Off => self.shut_down(context, &host()),
-            JobGoal::On => self.switch_on(context, &host()),
+
+            JobGoal::HasNids(nids) => self.await_nids(context, &context.host(), nids),
+            JobGoal::Off => self.shut_down(context, &context.host()),
+            JobGoal::On => self.switch_on(context, &context.host()),
         }
     }
 
@@ -74,35 +76,38 @@ impl Engine {
 
     /// Sets or clears the stopped flag of a resource, as an operator's `stop` or `start` would. Returns true
     /// if the flag changed.
-    fn keep_stopped(
+    fn set_stopped_flag(
         &mut self,
         context: &JobContext,
         resource: &ResourceId,
         stopped: bool,
     ) -> Result<bool, Halt> {
         let group = self.group_for_job(resource)?;
-        let flags = self.state.groups.get(&group).cloned().unwrap_or_default();
+        let flags = self.view().group_flags(&group);
+
+        // The flag of a root is the flag of its group. Any other resource is also stopped by its ancestors.
         let is_root = resource.as_str() == group.as_str();
-        if stopped == (flags.stopped || self.view().is_to_be_down(resource))
-            && (!is_root || flags.stopped == stopped)
-        {
+        let is_kept_stopped = flags.stopped || self.view().is_to_be_down(resource);
+        if is_kept_stopped == stopped && (!is_root || flags.stopped == stopped) {
             return Ok(false);
         }
+
         context.may_act()?;
         self.await_managed(&group)?;
         if stopped {
             self.await_drain_for_job(context.now, resource)?;
         }
-        let records = match (is_root, stopped) {
-            (true, _) => {
-                vec![Record::GroupFlags { group: group.clone(), flags: GroupFlags { stopped, ..flags } }]
-            }
-            (false, true) => vec![Record::ResourceStopped { resource: resource.clone(), stopped }],
-            (false, false) => {
-                self.view().records_to_start(resource).map_err(|denied| Halt::Fails(denied.message))?
-            }
+
+        let records = if is_root {
+            vec![Record::GroupFlags { group: group.clone(), flags: GroupFlags { stopped, ..flags } }]
+        } else if stopped {
+            vec![Record::ResourceStopped { resource: resource.clone(), stopped }]
+        } else {
+            self.view().records_to_start(resource).map_err(|denial| Halt::Fails(denial.to_string()))?
         };
-        records.into_iter().for_each(|record| self.state.record(record));
+        for record in records {
+            self.state.record(record);
+        }
         self.groups.touch(group);
         Ok(true)
     }
@@ -124,31 +129,36 @@ impl Engine {
     /// process has seen the resource stopped there.
     fn await_stopped(&mut self, context: &JobContext, resource: &ResourceId) -> Result<(), Halt> {
         let group = self.group_for_job(resource)?;
-        let is_down = |host: &HostId, known: &StateOnHost| match self.hosts.get(host) {
+        let Some((current, _)) = self.resources.definition_of(resource) else { return Ok(()) };
+        let remaining = self
+            .resources
+            .same_resource(current)
+            .flat_map(|(_, definition)| &definition.on)
+            .find(|(host, known)| !self.is_stopped_for_job(host, known));
+        let Some(host) = remaining.map(|(host, _)| host.clone()) else { return Ok(()) };
+
+        // The group's reconciliation sends the stop.
+        self.await_managed(&group)?;
+        if self.hosts.is_up(&host) {
+            return Err(Halt::Waits(self.view().describe_group(&group)));
+        }
+
+        // A job never fences, but the host may turn out to be off already.
+        self.query_power_for_job(context.now, &host);
+        Err(Halt::Waits(format!(
+            "{resource} may be running on {host}, which is not connected; to power off the host, run `ctool \
+             ha fence {host}`"
+        )))
+    }
+
+    fn is_stopped_for_job(&self, host: &HostId, known: &StateOnHost) -> bool {
+        match self.hosts.get(host) {
             Some(host) if host.is_up() => {
                 known.is_stopped() && !known.is_changing() && known.unfinished.is_empty()
             }
             Some(host) => host.off.is_some() || (host.seen && !known.may_be_active()),
             None => true,
-        };
-        let definitions = self
-            .resources
-            .definition_of(resource)
-            .into_iter()
-            .flat_map(|(id, _)| self.resources.same_resource(id));
-        let left = definitions
-            .flat_map(|(_, definition)| &definition.on)
-            .find(|(host, known)| !is_down(host, known));
-        let Some(host) = left.map(|(host, _)| host.clone()) else { return Ok(()) };
-        self.await_managed(&group)?;
-        if self.hosts.is_up(&host) {
-            return Err(Halt::Waits(self.view().describe_group(&group)));
         }
-        self.query_power_for_job(context.now, &host);
-        Err(Halt::Waits(format!(
-            "{resource} may be running on {host}, which is not connected; to power off the host, \
-                 run `ctool ha fence {host}`"
-        )))
     }
 
     /// Waits until the group of a resource could be started on a host.
@@ -158,42 +168,52 @@ impl Engine {
             return Err(Halt::Waits("the cluster is in maintenance".to_owned()));
         }
         // The host need not be a service node, because this step may be the one that registers its NIDs.
-        self.view().is_available(group, host).map_err(|obstacle| Halt::Waits(obstacle.to_string()))
+        self.view().check_available(group, host).map_err(|obstacle| Halt::Waits(obstacle.to_string()))
     }
 
     /// Applies a change in one step. If the step's result was lost, the step is repeated, because all changes
     /// except plugin actions are idempotent.
     fn change_once(&mut self, context: &JobContext, place: &Place, change: &Change) -> Result<(), Halt> {
         let is_plugin = matches!(change, Change::Plugin(_));
-        let was_made = |error| matches!(change, Change::Lctl(call) if was_removed_already(call, error));
-        match context.ends.last() {
-            Some(end) if end.outcome.succeeded() || was_made(&end.reason) => return Ok(()),
-            Some(end) if end.outcome != Outcome::Lost || is_plugin => {
+        if let Some(end) = context.ends.last() {
+            let was_made_earlier =
+                matches!(change, Change::Lctl(call) if was_removed_already(call, &end.reason));
+            if end.outcome.succeeded() || was_made_earlier {
+                return Ok(());
+            }
+            if end.outcome != Outcome::Lost || is_plugin {
                 return Err(Halt::Fails(end.to_string()));
             }
-            _ => {}
         }
+
+        // The secrets of a plugin action are never stored, so only the process that accepted the command has them.
         if is_plugin && self.jobs.get(&context.command).is_none_or(|open| open.secrets.is_none()) {
             return Err(Halt::Fails("the manager restarted before the plugin action began".to_owned()));
         }
+
         let host = match place {
             Place::Host(host) => host.clone(),
-            Place::Beside(resource) => {
-                let host = self.resources.running_on(resource).cloned();
-                host.ok_or_else(|| Halt::Waits(format!("{resource} is not running")))?
-            }
+            Place::Beside(resource) => match self.resources.running_on(resource) {
+                Some(host) => host.clone(),
+                None => return Err(Halt::Waits(format!("{resource} is not running"))),
+            },
             Place::InPlaceOf(resource) => {
-                let group = self.group_for_job(resource)?;
-                let is_stopped = self.state.groups.get(&group).is_some_and(|flags| flags.stopped);
-                if !is_stopped && !self.view().is_to_be_down(resource) {
-                    return Err(Halt::Fails(format!(
-                        "{resource} was started while the job required it to be stopped"
-                    )));
-                }
+                self.check_is_kept_stopped(resource)?;
                 self.host_in_place_of(context, resource, change)?
             }
         };
         self.order_step(context, &host, change)
+    }
+
+    /// Fails a job that needs a stopped resource after an operator has started it. Waiting could last forever.
+    fn check_is_kept_stopped(&self, resource: &ResourceId) -> Result<(), Halt> {
+        let is_stopped = self.view().group_flags(&self.group_for_job(resource)?).stopped;
+        if !is_stopped && !self.view().is_to_be_down(resource) {
+            return Err(Halt::Fails(format!(
+                "{resource} was started while the job required it to be stopped"
+            )));
+        }
+        Ok(())
     }
 
     /// Chooses the host for a change to the device of a stopped target, and gathers the proofs for it.
@@ -248,29 +268,29 @@ impl Engine {
     fn shut_down(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {
         let Some(host) = self.hosts.get(id) else { return Ok(()) };
         if !host.is_up() {
+            // Without a fence device, the shutdown or the silence of the host is the only evidence.
             if !host.can_be_fenced() && (host.has_left() || host.unanswered) {
                 return Ok(());
             }
             return self.await_power_off(context, id);
         }
+
         let is_in_progress =
             host.departure.is_some() || self.operations.changes().values().any(|change| change.host == *id);
         match context.ends.last() {
-            Some(end) if !end.outcome.succeeded() && end.outcome != Outcome::Lost => {
-                return Err(Halt::Fails(end.to_string()));
-            }
             Some(end) if end.outcome.succeeded() => {
                 if !is_in_progress && context.now.mono.since(context.since) > POWER_OFF_TIME {
-                    return Err(Halt::Fails(
-                        "the host accepted the shutdown request, but is still running or has \
-                             restarted"
-                            .to_owned(),
-                    ));
+                    let why = "the host accepted the shutdown request, but is still running or has restarted";
+                    return Err(Halt::Fails(why.to_owned()));
                 }
             }
+            Some(end) if end.outcome != Outcome::Lost => return Err(Halt::Fails(end.to_string())),
+            // There was no request yet, or its result was lost. Until the first heartbeat, the agent may still
+            // report that result.
             _ if is_in_progress || host.heartbeat == 0 => {}
             _ => return self.order_step(context, id, &Change::PowerOff),
         }
+
         Err(Halt::Waits("waiting for the host to power off".to_owned()))
     }
 
@@ -307,6 +327,7 @@ impl Engine {
             .any(|job| !self.is_confirmed_off(&job.object.as_str().into()))
     }
 
+    /// Powers a host on once, and waits until it is connected.
     fn switch_on(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {
         let Some(host) = self.hosts.get(id).filter(|host| !host.is_up()) else { return Ok(()) };
         if !host.can_be_fenced() {
@@ -315,19 +336,24 @@ impl Engine {
         if self.fencing.runs().get(id).is_some_and(|run| run.kind() != PowerKind::Query) {
             return Err(Halt::Waits("waiting for another power operation on the host to finish".to_owned()));
         }
-        let boots = host.booting.is_some();
-        let outcome = host.power.as_ref().map(|(outcome, _)| outcome.to_string());
-        let open = self.jobs.get(&context.command).and_then(|open| open.jobs.get(&context.index));
-        if !open.is_some_and(|job| job.switched_on) {
+
+        let job = self.jobs.get(&context.command).and_then(|open| open.jobs.get(&context.index));
+        if !job.is_some_and(|job| job.switched_on) {
             context.may_act()?;
             self.jobs.power_on_begun(context.command, context.index);
-            self.begin_power(context.now, id, PowerRequest::by_manager(PowerKind::On, "site startup"));
-        } else if !boots {
-            let outcome = outcome.unwrap_or_else(|| "none".to_owned());
+            self.begin_power(
+                context.now,
+                id,
+                PowerRequest::by_manager(PowerKind::On, PowerReason::SiteStart),
+            );
+        } else if host.booting.is_none() {
+            let state =
+                host.power.as_ref().map_or_else(|| "none".to_owned(), |(outcome, _)| outcome.to_string());
             return Err(Halt::Fails(format!(
-                "the host did not come up; power state reported by its fence devices: {outcome}"
+                "the host did not come up; power state reported by its fence devices: {state}"
             )));
         }
+
         Err(Halt::Waits("waiting for the host to boot".to_owned()))
     }
 }

@@ -24,7 +24,11 @@ impl Engine {
     }
 
     pub(super) fn new_target_of(&self, group: &GroupId) -> Option<&Target> {
-        let members = &self.config.groups.get(group).filter(|_| self.groups.is_held(group))?.members;
+        if !self.groups.is_held(group) {
+            return None;
+        }
+
+        let members = &self.config.groups.get(group)?.members;
         let mut own = self.targets().filter(|target| members.contains(&target.resource));
         own.find(|target| self.holds_its_group(target))
     }
@@ -61,16 +65,19 @@ impl Engine {
         }
 
         let changed: BTreeSet<_> = self.operations.changes().values().map(|change| &change.name).collect();
-        let is_changed = |serial: &String| changed.contains(&task::operation_on(serial));
         let held = self
             .targets()
             .filter(|target| {
                 self.holds_its_group(target)
-                    || target.serial.as_ref().is_some_and(is_changed)
+                    || target
+                        .serial
+                        .as_ref()
+                        .is_some_and(|serial| changed.contains(&task::operation_on(serial)))
                     || self.is_pool_being_changed(target)
             })
             .filter_map(|target| Some(self.config.resources.get(&target.resource)?.group.clone()));
         let held: BTreeSet<GroupId> = held.chain(self.groups_on_changed_devices()).collect();
+
         for group in self.groups.hold_for_jobs(held) {
             self.renew_proofs(now, &group);
             self.groups.touch(group);

@@ -10,14 +10,14 @@ mod holds;
 mod new_pools;
 mod new_targets;
 mod proofs;
-
 mod steps;
 
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_model::ids::{CommandId, HostId};
 use coordinatool_ha_model::jobs::job::{Fact, Job, JobGoal};
 use coordinatool_ha_model::jobs::order::ParameterChange;
 use coordinatool_ha_model::jobs::status::{Control, StepEnd};
@@ -48,6 +48,11 @@ struct JobContext {
 }
 
 impl JobContext {
+    /// Returns the object of a job whose goal concerns a host.
+    fn host(&self) -> HostId {
+        self.object.as_str().into()
+    }
+
     /// Makes the job wait if its command is paused. Must be called before any change.
     fn may_act(&self) -> Result<(), Halt> {
         if self.is_paused { Err(Halt::Waits("paused".to_owned())) } else { Ok(()) }
@@ -57,14 +62,10 @@ impl JobContext {
 impl Engine {
     /// Resumes the running commands of a previous manager process.
     pub(super) fn resume_jobs(&mut self, now: Now) {
-        let is_running = |id: &&CommandId| {
-            self.state
-                .commands
-                .get(id)
-                .is_some_and(|command| matches!(command.progress, Progress::Running { .. }))
-        };
-        for id in self.state.jobs.keys().filter(is_running).copied().collect::<Vec<_>>() {
-            self.open_jobs(now, id, None);
+        for id in self.state.jobs.keys().copied().collect::<Vec<_>>() {
+            if self.state.commands.get(&id).is_some_and(|command| command.is_running()) {
+                self.open_jobs(now, id, None);
+            }
         }
     }
 
@@ -112,6 +113,8 @@ impl Engine {
         if all.control == Control::Cancelled {
             return self.follow_cancelled(id);
         }
+
+        // Only the jobs of the lowest unfinished stage run.
         let stage = present_stage(&all.jobs);
         let due =
             all.jobs.iter().enumerate().filter(|(_, job)| Some(job.stage) == stage && job.end.is_none());
@@ -128,9 +131,12 @@ impl Engine {
     fn follow_job(&mut self, now: Now, command: CommandId, index: usize) -> Result<(), Halt> {
         let all = self.state.jobs.get(&command);
         let Some((all, job)) = all.and_then(|all| Some((all, all.jobs.get(index)?))) else { return Ok(()) };
+
         // A shutdown job does not wait for its step, because the host may go down before it reports the
         // result.
-        if let Some(step) = self.step_under_way(job).filter(|_| job.goal != JobGoal::Off) {
+        if job.goal != JobGoal::Off
+            && let Some(step) = self.step_under_way(job)
+        {
             let doing = format!("on {}: {}", step.host, step.what);
             let away =
                 self.view().task_obstacle(&step.host).map(|why| format!("; {why}")).unwrap_or_default();
@@ -139,6 +145,7 @@ impl Engine {
         if !self.view().acts() {
             return Err(Halt::Waits("this manager is only observing and cannot run jobs".to_owned()));
         }
+
         let counted = job.steps.iter().filter(|step| step.number > all.retried_after);
         let context = JobContext {
             now,
@@ -160,8 +167,9 @@ impl Engine {
         else {
             return;
         };
+
         match (&failure, then) {
-            (Some(why), _) => self.record_event(now, "job_failed", &object, None, Some(why.clone())),
+            (Some(why), _) => self.record_event(now, EventKind::JobFailed, &object, None, Some(why.clone())),
             (None, Some(Fact::Retired)) => self.record_job(JobRecord::Retired { target: object }),
             (None, Some(Fact::Parameter(file_system, setting))) => {
                 let by = stored.by.clone();
@@ -171,6 +179,8 @@ impl Engine {
             }
             (None, None) => {}
         }
+
+        // Only a shutdown job can end while its step is open.
         self.lose_step(now, command, index, "the host was shut down before it reported the result");
         self.record_job(JobRecord::Ended { command, job: index, failure });
         self.touch_jobs(now);

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::file_system::Target;
 use coordinatool_ha_model::file_system::zfs::creation::{self, MemberContent, PoolChange, PoolCondition};
 use coordinatool_ha_model::file_system::zfs::imports::{Imports, check_hostids};
@@ -51,7 +52,7 @@ impl Engine {
         };
         self.check_pool_is_protected(context, name, &importer, &pool.hosts)?;
 
-        self.record_event(context.now, "in_service", name, Some(&importer), None);
+        self.record_event(context.now, EventKind::InService, name, Some(&importer), None);
         self.record_job(JobRecord::InService { target: pool_key(name), serial: name.to_owned() });
         self.hold_groups(context.now);
         self.touch_jobs(context.now);

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::file_system::format::{Condition, Format};
 use coordinatool_ha_model::file_system::names::is_same_nid;
 use coordinatool_ha_model::file_system::zfs::pool_of;
@@ -31,77 +32,117 @@ const MAX_STEP_ATTEMPTS: usize = 3;
 /// The maximum age of the MGS's answer about which target indexes are in use.
 const MAX_INDEX_AGE: Duration = Duration::from_secs(30);
 
+/// The history of a formatted target, which decides whose entry an index on the MGS can be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FirstMount {
+    NeverTried,
+    /// An earlier first mount may have registered the target before it was interrupted.
+    Tried,
+}
+
 impl Engine {
+    /// Takes the next step for a new target, according to what its device shows now.
     pub(super) fn put_into_service(&mut self, context: &JobContext, system: &str) -> Result<(), Halt> {
-        let gone = || Halt::Fails(format!("{} is no longer in the configuration", context.object));
-        let system = self.config.file_systems.get(system).cloned().ok_or_else(gone)?;
-        let target = system.targets.iter().find(|target| target.name == context.object).ok_or_else(gone)?;
-        let (Some(format), Some(home), true) =
-            (Format::of(&system, target), target.hosts.first(), plan::is_new(target, &self.state))
-        else {
+        let system = self.config.file_systems.get(system).cloned();
+        let mut targets = system.iter().flat_map(|system| &system.targets);
+        let target = targets.find(|target| target.name == context.object);
+        let (Some(system), Some(target)) = (system.as_deref(), target) else {
+            return Err(Halt::Fails(format!("{} is no longer in the configuration", context.object)));
+        };
+
+        if !plan::is_new(target, &self.state) {
+            return self.await_running(&target.resource);
+        }
+        let (Some(format), Some(home)) = (Format::of(system, target), target.hosts.first()) else {
             return self.await_running(&target.resource);
         };
+
         let serial = format.device.serial.clone();
         self.await_device(context, &serial)?;
         self.check_has_no_other_device(target)?;
 
+        // Only the host that has imported the pool can see a dataset.
         let pool = self.config.pool_resource(target).map(|pool| pool.spec.id.clone());
-        let home = &match &pool {
+        let host = &match &pool {
             Some(pool) => self.await_pool(pool)?,
             None => home.clone(),
         };
 
-        let condition = self.condition(context.now, home, &format, context.since)?;
+        let condition = self.condition(context.now, host, &format, context.since)?;
         if target.is_mgs && !matches!(condition, Condition::Refused(_) | Condition::Registered) {
-            self.check_is_first(&system, target)?;
+            self.check_is_first(system, target)?;
         }
+
         let change = match condition {
-            Condition::Refused(why) => return Err(Halt::Fails(format!("{home}: {why}"))),
+            Condition::Refused(why) => return Err(Halt::Fails(format!("{host}: {why}"))),
             Condition::Registered => {
-                self.record_event(context.now, "in_service", &target.name, Some(home), None);
-                let serial = target.storage_id().cloned().unwrap_or(serial);
-                self.record_job(JobRecord::InService { target: target.name.clone(), serial });
-                self.hold_groups(context.now);
-                self.touch_jobs(context.now);
+                self.record_in_service(context, target, host, serial);
                 return Err(Halt::Waits("the target is in service; waiting for it to start".to_owned()));
             }
-            condition @ (Condition::Blank | Condition::Unused) => {
+            Condition::Blank | Condition::Unused => {
                 give_up_after(context, 1)?;
-                self.check_pool_of(context, target, home)?;
+                self.check_pool_of(context, target, host)?;
                 if condition == Condition::Blank {
                     self.check_partners(context, target, &format)?;
                     // Detect an index conflict before formatting, if the MGS is available.
-                    self.check_index(context, &system, target, false)?;
+                    self.check_index(context, system, target, FirstMount::NeverTried)?;
                 }
                 Change::Format(format)
             }
             Condition::Formatted { tried } => {
-                give_up_after(context, MAX_STEP_ATTEMPTS)?;
-                if tried {
-                    self.unmount(context, target, home)?;
-                }
-                self.check_is_shared(context, target, &format)?;
-                self.await_predecessors(&system, target)?;
-                self.await_failovers(context, &system)?;
-                self.check_index(context, &system, target, tried)?;
+                let first_mount = if tried { FirstMount::Tried } else { FirstMount::NeverTried };
+                self.prepare_first_mount(context, system, target, host, &format, first_mount)?;
                 Change::FirstMount(format)
             }
         };
-        self.may_host(&target.resource, home)?;
+
+        // Both steps write to the device, so no host may be using it.
+        self.may_host(&target.resource, host)?;
         match &pool {
-            Some(pool) => self.prove_dataset_unused(context, &target.resource, pool, home)?,
-            None => self.prove_unused(context, &target.resource, &serial, home)?,
+            Some(pool) => self.prove_dataset_unused(context, &target.resource, pool, host)?,
+            None => self.prove_unused(context, &target.resource, &serial, host)?,
         }
-        self.order_step(context, home, &change)
+        self.order_step(context, host, &change)
+    }
+
+    /// Records that a target is in service, and lets its group start.
+    fn record_in_service(&mut self, context: &JobContext, target: &Target, host: &HostId, serial: String) {
+        self.record_event(context.now, EventKind::InService, &target.name, Some(host), None);
+        let serial = target.storage_id().cloned().unwrap_or(serial);
+        self.record_job(JobRecord::InService { target: target.name.clone(), serial });
+
+        self.hold_groups(context.now);
+        self.touch_jobs(context.now);
+    }
+
+    /// Returns `Ok` once a formatted target may register with the MGS.
+    fn prepare_first_mount(
+        &mut self,
+        context: &JobContext,
+        system: &FileSystem,
+        target: &Target,
+        host: &HostId,
+        format: &Format,
+        first_mount: FirstMount,
+    ) -> Result<(), Halt> {
+        give_up_after(context, MAX_STEP_ATTEMPTS)?;
+        if first_mount == FirstMount::Tried {
+            self.unmount(context, target, host)?;
+        }
+
+        self.check_is_shared(context, target, format)?;
+        self.await_predecessors(system, target)?;
+        self.await_failovers(context, system)?;
+        self.check_index(context, system, target, first_mount)
     }
 
     /// Unmounts a target that an interrupted first mount left mounted, and waits until it is stopped.
     fn unmount(&mut self, context: &JobContext, target: &Target, home: &HostId) -> Result<(), Halt> {
-        let mounted = self
-            .resources
-            .definition_of(&target.resource)
-            .filter(|_| self.target_location(target) == Some(home));
-        let Some((definition, _)) = mounted else { return Ok(()) };
+        if self.target_location(target) != Some(home) {
+            return Ok(());
+        }
+        let Some((definition, _)) = self.resources.definition_of(&target.resource) else { return Ok(()) };
+
         context.may_act()?;
         self.may_host(&target.resource, home)?;
         self.order(context.now, definition, home, Action::Stop);
@@ -112,7 +153,7 @@ impl Engine {
 
     /// Returns the host on which a target is running, if the target is in service.
     fn serves(&self, target: &Target) -> Option<HostId> {
-        self.target_location(target).filter(|_| !plan::is_new(target, &self.state)).cloned()
+        if plan::is_new(target, &self.state) { None } else { self.target_location(target).cloned() }
     }
 
     /// Checks that each connected failover host also finds a device that it would format under the target's
@@ -152,8 +193,7 @@ impl Engine {
             return Vec::new();
         }
 
-        let is_up = |host: &&HostId| self.hosts.is_up(host);
-        target.hosts.iter().skip(1).filter(is_up).collect()
+        target.hosts.iter().skip(1).filter(|host| self.hosts.is_up(host)).collect()
     }
 
     /// Rejects a new disk for a target that is already in service on another device. The MGS would not detect
@@ -245,24 +285,32 @@ impl Engine {
         context: &JobContext,
         system: &FileSystem,
         target: &Target,
-        tried: bool,
+        first_mount: FirstMount,
     ) -> Result<(), Halt> {
-        let Some(mgs) = self.serves(&system.mgs).filter(|_| !target.is_mgs) else { return Ok(()) };
+        if target.is_mgs {
+            return Ok(());
+        }
+        let Some(mgs) = self.serves(&system.mgs) else { return Ok(()) };
+
+        // The MGS has a log with the name of each registered target.
         let fresh = Fresh { since: context.since, age: MAX_INDEX_AGE };
         let logs = self.lctl(context.now, &mgs, llog::list(), fresh)?;
         if !logs.output.split_whitespace().any(|log| log == target.name) {
             return Ok(());
         }
-        if tried {
-            let log = format!("{}-client", system.name);
-            let log = self.lctl(context.now, &mgs, llog::print(&log), fresh)?;
+
+        // The registration is this target's own if it names no NID of another host.
+        if first_mount == FirstMount::Tried {
+            let client_log =
+                self.lctl(context.now, &mgs, llog::print(&format!("{}-client", system.name)), fresh)?;
+            let registered = llog::targets(&client_log.output).remove(&target.name).unwrap_or_default();
             let own: Vec<&String> =
                 target.hosts.iter().filter_map(|host| system.nids.get(host)).flatten().collect();
-            let known = llog::targets(&log.output).remove(&target.name).unwrap_or_default();
-            if known.iter().all(|nid| own.iter().any(|own| is_same_nid(own, nid))) {
+            if registered.iter().all(|nid| own.iter().any(|own| is_same_nid(own, nid))) {
                 return Ok(());
             }
         }
+
         Err(Halt::Fails(format!("{} is already registered with the MGS; choose another index", target.name)))
     }
 }
@@ -280,15 +328,14 @@ fn give_up_after(context: &JobContext, failures: usize) -> Result<(), Halt> {
 /// Fails the job if its last step failed and `failures` steps have failed in total. A step whose result was
 /// lost does not count as failed, because the device shows whether it took effect.
 pub(super) fn give_up_after_failures(context: &JobContext, failures: usize) -> Result<(), Halt> {
-    let has_failed = |outcome: &Outcome| !outcome.succeeded() && *outcome != Outcome::Lost;
+    let Some(last) = context.ends.last().filter(|last| has_failed(&last.outcome)) else { return Ok(()) };
+
+    // A step that was killed did not fail by itself, so it is always worth repeating.
+    let limit = if last.was_killed() { MAX_STEP_ATTEMPTS } else { failures };
     let failed = context.ends.iter().filter(|end| has_failed(&end.outcome)).count();
-    match context.ends.last() {
-        Some(last)
-            if has_failed(&last.outcome)
-                && failed >= if last.was_killed() { MAX_STEP_ATTEMPTS } else { failures } =>
-        {
-            Err(Halt::Fails(last.to_string()))
-        }
-        _ => Ok(()),
-    }
+    if failed >= limit { Err(Halt::Fails(last.to_string())) } else { Ok(()) }
+}
+
+fn has_failed(outcome: &Outcome) -> bool {
+    !outcome.succeeded() && *outcome != Outcome::Lost
 }

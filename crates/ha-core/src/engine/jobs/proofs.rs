@@ -10,12 +10,13 @@ use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::reasons::WaitReason;
 
 use super::JobContext;
 use crate::engine::machine::Engine;
 use crate::engine::parts::answers::Fresh;
 use crate::engine::parts::jobs::Halt;
-use crate::engine::parts::resources::Definition;
+use crate::engine::parts::resources::DefinitionId;
 use crate::engine::view::proofs::{Missing, OffProofState, ProofWindow};
 
 /// Connected hosts must list their devices again after this time.
@@ -192,8 +193,12 @@ impl Engine {
         resource: &ResourceId,
         target: &HostId,
     ) -> Result<(), Halt> {
-        let is_needed = |missing: &Missing| !matches!(missing, Missing::Active(host, _) if host == target);
-        self.gather_stopped_proofs(context, resource, target, is_needed)
+        self.gather_stopped_proofs(
+            context,
+            resource,
+            target,
+            |missing| !matches!(missing, Missing::Active(host, _) if host == target),
+        )
     }
 
     fn gather_stopped_proofs(
@@ -203,50 +208,59 @@ impl Engine {
         target: &HostId,
         is_needed: impl Fn(&Missing) -> bool,
     ) -> Result<(), Halt> {
-        let now = context.now;
         let Some((definition, _)) = self.resources.definition_of(resource) else {
             return Err(Halt::Fails(format!("{resource} is no longer in the configuration")));
         };
-        let mut missing = self.view().missing_proofs(
-            definition,
-            target,
-            ProofWindow { since: context.since, now: now.mono },
-        );
-        missing.retain(is_needed);
+        let window = ProofWindow { since: context.since, now: context.now.mono };
+        let missing = self.view().missing_proofs(definition, target, window);
 
+        // Request all missing proofs at once, although only one reason is shown.
         let mut halts = Vec::new();
-        for missing in missing {
-            let probing =
-                |host: &HostId| Halt::Waits(format!("checking that {resource} is stopped on {host}"));
-            halts.extend(match missing {
-                Missing::Probe(host, definition) => {
-                    self.probe(now, definition, &host);
-                    Some(probing(&host))
-                }
-                Missing::Busy(host, _) => Some(probing(&host)),
-                Missing::Stop(host) => {
-                    // The resource may have been started under an older definition.
-                    let has_died =
-                        |entry: &Definition| entry.on.get(&host).is_some_and(|known| known.has_died());
-                    let dead = self.resources.same_resource(definition).find(|(_, entry)| has_died(entry));
-                    self.order(now, dead.map_or(definition, |(id, _)| *id), &host, Action::Stop);
-                    Some(probing(&host))
-                }
-                Missing::PowerStatus(host) | Missing::Host(host) => {
-                    Some(self.prove_off(now, &host, context.since).err().unwrap_or_else(|| probing(&host)))
-                }
-                Missing::Seal(host) => Some(Halt::Waits(format!(
-                    "waiting for {host} to report its active resources to the new manager"
-                ))),
-                Missing::Active(host, definition) => {
-                    let known = self.resources.known_on(definition, &host);
-                    let detail = known
-                        .and_then(|known| known.comment.as_deref())
-                        .unwrap_or("the probe found it running");
-                    Some(Halt::Waits(format!("{resource} may be active on {host}: {detail}")))
-                }
-            });
+        for proof in missing.into_iter().filter(is_needed) {
+            halts.push(self.request_proof(context, resource, definition, proof));
         }
         first_halt(halts)
+    }
+
+    /// Requests one missing proof for a job, and returns why the job waits for it.
+    fn request_proof(
+        &mut self,
+        context: &JobContext,
+        resource: &ResourceId,
+        definition: DefinitionId,
+        proof: Missing,
+    ) -> Halt {
+        let now = context.now;
+        let host = match proof {
+            Missing::Seal(host) => return Halt::Waits(WaitReason::HostNotRegistered { host }.to_string()),
+            Missing::Active(host, definition) => {
+                let known = self.resources.known_on(definition, &host);
+                let detail =
+                    known.and_then(|known| known.comment.as_deref()).unwrap_or("the probe found it running");
+                return Halt::Waits(format!("{resource} may be active on {host}: {detail}"));
+            }
+            Missing::PowerStatus(host) | Missing::Host(host) => {
+                match self.prove_off(now, &host, context.since) {
+                    Ok(()) => host,
+                    Err(halt) => return halt,
+                }
+            }
+            Missing::Busy(host, _) => host,
+            Missing::Probe(host, definition) => {
+                self.probe(now, definition, &host);
+                host
+            }
+            Missing::Stop(host) => {
+                // The resource may have been started under an older definition.
+                let dead = self
+                    .resources
+                    .same_resource(definition)
+                    .find(|(_, entry)| entry.on.get(&host).is_some_and(|known| known.has_died()));
+                self.order(now, dead.map_or(definition, |(id, _)| *id), &host, Action::Stop);
+                host
+            }
+        };
+
+        Halt::Waits(format!("checking that {resource} is stopped on {host}"))
     }
 }

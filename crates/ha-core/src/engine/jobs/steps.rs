@@ -89,6 +89,7 @@ impl Engine {
                 "{host} is already running the maximum of {MAX_STEPS_PER_HOST} steps"
             )));
         }
+
         let again = context.since + self.config.settings.heartbeat_interval;
         match context.ends.last() {
             Some(end) if !end.outcome.succeeded() && context.now.mono < again => {
@@ -108,12 +109,12 @@ impl Engine {
     /// Waits while any change to a device is unfinished, whichever job or manager began it.
     pub(super) fn await_device(&mut self, context: &JobContext, serial: &str) -> Result<(), Halt> {
         let name = task::operation_on(serial);
-        let writes_to_it = |change: &&UnfinishedChange| {
-            change.name == name || change.members.iter().any(|member| member == serial)
-        };
-        let Some(change) = self.operations.changes().values().find(writes_to_it) else {
-            return Ok(());
-        };
+        let mut changes = self.operations.changes().values();
+        let earlier = changes
+            .find(|change| change.name == name || change.members.iter().any(|member| member == serial));
+        let Some(change) = earlier else { return Ok(()) };
+
+        // That change may still alter the device, so nothing that is known about it counts as a proof.
         let host = change.host.clone();
         self.jobs.discard_proofs(context.command, context.index);
         Err(Halt::Waits(format!("an earlier operation on the target's device is still running on {host}")))

@@ -95,7 +95,7 @@ impl Answers {
     pub fn usable(&self, host: &HostId, topic: &Topic, fresh: Fresh, now: Mono) -> Option<&Answer> {
         let (answer, requested_at, received_at) = self.hosts.get(host)?.get(topic)?.received_at.as_ref()?;
         let is_fresh = *requested_at >= fresh.since && now.since(*received_at) <= fresh.age;
-        (is_fresh && !matches!(answer, Answer::Failed(_))).then_some(answer)
+        if is_fresh && !matches!(answer, Answer::Failed(_)) { Some(answer) } else { None }
     }
 
     /// Why and when the last query failed, if it did.

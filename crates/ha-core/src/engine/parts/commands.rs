@@ -6,8 +6,8 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_ha_model::command::Goal;
 use coordinatool_ha_model::ids::{CommandId, GroupId, HostId};
+use coordinatool_ha_model::reasons::Obstacle;
 use coordinatool_ha_model::state::State;
-use coordinatool_ha_model::state::record::GroupFlags;
 
 /// The scope of a maintenance period.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +33,7 @@ pub enum InterruptedMove {
     Open(HostId),
     GivenUp {
         destination: HostId,
-        why: String,
+        why: Obstacle,
         /// The wall-clock time at which the move was abandoned.
         since: i64,
     },
@@ -93,13 +93,12 @@ impl Commands {
 
     /// Loads the unfinished moves that a previous manager process stored.
     pub fn resume_moves(&mut self, state: &State) {
-        let open = |(id, flags): (&GroupId, &GroupFlags)| {
-            Some((id.clone(), InterruptedMove::Open(flags.wanted_on.clone()?)))
-        };
-        self.interrupted_moves = state.groups.iter().filter_map(open).collect();
+        let moves =
+            state.groups.iter().filter_map(|(id, flags)| Some((id.clone(), flags.wanted_on.clone()?)));
+        self.interrupted_moves = moves.map(|(id, host)| (id, InterruptedMove::Open(host))).collect();
     }
 
-    pub fn give_up_move(&mut self, group: GroupId, destination: HostId, why: String, now: Wall) {
+    pub fn give_up_move(&mut self, group: GroupId, destination: HostId, why: Obstacle, now: Wall) {
         self.interrupted_moves.insert(group, InterruptedMove::GivenUp { destination, why, since: now.0 });
     }
 

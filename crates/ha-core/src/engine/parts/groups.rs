@@ -6,6 +6,7 @@ use std::ops::Deref;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::{Config, Group};
 use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::Phase;
 
 use super::resources::Resources;
@@ -15,7 +16,7 @@ use super::resources::Resources;
 pub struct GroupEntry {
     pub phase: Phase,
     /// The reasons why the group is waiting, shown in the status.
-    pub waits_for: Vec<String>,
+    pub waits_for: Vec<WaitReason>,
     /// The host on which the group last ran. It is the first choice for a restart after the whole group has
     /// failed.
     pub place: Option<HostId>,
@@ -172,7 +173,7 @@ impl Groups {
         &mut self,
         group: &GroupId,
         phase: Phase,
-        waits_for: Vec<String>,
+        waits_for: Vec<WaitReason>,
         now: Now,
     ) -> Option<Phase> {
         let entry = self.entries.get_mut(group)?;
@@ -211,10 +212,10 @@ impl Groups {
     pub fn track_instance(&mut self, instance: &GroupId, is_up: bool, should_run: bool, now: Mono) -> bool {
         let Some(entry) = self.entries.get_mut(instance) else { return false };
         // Time for which an operator stopped the instance does not count as downtime.
-        entry.wanted_since = (should_run && !is_up).then(|| entry.wanted_since.unwrap_or(now));
+        entry.wanted_since = if should_run && !is_up { entry.wanted_since.or(Some(now)) } else { None };
         let has_changed = entry.up_since.is_some() != is_up;
         if has_changed {
-            entry.up_since = is_up.then_some(now);
+            entry.up_since = if is_up { Some(now) } else { None };
         }
         has_changed
     }

@@ -29,6 +29,15 @@ pub enum Stage {
     Overdue,
 }
 
+/// What has begun a drain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DrainOrigin {
+    /// The reconciliation of a group that is about to stop or move.
+    Group,
+    /// A job. `ctool` or the web UI may have drained already.
+    Job,
+}
+
 /// One planned interruption of a file system's MDTs.
 #[derive(Debug)]
 pub struct Drain {
@@ -38,8 +47,7 @@ pub struct Drain {
     pub began: Now,
     /// The MDTs to stop, each with the host on which it was running.
     pub mdts: BTreeMap<ResourceId, HostId>,
-    /// A job began the drain, so `ctool` or the web UI may have drained already.
-    pub is_for_job: bool,
+    pub origin: DrainOrigin,
     /// The number of running requests in the last response.
     pub running: Option<u64>,
     /// The error of the last call, if it failed.
@@ -93,8 +101,9 @@ impl HsmEntry {
     }
 
     fn next_deadline(&self) -> Option<Mono> {
-        let hold = self.next_hold_call.filter(|_| !self.is_hold_call_running).map(|(_, at)| at);
-        let reconcile = self.reconcile_at.filter(|_| !self.is_reconcile_call_running);
+        // The answer to a running call is an event of its own, so such a call needs no timer.
+        let hold = if self.is_hold_call_running { None } else { self.next_hold_call.map(|(_, at)| at) };
+        let reconcile = if self.is_reconcile_call_running { None } else { self.reconcile_at };
         [self.drain.as_ref().map(Drain::ends_at), hold, reconcile].into_iter().flatten().min()
     }
 }
@@ -152,24 +161,28 @@ impl HsmState {
         system: &str,
         (mdt, host): (&ResourceId, &HostId),
         now: Now,
-        wait: Duration,
-        is_for_job: bool,
+        time_limit: Duration,
+        origin: DrainOrigin,
     ) -> bool {
         let entry = self.entries.entry(system.to_owned()).or_default();
+
+        // An overdue drain no longer holds HSM work, so it does not cover a further MDT. Its own MDTs have
+        // had their time, and do not wait again.
         if let Some(drain) = &mut entry.drain
             && (drain.stage != Stage::Overdue || drain.mdts.contains_key(mdt))
         {
             drain.mdts.insert(mdt.clone(), host.clone());
             return false;
         }
+
         let mut mdts = entry.drain.take().map(|drain| drain.mdts).unwrap_or_default();
         mdts.insert(mdt.clone(), host.clone());
         entry.drain = Some(Drain {
             stage: Stage::Draining,
-            deadline: now.mono + wait,
+            deadline: now.mono + time_limit,
             began: now,
             mdts,
-            is_for_job,
+            origin,
             running: None,
             error: None,
             answered: now.mono,
@@ -183,7 +196,8 @@ impl HsmState {
     pub fn end_draining(&mut self, system: &str, now: Now, outcome: String, is_expected: bool) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         let Some(drain) = &mut entry.drain else { return };
-        entry.not_drained = (!is_expected).then(|| Trouble { text: outcome.clone(), since: now });
+        entry.not_drained =
+            if is_expected { None } else { Some(Trouble { text: outcome.clone(), since: now }) };
         drain.stage = Stage::Held;
         drain.deadline = now.mono + MAX_HOLD_AFTER_DRAIN;
         drain.outcome = Some(outcome);
@@ -282,7 +296,10 @@ impl HsmState {
         let Some(entry) = self.entries.get_mut(system) else { return };
         entry.is_reconcile_call_running = false;
         let since = entry.not_reconciled.take().map_or(now, |trouble| trouble.since);
-        if let Some(text) = failure.filter(|_| !entry.locations.is_empty()) {
+        // Without a running MDT there is nothing to reconcile with.
+        if let Some(text) = failure
+            && !entry.locations.is_empty()
+        {
             entry.not_reconciled = Some(Trouble { text, since });
             entry.reconcile_at.get_or_insert(now.mono + RECONCILE_RETRY_INTERVAL);
         }

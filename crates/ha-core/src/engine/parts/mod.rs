@@ -9,6 +9,7 @@
 pub mod answers;
 pub mod commands;
 pub mod eligibility;
+pub mod event_details;
 pub mod fencing;
 pub mod groups;
 pub mod hosts;

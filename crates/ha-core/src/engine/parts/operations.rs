@@ -2,11 +2,13 @@
 //! steps.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::ids::{Epoch, HostId, ManagerRun, OrderId, ReplyToken, ResourceId, StorageName};
-use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{Action, Refusal};
 
 use super::answers::Topic;
 use super::resources::DefinitionId;
@@ -30,6 +32,28 @@ pub enum QueryOrigin {
     ServiceNodes(Source),
     /// The check of the multi-mount protection on the queried host.
     Protection,
+}
+
+/// Why a query has no answer.
+#[derive(Debug)]
+pub enum QueryError {
+    Failed { host: HostId, outcome: Outcome, reason: String },
+    Refused { host: HostId, refusal: Refusal },
+    Disconnected { host: HostId },
+}
+
+impl fmt::Display for QueryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            // The exit code of a query carries no information, so it is omitted if there is a message.
+            Self::Failed { host, outcome: Outcome::Exited(_), reason } if !reason.is_empty() => {
+                write!(f, "{host}: {reason}")
+            }
+            Self::Failed { host, outcome, reason } => write!(f, "{host}: {}", outcome.with_reason(reason)),
+            Self::Refused { host, refusal } => write!(f, "{host}: the agent refused the query: {refusal}"),
+            Self::Disconnected { host } => write!(f, "lost the connection to {host} during the query"),
+        }
+    }
 }
 
 /// A job step that may still have processes.

@@ -5,25 +5,22 @@ use std::time::Duration;
 use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::status::Severity;
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::harness::{Harness, pair};
 
-/// Parses a suggested command line. Returns `None` if it is not a `ctool ha` command.
-fn parse_command(text: &str) -> Option<Command> {
-    let words: Vec<&str> = text.strip_prefix("ctool ha ")?.split(' ').collect();
-    let host = |at: usize| words.get(at).map(|name| (*name).into());
-    let force = words.contains(&"--force");
-    Some(match *words.first()? {
-        "confirm-off" => Command::ConfirmOff { host: host(1)? },
-        "reset" => Command::Reset { host: host(1)? },
-        "fence" => Command::Fence { host: host(1)?, force },
-        "activate" => Command::Activate { host: host(1)? },
-        "clear" => Command::Clear { target: words.get(1).map(|name| (*name).to_owned()) },
-        "power" => Command::Power {
-            host: host(2)?,
-            action: if words.get(1) == Some(&"on") { PowerCommand::On } else { PowerCommand::Status },
-        },
-        "takeover" => Command::Takeover,
+/// Returns the command for the manager that a suggestion stands for, unless it must be run on a host.
+fn to_command(suggestion: SuggestedCommand) -> Option<Command> {
+    Some(match suggestion {
+        SuggestedCommand::ConfirmOff { host } => Command::ConfirmOff { host },
+        SuggestedCommand::Reset { host } => Command::Reset { host },
+        SuggestedCommand::Fence { host, force } => Command::Fence { host, force },
+        SuggestedCommand::Activate { host } => Command::Activate { host },
+        SuggestedCommand::Clear { target } => Command::Clear { target: Some(target) },
+        SuggestedCommand::PowerOn { host } => Command::Power { host, action: PowerCommand::On },
+        SuggestedCommand::PowerStatus { host } => Command::Power { host, action: PowerCommand::Status },
+        SuggestedCommand::Takeover => Command::Takeover,
+        SuggestedCommand::StartAgent => return None,
         other => panic!("an alert suggests the command {other}, which this test does not support"),
     })
 }
@@ -38,7 +35,7 @@ fn follow(harness: &mut Harness, first: &str, second: &str) {
         }
         let alerts = harness.status().alerts;
         let severe = alerts.iter().filter(|alert| alert.severity == Severity::Critical);
-        let command = severe.filter_map(|alert| alert.command.as_deref()).find_map(parse_command);
+        let command = severe.filter_map(|alert| alert.suggested_action.clone()).find_map(to_command);
         let command = command.unwrap_or_else(|| panic!("no critical alert suggests a command: {alerts:#?}"));
         harness.log.push(format!("operator: {command:?}"));
         let _ = harness.submit(command);
@@ -56,10 +53,10 @@ fn a_server_and_its_bmc_without_power() {
     harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
     harness.crash("h1");
     harness.run(Duration::from_secs(20));
-    let waits = harness.group("pool1").waits_for.join("; ");
-    assert!(
-        waits.contains("ha confirm-off h1"),
-        "confirm-off must be suggested after the first failure: {waits}"
+    assert_eq!(
+        harness.suggestion("pool1"),
+        Some(SuggestedCommand::ConfirmOff { host: "h1".into() }),
+        "confirm-off must be suggested after the first failure"
     );
     follow(&mut harness, "h0", "h0");
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, FailurePolicy, Resource};
+use coordinatool_ha_model::reasons::WaitReason;
+use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::status::{HostState, Phase, Severity};
 
 use super::harness::{Harness, pair};
@@ -201,7 +203,9 @@ fn a_resource_that_fails_everywhere_is_retried_with_backoff() {
     }
     harness.until("pool0 has failed on every host", |harness| harness.group("pool0").phase == Phase::Failed);
     let alert = harness.status().alerts.into_iter().find(|alert| alert.object == "pool0").unwrap();
-    assert!(alert.text.contains("failed on every host (last failure: start on h"), "{alert:?}");
+    assert_eq!(alert.kind, AlertKind::GroupFailed);
+    let waits = harness.waits("pool0");
+    assert!(waits.iter().any(|wait| matches!(wait, WaitReason::Retrying { on_every_host: true, last_failure: Some(last), .. } if last.action == "start")), "{waits:?}");
     assert_eq!(alert.command.as_deref(), Some("ctool ha clear pool0"));
     let tries = |harness: &Harness| count(harness, "start pool0 h0") + count(harness, "start pool0 h1");
     harness.run(Duration::from_secs(300));
@@ -251,11 +255,7 @@ fn a_host_that_failed_is_the_last_resort() {
     harness.submit(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
     harness.until("ost1 has failed on h0", |harness| count(harness, "start ost1 h0") == 4);
     harness.runs_on("h0", "h1");
-    let alert = harness
-        .status()
-        .alerts
-        .into_iter()
-        .find(|alert| alert.text.contains("no failover host is available"));
+    let alert = harness.status().alerts.into_iter().find(|alert| alert.kind == AlertKind::NoFailoverHost);
     let alert = alert.unwrap();
     assert_eq!((alert.object.as_str(), alert.command.as_deref()), ("h1", Some("ctool ha clear ost1")));
     harness.host("h0").codes.clear();
@@ -392,7 +392,10 @@ fn an_agent_that_cannot_store_its_intents_is_not_fenced_for_it() {
     harness.run(Duration::from_secs(300));
     assert!(harness.calls.is_empty() && harness.hosts["h1"].active.len() == 2, "{:?}", harness.calls);
     assert!(
-        harness.group("pool1").waits_for.join("; ").contains("no space"),
+        harness
+            .waits("pool1")
+            .iter()
+            .any(|wait| matches!(wait, WaitReason::StopRefused { error, .. } if error.contains("no space"))),
         "{:?}",
         harness.group("pool1").waits_for
     );

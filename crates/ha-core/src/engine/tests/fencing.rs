@@ -4,8 +4,13 @@ use std::time::Duration;
 
 use coordinatool_ha_model::command::{Command, PowerCommand, Progress};
 use coordinatool_ha_model::config::{Config, FenceAttempts};
+use coordinatool_ha_model::events::{DetailedEvent, EventDetail, EventKind};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::reasons::FenceReason;
+use coordinatool_ha_model::reasons::{FenceBlocker, FenceWait};
+use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::status::{HostState, Phase};
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::configs::four;
 use super::harness::{Harness, pair};
@@ -124,7 +129,7 @@ fn a_host_that_came_back_is_not_fenced_by_the_next_attempt() {
     harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
     harness.host("h1").silent = true;
     harness.until("a fencing retry is pending", |harness| {
-        harness.group("pool1").waits_for.iter().any(|what| what.contains("will be retried: "))
+        matches!(harness.fence_wait("pool1"), Some(FenceWait::AwaitingRetry { .. }))
     });
     let before = count(&harness, "off h1");
     harness.device_answers.clear();
@@ -141,7 +146,7 @@ fn an_operator_need_not_wait_for_the_next_attempt() {
     harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
     harness.crash("h1");
     harness.until("a fencing retry is pending", |harness| {
-        harness.group("pool1").waits_for.iter().any(|what| what.contains("will be retried: "))
+        matches!(harness.fence_wait("pool1"), Some(FenceWait::AwaitingRetry { .. }))
     });
     harness.device_answers.clear();
     assert!(
@@ -166,9 +171,7 @@ fn a_device_that_switches_another_host_is_distrusted() {
     harness.run(Duration::from_secs(120));
     // h1 is still running, so its group must not start on another host.
     assert!(harness.hosts["h1"].active.contains("ost1") && !harness.hosts["h2"].active.contains("ost1"));
-    assert!(
-        harness.status().alerts.iter().any(|alert| alert.object == "h1" && alert.text.contains("right plug"))
-    );
+    assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
     assert_eq!(count(&harness, "off h1"), 1, "{:?}", harness.calls);
     // The distrust of the fence device survives a manager restart.
     harness.restart(harness.engine.state().clone(), LostState::No);
@@ -189,7 +192,7 @@ fn two_hosts_that_die_at_once_are_no_evidence_of_a_wrong_plug() {
     harness.crash("h3");
     harness.hold.clear();
     harness.until("pool1 is on h2", |harness| harness.is_on("pool1", "h2"));
-    assert!(harness.status().alerts.iter().all(|alert| !alert.text.contains("plug")));
+    assert!(harness.status().alerts.iter().all(|alert| alert.kind != AlertKind::FenceDeviceDistrusted));
 }
 
 #[test]
@@ -227,8 +230,10 @@ fn a_silent_host_of_an_earlier_run_is_given_time_to_boot_then_fenced() {
     harness.restart(harness.engine.state().clone(), LostState::No);
     harness.run(Duration::from_secs(240));
     assert_eq!(count(&harness, "off h1"), 0);
-    let waits = harness.group("pool1").waits_for.join("; ");
-    assert!(waits.contains("ha fence h1"), "{waits}");
+    assert_eq!(
+        harness.suggestion("pool1"),
+        Some(SuggestedCommand::Fence { host: "h1".into(), force: false })
+    );
     harness.runs_on("h0", "h0");
 }
 
@@ -249,7 +254,8 @@ fn the_fence_limit_of_a_window() {
     }
     harness.run(Duration::from_secs(120));
     assert_eq!(count(&harness, "off h1"), 2, "{:?}", harness.calls);
-    assert!(harness.group("pool1").waits_for[0].contains("ha reset h1"), "{:?}", harness.group("pool1"));
+    assert_eq!(harness.fence_blocker("pool1"), Some(FenceBlocker::AttemptLimit { limit: 2 }));
+    assert_eq!(harness.suggestion("pool1"), Some(SuggestedCommand::Reset { host: "h1".into() }));
     // Once the window has passed, the host is fenced again.
     harness.run(Duration::from_secs(3600));
     harness.runs_on("h0", "h0");
@@ -299,8 +305,7 @@ fn returning_without_a_reboot_refutes_the_off_proof() {
             harness.host("h1").alive = true;
         }
         harness.until("h1 is connected", |harness| harness.host_status("h1").state == HostState::Connected);
-        let has_alert =
-            harness.status().alerts.iter().any(|alert| alert.text.contains("without having rebooted"));
+        let has_alert = harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1");
         assert_eq!(has_alert, !rebooted, "{:?}", harness.status().alerts);
     }
 }
@@ -310,9 +315,7 @@ fn returning_without_a_reboot_refutes_the_off_proof() {
 fn a_successful_power_query_triggers_a_device_check() {
     let mut harness = Harness::at_home(pair());
     harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("no password".to_owned()));
-    let wrong = |harness: &Harness| {
-        harness.status().alerts.iter().any(|alert| alert.text.contains("failed its check"))
-    };
+    let wrong = |harness: &Harness| harness.has_alert(AlertKind::FenceDeviceFailing, "h1");
     harness.until("the device failure is detected", wrong);
     harness.device_answers.clear();
     harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Status }).unwrap();
@@ -393,4 +396,24 @@ fn the_alert_of_a_fenced_host_shows_whether_automatic_fencing_is_disabled() {
             "{alerts:#?}"
         );
     }
+}
+
+#[test]
+fn the_events_of_a_failover_have_the_silence_and_the_reason_for_the_fencing() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").silent = true;
+    harness.runs_on("h0", "h0");
+
+    let events = &harness.engine.state().events;
+    let [lost, fencing, fence] = [EventKind::Lost, EventKind::Fencing, EventKind::Fence]
+        .map(|kind| harness.engine.detailed_event(events.iter().find(|event| event.kind() == kind).unwrap()));
+
+    let silence = lost.silence().unwrap();
+    assert!(lost.detail.is_some() && silence >= harness.engine.config().settings.detection_time, "{lost:?}");
+    assert!(matches!(fencing.detail, Some(EventDetail::Fence { reason: FenceReason::HostLost { .. } })));
+    assert_eq!(fence.detail, fencing.detail);
+
+    // The next manager process has only the stored event.
+    let stored = DetailedEvent::from(lost.stored).silence().unwrap();
+    assert!(stored.abs_diff(silence) < Duration::from_millis(100), "{stored:?} {silence:?}");
 }

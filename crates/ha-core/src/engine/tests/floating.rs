@@ -1,6 +1,7 @@
 //! Tests of `hosts: any`, `apart_from`, `together_with`, `test` and `leave`.
 
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::reasons::{Obstacle, WaitReason};
 
 use super::configs::with_processes;
 use super::*;
@@ -69,8 +70,9 @@ fn groups_keep_apart_and_together() {
     assert_eq!(places(&mut harness), "h0 h0 h1");
     harness.crash("h0");
     assert_eq!(places(&mut harness), "- - h1");
+    let occupied = Obstacle::OccupiedBy { other: "c".into(), host: "h1".into() };
     assert!(
-        harness.group("b").waits_for[0].contains("apart from c, which is on h1"),
+        matches!(&harness.waits("b")[0], WaitReason::NoHost { obstacles, .. } if obstacles.contains(&occupied)),
         "{:?}",
         harness.group("b")
     );

@@ -7,12 +7,15 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_ha_model::command::{Accepted, Command, Denied, Request};
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::hsm::{HsmAnswer, HsmError, HsmRequest};
 use coordinatool_ha_model::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken, ResourceId};
 use coordinatool_ha_model::protocol::{Action, FromAgent};
+use coordinatool_ha_model::reasons::{FenceBlocker, FenceWait, WaitReason};
 use coordinatool_ha_model::state::State;
-use coordinatool_ha_model::status::{GroupStatus, HostStatus, Phase, Status};
+use coordinatool_ha_model::status::{AlertKind, GroupStatus, HostStatus, Phase};
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 pub(super) use super::configs::{add_group, add_host, pair};
 pub(super) use super::mock_host::{MockHost, finished};
@@ -151,8 +154,37 @@ impl Harness {
         panic!("timed out waiting until {what}: {:#?}\n{:?}\n{:?}", self.status(), self.log, self.calls);
     }
 
-    pub(super) fn status(&self) -> Status {
-        self.engine.status(self.now)
+    pub(super) fn status(&self) -> DetailedStatus {
+        self.engine.detailed_status(self.now)
+    }
+
+    pub(super) fn has_alert(&self, kind: AlertKind, object: &str) -> bool {
+        self.status().alerts.iter().any(|alert| alert.kind == kind && alert.object == object)
+    }
+
+    pub(super) fn waits(&self, group: &str) -> Vec<WaitReason> {
+        self.status().wait_reasons.remove(group).unwrap_or_default()
+    }
+
+    /// Returns what a group is waiting for while it needs the proof that a host is off.
+    pub(super) fn fence_wait(&self, group: &str) -> Option<FenceWait> {
+        self.waits(group).into_iter().find_map(|reason| match reason {
+            WaitReason::Fencing { wait, .. } => Some(wait),
+            _ => None,
+        })
+    }
+
+    /// Returns the rule that prevents the fencing that a group needs.
+    pub(super) fn fence_blocker(&self, group: &str) -> Option<FenceBlocker> {
+        match self.fence_wait(group)? {
+            FenceWait::Blocked { blocker, .. } => Some(blocker),
+            _ => None,
+        }
+    }
+
+    /// Returns the first command that the reasons of a waiting group suggest.
+    pub(super) fn suggestion(&self, group: &str) -> Option<SuggestedCommand> {
+        self.waits(group).iter().find_map(WaitReason::suggested_command)
     }
 
     pub(super) fn group(&self, id: &str) -> GroupStatus {

@@ -10,6 +10,7 @@ use coordinatool_ha_model::hsm::{HsmAnswer, HsmError, HsmErrorKind};
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::protocol::FromAgent;
+use coordinatool_ha_model::reasons::{DrainProgress, WaitReason};
 use coordinatool_ha_model::status::AlertKind;
 
 use super::harness::Harness;
@@ -111,7 +112,11 @@ fn every_command_that_stops_an_mdt_drains_first_and_resumes_afterwards() {
         harness.run(30 * SECOND);
         assert!(harness.log.iter().all(|line| line.contains("OST")), "{command:?}: {:?}", harness.log);
         let doing = format!("{:?}", progress(&harness, id));
-        assert!(doing.contains("waiting for 3 running requests"), "{command:?}: {doing}");
+        let wait = WaitReason::DrainingHsm {
+            file_system: "fs".to_owned(),
+            progress: DrainProgress::RequestsRunning { count: 3 },
+        };
+        assert!(doing.contains(&wait.to_string()), "{command:?}: {doing}");
         assert!(has_alert(&harness, AlertKind::HsmHeld));
         running(&mut harness, 0);
         let (result, seconds) = finish(&mut harness, id);

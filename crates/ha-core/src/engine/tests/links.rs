@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Finished, FromAgent};
+use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::state::State;
+use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::harness::{Harness, finished, pair};
@@ -79,7 +82,7 @@ fn a_start_that_completes_after_its_timeout_is_not_repeated_elsewhere() {
     harness.receive_from("h1", FromAgent::Finished(late));
     harness.run(Duration::from_secs(50));
     assert_eq!(starts(&harness, "ost1"), ["start ost1 h1"]);
-    assert!(harness.group("pool1").waits_for.iter().any(|why| why.contains("unfinished")));
+    assert!(harness.waits("pool1").iter().any(|wait| matches!(wait, WaitReason::UnfinishedOperation { .. })));
     harness.host("h1").unfinished.clear();
     harness.host("h1").hung.clear();
     harness.host("h1").active.insert("ost1".into());
@@ -150,10 +153,10 @@ fn required_fencing_is_lifted_when_the_operation_completes() {
         "h1 must not be fenced while no other host can run its group: {:?}",
         harness.calls
     );
-    assert!(harness.status().alerts.iter().any(|alert| alert.text.contains("must be fenced")));
+    assert!(harness.has_alert(AlertKind::HostMustBeFenced, "h1"));
     harness.end("h1", 0);
     harness.run(Duration::from_secs(10));
-    assert!(!harness.status().alerts.iter().any(|alert| alert.text.contains("must be fenced")));
+    assert!(!harness.has_alert(AlertKind::HostMustBeFenced, "h1"));
     assert!(harness.is_on("pool1", "h1"));
 }
 
@@ -189,7 +192,7 @@ fn a_manager_stall_marks_no_host_as_lost() {
         assert!(harness.calls.is_empty() && harness.log.len() == 4, "{:?} {:?}", harness.calls, harness.log);
         harness.runs_on("h0", "h1");
     }
-    let lost = harness.engine.state().events.iter().any(|event| event.event == "lost");
+    let lost = harness.engine.state().events.iter().any(|event| event.kind() == EventKind::Lost);
     assert!(!lost, "{:?}", harness.engine.state().events);
 }
 
@@ -288,7 +291,7 @@ fn a_superseded_manager_stops_acting() {
     harness.run(Duration::from_secs(300));
     assert!(harness.calls.is_empty() && harness.log.is_empty(), "{:?} {:?}", harness.calls, harness.log);
     assert_eq!(harness.hosts["h1"].sealed, Epoch(99));
-    assert!(harness.status().alerts.iter().any(|alert| alert.text.contains("taken over")));
+    assert!(harness.has_alert(AlertKind::Superseded, "cluster"));
 }
 
 #[test]

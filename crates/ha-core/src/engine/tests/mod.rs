@@ -28,8 +28,12 @@ mod unfencing;
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::DeniedOperation;
 use coordinatool_ha_model::command::{Command, DeniedKind};
+use coordinatool_ha_model::reasons::FenceBlocker;
+use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::status::{HostState, Phase};
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 use harness::{Harness, pair};
 
 use crate::engine::LostState;
@@ -52,10 +56,9 @@ fn an_unreached_host_blocks_the_start_of_its_groups() {
     assert!(harness.log.is_empty(), "{:?}", harness.log);
     assert!(harness.calls.iter().all(|call| call == "status h1"), "{:?}", harness.calls);
     assert_eq!(harness.group("pool1").phase, Phase::Unknown);
-    assert!(
-        harness.group("pool0").waits_for.iter().any(|why| why.contains("ha fence h1")),
-        "{:?}",
-        harness.group("pool0")
+    assert_eq!(
+        harness.suggestion("pool0"),
+        Some(SuggestedCommand::Fence { host: "h1".into(), force: false })
     );
     harness.boot("h1");
     harness.runs_on("h0", "h1");
@@ -106,7 +109,8 @@ fn a_second_fencing_requires_a_reset() {
     harness.host("h1").silent = true;
     harness.run(Duration::from_secs(60));
     assert_eq!(harness.group("pool1").phase, Phase::Unknown);
-    assert!(harness.group("pool1").waits_for[0].contains("ha reset h1"), "{:?}", harness.group("pool1"));
+    assert_eq!(harness.fence_blocker("pool1"), Some(FenceBlocker::NotReset));
+    assert_eq!(harness.suggestion("pool1"), Some(SuggestedCommand::Reset { host: "h1".into() }));
     harness.submit(Command::Reset { host: "h1".into() }).unwrap();
     harness.runs_on("h0", "h0");
 }
@@ -118,7 +122,7 @@ fn an_off_report_for_a_running_host_is_no_proof() {
     harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
     harness.run(Duration::from_secs(30));
     assert!(harness.is_on("pool1", "h1"));
-    assert!(harness.status().alerts.iter().any(|alert| alert.object == "h1" && alert.text.contains("off")));
+    assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
 }
 
 #[test]
@@ -127,7 +131,14 @@ fn deactivate_moves_groups_and_refuses_an_outage() {
     harness.submit(Command::Deactivate { host: "h0".into(), force: false }).unwrap();
     harness.runs_on("h1", "h1");
     let denied = harness.submit(Command::Deactivate { host: "h1".into(), force: false }).unwrap_err();
-    assert!(denied.message.contains("You cannot deactivate both hosts in a pair."), "{denied}");
+    // HALO's wording is an interface.
+    assert_eq!(
+        denied.message,
+        "Could not deactivate 'h1': Partner host is already deactivated. You cannot deactivate both hosts in \
+         a pair."
+    );
+    let operation = harness.engine.last_denial().and_then(|denial| denial.operation.clone());
+    assert_eq!(operation, Some(DeniedOperation::Deactivate { host: "h1".into() }));
     harness.submit(Command::Activate { host: "h0".into() }).unwrap();
     harness.submit(Command::Failback { host: "h0".into() }).unwrap();
     harness.runs_on("h0", "h1");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_ha_model::command::{Command, DeniedKind, Progress};
+use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::harness::{Harness, add_group, add_host, pair};
@@ -181,7 +182,7 @@ fn an_interrupted_move_ends_when_its_host_is_down() {
     harness.runs_on("h0", "h0");
     let given_up = |harness: &Harness| {
         let alerts = harness.status().alerts;
-        alerts.into_iter().find(|alert| alert.object == "pool0" && alert.text.contains("has been abandoned"))
+        alerts.into_iter().find(|alert| alert.object == "pool0" && alert.kind == AlertKind::MoveAbandoned)
     };
     harness.until("the move is abandoned", |harness| given_up(harness).is_some());
     assert_eq!(given_up(&harness).unwrap().command.as_deref(), Some("ctool ha move pool0 --to h1"));

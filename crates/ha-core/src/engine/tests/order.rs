@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::Phase;
 
 use super::harness::{Harness, pair};
@@ -27,8 +28,8 @@ fn a_group_waits_for_its_predecessor_on_another_host() {
     harness.until("ost0 is starting", |harness| at(harness, "start ost0 h0").is_some());
     harness.run(Duration::from_secs(20));
     assert_eq!((at(&harness, "start pool1 h1"), harness.group("pool1").phase), (None, Phase::Planned));
-    let waits = harness.group("pool1").waits_for.join("; ");
-    assert!(waits.contains("pool1 is waiting for ost0 to start"), "{waits}");
+    let waits = harness.waits("pool1");
+    assert!(waits.iter().any(|wait| matches!(wait, WaitReason::Predecessor { resource, predecessor, .. } if resource.as_str() == "pool1" && predecessor.as_str() == "ost0")), "{waits:?}");
     harness.end("h0", 0);
     harness.runs_on("h0", "h1");
 }

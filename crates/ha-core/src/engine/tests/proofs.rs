@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::reasons::{FenceBlocker, WaitReason, WidespreadOutage};
+use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::status::{HostState, Phase, SeenState};
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::configs::four;
 use super::harness::{Harness, add_group, add_host, pair};
@@ -38,9 +41,9 @@ fn every_code_of_a_probe_on_the_other_candidate() {
         assert_eq!(harness.is_on("pool0", "h0"), starts, "{code}: {:?}", harness.log);
         if !starts {
             assert_eq!(harness.group("pool0").phase, Phase::Frozen, "{code}");
-            let text =
-                harness.status().alerts.into_iter().find(|alert| alert.object == "pool0").unwrap().text;
-            assert!(text.contains("ost0 may be active on h1"), "{text}");
+            assert!(harness.has_alert(AlertKind::GroupFrozen, "pool0"), "{code}");
+            let waits = harness.waits("pool0");
+            assert!(waits.iter().any(|wait| matches!(wait, WaitReason::ProbeFailed { resource, host, .. } if resource.as_str() == "ost0" && host.as_str() == "h1")), "{waits:?}");
             assert!(harness.is_on("pool1", "h1") && harness.calls.is_empty());
             // Once the cause is fixed, the group starts without operator action.
             harness.host("h1").codes.clear();
@@ -119,7 +122,14 @@ fn simultaneous_losses_suspend_fencing_until_enough_hosts_are_off() {
     harness.host("h3").silent = true;
     harness.run(Duration::from_secs(120));
     assert!(offs(&harness).is_empty(), "{:?}", harness.calls);
-    assert!(harness.group("pool1").waits_for[0].contains("at the same time"), "{:?}", harness.group("pool1"));
+    let blocker = harness.fence_blocker("pool1");
+    assert!(
+        matches!(
+            blocker,
+            Some(FenceBlocker::WidespreadOutage { outage: WidespreadOutage::LostTogether { .. } })
+        ),
+        "{blocker:?}"
+    );
     // h3 loses power. A host that is already off needs no fencing.
     harness.crash("h3");
     harness.until("pool3 is on h0", |harness| harness.is_on("pool3", "h0"));
@@ -183,8 +193,11 @@ fn an_unmanaged_group_protects_its_host_from_fencing() {
     harness.host("h1").silent = true;
     harness.run(Duration::from_secs(120));
     assert!(offs(&harness).is_empty());
-    let waits = harness.group("pool1").waits_for.join("; ");
-    assert!(waits.contains("pool2 is unmanaged") && waits.contains("ha fence h1"), "{waits}");
+    assert_eq!(harness.fence_blocker("pool1"), Some(FenceBlocker::UnmanagedGroup { group: "pool2".into() }));
+    assert_eq!(
+        harness.suggestion("pool1"),
+        Some(SuggestedCommand::Fence { host: "h1".into(), force: false })
+    );
 }
 
 #[test]
@@ -198,7 +211,7 @@ fn a_host_without_a_device_needs_an_operator() {
     let mut harness = Harness::at_home(config);
     harness.crash("h1");
     harness.run(Duration::from_secs(120));
-    assert!(harness.group("pool1").waits_for[0].contains("confirm-off h1"), "{:?}", harness.group("pool1"));
+    assert_eq!(harness.suggestion("pool1"), Some(SuggestedCommand::ConfirmOff { host: "h1".into() }));
     harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
     harness.runs_on("h0", "h0");
     // The confirmation survives a manager restart, and ends when the host responds.

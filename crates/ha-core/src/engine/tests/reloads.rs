@@ -6,6 +6,7 @@ use std::time::Duration;
 use coordinatool_ha_model::command::{Command, Progress};
 use coordinatool_ha_model::config::{Config, Group, Resource};
 use coordinatool_ha_model::status::Phase;
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::harness::{Harness, add_group, add_host, pair};
 use crate::engine::LostState;
@@ -190,8 +191,7 @@ fn a_removed_host_that_is_silent_needs_a_confirmation() {
     reload(&mut harness, config);
     harness.run(Duration::from_secs(120));
     assert!(harness.calls.is_empty() && harness.log.len() == 4);
-    let waits = harness.group("pool1").waits_for.join("; ");
-    assert!(waits.contains("confirm-off h1"), "{waits}");
+    assert_eq!(harness.suggestion("pool1"), Some(SuggestedCommand::ConfirmOff { host: "h1".into() }));
     // The removed host is still a candidate after a manager restart.
     harness.restart(harness.engine.state().clone(), crate::engine::LostState::No);
     harness.run(Duration::from_secs(60));

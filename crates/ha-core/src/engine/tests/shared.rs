@@ -5,6 +5,7 @@ use std::time::Duration;
 use coordinatool_ha_model::command::{Command, Progress};
 use coordinatool_ha_model::config::load;
 use coordinatool_ha_model::protocol::FromAgent;
+use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::Phase;
 
 use super::harness::Harness;
@@ -140,7 +141,9 @@ fn last_parent_waits_for_a_shared_resource_that_does_not_stop() {
     complete(&mut harness, Command::Unmanage { group: "data@h1".into() });
     harness.submit(Command::Move { group: "west".into(), to: None }).unwrap();
     assert_eq!(take_operations(&mut harness, "h1"), [""; 0]);
-    assert!(harness.group("west").waits_for.iter().any(|reason| reason.contains("data@h1")));
+    assert!(harness.waits("west").iter().any(
+        |wait| matches!(wait, WaitReason::SharedDependent { instance, .. } if instance.as_str() == "data@h1")
+    ));
 
     harness.submit(Command::Manage { group: "data@h1".into() }).unwrap();
     assert_eq!(take_operations(&mut harness, "h1"), ["stop share@h1", "stop data@h1", "stop west"]);

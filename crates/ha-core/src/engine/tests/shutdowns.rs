@@ -7,6 +7,7 @@ use coordinatool_ha_model::config::Host;
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::protocol::FromAgent;
+use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::harness::{Harness, pair};
@@ -51,7 +52,11 @@ fn groups_wait_for_their_host_during_shutdown_wait() {
     shut_down(&mut harness, "h1");
     harness.run(Duration::from_secs(300));
     assert_eq!(harness.group("pool1").phase, Phase::Planned);
-    assert!(harness.group("pool1").waits_for[0].contains("for h1 to return"), "{:?}", harness.group("pool1"));
+    let waits = harness.waits("pool1");
+    assert!(
+        matches!(&waits[0], WaitReason::HostMayReturn { host, .. } if host.as_str() == "h1"),
+        "{waits:?}"
+    );
     harness.boot("h1");
     harness.runs_on("h0", "h1");
     // The group fails over once `shutdown_wait` has expired.

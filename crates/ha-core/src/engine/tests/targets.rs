@@ -8,6 +8,7 @@ use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::ids::{Epoch, ManagerRun, OrderId};
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
 use coordinatool_ha_model::protocol::{Action, Unfinished};
+use coordinatool_ha_model::reasons::Obstacle;
 use coordinatool_ha_model::state::State;
 use coordinatool_ha_model::status::Severity;
 
@@ -56,7 +57,8 @@ fn without_another_service_node_the_target_stays_down_with_an_alert() {
     harness.run(MINUTE);
     assert_eq!(starts(&harness), ["h0"]);
     let waits = harness.group(MDT).waits_for.join("; ");
-    assert!(waits.contains("h1 is not a service node of fs-MDT0000"), "{waits}");
+    let obstacle = Obstacle::NotServiceNode { host: "h1".into(), target: MDT.to_owned() };
+    assert!(waits.contains(&obstacle.to_string()), "{waits}");
 }
 
 #[test]

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::reasons::WaitReason;
+use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::status::HostState;
 
 use super::harness::{Harness, pair};
@@ -24,7 +26,7 @@ fn a_host_is_unfenced_before_its_first_start() {
     harness.run(Duration::from_secs(10));
     assert!(harness.log.is_empty() && harness.held.len() == 1, "{:?} {:?}", harness.log, harness.held);
     assert!(
-        harness.group("pool0").waits_for[0].contains("has not been unfenced yet"),
+        matches!(harness.waits("pool0")[0], WaitReason::Unfencing { .. }),
         "{:?}",
         harness.group("pool0")
     );
@@ -71,7 +73,11 @@ fn a_host_whose_unfencing_failed_gets_no_groups() {
     harness.until("h1 connected", |harness| harness.host_status("h1").state == HostState::Connected);
     let denied = harness.submit(Command::Failback { host: "h1".into() }).unwrap_err();
     assert!(denied.message.contains("no key"), "{denied}");
-    let alert = harness.status().alerts.into_iter().find(|alert| alert.text.contains("no key"));
+    let alert = harness
+        .status()
+        .alerts
+        .into_iter()
+        .find(|alert| alert.kind == AlertKind::UnfencingFailed && alert.text.contains("no key"));
     assert_eq!(alert.map(|alert| alert.object), Some("h1".to_owned()));
     // The unfencing is retried.
     harness.unfencing.insert("h1".into(), DeviceAnswer::Done);

@@ -3,10 +3,10 @@
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::reasons::{Exhaustion, Obstacle};
 use coordinatool_ha_model::status::Phase;
 
 use super::View;
-use super::placement::Obstacle;
 
 impl View<'_> {
     /// Returns true if a group is an instance of a clone.
@@ -48,9 +48,12 @@ impl View<'_> {
     /// Returns an obstacle if one of a group's preferred clones has been down on a host for `leave_after`.
     pub fn unhealthy(&self, now: Now, group: &Group, host: &HostId) -> Option<Obstacle> {
         let (since, instance) = self.down_on(now, group, host)?;
-        (now.mono >= since + self.config.settings.leave_after).then(|| Obstacle::Failed {
+        if now.mono < since + self.config.settings.leave_after {
+            return None;
+        }
+        Some(Obstacle::Failed {
             member: instance.root.clone(),
-            why: "is not running",
+            cause: Exhaustion::NotRunning,
             host: host.clone(),
         })
     }
@@ -59,24 +62,29 @@ impl View<'_> {
     /// `leave_after`.
     pub fn healthier_host(&self, now: Now, group: &Group, location: &HostId) -> Option<HostId> {
         self.unhealthy(now, group, location)?;
-        let (down, _) = self.down_on(now, group, location)?;
-        // A monitor from before the failure began does not show that the other host is unaffected.
-        let is_spared = |host: &HostId| {
-            let members = self.preferred_on(group, host).flat_map(|instance| &instance.members);
-            let mut known = members.filter_map(|member| self.resources.known(member, host));
-            known.all(|known| {
-                !known.is_running() || (known.requested_at >= down && known.failed_monitors == 0)
-            })
-        };
-        let host = self.choose(now, group, Some(location)).ok()?;
-        let settled = self.healthy_since(group, &host)? + self.config.settings.leave_after;
-        (now.mono >= settled && is_spared(&host)).then_some(host)
+        let (down_since, _) = self.down_on(now, group, location)?;
+
+        let host = self.best_host(now, group, Some(location)).ok()?;
+        let settled_at = self.healthy_since(group, &host)? + self.config.settings.leave_after;
+        if now.mono >= settled_at && self.is_spared(group, &host, down_since) { Some(host) } else { None }
+    }
+
+    /// Returns true if the preferred clones that run on a host have passed a monitor since a failure began
+    /// elsewhere. An earlier monitor does not show that the host is unaffected.
+    fn is_spared(&self, group: &Group, host: &HostId, failure_began: Mono) -> bool {
+        let members = self.preferred_on(group, host).flat_map(|instance| &instance.members);
+        members
+            .filter_map(|member| self.resources.known(member, host))
+            .filter(|known| known.is_running())
+            .all(|known| known.requested_at >= failure_began && known.failed_monitors == 0)
     }
 
     /// Returns the phase of a clone instance whose host is unavailable. The host has its own alert, so the
     /// instance gets none.
     pub fn phase_without_host(&self, instance: &Group) -> Option<Phase> {
-        instance.clone_of.as_ref()?;
-        self.can_take(instance, &instance.home).is_err().then(|| self.phase_of_unmanaged(instance, None))
+        if instance.clone_of.is_none() || self.can_take(instance, &instance.home).is_ok() {
+            return None;
+        }
+        Some(self.observed_phase(instance, None))
     }
 }

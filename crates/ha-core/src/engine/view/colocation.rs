@@ -3,9 +3,10 @@
 
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::reasons::Obstacle;
 
 use super::View;
-use super::placement::Obstacle;
+
 use crate::engine::parts::resources::{KnownState, StateOnHost};
 
 impl View<'_> {
@@ -15,54 +16,47 @@ impl View<'_> {
 
     /// Checks whether the placement of other groups allows a group to start on a host.
     pub fn fits_beside_others(&self, group: &Group, host: &HostId) -> Result<(), Obstacle> {
-        if let Some(leader) = &group.rules.together_with {
-            match self.location_of(leader) {
+        if let Some(companion) = group.rules.together_with.clone() {
+            match self.location_of(&companion) {
                 Some(there) if there == *host => {}
-                Some(there) => {
-                    return Err(Obstacle::Other(format!(
-                        "the group must run together with {leader}, which is on {there}"
-                    )));
-                }
-                None => {
-                    return Err(Obstacle::Other(format!(
-                        "the group must run together with {leader}, which is not running"
-                    )));
-                }
+                Some(there) => return Err(Obstacle::CompanionElsewhere { companion, host: there }),
+                None => return Err(Obstacle::CompanionNotRunning { companion }),
             }
         }
+
         for other in group.rules.apart_from.iter().filter_map(|id| self.config.groups.get(id)) {
-            let planned = self.groups.get(&other.id).and_then(|entry| entry.planned.as_ref());
-            let known = || other.members.iter().filter_map(|member| self.resources.known(member, host));
-            if planned == Some(host) || known().any(StateOnHost::may_be_active) {
-                return Err(Obstacle::Other(format!(
-                    "the group must run apart from {}, which is on {host}",
-                    other.id
-                )));
-            }
-            if known().any(|known| known.state == KnownState::Unknown) {
-                return Err(Obstacle::Passing(format!(
-                    "the group must run apart from {}, which is still being probed on {host}",
-                    other.id
-                )));
-            }
+            self.check_is_absent(other, host)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a group is neither on a host nor about to start there.
+    fn check_is_absent(&self, group: &Group, host: &HostId) -> Result<(), Obstacle> {
+        let planned = self.groups.get(&group.id).and_then(|entry| entry.planned.as_ref());
+        let mut states = group.members.iter().filter_map(|member| self.resources.known(member, host));
+
+        if planned == Some(host) || states.clone().any(StateOnHost::may_be_active) {
+            return Err(Obstacle::OccupiedBy { other: group.id.clone(), host: host.clone() });
+        }
+        if states.any(|known| known.state == KnownState::Unknown) {
+            return Err(Obstacle::MayBeOccupiedBy { other: group.id.clone(), host: host.clone() });
         }
         Ok(())
     }
 
     /// Returns the reason why a placement rule requires a group to leave its host. If two groups must
     /// separate, the one that comes later in the configuration moves.
-    pub fn misplaced(&self, group: &Group, location: &HostId) -> Option<String> {
-        if let Some(leader) = &group.rules.together_with {
-            return self
-                .location_of(leader)
-                .filter(|there| there != location)
-                .map(|there| format!("the group must run together with {leader}, which is on {there}"));
+    pub fn misplaced(&self, group: &Group, location: &HostId) -> Option<Obstacle> {
+        if let Some(companion) = &group.rules.together_with {
+            let there = self.location_of(companion).filter(|there| there != location)?;
+            return Some(Obstacle::CompanionElsewhere { companion: companion.clone(), host: there });
         }
+
+        // A group with `together_with` only follows its companion, so it never makes room.
         let others = group.rules.apart_from.iter().filter_map(|id| self.config.groups.get(id));
         let mut staying =
             others.filter(|other| other.position < group.position || other.rules.together_with.is_some());
-        staying
-            .find(|other| self.location(other).as_ref() == Some(location))
-            .map(|other| format!("the group must run apart from {}, which is also on {location}", other.id))
+        let other = staying.find(|other| self.location(other).as_ref() == Some(location))?;
+        Some(Obstacle::SharedWith { other: other.id.clone(), host: location.clone() })
     }
 }

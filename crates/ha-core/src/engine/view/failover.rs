@@ -4,52 +4,61 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::ids::{GroupId, HostId};
-use coordinatool_ha_model::status::{Alert, AlertKind, Phase};
+use coordinatool_ha_model::alert::DetailedAlert;
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::reasons::{MAX_LISTED, Obstacle, join};
+use coordinatool_ha_model::status::{AlertKind, Phase};
 
 use super::View;
-use super::placement::Obstacle;
-
-/// The maximum number of groups, and of reasons, listed in one alert.
-const MAX_LISTED: usize = 8;
 
 impl View<'_> {
     /// Returns one alert for each set of groups that share a host and the reasons why they cannot fail over.
-    pub fn without_failover(&self, now: Now) -> Vec<Alert> {
-        let mut found: BTreeMap<(HostId, Vec<Obstacle>), Vec<&GroupId>> = BTreeMap::new();
-        for group in self
-            .config
-            .groups
-            .values()
-            .filter(|group| !group.failover.is_empty() && group.rules.together_with.is_none())
-        {
-            let runs = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Running);
-            if !runs || !self.acts() || !self.is_managed(&group.id) {
-                continue;
-            }
+    pub fn failover_alerts(&self, now: Now) -> Vec<DetailedAlert> {
+        let mut stranded: BTreeMap<(HostId, Vec<Obstacle>), Vec<&Group>> = BTreeMap::new();
+        for group in self.config.groups.values().filter(|group| self.expects_failover(group)) {
             let Some(location) = self.location(group) else { continue };
-            let others = group.hosts().filter(|host| **host != location);
-            let obstacles: Result<Vec<Obstacle>, ()> =
-                others.map(|host| self.can_run_on(now, group, host).err().ok_or(())).collect();
-            if let Ok(obstacles) = obstacles {
-                found.entry((location, obstacles)).or_default().push(&group.id);
+            if let Some(obstacles) = self.obstacles_on_all_others(now, group, &location) {
+                stranded.entry((location, obstacles)).or_default().push(group);
             }
         }
-        let alert = |((host, obstacles), groups): ((HostId, Vec<Obstacle>), Vec<&GroupId>)| {
-            let mut names: Vec<String> = groups.iter().take(MAX_LISTED).map(ToString::to_string).collect();
-            if groups.len() > MAX_LISTED {
-                names.push(format!("{} others", groups.len() - MAX_LISTED));
-            }
-            let why: Vec<String> = obstacles.iter().take(MAX_LISTED).map(ToString::to_string).collect();
-            let text = format!("no failover host is available for {}: {}", names.join(", "), why.join(", "));
-            // The alert began no earlier than the last state change of any host that could run these groups.
-            let hosts =
-                groups.iter().filter_map(|id| self.config.groups.get(*id)).flat_map(|group| group.hosts());
-            let changes = hosts.filter_map(|id| self.hosts.get(id)).map(|entry| entry.since.0);
-            let since = changes.max().unwrap_or(self.leadership.begun_at());
-            Alert::new(AlertKind::NoFailoverHost, host.as_str(), text, since)
-                .with_command(obstacles.iter().find_map(Obstacle::command))
-        };
-        found.into_iter().map(alert).collect()
+
+        stranded
+            .iter()
+            .map(|((host, obstacles), groups)| self.failover_alert(host, groups, obstacles))
+            .collect()
+    }
+
+    /// Returns true if a group is running, and the manager would choose another host for it after a failure.
+    fn expects_failover(&self, group: &Group) -> bool {
+        !group.failover.is_empty()
+            && group.rules.together_with.is_none()
+            && self.phase(&group.id) == Some(Phase::Running)
+            && self.acts()
+            && self.is_managed(&group.id)
+    }
+
+    /// Returns the obstacle on each of a group's other hosts, or `None` if one of them can run the group.
+    fn obstacles_on_all_others(&self, now: Now, group: &Group, location: &HostId) -> Option<Vec<Obstacle>> {
+        let others = group.hosts().filter(|host| *host != location);
+        others.map(|host| self.can_run_on(now, group, host).err()).collect()
+    }
+
+    fn failover_alert(&self, host: &HostId, groups: &[&Group], obstacles: &[Obstacle]) -> DetailedAlert {
+        let mut names: Vec<String> =
+            groups.iter().take(MAX_LISTED).map(|group| group.id.to_string()).collect();
+        if groups.len() > MAX_LISTED {
+            names.push(format!("{} others", groups.len() - MAX_LISTED));
+        }
+        let reasons = join(&obstacles[..obstacles.len().min(MAX_LISTED)], ", ");
+        let text = format!("no failover host is available for {}: {reasons}", names.join(", "));
+
+        // The alert began no earlier than the last state change of any host that could run these groups.
+        let hosts = groups.iter().flat_map(|group| group.hosts()).filter_map(|id| self.hosts.get(id));
+        let since = hosts.map(|host| host.since.0).max().unwrap_or(self.leadership.begun_at());
+
+        DetailedAlert::new(AlertKind::NoFailoverHost, host.as_str(), text, since)
+            .with_detail(groups.first().map_or("", |group| group.id.as_str()))
+            .with_suggestion(obstacles.iter().find_map(Obstacle::suggested_command))
     }
 }

@@ -6,10 +6,10 @@ use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::ocf::Recovery;
+use coordinatool_ha_model::reasons::{Exhaustion, WaitReason};
 use coordinatool_ha_model::status::Failure;
 
 use super::View;
-use super::multi_mount::describe_refusal;
 
 impl View<'_> {
     /// Returns true if a resource stays stopped because of a fatal error or too many failures.
@@ -17,14 +17,14 @@ impl View<'_> {
         self.given_up_until(now, resource).is_some()
     }
 
-    /// Describes why a resource stays stopped ([`Self::is_given_up`]), and how to start it again.
-    pub fn describe_given_up(&self, resource: &ResourceId) -> String {
-        match self.disk_refusal(resource) {
-            Some(refusal) => describe_refusal(resource, refusal),
-            None => format!(
-                "{resource} remains stopped after a fatal error or too many failures; fix the cause, then \
-                 run `ctool ha clear {resource}`"
-            ),
+    /// Returns why a resource stays stopped ([`Self::is_given_up`]).
+    pub fn why_given_up(&self, resource: &ResourceId) -> WaitReason {
+        let resource = resource.clone();
+        match self.disk_refusal(&resource) {
+            Some(refusal) => {
+                WaitReason::DiskInUse { resource, host: refusal.host.clone(), user: refusal.what.clone() }
+            }
+            None => WaitReason::GivenUp { resource },
         }
     }
 
@@ -38,21 +38,27 @@ impl View<'_> {
         })
     }
 
-    /// Returns the reason why a resource's failures rule out a host, if they do.
-    pub fn is_exhausted(&self, now: Now, resource: &ResourceId, host: &HostId) -> Option<&'static str> {
+    /// Returns how a resource's failures rule out a host, if they do.
+    pub fn exhaustion(&self, now: Now, resource: &ResourceId, host: &HostId) -> Option<Exhaustion> {
         let policy = self.config.resources.get(resource)?.failures;
-        let mut soft = 0;
-        // A failed stop does not show where the resource can run.
-        for failure in self.counting_failures(now, resource).filter(|failure| failure.action != "stop") {
+
+        let mut soft_failures = 0;
+        for failure in self.failures_to_run(now, resource) {
             match failure.recovery {
-                Recovery::Fatal if failure.is_refused_start() => return Some("is blocked by its disk"),
-                Recovery::Fatal => return Some("has a configuration error that prevents it from running"),
-                Recovery::Hard if failure.host == *host => return Some("cannot run"),
-                Recovery::Soft if failure.host == *host => soft += 1,
-                _ => {}
+                Recovery::Fatal if failure.is_refused_start() => return Some(Exhaustion::BlockedByDisk),
+                Recovery::Fatal => return Some(Exhaustion::ConfigurationError),
+                Recovery::Hard if failure.host == *host => return Some(Exhaustion::CannotRun),
+                Recovery::Soft if failure.host == *host => soft_failures += 1,
+                Recovery::Hard | Recovery::Soft => {}
             }
         }
-        (soft > policy.retries).then_some("has failed too often")
+
+        if soft_failures > policy.retries { Some(Exhaustion::TooManyFailures) } else { None }
+    }
+
+    /// Returns the failures that still count, except failed stops. Those do not show where the resource can run.
+    fn failures_to_run(&self, now: Now, resource: &ResourceId) -> impl Iterator<Item = &Failure> {
+        self.counting_failures(now, resource).filter(|failure| !failure.is_stop())
     }
 
     /// Returns how many failures of a resource on a host still count.
@@ -63,7 +69,7 @@ impl View<'_> {
     /// Returns true if a resource's failures rule out every host of its group. The resource is still retried.
     pub fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
         self.state.failures.contains_key(resource)
-            && group.hosts().all(|host| self.is_exhausted(now, resource, host).is_some())
+            && group.hosts().all(|host| self.exhaustion(now, resource, host).is_some())
     }
 
     /// Returns a member of a group that is not running and has failed too often on every available host, with
@@ -73,11 +79,11 @@ impl View<'_> {
         for member in &group.members {
             let Some(failure) = self.counting_failures(now, member).last() else { continue };
             let available: Vec<&HostId> =
-                group.hosts().filter(|host| self.is_available(group, host).is_ok()).collect();
+                group.hosts().filter(|host| self.check_available(group, host).is_ok()).collect();
 
             let has_failed = |host: &&HostId| {
                 let is_running = self.resources.known(member, host).is_some_and(|known| known.is_running());
-                !is_running && self.is_exhausted(now, member, host).is_some()
+                !is_running && self.exhaustion(now, member, host).is_some()
             };
             if !available.is_empty() && available.iter().all(has_failed) {
                 return Some((member, failure));
@@ -91,25 +97,26 @@ impl View<'_> {
     /// can end the wait.
     pub fn given_up_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
         let policy = self.config.resources.get(resource)?.failures;
+
         let mut total = 0;
-        let mut oldest = None::<i64>;
-        for failure in self.counting_failures(now, resource).filter(|failure| failure.action != "stop") {
-            if failure.recovery == Recovery::Fatal {
-                return Some(Mono::MAX);
-            }
+        let mut oldest_soft: Option<i64> = None;
+        for failure in self.failures_to_run(now, resource) {
             total += 1;
-            if failure.recovery == Recovery::Soft {
-                oldest =
-                    Some(oldest.map_or(failure.counts_from(), |oldest| oldest.min(failure.counts_from())));
+            let at = failure.counts_from();
+            match failure.recovery {
+                Recovery::Fatal => return Some(Mono::MAX),
+                Recovery::Hard => {}
+                Recovery::Soft => oldest_soft = Some(oldest_soft.map_or(at, |oldest| oldest.min(at))),
             }
         }
         if policy.threshold.is_none_or(|threshold| total < threshold) {
             return None;
         }
-        Some(oldest.map_or(Mono::MAX, |oldest| {
-            let age = Duration::from_nanos(u64::try_from(now.wall.0.saturating_sub(oldest)).unwrap_or(0));
-            now.mono + policy.window.saturating_sub(age) + Duration::from_millis(1)
-        }))
+
+        // Only soft failures expire.
+        let Some(oldest) = oldest_soft else { return Some(Mono::MAX) };
+        let age = Duration::from_nanos(u64::try_from(now.wall.0.saturating_sub(oldest)).unwrap_or(0));
+        Some(now.mono + policy.window.saturating_sub(age) + Duration::from_millis(1))
     }
 
     /// Returns true if the failed members of a group are retried without operator action.

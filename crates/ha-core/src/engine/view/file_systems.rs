@@ -20,32 +20,45 @@ impl View<'_> {
     }
 
     fn target_status(&self, system: &FileSystem, target: &Target) -> TargetStatus {
-        let location = self.resources.running_on(&target.resource).cloned();
-        let mut changes = self.state.parameters.get(&system.name).into_iter().flatten();
-        let limit = changes.rfind(|change| change.setting.name == plan::create_limit(target));
-        let is_stopped = self.resources.definition_of(&target.resource).is_some_and(|(_, definition)| {
-            definition.on.iter().all(|(host, known)| self.is_down(host, known) || known.left_stopped)
-        });
-        let state = match location {
-            _ if plan::is_new(target, self.state) => TargetState::New,
-            _ if self.state.retired.contains(&target.name) => TargetState::Retired,
-            Some(_) if limit.is_some_and(|change| change.setting.value.as_deref() == Some("0")) => {
-                TargetState::Retiring
-            }
-            Some(_) => TargetState::Running,
-            None if is_stopped => TargetState::Stopped,
-            None => TargetState::Unknown,
-        };
         TargetStatus {
             name: target.name.clone(),
             role: target.role,
-            state,
-            location,
+            state: self.target_state(system, target),
+            location: self.resources.running_on(&target.resource).cloned(),
             hosts: target.hosts.clone(),
             resource: Some(target.resource.clone()),
             device: target.device.clone(),
             serial: target.serial.clone(),
             mountpoint: target.mountpoint.clone(),
         }
+    }
+
+    fn target_state(&self, system: &FileSystem, target: &Target) -> TargetState {
+        if plan::is_new(target, self.state) {
+            return TargetState::New;
+        }
+        if self.state.retired.contains(&target.name) {
+            return TargetState::Retired;
+        }
+        if self.resources.running_on(&target.resource).is_some() {
+            return if self.gets_no_new_objects(system, target) {
+                TargetState::Retiring
+            } else {
+                TargetState::Running
+            };
+        }
+
+        let is_stopped = self.resources.definition_of(&target.resource).is_some_and(|(_, definition)| {
+            definition.on.iter().all(|(host, known)| self.is_down(host, known) || known.left_stopped)
+        });
+        if is_stopped { TargetState::Stopped } else { TargetState::Unknown }
+    }
+
+    /// Returns true if the last stored change of an OST's [`plan::create_limit`] has set it to 0.
+    fn gets_no_new_objects(&self, system: &FileSystem, target: &Target) -> bool {
+        let parameter = plan::create_limit(target);
+        let mut changes = self.state.parameters.get(&system.name).into_iter().flatten();
+        let last = changes.rfind(|change| change.setting.name == parameter);
+        last.is_some_and(|change| change.setting.value.as_deref() == Some("0"))
     }
 }

@@ -6,7 +6,7 @@ use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::HostId;
 
 use super::View;
-use crate::engine::parts::resources::{DefinitionId, KnownState};
+use crate::engine::parts::resources::DefinitionId;
 
 impl View<'_> {
     /// Returns the hosts of a group, ordered by the number of other groups on them, fewest first.
@@ -25,13 +25,16 @@ impl View<'_> {
     /// first host to respond must not get all groups. A group that is still being probed on its previous host
     /// is probably running there.
     pub fn is_too_early_to_float(&self, group: &Group) -> bool {
-        let is_being_probed = || {
-            let definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
-            let mut known = definitions.flat_map(|(_, definition)| definition.on.values());
-            self.groups.get(&group.id).is_some_and(|entry| entry.planned.is_none())
-                && known.any(|known| known.state == KnownState::Unknown && known.pending.is_some())
-        };
-        group.rules.floats && (self.leadership.awaited_by_succession().is_some() || is_being_probed())
+        if !group.rules.floats {
+            return false;
+        }
+        if self.leadership.awaited_by_succession().is_some() {
+            return true;
+        }
+
+        let has_no_host = self.groups.get(&group.id).is_some_and(|entry| entry.planned.is_none());
+        let mut definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
+        has_no_host && definitions.any(|(_, definition)| definition.is_being_probed())
     }
 
     /// Returns true if a resource belongs to a floating group and was never started or seen running on the

@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::command::Goal;
 use coordinatool_ha_model::config::{Config, Group};
 use coordinatool_ha_model::file_system::Role;
 use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::jobs::job::{Job, JobGoal};
 use coordinatool_ha_model::jobs::status::Control;
-use coordinatool_ha_model::status::{Alert, AlertKind, Phase};
+use coordinatool_ha_model::reasons::{DrainProgress, WaitReason};
+use coordinatool_ha_model::status::{AlertKind, Phase};
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::View;
-use crate::engine::parts::hosts::HostEntry;
+
 use crate::engine::parts::hsm::{Drain, Stage};
 
 /// An MDT of a file system that has HSM daemons.
@@ -37,28 +40,29 @@ pub fn hsm_mdts(config: &Config) -> impl Iterator<Item = HsmMdt<'_>> {
 
 /// Returns true if stopping `resource` stops `mdt`.
 pub fn stops(config: &Config, resource: &ResourceId, mdt: &ResourceId) -> bool {
-    let parent = |of: &&ResourceId| config.resources.get(*of)?.parent.as_ref();
-    std::iter::successors(Some(mdt), parent).any(|above| above == resource)
-}
-
-pub fn running_requests(count: u64) -> String {
-    if count == 1 { "1 running request".to_owned() } else { format!("{count} running requests") }
+    let mut with_ancestors =
+        std::iter::successors(Some(mdt), |child| config.resources.get(*child)?.parent.as_ref());
+    with_ancestors.any(|ancestor| ancestor == resource)
 }
 
 impl View<'_> {
     /// Returns true if a group or its host has a failure. A stop is then part of a failover, and must not wait.
     pub fn is_failing(&self, now: Now, group: &Group, host: &HostId) -> bool {
-        let serves =
-            |entry: &HostEntry| entry.is_up() && entry.departure.is_none() && entry.must_fence.is_none();
-        let has_failed = |member: &ResourceId| {
-            let Some((_, definition)) = self.resources.definition_of(member) else { return false };
-            let runs = definition.on.get(host).is_some_and(|known| known.is_running());
-            definition.is_broken_on(host) || (!runs && self.is_exhausted(now, member, host).is_some())
-        };
-        !self.hosts.get(host).is_some_and(serves)
-            || group.members.iter().any(has_failed)
+        let is_serving = self
+            .hosts
+            .get(host)
+            .is_some_and(|entry| entry.is_up() && entry.departure.is_none() && entry.must_fence.is_none());
+
+        !is_serving
+            || group.members.iter().any(|member| self.has_failed_on(now, member, host))
             || self.unhealthy(now, group, host).is_some()
-            || (group.rules.test.is_some() && self.eligibility.failure(&group.id, host).is_some())
+            || self.failed_test(group, host).is_some()
+    }
+
+    fn has_failed_on(&self, now: Now, member: &ResourceId, host: &HostId) -> bool {
+        let Some((_, definition)) = self.resources.definition_of(member) else { return false };
+        definition.is_broken_on(host)
+            || (!self.resources.is_running(member, host) && self.exhaustion(now, member, host).is_some())
     }
 
     /// Returns true if a group that wants to leave its host does so for a command or by its configuration.
@@ -75,29 +79,39 @@ impl View<'_> {
 
     /// Returns true while an MDT of the drain is about to stop, is stopping, or is on its way to another host.
     pub fn needs_hold(&self, system: &str, drain: &Drain) -> bool {
-        let is_in_transit = |group: &GroupId| {
-            let changes = match self.groups.get(group).map(|entry| entry.phase) {
-                Some(Phase::Stopping | Phase::Planned | Phase::Starting) => true,
-                // A stopped group stays in this phase while one of its hosts is unreachable.
-                Some(Phase::Unknown) => {
-                    self.config.groups.get(group).is_some_and(|group| !self.is_stopped_by_operator(group))
-                }
-                _ => false,
-            };
-            self.is_managed(group) && (changes || self.hsm.is_stopping(group))
-        };
+        if !self.acts() {
+            return false;
+        }
+
+        let mut groups = drain.mdts.keys().filter_map(|mdt| self.group_of_mdt(mdt));
+        if groups.any(|group| self.is_in_transit(group)) {
+            return true;
+        }
+
         // One hold covers all MDTs of a command, also between its stages.
-        let changes_an_mdt = |job: &Job| {
-            let (JobGoal::Stopped { resource, .. } | JobGoal::Running(resource)) = &job.goal else {
-                return false;
-            };
-            let mut mdts = hsm_mdts(self.config).filter(|mdt| mdt.system == system);
-            job.end.is_none() && mdts.any(|mdt| stops(self.config, resource, mdt.resource))
+        let commands = self.jobs.keys().filter_map(|id| self.state.jobs.get(id));
+        let mut jobs = commands.filter(|all| all.control == Control::Active).flat_map(|all| &all.jobs);
+        jobs.any(|job| job.end.is_none() && self.stops_or_starts_an_mdt(job, system))
+    }
+
+    /// Returns true if a managed group is about to stop an MDT, is stopping, or is on its way to a host.
+    fn is_in_transit(&self, id: &GroupId) -> bool {
+        let is_changing = match self.phase(id) {
+            Some(Phase::Stopping | Phase::Planned | Phase::Starting) => true,
+            // A stopped group stays in this phase while one of its hosts is unreachable.
+            Some(Phase::Unknown) => {
+                self.config.groups.get(id).is_some_and(|group| !self.is_stopped_by_operator(group))
+            }
+            _ => false,
         };
-        let mut commands = self.jobs.keys().filter_map(|id| self.state.jobs.get(id));
-        self.acts()
-            && (drain.mdts.keys().filter_map(|mdt| self.group_of_mdt(mdt)).any(is_in_transit)
-                || commands.any(|all| all.control == Control::Active && all.jobs.iter().any(changes_an_mdt)))
+        self.is_managed(id) && (is_changing || self.hsm.is_stopping(id))
+    }
+
+    fn stops_or_starts_an_mdt(&self, job: &Job, system: &str) -> bool {
+        let (JobGoal::Stopped { resource, .. } | JobGoal::Running(resource)) = &job.goal else {
+            return false;
+        };
+        hsm_mdts(self.config).any(|mdt| mdt.system == system && stops(self.config, resource, mdt.resource))
     }
 
     /// Returns true if a goal requires stopping an MDT that runs on `host`.
@@ -133,50 +147,72 @@ impl View<'_> {
 
     /// Describes the drains that a command with this goal and these jobs would cause.
     pub fn consequences_for_hsm(&self, goal: &Goal, jobs: &[Job]) -> Vec<String> {
-        let is_stopped = |mdt: &HsmMdt<'_>| {
-            let Some(host) = self.resources.running_on(mdt.resource) else { return false };
-            self.group_of_mdt(mdt.resource).is_some_and(|group| self.is_managed(group))
-                && (self.goal_stops(goal, mdt.resource, host) || self.jobs_stop(jobs, mdt.resource))
-        };
-        let systems: BTreeMap<&str, Duration> =
-            hsm_mdts(self.config).filter(is_stopped).map(|mdt| (mdt.system, mdt.wait)).collect();
-        let describe = |(system, wait): (&str, Duration)| {
-            format!("the manager will first drain the HSM work of {system}, for at most {} s", wait.as_secs())
-        };
-        systems.into_iter().map(describe).collect()
+        let mut drained: BTreeMap<&str, Duration> = BTreeMap::new();
+        for mdt in hsm_mdts(self.config) {
+            let Some(host) = self.resources.running_on(mdt.resource) else { continue };
+            let is_managed = self.group_of_mdt(mdt.resource).is_some_and(|group| self.is_managed(group));
+            if is_managed && (self.goal_stops(goal, mdt.resource, host) || self.jobs_stop(jobs, mdt.resource))
+            {
+                drained.insert(mdt.system, mdt.wait);
+            }
+        }
+
+        drained
+            .into_iter()
+            .map(|(system, wait)| {
+                format!(
+                    "the manager will first drain the HSM work of {system}, for at most {} s",
+                    wait.as_secs()
+                )
+            })
+            .collect()
     }
 
-    /// Describes the progress of a drain, or returns `None` if the MDTs of the file system need not wait.
-    pub fn draining(&self, system: &str) -> Option<String> {
+    /// Returns the progress of a drain, or `None` if the MDTs of the file system need not wait.
+    pub fn draining(&self, system: &str) -> Option<WaitReason> {
         let drain = self.hsm.drain(system).filter(|drain| drain.stage == Stage::Draining)?;
-        let state = match (&drain.error, drain.running) {
-            (Some(error), _) => format!("waiting for the HSM daemon: {error}"),
-            (None, Some(running)) => format!("waiting for {}", running_requests(running)),
-            (None, None) => "contacting the HSM daemon".to_owned(),
+        let progress = match (&drain.error, drain.running) {
+            (Some(error), _) => DrainProgress::DaemonUnavailable { error: error.clone() },
+            (None, Some(count)) => DrainProgress::RequestsRunning { count },
+            (None, None) => DrainProgress::Contacting,
         };
-        Some(format!("draining the HSM work of {system}: {state}"))
+        Some(WaitReason::DrainingHsm { file_system: system.to_owned(), progress })
     }
 
-    pub fn hsm_alerts(&self, now: Now) -> Vec<Alert> {
+    pub fn hsm_alerts(&self, now: Now) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         for (system, entry) in self.hsm.iter() {
-            let alert = |kind, text: String, since: Now| Alert::new(kind, system, text, since.wall.0);
-            if let Some(drain) = &entry.drain {
-                if let Some(text) = self.draining(system) {
-                    let skip = format!("ctool fs skip-drain {system}");
-                    alerts.push(alert(AlertKind::HsmHeld, text, drain.began).with_command(skip));
-                } else if drain.stage == Stage::Held && drain.running.is_some() && drain.error.is_none() {
-                    let text = "HSM work is held until the MDTs have stopped or moved".to_owned();
-                    alerts.push(alert(AlertKind::HsmHeld, text, drain.began));
+            alerts.extend(self.hold_alert(system));
+
+            for (kind, problem) in [
+                (AlertKind::HsmNotDrained, entry.not_drained(now.mono)),
+                (AlertKind::HsmNotReconciled, entry.not_reconciled.as_ref()),
+            ] {
+                if let Some(problem) = problem {
+                    alerts.push(DetailedAlert::new(kind, system, &problem.text, problem.since.wall.0));
                 }
-            }
-            if let Some(trouble) = entry.not_drained(now.mono) {
-                alerts.push(alert(AlertKind::HsmNotDrained, trouble.text.clone(), trouble.since));
-            }
-            if let Some(trouble) = &entry.not_reconciled {
-                alerts.push(alert(AlertKind::HsmNotReconciled, trouble.text.clone(), trouble.since));
             }
         }
         alerts
+    }
+
+    fn hold_alert(&self, system: &str) -> Option<DetailedAlert> {
+        let drain = self.hsm.drain(system)?;
+        let since = drain.began.wall.0;
+
+        if let Some(wait) = self.draining(system) {
+            let skip = SuggestedCommand::SkipDrain { file_system: system.to_owned() };
+            return Some(
+                DetailedAlert::new(AlertKind::HsmHeld, system, wait.to_string(), since).with_suggestion(skip),
+            );
+        }
+
+        // Without a response from the daemon, the work may not be held at all.
+        let is_confirmed = drain.running.is_some() && drain.error.is_none();
+        if drain.stage != Stage::Held || !is_confirmed {
+            return None;
+        }
+        let text = "HSM work is held until the MDTs have stopped or moved";
+        Some(DetailedAlert::new(AlertKind::HsmHeld, system, text, since))
     }
 }

@@ -18,23 +18,30 @@ impl View<'_> {
     /// Returns a command with its jobs and their steps, if it is still in the history.
     pub fn jobs_status(&self, id: CommandId) -> Option<JobsStatus> {
         let all = self.state.jobs.get(&id);
-        let status = |(index, job): (usize, &Job)| {
-            let (state, detail) = match (&job.end, self.detail(id, index)) {
-                (Some(Ok(())), _) => (JobState::Done, ""),
-                (Some(Err(why)), _) => (JobState::Failed, why.as_str()),
-                (None, Some(detail)) => (JobState::Running, detail),
-                (None, None) => (JobState::Pending, ""),
-            };
-            let object = job.object.clone();
-            let what = job.describe();
-            let steps = job.steps.clone();
-            JobStatus { object, what, stage: job.stage, state, detail: detail.to_owned(), steps }
-        };
+        let jobs = all.into_iter().flat_map(|all| all.jobs.iter().enumerate());
         Some(JobsStatus {
             command: self.command_status(id)?,
             control: all.map(|all| all.control).unwrap_or_default(),
-            jobs: all.into_iter().flat_map(|all| all.jobs.iter().enumerate()).map(status).collect(),
+            jobs: jobs.map(|(index, job)| self.job_status(id, index, job)).collect(),
         })
+    }
+
+    fn job_status(&self, id: CommandId, index: usize, job: &Job) -> JobStatus {
+        let (state, detail) = match (&job.end, self.detail(id, index)) {
+            (Some(Ok(())), _) => (JobState::Done, ""),
+            (Some(Err(why)), _) => (JobState::Failed, why.as_str()),
+            (None, Some(detail)) => (JobState::Running, detail),
+            (None, None) => (JobState::Pending, ""),
+        };
+
+        JobStatus {
+            object: job.object.clone(),
+            what: job.describe(),
+            stage: job.stage,
+            state,
+            detail: detail.to_owned(),
+            steps: job.steps.clone(),
+        }
     }
 
     fn detail(&self, id: CommandId, index: usize) -> Option<&str> {
@@ -47,33 +54,44 @@ impl View<'_> {
         let (jobs, control) =
             self.state.jobs.get(&id).map(|all| (&all.jobs[..], all.control)).unwrap_or_default();
         let Some(stage) = present_stage(jobs) else { return Progress::Done { result: "done".to_owned() } };
-        let mut due =
-            jobs.iter().enumerate().filter(|(_, job)| job.stage == stage && job.end.is_none()).peekable();
-        let Some(&(first, _)) = due.peek() else {
-            let failed = |job: &Job| Some(format!("{}: {}", job.object, job.end.clone()?.err()?));
-            let mut failures = jobs.iter().filter_map(failed);
-            let first = failures.next().unwrap_or_default();
-            let more = match failures.count() {
-                0 => String::new(),
-                more => format!(" (and {more} more)"),
-            };
-            return Progress::Failed {
-                reason: format!("{first}{more}; for details, run `ctool job show {id}`"),
-            };
+
+        // The stage is not done, so without an open job it has a failed one.
+        let mut open = jobs.iter().enumerate().filter(|(_, job)| job.stage == stage && job.end.is_none());
+        let Some(first_open) = open.clone().next() else {
+            return Progress::Failed { reason: describe_failures(id, jobs) };
         };
-        let shown = due.find(|(_, job)| job.open_step().is_some()).map_or(first, |(index, _)| index);
+
         let done = jobs.iter().filter(|job| job.is_done()).count();
-        let mut doing = format!("{done} of {} jobs done", jobs.len());
+        let count = format!("{done} of {} jobs done", jobs.len());
         if control == Control::Paused {
-            doing = format!("paused, {doing}");
-        } else if let Some((job, detail)) = jobs.get(shown).zip(self.detail(id, shown)) {
-            doing = format!("{doing}; {}: {detail}", job.object);
+            return Progress::Running { doing: format!("paused, {count}") };
         }
-        Progress::Running { doing }
+
+        // Show one job, preferably one that is running a step.
+        let (index, job) = open.find(|(_, job)| job.open_step().is_some()).unwrap_or(first_open);
+        match self.detail(id, index) {
+            Some(detail) => Progress::Running { doing: format!("{count}; {}: {detail}", job.object) },
+            None => Progress::Running { doing: count },
+        }
     }
 }
 
 /// Returns the lowest stage that has a job which has not succeeded yet.
 pub fn present_stage(jobs: &[Job]) -> Option<u32> {
     jobs.iter().find(|job| !job.is_done()).map(|job| job.stage)
+}
+
+/// Describes the first failed job of a command, and counts the others.
+fn describe_failures(id: CommandId, jobs: &[Job]) -> String {
+    let mut failures = jobs.iter().filter_map(|job| match &job.end {
+        Some(Err(why)) => Some(format!("{}: {why}", job.object)),
+        _ => None,
+    });
+
+    let first = failures.next().unwrap_or_default();
+    let more = match failures.count() {
+        0 => String::new(),
+        more => format!(" (and {more} more)"),
+    };
+    format!("{first}{more}; for details, run `ctool job show {id}`")
 }

@@ -7,16 +7,15 @@ use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::state::record::Watchdog;
 
 use super::View;
-use crate::engine::parts::hosts::Stage;
 
 impl View<'_> {
     /// Returns how long the agent should keep feeding the watchdog without a heartbeat acknowledgement.
     pub fn lease(&self, host: &HostId) -> Option<Duration> {
-        self.config
-            .hosts
-            .get(host)
-            .and_then(|host| host.self_protection)
-            .filter(|_| self.leadership.manages())
+        // A manager that only observes must not cause a reset.
+        if !self.leadership.manages() {
+            return None;
+        }
+        self.config.hosts.get(host)?.self_protection
     }
 
     /// Returns the lease that was sent to a host's agent and the watchdog timeout that the agent reported.
@@ -35,9 +34,11 @@ impl View<'_> {
         // confirmed as armed.
         let Watchdog { lease, timeout: watchdog } =
             if self.uses_etcd() { *self.state.watchdogs.get(id)? } else { self.watchdog(id)? };
-        if host.link.is_some_and(|(_, stage)| stage != Stage::Dialling) {
+
+        if host.has_connection() {
             return None;
         }
+
         // A previous manager cannot have acknowledged a heartbeat that was sent after this manager process
         // started.
         let last = if host.last_sign.is_none() { self.leadership.begun() } else { host.last_acknowledged? };

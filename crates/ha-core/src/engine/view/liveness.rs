@@ -22,6 +22,12 @@ pub struct Assessment {
     pub recheck_at: Option<Mono>,
 }
 
+impl Assessment {
+    fn until(liveness: Liveness, recheck_at: Mono) -> Self {
+        Self { liveness, recheck_at: Some(recheck_at) }
+    }
+}
+
 /// How long a host may stay unreached before its silence counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FirstContact {
@@ -38,7 +44,7 @@ impl View<'_> {
     pub fn heartbeat_timeout(&self, id: &HostId, now: Mono) -> Option<Duration> {
         let host = self.hosts.get(id).filter(|host| host.is_up())?;
         let silent = now.since(host.last_sign.unwrap_or(now));
-        (silent >= self.config.settings.detection_time).then_some(silent)
+        if silent >= self.config.settings.detection_time { Some(silent) } else { None }
     }
 
     /// Assesses a host. A connection with a [`Self::heartbeat_timeout`] must be dropped first.
@@ -70,35 +76,44 @@ impl View<'_> {
         Assessment { liveness, recheck_at: Some(recheck_at) }
     }
 
-    /// Assesses a host that is neither connected nor in a lasting state, so that only time decides when it is lost.
+    /// Assesses a host that is neither connected nor in a lasting state, so that only time decides when it is
+    /// lost.
     fn assess_unreachable(&self, id: &HostId, host: &HostEntry, now: Mono) -> Assessment {
-        let until = |liveness, at| Assessment { liveness, recheck_at: Some(at) };
         if let Some(deadline) = host.booting.filter(|deadline| now < *deadline) {
-            return until(Liveness::Booting, deadline);
+            return Assessment::until(Liveness::Booting, deadline);
         }
+
         let not_reached = Liveness::NotReached { kernel_answers: host.refused_since.is_some() };
         match self.first_contact(id, host) {
             FirstContact::AwaitedForever => return Assessment { liveness: not_reached, recheck_at: None },
-            FirstContact::AwaitedUntil(deadline) if now < deadline => return until(not_reached, deadline),
+            FirstContact::AwaitedUntil(deadline) if now < deadline => {
+                return Assessment::until(not_reached, deadline);
+            }
             FirstContact::AwaitedUntil(_) | FirstContact::NotAwaited => {}
         }
+
+        // A host that refuses connections is running, and only its agent is down. It gets `agent_grace` instead
+        // of `detection_time`.
         let Settings { detection_time, agent_grace, heartbeat_interval, .. } = self.config.settings;
-        let sign = host.last_sign.unwrap_or(self.leadership.begun());
+        let last_heard = host.last_sign.unwrap_or(self.leadership.begun());
         let (deadline, waiting, expired) = match host.refused_since {
             Some(since) => (
-                (since + agent_grace).max(sign + detection_time.min(agent_grace)),
+                (since + agent_grace).max(last_heard + detection_time.min(agent_grace)),
                 Liveness::AgentDown,
                 Liveness::GraceExpired(agent_grace),
             ),
-            None => {
-                (sign + detection_time, Liveness::Disconnected, Liveness::DetectionExpired(now.since(sign)))
-            }
+            None => (
+                last_heard + detection_time,
+                Liveness::Disconnected,
+                Liveness::DetectionExpired(now.since(last_heard)),
+            ),
         };
         if now < deadline {
-            return until(waiting, deadline);
+            return Assessment::until(waiting, deadline);
         }
+
         // Other hosts may be lost at the same moment, so the decision to fence comes one heartbeat later.
-        until(expired, now + heartbeat_interval + Duration::from_millis(1))
+        Assessment::until(expired, now + heartbeat_interval + Duration::from_millis(1))
     }
 
     fn first_contact(&self, id: &HostId, host: &HostEntry) -> FirstContact {
@@ -115,13 +130,17 @@ impl View<'_> {
     /// Returns the reason why a host cannot run a query or job step now, if there is one.
     pub fn task_obstacle(&self, id: &HostId) -> Option<String> {
         let Some(host) = self.hosts.get(id) else { return Some(format!("host {id} does not exist")) };
-        match host.agent.as_ref().filter(|_| host.is_up()) {
-            None => Some(format!("{id} is not connected ({})", host.detail)),
-            Some(agent) if agent.version < RUNS_TASKS => {
-                Some(format!("the agent on {id} is too old to run queries and jobs; upgrade and restart it"))
-            }
-            Some(_) => None,
+        let agent = match &host.agent {
+            Some(agent) if host.is_up() => agent,
+            _ => return Some(format!("{id} is not connected ({})", host.detail)),
+        };
+
+        if agent.version < RUNS_TASKS {
+            return Some(format!(
+                "the agent on {id} is too old to run queries and jobs; upgrade and restart it"
+            ));
         }
+        None
     }
 
     /// Like [`Self::task_obstacle`], for a task on a ZFS pool or dataset.

@@ -67,18 +67,17 @@ impl View<'_> {
     /// Locates a group of remote file systems. Mounts on other hosts are ignored as long as the group's own
     /// host can run it.
     fn place_of_shared(&self, group: &Group) -> Place<'_> {
-        let own = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
-        let home_is_up = self.hosts.is_up(&group.home);
-        let others = group.failover.iter().filter(|_| !home_is_up || group.rules.floats);
-        let is_here = |host: &&HostId| {
-            let known =
-                |member: &ResourceId| self.resources.known(member, host).is_some_and(|known| known.is_here());
-            group.members.iter().any(known)
-        };
-        let found = own.into_iter().chain([&group.home]).chain(others).find(is_here);
-        found
-            .and_then(|host| self.hosts.get_key_value(host))
-            .map_or(Place::Nowhere, |(host, _)| Place::On(host))
+        let last_host = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
+        let may_be_away = !self.hosts.is_up(&group.home) || group.rules.floats;
+        let failover_hosts = if may_be_away { group.failover.as_slice() } else { &[] };
+
+        for host in last_host.into_iter().chain([&group.home]).chain(failover_hosts) {
+            let mut states = group.members.iter().filter_map(|member| self.resources.known(member, host));
+            if states.any(StateOnHost::is_here) {
+                return self.hosts.get_key_value(host).map_or(Place::Nowhere, |(host, _)| Place::On(host));
+            }
+        }
+        Place::Nowhere
     }
 
     /// Returns the host of a group, if it is on exactly one.
@@ -96,27 +95,28 @@ impl View<'_> {
         let mut failed = definitions
             .flat_map(|(_, definition)| definition.on.keys().filter(|host| definition.is_broken_on(host)));
         let first = failed.next()?;
-        failed.all(|other| other == first).then(|| first.clone())
+        if failed.all(|other| other == first) { Some(first.clone()) } else { None }
     }
 
-    pub fn phase_of_unmanaged(&self, group: &Group, location: Option<&HostId>) -> Phase {
-        let known = |member: &ResourceId, host: &HostId| self.resources.known(member, host);
-        match location {
-            Some(location) => {
-                let all = group
-                    .members
-                    .iter()
-                    .all(|member| known(member, location).is_some_and(|known| known.is_running()));
-                if all { Phase::Running } else { Phase::Partial }
-            }
-            None => {
-                let stopped =
-                    group.members.iter().filter_map(|member| self.resources.definition_of(member)).all(
-                        |(_, definition)| definition.on.iter().all(|(host, known)| self.is_down(host, known)),
-                    );
-                if stopped { Phase::Stopped } else { Phase::Unknown }
-            }
+    /// Returns the phase of a group on which the manager takes no action now, from its observed state alone.
+    pub fn observed_phase(&self, group: &Group, location: Option<&HostId>) -> Phase {
+        if let Some(host) = location {
+            let is_complete = group.members.iter().all(|member| self.resources.is_running(member, host));
+            return if is_complete { Phase::Running } else { Phase::Partial };
         }
+
+        let definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
+        let mut candidates = definitions.flat_map(|(_, definition)| &definition.on);
+        if candidates.all(|(host, known)| self.is_down(host, known)) {
+            Phase::Stopped
+        } else {
+            Phase::Unknown
+        }
+    }
+
+    /// Returns the last reconciled phase of a group, or `None` if the group does not exist.
+    pub fn phase(&self, group: &GroupId) -> Option<Phase> {
+        self.groups.get(group).map(|entry| entry.phase)
     }
 
     /// Returns true if a resource was reported as not running on a host, or the host is off.
@@ -126,15 +126,14 @@ impl View<'_> {
 
     /// Returns the groups that are or were last seen on a host. Clones are excluded, because they never move.
     pub fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
-        let here = |group: &Group| {
-            group.members.iter().any(|member| {
-                self.resources
-                    .known(member, host)
-                    .is_some_and(|known| known.is_here() || known.is_failed() || known.last_active)
-            })
-        };
-        let groups = self.config.groups.values().filter(|group| group.clone_of.is_none());
-        groups.filter(|group| here(group)).map(|group| group.id.clone()).collect()
+        let mut found = Vec::new();
+        for group in self.config.groups.values().filter(|group| group.clone_of.is_none()) {
+            let mut states = group.members.iter().filter_map(|member| self.resources.known(member, host));
+            if states.any(|known| known.is_here() || known.is_failed() || known.last_active) {
+                found.push(group.id.clone());
+            }
+        }
+        found
     }
 
     /// Returns true if any member of a group may still be on a host. This includes a member whose stop has
@@ -150,9 +149,10 @@ impl View<'_> {
     /// Returns true if all ancestors of a resource are running. Checking only the parent is not enough,
     /// because it may be about to stop for a failure higher up.
     pub fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
-        let parent = |of: &&ResourceId| self.config.resources.get(*of)?.parent.as_ref();
-        std::iter::successors(parent(&member), parent).all(|above| {
-            self.resources.known(above, host).is_some_and(|known| known.is_running() && !known.is_changing())
+        self.with_ancestors(member).skip(1).all(|ancestor| {
+            self.resources
+                .known(ancestor, host)
+                .is_some_and(|known| known.is_running() && !known.is_changing())
         })
     }
 

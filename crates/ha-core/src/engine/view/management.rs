@@ -1,6 +1,6 @@
 //! Which groups and hosts the manager may act on, according to its mode and to the decisions of operators.
 
-use coordinatool_ha_model::command::{Denied, DeniedKind};
+use coordinatool_ha_model::command::{Denial, DeniedKind};
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
@@ -10,12 +10,12 @@ use crate::engine::parts::resources::DefinitionId;
 
 const OBSERVE_MODE_MESSAGE: &str = "The specified command can only be used when running in managed mode.";
 
-pub fn conflict<T>(message: impl Into<String>) -> Result<T, Denied> {
-    Err(Denied { kind: DeniedKind::Conflict, message: message.into() })
+pub fn conflict<T>(message: impl Into<String>) -> Result<T, Denial> {
+    Err(Denial { kind: DeniedKind::Conflict, operation: None, reason: message.into() })
 }
 
-pub fn not_found<T>(message: impl Into<String>) -> Result<T, Denied> {
-    Err(Denied { kind: DeniedKind::NotFound, message: message.into() })
+pub fn not_found<T>(message: impl Into<String>) -> Result<T, Denial> {
+    Err(Denial { kind: DeniedKind::NotFound, operation: None, reason: message.into() })
 }
 
 impl View<'_> {
@@ -24,7 +24,7 @@ impl View<'_> {
         self.leadership.manages() && self.leadership.superseded().is_none() && self.state.went_back.is_none()
     }
 
-    pub fn require_acting(&self) -> Result<(), Denied> {
+    pub fn require_acting(&self) -> Result<(), Denial> {
         if let Some(epoch) = self.leadership.superseded() {
             return conflict(format!(
                 "Another manager has taken over (epoch {epoch}); this manager is only observing."
@@ -38,7 +38,7 @@ impl View<'_> {
         if self.leadership.manages() { Ok(()) } else { conflict(OBSERVE_MODE_MESSAGE) }
     }
 
-    pub fn require_host(&self, id: &HostId) -> Result<(), Denied> {
+    pub fn require_host(&self, id: &HostId) -> Result<(), Denial> {
         if self.config.hosts.contains_key(id) { Ok(()) } else { not_found(format!("Host '{id}' not found.")) }
     }
 
@@ -83,13 +83,17 @@ impl View<'_> {
             return false;
         }
         let Some(group) = self.config.groups.get(group) else { return false };
+
         // Usually no host is in maintenance. Skip the costly lookup of the group's location in that case.
         if self.state.hosts.values().all(|flags| flags.maintenance_until.is_none()) {
             return true;
         }
-        let in_maintenance =
-            |host: &HostId| self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some());
-        !self.members_by_host(group).keys().any(in_maintenance)
+        !self.members_by_host(group).keys().any(|host| self.in_maintenance(host))
+    }
+
+    /// Returns true if a host has announced its shutdown, and has not returned from it.
+    pub fn is_shutting_down(&self, host: &HostId) -> bool {
+        self.hosts.get(host).is_some_and(|host| host.departure.is_some())
     }
 
     /// Returns true if an operator has requested that no group or clone run on a host.
@@ -106,8 +110,7 @@ impl View<'_> {
     /// Returns true if it counts as a failure when this resource stops running on a host. It does not during
     /// a host shutdown, because the service manager unmounts all file systems.
     pub fn should_run(&self, definition: DefinitionId, host: &HostId) -> bool {
-        let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
-        !leaves && self.is_definition_managed(definition)
+        !self.is_shutting_down(host) && self.is_definition_managed(definition)
     }
 
     /// Returns true if an operator has stopped this resource or one of its ancestors, or if it is a dataset that
@@ -117,14 +120,12 @@ impl View<'_> {
             return true;
         }
 
-        let mut at = Some(member.clone());
-        while let Some(name) = at {
-            if self.state.stopped.contains(&name) {
-                return true;
-            }
-            at = self.config.resources.get(&name).and_then(|resource| resource.parent.clone());
-        }
-        false
+        self.with_ancestors(member).any(|resource| self.state.stopped.contains(resource))
+    }
+
+    /// Returns a resource, its parent, and so on up to the root of its group.
+    pub fn with_ancestors<'a>(&'a self, resource: &'a ResourceId) -> impl Iterator<Item = &'a ResourceId> {
+        std::iter::successors(Some(resource), |child| self.config.resources.get(*child)?.parent.as_ref())
     }
 
     pub fn is_stopped_by_operator(&self, group: &Group) -> bool {

@@ -17,7 +17,7 @@ mod leases;
 pub mod liveness;
 pub mod location;
 pub mod management;
-pub mod multi_mount;
+mod multi_mount;
 pub mod placement;
 mod processes;
 pub mod proofs;

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::multi_mount::Disk;
-use coordinatool_ha_model::status::{Alert, AlertKind, Failure};
+use coordinatool_ha_model::status::{AlertKind, Failure};
 
 use super::View;
 
@@ -28,7 +29,7 @@ impl<'a> View<'a> {
         group.is_some_and(|group| group.members.iter().any(|member| self.disk_refusal(member).is_some()))
     }
 
-    pub fn multi_mount_alerts(&self) -> Vec<Alert> {
+    pub fn multi_mount_alerts(&self) -> Vec<DetailedAlert> {
         let mut alerts = self.refusal_alerts();
         alerts.extend(self.unprotected_disk_alerts());
         alerts.extend(self.hostid_alerts());
@@ -37,18 +38,19 @@ impl<'a> View<'a> {
 
     /// These alerts have no command, because `clear` is safe only after the operator has dealt with the other
     /// host.
-    fn refusal_alerts(&self) -> Vec<Alert> {
+    fn refusal_alerts(&self) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         for name in self.state.failures.keys() {
             let Some(refusal) = self.disk_refusal(name) else { continue };
             let Some(resource) = self.config.resources.get(name) else { continue };
-            let text = describe_refusal(name, refusal);
-            alerts.push(Alert::new(AlertKind::DiskInUse, resource.group.as_str(), text, refusal.at));
+            let text = self.why_given_up(name).to_string();
+            let alert = DetailedAlert::new(AlertKind::DiskInUse, resource.group.as_str(), text, refusal.at);
+            alerts.push(alert.with_detail(name.as_str()));
         }
         alerts
     }
 
-    fn unprotected_disk_alerts(&self) -> Vec<Alert> {
+    fn unprotected_disk_alerts(&self) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         for ((group, disk), since) in self.protections.unprotected() {
             // A reload may have replaced the disk, or removed the group's failover hosts.
@@ -56,61 +58,57 @@ impl<'a> View<'a> {
                 continue;
             }
 
-            let remedy = match disk {
-                Disk::Device(device) => format!("stop the target and run `tune2fs -O mmp {device}`"),
-                Disk::Pool(pool) => format!("run `zpool set multihost=on {pool}` on its host"),
+            let (name, remedy) = match disk {
+                Disk::Device(device) => {
+                    (device, format!("stop the target and run `tune2fs -O mmp {device}`"))
+                }
+                Disk::Pool(pool) => (pool, format!("run `zpool set multihost=on {pool}` on its host")),
             };
             let text = format!("{disk} has no multi-mount protection; {remedy}");
-            alerts.push(Alert::new(AlertKind::DiskUnprotected, group.as_str(), text, since.0));
+            let alert = DetailedAlert::new(AlertKind::DiskUnprotected, group.as_str(), text, since.0);
+            alerts.push(alert.with_detail(name));
         }
         alerts
     }
 
-    fn hostid_alerts(&self) -> BTreeSet<Alert> {
+    fn hostid_alerts(&self) -> Vec<DetailedAlert> {
         if self.protections.hostids().is_empty() {
-            return BTreeSet::new();
+            return Vec::new();
         }
 
-        // The set merges the alerts of groups that have the same hosts.
-        let mut alerts = BTreeSet::new();
+        // The map merges the alerts of groups that have the same hosts.
+        let mut alerts = BTreeMap::new();
         for (id, group) in &self.config.groups {
             if self.shared_disks(id).any(|(_, disk)| matches!(disk, Disk::Pool(_))) {
-                alerts.extend(self.hostid_alerts_of(group));
+                alerts
+                    .extend(self.hostid_alerts_of(group).into_iter().map(|alert| (alert.id.clone(), alert)));
             }
         }
-        alerts
+        alerts.into_values().collect()
     }
 
     /// Without a hostid, a host cannot import a protected pool. With the hostid of the pool's user, it imports
     /// the pool without any check (`spa_activity_check_required` in OpenZFS).
-    fn hostid_alerts_of(&self, group: &Group) -> Vec<Alert> {
+    fn hostid_alerts_of(&self, group: &Group) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         let mut owners: BTreeMap<u32, &HostId> = BTreeMap::new();
         for host in group.hosts().collect::<BTreeSet<_>>() {
             let Some(hostid) = self.protections.hostids().get(host) else { continue };
             let owner = *owners.entry(hostid.value).or_insert(host);
-            let text = if hostid.value == 0 {
-                "the host has no hostid, which ZFS needs for multi-mount protection; run `zgenhostid` there"
-                    .to_owned()
+            let since = hostid.since.0;
+
+            if hostid.value == 0 {
+                let text = "the host has no hostid, which ZFS needs for multi-mount protection; run `zgenhostid` there";
+                alerts.push(DetailedAlert::new(AlertKind::DiskUnprotected, host.as_str(), text, since));
             } else if owner != host {
-                format!(
-                    "the host has the same hostid as {owner}, so ZFS lets both import a pool at the same time; \
-                     give it another one with `zgenhostid -f`"
-                )
-            } else {
-                continue;
-            };
-            alerts.push(Alert::new(AlertKind::DiskUnprotected, host.as_str(), text, hostid.since.0));
+                let text = format!(
+                    "the host has the same hostid as {owner}, so ZFS lets both import a pool at the same \
+                     time; give it another one with `zgenhostid -f`"
+                );
+                let alert = DetailedAlert::new(AlertKind::DiskUnprotected, host.as_str(), text, since);
+                alerts.push(alert.with_detail(owner.as_str()));
+            }
         }
         alerts
     }
-}
-
-/// Describes why a resource stays stopped after its disk has refused a start.
-pub fn describe_refusal(resource: &ResourceId, refusal: &Failure) -> String {
-    let Failure { host, what, .. } = refusal;
-    format!(
-        "the disk refused the start of {resource} on {host}: {what}; end that use of the disk, then \
-         run `ctool ha clear {resource}`"
-    )
 }

@@ -72,6 +72,8 @@ impl View<'_> {
     ) -> Vec<Missing> {
         let mut missing = Vec::new();
         let Some(wanted) = self.resources.get(&definition) else { return missing };
+
+        // Several hosts may mount a remote file system at the same time, so only the target needs a proof for it.
         let shared = storage::is_remote(&wanted.spec);
         for (id, other) in self.resources.same_resource(definition) {
             for (host, known) in other.on.iter().filter(|(host, _)| !shared || *host == target) {
@@ -84,10 +86,14 @@ impl View<'_> {
                 });
             }
         }
+
+        // The previous manager may have started the resource on a host that is not a known candidate.
         missing.extend(self.leadership.awaited_by_takeover().cloned().map(Missing::Seal));
         if self.uses_etcd() {
             missing.extend(self.leadership.awaited_by_succession().cloned().map(Missing::Seal));
         }
+
+        // A start on a host that is no candidate would be unknown to the next manager.
         if !wanted.on.contains_key(target) {
             missing.push(Missing::Host(target.clone()));
         }

@@ -73,9 +73,7 @@ impl<'a> View<'a> {
         }
 
         // A running parent is about to be stopped if a resource above it has failed.
-        let chain = std::iter::successors(Some(&parent.spec.id), |name| {
-            self.config.resources.get(*name)?.parent.as_ref()
-        });
+        let chain = self.with_ancestors(&parent.spec.id);
         chain.map(|name| self.need_by_state(name, host)).min().unwrap_or(Need::Unneeded)
     }
 

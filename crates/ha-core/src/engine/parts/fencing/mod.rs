@@ -13,7 +13,9 @@ use coordinatool_ha_model::ids::{CallId, HostId};
 use self::unfencing::Need;
 
 pub use checks::{DeviceCheck, DeviceSlot};
-pub use run::{Attempt, Course, PowerKind, PowerOutcome, PowerRequest, PowerRun, PowerStep, RunConditions};
+pub use run::{
+    Attempt, Course, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep, RunConditions,
+};
 pub use unfencing::Unfencing;
 
 /// The receiver of a fence agent's answer.

@@ -9,6 +9,9 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Verdict};
 use coordinatool_ha_model::ids::{CallId, CommandId, FenceId, HostId};
+use coordinatool_ha_model::reasons::FenceReason;
+use coordinatool_ha_model::state::Event;
+use coordinatool_ha_model::status::PowerStatus;
 
 use super::{Caller, Fencing, RunNumber, Unfencing};
 use crate::power_change::PowerChange;
@@ -53,28 +56,53 @@ impl From<&Verdict> for PowerOutcome {
 impl fmt::Display for PowerOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::On => f.write_str("on"),
-            Self::Off => f.write_str("off"),
+            Self::On => f.write_str(PowerStatus::ON),
+            Self::Off => f.write_str(PowerStatus::OFF),
             Self::Unknown(why) => write!(f, "unknown: {why}"),
             Self::Aborted(why) => f.write_str(why),
         }
     }
 }
 
-/// The reason for a run.
+/// Why a run was started.
+#[derive(Debug, Clone)]
+pub enum PowerReason {
+    /// The reason for a fencing, or for any run that an operator has requested.
+    Fence(FenceReason),
+    ProofNeeded,
+    EarlierAttempt,
+    NoLongerNeededOff,
+    SiteStart,
+    HostJoins,
+}
+
+impl fmt::Display for PowerReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fence(reason) => reason.fmt(f),
+            Self::ProofNeeded => f.write_str("a fresh proof that the host is off is needed"),
+            Self::EarlierAttempt => f.write_str("a previous manager process began a power change"),
+            Self::NoLongerNeededOff => f.write_str("no group needs the fenced host to stay off"),
+            Self::SiteStart => f.write_str("site startup"),
+            Self::HostJoins => f.write_str("the host is joining the cluster"),
+        }
+    }
+}
+
+/// Who has requested a run, and why.
 #[derive(Debug, Clone)]
 pub struct PowerRequest {
     pub kind: PowerKind,
     /// The operator, or `manager`.
     pub by: String,
-    pub why: String,
+    pub reason: PowerReason,
     /// The command that ends with this run.
     pub command: Option<CommandId>,
 }
 
 impl PowerRequest {
-    pub fn by_manager(kind: PowerKind, why: &str) -> Self {
-        Self { kind, by: "manager".to_owned(), why: why.to_owned(), command: None }
+    pub fn by_manager(kind: PowerKind, reason: PowerReason) -> Self {
+        Self { kind, by: Event::BY_MANAGER.to_owned(), reason, command: None }
     }
 }
 
@@ -116,6 +144,12 @@ pub enum PowerStep {
     Verify,
     UnfencingOver,
     Over(Verdict),
+}
+
+impl PowerStep {
+    fn failure(why: &str) -> Self {
+        Self::Over(Verdict::Failed(why.to_owned()))
+    }
 }
 
 /// A run in progress. Its fields are private, because a run leaves [`Fencing`] by value and can return to it.
@@ -232,29 +266,35 @@ impl Fencing {
             Activity::PausedUntil(until) if now < until => return Some(PowerStep::WaitUntil(until)),
             _ => run.activity = Activity::Ready,
         }
+
+        // A manager that may no longer act can still query the power, but must not switch it.
         let switches = run.attempt.intent.is_some();
-        let fail = |why: &str| Some(PowerStep::Over(Verdict::Failed(why.to_owned())));
         if switches && !conditions.acts {
-            return fail("the manager stopped managing the cluster during the attempt");
+            return Some(PowerStep::failure("the manager stopped managing the cluster during the attempt"));
         }
+
         let change = match &mut run.attempt.course {
             Course::Change(change) => change,
             Course::Verify { .. } => return Some(PowerStep::Verify),
             Course::Unfence(unfencing) => {
-                let next = unfencing.step(answer, &mut self.unfencing_needs);
-                return Some(next.map_or(PowerStep::UnfencingOver, |device| {
-                    PowerStep::Call(device, DeviceAction::Unfence)
-                }));
+                return Some(match unfencing.step(answer, &mut self.unfencing_needs) {
+                    Some(device) => PowerStep::Call(device, DeviceAction::Unfence),
+                    None => PowerStep::UnfencingOver,
+                });
             }
         };
+
+        // After a reload, answers of the old devices are no evidence about the new plugs. A query starts again.
         if change.levels() != conditions.levels {
-            // Answers of the old devices are no evidence about the new plugs.
             if switches {
-                return fail("the host's fence devices were reconfigured during the attempt");
+                return Some(PowerStep::failure(
+                    "the host's fence devices were reconfigured during the attempt",
+                ));
             }
             *change = PowerChange::new(conditions.levels, Goal::Status);
             answer = None;
         }
+
         Some(match change.step(now, answer) {
             Step::Call { level, device, action } => {
                 PowerStep::Call(change.called_device(level, device)?.clone(), action)

@@ -35,12 +35,12 @@ impl Unfencing {
 
     /// The errors of all devices that failed.
     pub fn failure(&self) -> Option<String> {
-        (!self.failed.is_empty()).then(|| self.failed.join("; "))
+        if self.failed.is_empty() { None } else { Some(self.failed.join("; ")) }
     }
 
     /// The boot that was unfenced, unless the host's devices have changed since this unfencing began.
     pub fn unfenced_boot(&self, levels: &[FenceLevel]) -> Option<BootId> {
-        self.boot.clone().filter(|_| self.levels == levels)
+        if self.levels == levels { self.boot.clone() } else { None }
     }
 
     /// Takes the answer of the previous device, and returns the next device to call.

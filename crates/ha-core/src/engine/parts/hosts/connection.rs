@@ -61,7 +61,9 @@ impl Hosts {
     pub fn note_connect_error(&mut self, id: &HostId, error: &ConnectError, now: Mono, settings: &Settings) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.unanswered = matches!(error, ConnectError::TimedOut | ConnectError::Unreachable(_));
+
         match error {
+            // The kernel is running, but no agent is listening.
             ConnectError::Refused(_) => {
                 host.rejection = None;
                 host.refused_since.get_or_insert(now);
@@ -71,11 +73,11 @@ impl Hosts {
                 host.refused_since = None;
             }
             ConnectError::Untrusted(why) => {
-                host.rejection = Some(Rejection::Unusable(format!(
-                    "the agent failed authentication or sent an invalid message: {why}"
-                )));
+                let why = format!("the agent failed authentication or sent an invalid message: {why}");
+                host.rejection = Some(Rejection::Unusable(why));
             }
-            // A problem of the manager's own machine is no evidence about the host.
+            // A problem of the manager's own machine is no evidence about the host, so keep its silence below
+            // `detection_time`.
             ConnectError::Local(why) => {
                 host.last_sign = host.last_sign.map(|sign| sign.max(now - settings.detection_time / 2));
                 self.explain(
@@ -136,7 +138,7 @@ impl Hosts {
         stored: Option<Duration>,
     ) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        let previous = host.lease.filter(|_| host.is_in_boot(boot)).or(stored);
+        let previous = if host.is_in_boot(boot) { host.lease.or(stored) } else { stored };
         host.lease = configured.map(|new| previous.unwrap_or(new).max(new));
     }
 

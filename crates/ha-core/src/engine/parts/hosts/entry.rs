@@ -8,6 +8,7 @@ use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_ha_model::config::Host;
 use coordinatool_ha_model::ids::{AgentRun, BootId, CommandId, LinkId};
 use coordinatool_ha_model::protocol::{Isolation, Welcome};
+use coordinatool_ha_model::reasons::FenceReason;
 use coordinatool_ha_model::status::HostState;
 
 use super::Departure;
@@ -114,6 +115,15 @@ impl HostEntry {
         self.agent.as_ref().is_some_and(|agent| agent.boot == *boot)
     }
 
+    pub fn wants_self_protection(&self) -> bool {
+        self.config.as_ref().is_some_and(|host| host.self_protection.is_some())
+    }
+
+    /// Returns true if a connection is established, whether or not its handshake is complete.
+    pub fn has_connection(&self) -> bool {
+        self.link.is_some_and(|(_, stage)| stage != Stage::Dialling)
+    }
+
     /// Returns true if the host has a configured fence device.
     pub fn can_be_fenced(&self) -> bool {
         self.config.as_ref().is_some_and(|host| !host.fencing.is_empty())
@@ -147,7 +157,7 @@ pub struct AgentFacts {
 pub struct MustFence {
     /// The resource definition that cannot be stopped.
     pub definition: DefinitionId,
-    pub why: String,
+    pub reason: FenceReason,
 }
 
 /// The wait for a connected host to go silent after its fence devices reported it as off.

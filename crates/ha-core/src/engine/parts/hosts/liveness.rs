@@ -67,6 +67,8 @@ impl fmt::Display for Liveness {
             Self::ProvenOff(evidence) => write!(f, "{evidence}"),
             Self::ShutDown => f.write_str("shut down cleanly"),
             Self::Rejected(rejection) => write!(f, "{rejection}"),
+
+            // The host is not connected, and not lost yet.
             Self::Booting => f.write_str("powered on; waiting for the agent to respond"),
             Self::NotReached { kernel_answers: false } => {
                 f.write_str("this manager has not reached the host yet")
@@ -75,9 +77,12 @@ impl fmt::Display for Liveness {
                 f.write_str("the host is up, but its agent is not accepting connections")
             }
             Self::Disconnected => f.write_str("not connected"),
+
+            // The host is lost.
             Self::GraceExpired(grace) => {
                 write!(f, "the host is up, but its agent has been down for {} s", grace.as_secs_f64())
             }
+            // `DetailedEvent::silence` reads this text from stored events, so it must not change.
             Self::DetectionExpired(silent) => write!(f, "no response for {:.1} s", silent.as_secs_f64()),
             Self::StillLost => f.write_str("not responding"),
         }

@@ -58,6 +58,11 @@ impl Hosts {
         self.entries.get(id).is_some_and(HostEntry::is_up)
     }
 
+    /// Returns true if the host has a configured fence device.
+    pub fn can_be_fenced(&self, id: &HostId) -> bool {
+        self.entries.get(id).is_some_and(HostEntry::can_be_fenced)
+    }
+
     /// The host of each open connection.
     pub fn links(&self) -> &BTreeMap<LinkId, HostId> {
         &self.links

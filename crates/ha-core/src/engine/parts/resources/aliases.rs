@@ -14,14 +14,30 @@ impl Resources {
     /// Records the parameters that a resource's agent marks as unique. Returns true if they are new. Servers may have different
     /// versions of the agent, and each version counts.
     pub fn learn_unique(&mut self, definition: DefinitionId, names: &[String]) -> bool {
-        let Some(entry) = self.definitions.get(&definition).filter(|_| !names.is_empty()) else {
+        if names.is_empty() {
             return false;
-        };
+        }
+        let Some(entry) = self.definitions.get(&definition) else { return false };
         self.unique.entry(entry.spec.kind.clone()).or_default().insert(names.to_vec())
     }
 
     /// Recomputes [`Definition::aliases`].
     pub fn find_aliases(&mut self) {
+        let pairs = self.alias_pairs();
+        for definition in self.definitions.values_mut() {
+            definition.aliases.clear();
+        }
+
+        for (id, alias) in pairs {
+            if let Some(definition) = self.definitions.get_mut(&id) {
+                definition.aliases.insert(alias);
+            }
+        }
+    }
+
+    /// Returns each pair of aliases, in both orders.
+    fn alias_pairs(&self) -> Vec<(DefinitionId, DefinitionId)> {
+        // Collect the definitions that have the same kind and the same values of its unique parameters.
         let mut alike: BTreeMap<_, Vec<(DefinitionId, &Definition)>> = BTreeMap::new();
         for (id, definition) in
             self.definitions.iter().filter(|(_, definition)| Resource::is_unnamed(&definition.spec))
@@ -33,20 +49,15 @@ impl Resources {
                 }
             }
         }
+
         let mut pairs = Vec::new();
         for set in alike.values() {
             for (id, one) in set {
-                pairs.extend(
-                    set.iter().filter(|(_, other)| are_aliases(one, other)).map(|(other, _)| (*id, *other)),
-                );
+                let aliases = set.iter().filter(|(_, other)| are_aliases(one, other));
+                pairs.extend(aliases.map(|(alias, _)| (*id, *alias)));
             }
         }
-        self.definitions.values_mut().for_each(|definition| definition.aliases.clear());
-        for (id, alias) in pairs {
-            if let Some(definition) = self.definitions.get_mut(&id) {
-                definition.aliases.insert(alias);
-            }
-        }
+        pairs
     }
 }
 

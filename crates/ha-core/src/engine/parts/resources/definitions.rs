@@ -88,25 +88,26 @@ impl Resources {
 
     /// Updates [`Self::retired_processes`].
     pub fn find_retired_processes(&mut self) {
-        // A group's root is not retired just because its commands for the level `stop` have changed.
-        let goes_on = |definition: &Definition| {
-            definition.current
-                || (definition.is_process_root() && self.current.contains_key(&definition.spec.id))
-        };
-        let retired = self
-            .definitions
-            .iter()
-            .filter(|(_, definition)| group_of(&definition.spec).is_some() && !goes_on(definition));
+        let retired = self.definitions.iter().filter(|(_, definition)| self.is_retired_process(definition));
         self.retired_processes = retired.map(|(id, _)| *id).collect();
+    }
+
+    fn is_retired_process(&self, definition: &Definition) -> bool {
+        if definition.current || group_of(&definition.spec).is_none() {
+            return false;
+        }
+        // A group's root is not retired just because its commands for the level `stop` have changed.
+        !(definition.is_process_root() && self.current.contains_key(&definition.spec.id))
     }
 
     /// Returns the id of a definition, and creates the definition if it is new.
     fn define(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity) -> DefinitionId {
-        let is_equal =
-            |id: &DefinitionId| self.definitions.get(id).is_some_and(|definition| definition.spec == *spec);
-        if let Some(id) = self.named(&spec.id).find(is_equal) {
+        let existing =
+            self.named(&spec.id).find(|id| self.definitions.get(id).is_some_and(|known| known.spec == *spec));
+        if let Some(id) = existing {
             return id;
         }
+
         self.last_definition += 1;
         let id = DefinitionId(self.last_definition);
         let definition = Definition {
@@ -120,6 +121,7 @@ impl Resources {
             on: BTreeMap::new(),
             wanted_since: None,
         };
+
         self.definitions.insert(id, definition);
         self.by_name.entry(spec.id.clone()).or_default().insert(id);
         self.by_identity.entry(identity.clone()).or_default().insert(id);

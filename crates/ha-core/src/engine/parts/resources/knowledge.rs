@@ -9,6 +9,9 @@ use coordinatool_ha_model::ocf::{Monitored, Recovery};
 use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 
+/// After this many failed stops of a resource on a host, the manager sends no further stop.
+pub const MAX_FAILED_STOPS: u32 = 2;
+
 /// Identifies one definition of a resource. Changing a resource's parameters creates a new definition. The
 /// old one is kept until it is proven stopped on every host where it may be active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -196,12 +199,15 @@ impl Definition {
     /// Returns true if the resource was active on a host and has failed. It must be stopped there before it
     /// starts anywhere.
     pub fn is_broken_on(&self, host: &HostId) -> bool {
+        let Some(known) = self.on.get(host) else { return false };
+
         // Wait for the probes on other hosts, because the resource may have been moved manually.
-        let is_being_probed =
-            || self.on.values().any(|known| known.state == KnownState::Unknown && known.pending.is_some());
-        self.on.get(host).is_some_and(|known| {
-            (known.is_failed() && known.last_active) || (known.has_died() && !is_being_probed())
-        })
+        (known.is_failed() && known.last_active) || (known.has_died() && !self.is_being_probed())
+    }
+
+    /// Returns true if the state on some host is unknown, and an operation that will show it is pending.
+    pub fn is_being_probed(&self) -> bool {
+        self.on.values().any(|known| known.state == KnownState::Unknown && known.pending.is_some())
     }
 
     /// Returns the hosts on which the resource is running, starting or stopping.

@@ -14,7 +14,7 @@ use std::ops::Deref;
 use coordinatool_ha_model::ids::{HostId, Identity, OrderId, ResourceId, StorageName};
 use rustc_hash::FxHashMap;
 
-pub use knowledge::{Definition, DefinitionId, KnownState, StateOnHost};
+pub use knowledge::{Definition, DefinitionId, KnownState, MAX_FAILED_STOPS, StateOnHost};
 pub use observations::Observation;
 
 /// Every definition that is configured or may still be active. Dereferences to their map for reading.
@@ -55,6 +55,11 @@ impl Resources {
         self.known_on(*self.current.get(resource)?, host)
     }
 
+    /// Returns true if a configured resource was last reported as running on a host.
+    pub fn is_running(&self, resource: &ResourceId, host: &HostId) -> bool {
+        self.known(resource, host).is_some_and(StateOnHost::is_running)
+    }
+
     /// The state of a definition on a host.
     pub fn known_on(&self, definition: DefinitionId, host: &HostId) -> Option<&StateOnHost> {
         self.definitions.get(&definition)?.on.get(host).map(Box::as_ref)
@@ -92,19 +97,31 @@ impl Resources {
     ) -> impl Iterator<Item = (&DefinitionId, &Definition)> {
         let wanted = self.definitions.get(&definition);
         let named = wanted.and_then(|wanted| self.by_name.get(&wanted.spec.id));
-        let same = wanted.and_then(|wanted| self.by_identity.get(&wanted.identity));
-        let same = same.filter(|_| wanted.is_some_and(|wanted| !wanted.scoped));
-        let is_listed = move |id: &DefinitionId| same.map_or(*id == definition, |same| same.contains(id));
-        let itself = self.definitions.get_key_value(&definition).filter(|_| same.is_none());
-        let is_old = move |id: &DefinitionId| {
-            named.is_some_and(|named| named.contains(id))
-                && self.definitions.get(id).is_some_and(|other| !other.current)
-        };
-        let old = named.into_iter().flatten().filter(move |id| !is_listed(id) && is_old(id));
+
+        // First the definitions with the same identity, which include this one. With a scoped storage name,
+        // an equal identity may be another device, so only the definition itself counts.
+        let unscoped = wanted.filter(|wanted| !wanted.scoped);
+        let same = unscoped.and_then(|wanted| self.by_identity.get(&wanted.identity));
+        let itself = if same.is_none() { self.definitions.get_key_value(&definition) } else { None };
+
+        // Then the removed definitions with the same name, unless they are listed already.
+        let older = named.into_iter().flatten().filter(move |id| {
+            let is_listed = same.map_or(**id == definition, |same| same.contains(id));
+            !is_listed && self.is_removed_among(named, **id)
+        });
+
+        // Last, the definitions that are linked by their unique parameters or their storage.
         let linked = wanted.into_iter().flat_map(|wanted| wanted.aliases.union(&wanted.same_storage));
-        let linked = linked.filter(move |id| !is_old(id));
-        let others = same.into_iter().flatten().chain(old).chain(linked);
+        let linked = linked.filter(move |id| !self.is_removed_among(named, **id));
+
+        let others = same.into_iter().flatten().chain(older).chain(linked);
         itself.into_iter().chain(others.filter_map(|id| self.definitions.get_key_value(id)))
+    }
+
+    /// Returns true if a definition is in `set`, and is no longer configured.
+    fn is_removed_among(&self, set: Option<&BTreeSet<DefinitionId>>, id: DefinitionId) -> bool {
+        set.is_some_and(|set| set.contains(&id))
+            && self.definitions.get(&id).is_some_and(|other| !other.current)
     }
 
     /// The host on which a configured resource runs, with no start or stop pending.

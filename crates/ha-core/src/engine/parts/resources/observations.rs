@@ -80,6 +80,7 @@ impl Resources {
     ) {
         let Observation { state, requested_at, comment } = observation;
         let Some(known) = self.known_mut(definition, host) else { return };
+
         if known.state != state {
             known.state = state;
             known.since = now.wall;
@@ -89,7 +90,9 @@ impl Resources {
         }
         known.requested_at = requested_at;
         known.received_at = now.mono;
+
         match state {
+            // From now on, only a successful stop can show that the resource is inactive on this host.
             KnownState::Running { .. } => {
                 known.last_active = true;
                 known.unstopped = true;
@@ -100,6 +103,7 @@ impl Resources {
             KnownState::Stopped | KnownState::NotInstalled => {
                 known.not_running_reports += 1;
                 known.last_active = false;
+                // Failed stops keep counting toward fencing until the resource is proven stopped.
                 if !known.unstopped {
                     known.failed_stops = 0;
                 }
@@ -112,7 +116,7 @@ impl Resources {
     pub fn await_probe(&mut self, sent: &PendingOperation, reason: &str, now: Wall) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.state = KnownState::Unknown;
-        known.comment = (!reason.is_empty()).then(|| Arc::from(reason));
+        known.comment = if reason.is_empty() { None } else { Some(Arc::from(reason)) };
         known.since = now;
     }
 
