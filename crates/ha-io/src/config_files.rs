@@ -49,13 +49,18 @@ pub fn load_with(text: &str, config: &Path, files: &[File]) -> Result<Loaded, Ve
 /// Fails on the first unreadable file. Skipping it would make its targets appear to be removed from the
 /// configuration.
 pub fn further(config: &Path) -> Result<Vec<File>, Problem> {
-    let problem =
-        |path: &Path, error: io::Error| Problem::of_file(&path.display().to_string(), error.to_string());
-    let paths = paths(config).map_err(|error| problem(&directory(config), error))?;
-    let file = |path: &PathBuf| {
-        Ok(File { name: path.display().to_string(), text: text(path).map_err(|error| problem(path, error))? })
-    };
-    paths.iter().map(file).collect()
+    let paths = paths(config).map_err(|error| problem(&directory(config), &error))?;
+
+    let mut files = Vec::new();
+    for path in paths {
+        let text = read_text(&path).map_err(|error| problem(&path, &error))?;
+        files.push(File { name: path.display().to_string(), text });
+    }
+    Ok(files)
+}
+
+fn problem(path: &Path, error: &io::Error) -> Problem {
+    Problem::of_file(&path.display().to_string(), error.to_string())
 }
 
 /// Lists the files in `ha.d`, sorted by name.
@@ -73,14 +78,17 @@ fn list(config: &Path, suffix: &str) -> io::Result<Vec<PathBuf>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
+
     let mut paths = Vec::new();
     for entry in entries {
         let entry = entry?;
         let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
-        paths.extend(
-            Some(entry.path()).filter(|path| !is_hidden && path.extension() == Some(suffix.as_ref())),
-        );
+        let path = entry.path();
+        if !is_hidden && path.extension() == Some(suffix.as_ref()) {
+            paths.push(path);
+        }
     }
+
     if paths.len() > MAX_FILES {
         return Err(io::Error::other(format!("the directory has more than {MAX_FILES} configuration files")));
     }
@@ -88,7 +96,7 @@ fn list(config: &Path, suffix: &str) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-fn text(path: &Path) -> io::Result<String> {
+fn read_text(path: &Path) -> io::Result<String> {
     // Opening a FIFO would block forever.
     if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::other("not a regular file"));

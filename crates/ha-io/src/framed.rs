@@ -30,12 +30,14 @@ pub async fn read<M: DeserializeOwned>(
     let mut decoder = Decoder::default();
     // The buffer is small, because a manager has one per server and most messages are short.
     let mut bytes = vec![0; READ_BUFFER_BYTES];
-    let mut partial = false;
+    let mut is_within_frame = false;
+
     loop {
         let read = from.read(&mut bytes).await?;
         if read == 0 {
-            return if partial { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) };
+            return if is_within_frame { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) };
         }
+
         decoder.push(&bytes[..read]);
         let invalid_data = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         while let Some(message) = decoder.pop().map_err(invalid_data)? {
@@ -43,7 +45,7 @@ pub async fn read<M: DeserializeOwned>(
                 return Ok(());
             }
         }
-        partial = !decoder.is_empty();
+        is_within_frame = !decoder.is_empty();
     }
 }
 

@@ -1,11 +1,11 @@
-//! I/O that the HA manager, the agent, the command line and the web UI share: configuration files, framed
-//! connections and notifications.
+//! I/O that the HA manager, the agent and the command line share: configuration files and framed connections.
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
+
+#![warn(unreachable_pub)]
 
 pub mod config_files;
 pub mod framed;
-pub mod notify;
-pub mod process_tree;
-pub mod secret_file;
+
+pub use coordinatool_notify::{self as notify, process_tree, secret_file};

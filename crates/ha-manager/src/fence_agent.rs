@@ -162,7 +162,7 @@ impl Agent<'_> {
             max_output_bytes,
             changes_state,
         };
-        process_tree::run(program, self.timeout).await
+        process_tree::run(program, self.timeout).await.map_err(|error| error.to_string())
     }
 
     async fn act(&self, action: &str) -> DeviceAnswer {

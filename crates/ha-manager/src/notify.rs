@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_ha_io::notify::{Origin, Receiver};
 use coordinatool_ha_model::config::Notify;
+use coordinatool_notify::{Origin, Receiver};
 use coordinatool_system::clock::Clock;
 
 use super::handle::{EventFilter, Manager, Stopping};

@@ -57,7 +57,7 @@ pub async fn identify(
             guid_of_ipmitool(&run.output.text()).map_or(DeviceAnswer::Unsupported, DeviceAnswer::Uuid)
         }
         Ok(run) => DeviceAnswer::Failed(failure(&run, values)),
-        Err(reason) => DeviceAnswer::Failed(reason),
+        Err(error) => DeviceAnswer::Failed(error.to_string()),
     }
 }
 

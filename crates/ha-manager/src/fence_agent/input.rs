@@ -109,7 +109,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::time::Duration;
 
-    use coordinatool_ha_io::secret_file::MAX_SECRET_BYTES;
+    use coordinatool_ha_io::secret_file::{MAX_SECRET_BYTES, SecretFileError};
     use coordinatool_ha_model::config::Secret;
     use coordinatool_system::program::Keep;
 
@@ -236,17 +236,18 @@ mod tests {
         }
         fs::write(&path, b"\xff\xfe").unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
-        assert!(read_secret(&path).is_err_and(|reason| reason.contains("UTF-8")));
-        assert!(read_secret(directory.path()).is_err_and(|reason| reason.contains("regular file")));
-        assert!(
-            read_secret(&directory.path().join("none")).is_err_and(|reason| reason.contains("No such file"))
-        );
+        assert!(matches!(read_secret(&path), Err(SecretFileError::NotUtf8)));
+        assert!(matches!(read_secret(directory.path()), Err(SecretFileError::NotRegular)));
+        assert!(matches!(
+            read_secret(&directory.path().join("none")),
+            Err(SecretFileError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound
+        ));
         let pipe = directory.path().join("pipe");
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, 0o600.into(), 0).unwrap();
-        assert!(read_secret(&pipe).is_err_and(|reason| reason.contains("regular file")));
+        assert!(matches!(read_secret(&pipe), Err(SecretFileError::NotRegular)));
         if rustix::process::geteuid().is_root() {
             std::os::unix::fs::chown(&path, Some(1234), None).unwrap();
-            assert!(read_secret(&path).is_err_and(|reason| reason.contains("belongs to user 1234")));
+            assert!(matches!(read_secret(&path), Err(SecretFileError::WrongOwner { uid: 1234 })));
         }
     }
 }

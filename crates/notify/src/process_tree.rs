@@ -2,12 +2,12 @@
 //! caller is killed.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinatool_system::program;
-use coordinatool_system::program::{Keep, Output, Run, Running};
+use coordinatool_system::program::{Keep, Output, Run, RunError, Running};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::Command;
 
@@ -19,6 +19,18 @@ const CALL_VARIABLE: &str = "COORDINATOOL_FENCE_CALL";
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// The paths of coreutils' `timeout`, which kills the program if the caller is killed first.
 const TIMEOUT_PROGRAMS: [&str; 2] = ["/usr/bin/timeout", "/bin/timeout"];
+/// These variables from systemd are meant for the caller only.
+const SYSTEMD_VARIABLES: [&str; 6] =
+    ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"];
+
+/// The reason why a program has no exit status.
+#[derive(Debug, thiserror::Error)]
+pub enum ProcessError {
+    #[error("cannot run {}: {source}", path.display())]
+    Start { path: PathBuf, source: RunError },
+    #[error("cannot wait for {}: {source}", path.display())]
+    Wait { path: PathBuf, source: RunError },
+}
 
 /// The program to run, with its inputs.
 pub struct Program<'a> {
@@ -40,49 +52,54 @@ pub struct Program<'a> {
 ///
 /// `limit` matters only if the caller is killed: the program is then killed at most two seconds after the
 /// limit. Fails if the program cannot be run.
-pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, String> {
-    let Program { path, arguments, environment, input, max_output_bytes, changes_state } = program;
+pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, ProcessError> {
     let call = next_call();
-    let mut command = command(path, limit);
-    command
-        .args(arguments)
-        .current_dir("/")
-        .envs(environment.iter().map(|(name, value)| (name, value)))
-        .env("LANG", "C")
-        .env("LC_ALL", "C")
-        .env(CALL_VARIABLE, &call)
-        .process_group(0);
-    // These variables from systemd are meant for the caller only.
-    for ours in
-        ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"]
-    {
-        command.env_remove(ours);
-    }
-    let mut child = Running::start(&mut command, &input)
-        .map_err(|error| format!("cannot run {}: {error}", path.display()))?;
+    let mut child = Running::start(&mut command(&program, limit, &call), &program.input)
+        .map_err(|source| ProcessError::Start { path: program.path.to_owned(), source })?;
     let mut tree = ProcessTree { group: child.id(), call: Some(call) };
-    let mut output = Output::new(Keep::Last(max_output_bytes));
-    let mut errors = Output::new(Keep::Last(max_output_bytes));
-    let status = {
-        let pump = child.communicate(&mut output, &mut errors);
-        tokio::pin!(pump);
-        let (status, closed) = tokio::select! {
+
+    let mut output = Output::new(Keep::Last(program.max_output_bytes));
+    let mut errors = Output::new(Keep::Last(program.max_output_bytes));
+    let (status, are_pipes_closed) = {
+        let communication = child.communicate(&mut output, &mut errors);
+        tokio::pin!(communication);
+        tokio::select! {
             status = child.wait() => {
+                // Children that outlive the program would keep the pipes open.
                 tree.kill_group();
-                (status, tokio::time::timeout(DRAIN_TIMEOUT, &mut pump).await.is_ok())
+                (status, tokio::time::timeout(DRAIN_TIMEOUT, &mut communication).await.is_ok())
             }
-            _ = &mut pump => (child.wait().await, true),
-        };
-        if closed && !changes_state {
-            // No process holds the pipes open, so skip the search for escaped children.
-            tree.call = None;
+            _ = &mut communication => (child.wait().await, true),
         }
-        status.map_err(|error| format!("cannot wait for {}: {error}", path.display()))?
     };
+
+    // No process holds the pipes open, so skip the search for escaped children.
+    if are_pipes_closed && !program.changes_state {
+        tree.call = None;
+    }
+
+    let status = status.map_err(|source| ProcessError::Wait { path: program.path.to_owned(), source })?;
     Ok(Run { status, output, errors })
 }
 
-fn command(path: &Path, limit: Duration) -> Command {
+/// Builds the command, in its own process group and marked with the id `call`.
+fn command(program: &Program<'_>, limit: Duration, call: &str) -> Command {
+    let mut command = command_under_timeout(program.path, limit);
+    command
+        .args(program.arguments)
+        .current_dir("/")
+        .envs(program.environment.iter().map(|(name, value)| (name, value)))
+        .env("LANG", "C")
+        .env("LC_ALL", "C")
+        .env(CALL_VARIABLE, call)
+        .process_group(0);
+    for name in SYSTEMD_VARIABLES {
+        command.env_remove(name);
+    }
+    command
+}
+
+fn command_under_timeout(path: &Path, limit: Duration) -> Command {
     match TIMEOUT_PROGRAMS.into_iter().find(|backstop| Path::new(backstop).exists()) {
         Some(backstop) => {
             let mut command = program::command(backstop);

@@ -1,18 +1,22 @@
 //! Formats a notification as an email, or as an Alertmanager webhook payload.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coordinatool_ha_model::config::Topic;
-use coordinatool_ha_model::notices::Message;
+use coordinatool_ha_model::notices::{Happening, Message};
 use coordinatool_ha_model::status::{Alert, Severity};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::Origin;
+
+const MAX_SUBJECT_CHARS: usize = 120;
+const MAX_MAIL_LINE_BYTES: usize = 900;
+/// The end time that Alertmanager gives an alert that is still firing.
+const NEVER: &str = "0001-01-01T00:00:00Z";
 
 fn severity_name(severity: Severity) -> &'static str {
     match severity {
@@ -24,20 +28,20 @@ fn severity_name(severity: Severity) -> &'static str {
 /// Returns a one-line summary: the most urgent item, and the number of other items.
 fn subject(message: &Message) -> String {
     let count = message.alerts.len() + message.happened.len() + message.more;
-    let (summary, left) = match (message.alerts.first(), message.happened.first(), message.over.first()) {
+    let (summary, others) = match (message.alerts.first(), message.happened.first(), message.over.first()) {
         (Some(alert), ..) => {
             (format!("{}: {}: {}", severity_name(alert.severity), alert.object, alert.text), count - 1)
         }
-        (None, Some(happening), _) => (format!("{} {}", happening.object, happening.text), count - 1),
+        (None, Some(event), _) => (format!("{} {}", event.object, event.text), count - 1),
         (None, None, Some(alert)) => {
             (format!("resolved: {}: {}", alert.object, alert.text), message.over.len() - 1)
         }
         (None, None, None) => (String::new(), 0),
     };
-    const MAX_SUBJECT_CHARS: usize = 120;
+
     let short: String =
         summary.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_SUBJECT_CHARS).collect();
-    let more = if left > 0 { format!(" (+{left})") } else { String::new() };
+    let more = if others > 0 { format!(" (+{others})") } else { String::new() };
     format!("[{}] {short}{more}", message.cluster)
 }
 
@@ -47,30 +51,33 @@ fn local_time(at: i64) -> String {
 }
 
 fn body(message: &Message, origin: &Origin) -> String {
-    let mut out = String::new();
-    // Writing to a String does not fail.
-    let mut line = |text: String| {
-        let _ = writeln!(out, "{}", text.replace(|c: char| c.is_control(), " "));
-    };
-    let alert = |alert: &Alert| format!("{} {}: {}", severity_name(alert.severity), alert.object, alert.text);
-    for new in &message.alerts {
-        line(format!("{}  {}", local_time(new.since), alert(new)));
-        if let Some(command) = &new.command {
-            line(format!("    suggested command: {command}"));
+    let mut lines = Vec::new();
+    for alert in &message.alerts {
+        lines.push(format!("{}  {}", local_time(alert.since), alert_line(alert)));
+        if let Some(command) = &alert.command {
+            lines.push(format!("    suggested command: {command}"));
         }
     }
-    for happening in &message.happened {
-        line(format!("{}  {} {}", local_time(happening.at), happening.object, happening.text));
+
+    for event in &message.happened {
+        lines.push(format!("{}  {} {}", local_time(event.at), event.object, event.text));
     }
     if message.more > 0 {
-        line(format!("and {} more; to list them, run: ctool ha events", message.more));
+        lines.push(format!("and {} more; to list them, run: ctool ha events", message.more));
     }
-    for over in &message.over {
-        line(format!("resolved: {}", alert(over)));
+
+    for alert in &message.over {
+        lines.push(format!("resolved: {}", alert_line(alert)));
     }
-    line(String::new());
-    line(origin.footer.clone());
-    out
+    lines.push(String::new());
+    lines.push(origin.footer.clone());
+
+    // Texts can come from agents, so they must not be able to add lines.
+    lines.iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
+}
+
+fn alert_line(alert: &Alert) -> String {
+    format!("{} {}: {}", severity_name(alert.severity), alert.object, alert.text)
 }
 
 /// Encodes a header value. Text that is not ASCII becomes RFC 2047 encoded words that are short enough for
@@ -86,17 +93,17 @@ fn header(text: &str) -> String {
 
 /// Formats an email for `sendmail -t`. The body is base64-encoded if it has overlong lines or non-ASCII
 /// characters.
-pub fn mail(message: &Message, origin: &Origin, to: &[String], from: Option<&str>) -> String {
-    const MAX_LINE_BYTES: usize = 900;
+pub(crate) fn mail(message: &Message, origin: &Origin, to: &[String], from: Option<&str>) -> String {
     let body = body(message, origin);
-    let plain = body.is_ascii() && body.lines().all(|line| line.len() <= MAX_LINE_BYTES);
-    let (encoding, body) = if plain {
+    let is_plain = body.is_ascii() && body.lines().all(|line| line.len() <= MAX_MAIL_LINE_BYTES);
+    let (encoding, body) = if is_plain {
         ("7bit", body)
     } else {
         let encoded = STANDARD.encode(body);
         let lines = encoded.as_bytes().chunks(76).map(String::from_utf8_lossy);
         ("base64", lines.fold(String::new(), |all, line| all + &line + "\n"))
     };
+
     let from = from.map(|from| format!("From: {from}\n")).unwrap_or_default();
     format!(
         "{from}To: {}\nSubject: {}\nAuto-Submitted: auto-generated\nMIME-Version: 1.0\n\
@@ -108,57 +115,31 @@ pub fn mail(message: &Message, origin: &Origin, to: &[String], from: Option<&str
 
 /// Formats the JSON that Alertmanager posts to webhook receivers (version 4; see its `webhook_config`).
 /// One-time events, such as a failover, have the same start and end time.
-pub fn webhook(message: &Message, origin: &Origin) -> String {
-    let time = |at: i64| Timestamp::from_nanosecond(at.into()).unwrap_or_default().to_string();
-    const NEVER: &str = "0001-01-01T00:00:00Z";
-    let one = |name: &str, severity: &str, object: &str, text: &str, command: Option<&String>| {
-        let mut annotations = json!({"summary": format!("{object}: {text}")});
-        if let Some(command) = command {
-            annotations["command"] = command.as_str().into();
-        }
-        let identity = crc32fast::hash(format!("{name}\0{severity}\0{object}\0{text}").as_bytes());
-        json!({
-            "labels": {"alertname": name, "severity": severity, "object": object, "cluster": message.cluster},
-            "annotations": annotations,
-            "generatorURL": "",
-            "fingerprint": format!("{identity:016x}"),
-        })
-    };
-    let dated = |mut value: Value, status: &str, from: String, to: String| {
-        value["status"] = status.into();
-        value["startsAt"] = from.into();
-        value["endsAt"] = to.into();
-        value
-    };
-    let alert = |alert: &Alert, status: &str, to: String| {
-        let value = one(
-            origin.alert_name,
-            severity_name(alert.severity),
-            &alert.object,
-            &alert.text,
-            alert.command.as_ref(),
-        );
-        dated(value, status, time(alert.since), to)
-    };
-    let now = Timestamp::now().to_string();
-    let mut alerts: Vec<Value> =
-        message.alerts.iter().map(|new| alert(new, "firing", NEVER.to_owned())).collect();
-    for happening in &message.happened {
-        let name = if happening.topic == Topic::Fencing { "Fencing" } else { "Failover" };
-        let value = one(name, "warning", &happening.object, &happening.text, None);
-        alerts.push(dated(value, "firing", time(happening.at), time(happening.at)));
+pub(crate) fn webhook(message: &Message, origin: &Origin) -> String {
+    let mut alerts = Vec::new();
+    for alert in &message.alerts {
+        alerts.push(WebhookAlert::of_alert(alert, origin).to_json(&message.cluster, "firing", NEVER));
     }
+    for event in &message.happened {
+        alerts.push(WebhookAlert::of_event(event).to_json(&message.cluster, "firing", &utc_time(event.at)));
+    }
+
+    // The whole message counts as resolved only if nothing in it is firing.
     let status = if alerts.is_empty() { "resolved" } else { "firing" };
-    alerts.extend(message.over.iter().map(|over| alert(over, "resolved", now.clone())));
-    let common = json!({"cluster": message.cluster});
+    let now = Timestamp::now().to_string();
+    for alert in &message.over {
+        alerts.push(WebhookAlert::of_alert(alert, origin).to_json(&message.cluster, "resolved", &now));
+    }
+
+    let common_labels = json!({"cluster": message.cluster});
     json!({
         "version": "4",
         "receiver": "coordinatool",
         "status": status,
         "groupKey": format!("coordinatool:{}", message.cluster),
         "truncatedAlerts": message.more,
-        "groupLabels": common,
-        "commonLabels": common,
+        "groupLabels": common_labels,
+        "commonLabels": common_labels,
         "commonAnnotations": {"summary": subject(message)},
         "externalURL": origin.url,
         "alerts": alerts,
@@ -166,8 +147,73 @@ pub fn webhook(message: &Message, origin: &Origin) -> String {
     .to_string()
 }
 
+/// An element of `alerts` in a webhook payload.
+struct WebhookAlert<'a> {
+    name: &'a str,
+    severity: Severity,
+    object: &'a str,
+    text: &'a str,
+    command: Option<&'a str>,
+    /// In nanoseconds since the Unix epoch.
+    started_at: i64,
+}
+
+impl<'a> WebhookAlert<'a> {
+    fn of_alert(alert: &'a Alert, origin: &Origin) -> Self {
+        Self {
+            name: origin.alert_name,
+            severity: alert.severity,
+            object: &alert.object,
+            text: &alert.text,
+            command: alert.command.as_deref(),
+            started_at: alert.since,
+        }
+    }
+
+    fn of_event(event: &'a Happening) -> Self {
+        Self {
+            name: if event.topic == Topic::Fencing { "Fencing" } else { "Failover" },
+            severity: Severity::Warning,
+            object: &event.object,
+            text: &event.text,
+            command: None,
+            started_at: event.at,
+        }
+    }
+
+    fn to_json(&self, cluster: &str, status: &str, ends_at: &str) -> Value {
+        let Self { name, object, text, .. } = self;
+        let severity = severity_name(self.severity);
+        let fingerprint = crc32fast::hash(format!("{name}\0{severity}\0{object}\0{text}").as_bytes());
+
+        let mut annotations = json!({"summary": format!("{object}: {text}")});
+        if let Some(command) = self.command {
+            annotations["command"] = command.into();
+        }
+
+        json!({
+            "labels": {"alertname": name, "severity": severity, "object": object, "cluster": cluster},
+            "annotations": annotations,
+            "generatorURL": "",
+            "fingerprint": format!("{fingerprint:016x}"),
+            "status": status,
+            "startsAt": utc_time(self.started_at),
+            "endsAt": ends_at,
+        })
+    }
+}
+
+fn utc_time(nanoseconds: i64) -> String {
+    Timestamp::from_nanosecond(nanoseconds.into()).unwrap_or_default().to_string()
+}
+
 /// Returns a curl configuration (`-K`) that posts `json` to `url`.
-pub fn request(url: &str, authorization: Option<&str>, json: &str, timeout: Duration) -> String {
+pub(crate) fn curl_configuration(
+    url: &str,
+    authorization: Option<&str>,
+    json: &str,
+    timeout: Duration,
+) -> String {
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let mut lines = format!(
         "url = {}\nheader = \"Content-Type: application/json\"\ndata-raw = {}\nmax-time = {}\n\
@@ -184,7 +230,6 @@ pub fn request(url: &str, authorization: Option<&str>, json: &str, timeout: Dura
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_ha_model::notices::Happening;
     use coordinatool_ha_model::status::AlertKind;
 
     use super::*;
@@ -198,7 +243,7 @@ mod tests {
             since: 1_000_000_000,
             kind: AlertKind::FenceDeviceDistrusted,
         };
-        let happening = Happening {
+        let event = Happening {
             topic: Topic::Fencing,
             object: "oss1".into(),
             text: "powered off: it is".into(),
@@ -208,7 +253,7 @@ mod tests {
             cluster: "lab".to_owned(),
             alerts: vec![alert("oss1")],
             over: vec![alert("oss2")],
-            happened: vec![happening],
+            happened: vec![event],
             more: 0,
         }
     }
@@ -255,7 +300,12 @@ mod tests {
 
     #[test]
     fn the_curl_configuration_is_escaped() {
-        let request = request("http://x/{a}", Some("Bearer \"s"), "{\"a\":\"\\n\"}", Duration::from_secs(30));
+        let request = curl_configuration(
+            "http://x/{a}",
+            Some("Bearer \"s"),
+            "{\"a\":\"\\n\"}",
+            Duration::from_secs(30),
+        );
         assert!(request.contains("\ndata-raw = \"{\\\"a\\\":\\\"\\\\n\\\"}\"\n"), "{request}");
         assert!(request.ends_with("\nheader = \"Authorization: Bearer \\\"s\"\n"), "{request}");
     }

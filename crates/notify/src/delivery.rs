@@ -1,0 +1,102 @@
+//! Runs the program that delivers one notification: `sendmail`, `curl` or the site's own.
+
+use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::time::Duration;
+
+use coordinatool_ha_model::config::{NotifyWay, Parameter};
+use coordinatool_ha_model::notices::Message;
+use tokio::task::JoinError;
+
+use crate::process_tree::{self, ProcessError, Program};
+use crate::secret_file::{SecretFileError, read_secret};
+use crate::{Origin, text};
+
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of bytes that are kept from the end of a delivery program's output.
+const MAX_OUTPUT_BYTES: usize = 4096;
+const CURL: &str = "/usr/bin/curl";
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DeliveryError {
+    #[error("{file}: {source}")]
+    SecretFile { file: String, source: SecretFileError },
+    #[error(transparent)]
+    Process(#[from] ProcessError),
+    #[error("{program} timed out after {} s", DELIVERY_TIMEOUT.as_secs())]
+    TimedOut { program: String },
+    #[error("{program} failed (exit code {code}): {last_line}")]
+    Failed { program: String, code: i32, last_line: String },
+    #[error("{program} was killed (signal {signal}): {last_line}")]
+    Killed { program: String, signal: i32, last_line: String },
+    #[error(transparent)]
+    Task(#[from] JoinError),
+}
+
+pub(crate) async fn deliver(way: NotifyWay, message: Message, origin: Origin) -> Result<(), DeliveryError> {
+    match way {
+        NotifyWay::Mail { to, from, sendmail } => {
+            run(&sendmail, &["-t", "-i"], text::mail(&message, &origin, &to, from.as_deref())).await
+        }
+        NotifyWay::Webhook { url, authorization } => {
+            let url = resolve_secret(url).await?;
+            let authorization = match authorization {
+                Some(parameter) => Some(resolve_secret(parameter).await?),
+                None => None,
+            };
+
+            // Pass the URL and the credentials on standard input, to keep them out of the process list.
+            let json = text::webhook(&message, &origin);
+            let configuration =
+                text::curl_configuration(&url, authorization.as_deref(), &json, DELIVERY_TIMEOUT / 2);
+            run(CURL, &["-q", "-K", "-"], configuration).await
+        }
+        NotifyWay::Program { words } => {
+            let mut words = words.iter().map(String::as_str);
+            let program = words.next().unwrap_or_default();
+            run(program, &words.collect::<Vec<_>>(), text::webhook(&message, &origin)).await
+        }
+    }
+}
+
+async fn resolve_secret(parameter: Parameter) -> Result<String, DeliveryError> {
+    match parameter {
+        Parameter::Plain(text) => Ok(text),
+        Parameter::Secret(secret) => Ok(secret.0),
+        // File access can hang, and must not block the runtime's thread.
+        Parameter::File(file) => {
+            tokio::task::spawn_blocking(move || {
+                read_secret(Path::new(&file)).map_err(|source| DeliveryError::SecretFile { file, source })
+            })
+            .await?
+        }
+    }
+}
+
+async fn run(path: &str, arguments: &[&str], input: String) -> Result<(), DeliveryError> {
+    let arguments: Vec<OsString> = arguments.iter().map(Into::into).collect();
+    let program = Program {
+        path: Path::new(path),
+        arguments: &arguments,
+        environment: &[],
+        input: input.into_bytes(),
+        max_output_bytes: MAX_OUTPUT_BYTES,
+        changes_state: false,
+    };
+    let run = tokio::time::timeout(DELIVERY_TIMEOUT, process_tree::run(program, DELIVERY_TIMEOUT))
+        .await
+        .map_err(|_| DeliveryError::TimedOut { program: path.to_owned() })??;
+    if run.status.success() {
+        return Ok(());
+    }
+
+    let program = path.to_owned();
+    let errors = run.errors.text();
+    let last_line =
+        errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error output").to_owned();
+    Err(match run.status.code() {
+        Some(code) => DeliveryError::Failed { program, code, last_line },
+        None => DeliveryError::Killed { program, signal: run.status.signal().unwrap_or_default(), last_line },
+    })
+}
