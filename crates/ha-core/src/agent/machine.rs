@@ -7,17 +7,17 @@ use coordinatool_ha_model::ids;
 use coordinatool_ha_model::ids::{Epoch, LinkId, ManagerId, ManagerRun, OrderId, ResourceId};
 use coordinatool_ha_model::protocol::ResourceSpec;
 
-use super::departure::Departure;
 use super::event::{Effect, Effects, Event, Identity, IntentRecord};
-use super::operations::Operation;
+use super::operations::{MainProcessExit, Operation};
 use super::sessions::Session;
+use super::shutdown::Shutdown;
 
 /// Accepts or rejects operations from managers, and tracks unfinished operations.
 #[derive(Debug)]
 pub struct Agent {
     pub(super) identity: Identity,
     /// The stored registration with the highest epoch.
-    pub(super) seal: Option<Seal>,
+    pub(super) registration: Option<Registration>,
     /// The connection that registered its epoch most recently. The agent accepts operations only from this
     /// connection.
     pub(super) active_link: Option<LinkId>,
@@ -37,14 +37,14 @@ pub struct Agent {
     pub(super) stored: u64,
     pub(super) heartbeats: Heartbeats,
     /// Set while the host is shutting down.
-    pub(super) departure: Option<Departure>,
+    pub(super) shutdown: Option<Shutdown>,
     pub(super) recovered: bool,
     pub(super) out: Effects,
 }
 
 /// A manager's epoch registration. Once it is stored, the agent rejects all older managers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seal {
+pub(super) struct Registration {
     pub(super) epoch: Epoch,
     pub(super) manager: ManagerId,
     pub(super) run: ManagerRun,
@@ -52,7 +52,7 @@ pub(super) struct Seal {
     pub(super) batch: Option<u64>,
 }
 
-impl Seal {
+impl Registration {
     /// Returns true if this registration locks out a manager process: one with a lower epoch, or a different
     /// process with the same epoch.
     pub(super) fn excludes(&self, epoch: Epoch, run: ManagerRun) -> bool {
@@ -64,7 +64,7 @@ impl Seal {
 #[derive(Debug)]
 pub(super) enum AfterStore {
     /// Complete the epoch registration that this connection requested.
-    Seal(LinkId, Seal),
+    Registration(LinkId, Registration),
     /// Execute the operation whose intent was stored.
     Intent(OrderId),
     /// No action depends on the record.
@@ -103,7 +103,7 @@ impl Agent {
     pub fn new(identity: Identity) -> Self {
         Self {
             identity,
-            seal: None,
+            registration: None,
             active_link: None,
             sessions: BTreeMap::new(),
             operations: BTreeMap::new(),
@@ -113,7 +113,7 @@ impl Agent {
             pending_stores: VecDeque::new(),
             stored: 0,
             heartbeats: Heartbeats::default(),
-            departure: None,
+            shutdown: None,
             recovered: false,
             out: Effects::new(),
         }
@@ -125,33 +125,37 @@ impl Agent {
             self.recovered || matches!(event, Event::Recovered { .. }),
             "the agent's first event must be Event::Recovered"
         );
+
         match event {
             Event::Recovered { records, alive } => self.recover(records, alive),
             Event::Connected { link } => self.connected(link),
             Event::Received { link, message } => self.received(now, link, message),
             Event::Disconnected { link } => self.disconnected(link),
             Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms, unique } => {
-                self.exited(order, outcome, reason, took_ms, left_behind, (advised_interval_ms, unique));
+                let exit =
+                    MainProcessExit { outcome, reason, took_ms, left_behind, advised_interval_ms, unique };
+                self.exited(order, exit);
             }
             Event::Emptied { order } => self.emptied(order),
             Event::Stored { count, error } => self.stored(now, count, error.as_deref()),
-            Event::Leave => self.leave(),
+            Event::Leave => self.begin_shutdown(),
             Event::Tick => {}
         }
-        self.depart(now);
+
+        self.exit_if_due(now);
         self.send_due_heartbeats(now);
         effects.append(&mut self.out);
     }
 
     /// Returns the time by which the caller must deliver the next [`Event::Tick`].
     pub fn next_deadline(&self) -> Mono {
-        let beats = self.sessions.values().filter_map(Session::next_heartbeat);
-        beats.chain(self.departs_at()).min().unwrap_or(Mono::MAX)
+        let heartbeats = self.sessions.values().filter_map(Session::next_heartbeat);
+        heartbeats.chain(self.exit_deadline()).min().unwrap_or(Mono::MAX)
     }
 
     /// Returns the most recently registered epoch. Intended for tests and simulators.
     pub fn sealed(&self) -> Epoch {
-        self.seal.as_ref().map(|seal| seal.epoch).unwrap_or_default()
+        self.registration.as_ref().map(|registration| registration.epoch).unwrap_or_default()
     }
 
     pub(super) fn store(&mut self, record: IntentRecord, then: AfterStore) {
@@ -161,12 +165,15 @@ impl Agent {
 
     fn stored(&mut self, now: Now, count: u64, error: Option<&str>) {
         while self.stored < count {
-            let Some(waiting) = self.pending_stores.pop_front() else { return };
+            let Some(follow_up) = self.pending_stores.pop_front() else { return };
             self.stored += 1;
+
             // The error applies only to the last record that the event covers.
-            let error = error.filter(|_| self.stored == count);
-            match waiting {
-                AfterStore::Seal(link, seal) => self.seal_stored(now, link, seal, error),
+            let error = if self.stored == count { error } else { None };
+            match follow_up {
+                AfterStore::Registration(link, registration) => {
+                    self.registration_stored(now, link, registration, error)
+                }
                 AfterStore::Intent(order) => self.intent_stored(now, order, error),
                 AfterStore::Other => {}
             }

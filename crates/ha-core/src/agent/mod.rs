@@ -1,4 +1,4 @@
-//! The agent on a server, as a pure state machine: epoch registrations (seals), operations, intents and
+//! The agent on a server, as a pure state machine: epoch registrations, operations, intents and
 //! heartbeats.
 //!
 //! The agent only decides whether to accept an operation. It makes three checks at the moment when it
@@ -10,11 +10,11 @@
 //!
 //! A request that was delayed in the socket of a dead or paused manager therefore has no effect.
 
-mod departure;
 pub mod event;
 mod machine;
 mod operations;
 mod sessions;
+mod shutdown;
 #[cfg(test)]
 mod tests;
 

@@ -3,22 +3,22 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::ids::LinkId;
+use coordinatool_ha_model::ids::{Epoch, LinkId};
 use coordinatool_ha_model::protocol;
 use coordinatool_ha_model::protocol::{
     Action, FromAgent, Hello, OLDEST_VERSION, RUNS_TASKS, Rejected, ToAgent, VERSION, Welcome,
 };
 
 use super::event::{Effect, IntentRecord};
-use super::machine::{AfterStore, Agent, Seal};
+use super::machine::{AfterStore, Agent, Registration};
 
 /// The state of one manager connection.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     hello: Option<Hello>,
     /// The connection's epoch registration is being stored.
-    sealing: bool,
-    pub(super) sealed: bool,
+    is_registering: bool,
+    pub(super) is_registered: bool,
     next_heartbeat: Option<Mono>,
     /// The send time of the newest acknowledged heartbeat.
     acknowledged: Option<Mono>,
@@ -38,6 +38,12 @@ impl Session {
     #[cfg(test)]
     pub(super) fn set_version(&mut self, version: u32) {
         self.hello.iter_mut().for_each(|hello| hello.version = version);
+    }
+
+    /// Returns the time for which each acknowledged heartbeat feeds the watchdog, if the manager uses
+    /// self-protection.
+    fn lease(&self) -> Option<Duration> {
+        self.hello.as_ref()?.lease_ms.map(Duration::from_millis)
     }
 
     pub(super) fn max_heartbeat_age(&self) -> Duration {
@@ -92,155 +98,198 @@ impl Agent {
             // `Hello` must be the first message and must be sent only once.
             ToAgent::Hello(_) => self.close(link),
             _ if session.hello.is_none() => self.close(link),
-            ToAgent::Seal(seal) => self.handle_seal_request(link, &seal, None),
-            ToAgent::SealWithBatch { seal, batch } => self.handle_seal_request(link, &seal, batch),
+            ToAgent::Seal(registration) => self.handle_registration(link, &registration, None),
+            ToAgent::SealWithBatch { seal: registration, batch } => {
+                self.handle_registration(link, &registration, batch)
+            }
             ToAgent::Acknowledge { number } => self.acknowledged(now, link, number),
-            ToAgent::Order(order) => self.handle_order(now, link, order),
+            ToAgent::Order(order) => self.handle_operation_request(now, link, order),
             ToAgent::Abandon { order } if self.active_link == Some(link) => self.abandon(order),
-            ToAgent::Forget { orders } if self.active_link == Some(link) => self.forget(&orders),
-            ToAgent::Leave => self.released(link),
+            ToAgent::Forget { orders } if self.active_link == Some(link) => self.forget_results(&orders),
+            ToAgent::Leave => self.resources_stopped(link),
             ToAgent::Abandon { .. } | ToAgent::Forget { .. } => {}
         }
     }
 
     fn handle_hello(&mut self, link: LinkId, hello: Hello) {
-        if hello.version < OLDEST_VERSION {
-            return self.reject(link, Rejected::Version { agent: VERSION });
+        if let Err(why) = self.check_hello(&hello) {
+            return self.reject(link, why);
         }
-        if hello.host != self.identity.host {
-            let host = self.identity.host.clone();
-            return self.reject(link, Rejected::Host { host });
-        }
-        if let Some(seal) = &self.seal
-            && seal.cluster != hello.cluster
-        {
-            let cluster = seal.cluster.clone();
-            return self.reject(link, Rejected::Cluster { cluster });
-        }
-        let welcome = Welcome {
-            version: VERSION.min(hello.version),
-            program: self.identity.program.clone(),
-            host: self.identity.host.clone(),
-            boot: self.identity.boot.clone(),
-            agent: self.identity.run,
-            sealed: self.sealed(),
-            obeys: self.seal.as_ref().map(|seal| seal.manager),
-            sealed_by: self.seal.as_ref().map(|seal| seal.run),
-            batch: self.seal.as_ref().and_then(|seal| seal.batch),
-            system_uuid: self.identity.system_uuid.clone(),
-            isolation: self.identity.isolation,
-            watchdog_ms: self.identity.watchdog_ms,
-        };
+
+        let welcome = self.welcome(VERSION.min(hello.version));
         if let Some(session) = self.sessions.get_mut(&link) {
             session.hello = Some(hello);
         }
         self.send(link, FromAgent::Welcome(welcome));
     }
 
-    fn handle_seal_request(&mut self, link: LinkId, wanted: &protocol::Seal, batch: Option<u64>) {
-        let Some(session) = self.sessions.get_mut(&link) else { return };
+    /// Checks that the manager uses a supported protocol, and addresses this host in this cluster.
+    fn check_hello(&self, hello: &Hello) -> Result<(), Rejected> {
+        if hello.version < OLDEST_VERSION {
+            return Err(Rejected::Version { agent: VERSION });
+        }
+        if hello.host != self.identity.host {
+            return Err(Rejected::Host { host: self.identity.host.clone() });
+        }
+        if let Some(registration) = &self.registration
+            && registration.cluster != hello.cluster
+        {
+            return Err(Rejected::Cluster { cluster: registration.cluster.clone() });
+        }
+        Ok(())
+    }
+
+    fn welcome(&self, version: u32) -> Welcome {
+        let registration = self.registration.as_ref();
+        Welcome {
+            version,
+            program: self.identity.program.clone(),
+            host: self.identity.host.clone(),
+            boot: self.identity.boot.clone(),
+            agent: self.identity.run,
+            sealed: self.sealed(),
+            obeys: registration.map(|registration| registration.manager),
+            sealed_by: registration.map(|registration| registration.run),
+            batch: registration.and_then(|registration| registration.batch),
+            system_uuid: self.identity.system_uuid.clone(),
+            isolation: self.identity.isolation,
+            watchdog_ms: self.identity.watchdog_ms,
+        }
+    }
+
+    /// Handles a manager's request to register its epoch.
+    fn handle_registration(&mut self, link: LinkId, request: &protocol::Seal, batch: Option<u64>) {
+        let Some(session) = self.sessions.get(&link) else { return };
         let Some(hello) = &session.hello else { return };
-        if session.sealing {
+        if session.is_registering {
             return;
         }
-        let seal = Seal {
-            epoch: wanted.epoch,
+
+        let registration = Registration {
+            epoch: request.epoch,
             manager: hello.manager,
             run: hello.run,
             cluster: hello.cluster.clone(),
             batch,
         };
-        if let Err(why) = self.may_seal(&seal, wanted.takeover) {
+        if let Err(why) = self.may_register(&registration, request.takeover) {
             return self.reject(link, why);
         }
+
+        // The registration takes effect only once it is stored. Otherwise a restarted agent would accept an
+        // older manager again.
         if let Some(session) = self.sessions.get_mut(&link) {
-            session.sealing = true;
+            session.is_registering = true;
         }
-        let Seal { epoch, manager, run, cluster, batch } = seal.clone();
-        self.store(
-            IntentRecord::Sealed { epoch, manager, run, cluster, batch },
-            AfterStore::Seal(link, seal),
-        );
+        let Registration { epoch, manager, run, cluster, batch } = registration.clone();
+        let record = IntentRecord::Sealed { epoch, manager, run, cluster, batch };
+        self.store(record, AfterStore::Registration(link, registration));
     }
 
     /// Checks whether a manager may register its epoch. A lower epoch is always rejected. The current epoch
     /// is accepted only from the process that registered it. A different manager is accepted only with a
     /// confirmed takeover.
-    fn may_seal(&self, wanted: &Seal, takeover: bool) -> Result<(), Rejected> {
+    fn may_register(&self, wanted: &Registration, takeover: bool) -> Result<(), Rejected> {
         // A registration that is still being stored also counts. Otherwise conflicting registrations could
         // reach the disk.
         let pending = self.pending_stores.iter().rev().find_map(|waiting| match waiting {
-            AfterStore::Seal(_, seal) => Some(seal),
+            AfterStore::Registration(_, registration) => Some(registration),
             _ => None,
         });
-        let Some(seal) = pending.or(self.seal.as_ref()) else { return Ok(()) };
-        if seal.cluster != wanted.cluster {
-            return Err(Rejected::Cluster { cluster: seal.cluster.clone() });
+        let Some(registration) = pending.or(self.registration.as_ref()) else { return Ok(()) };
+
+        if registration.cluster != wanted.cluster {
+            return Err(Rejected::Cluster { cluster: registration.cluster.clone() });
         }
-        if seal.manager != wanted.manager && !takeover {
-            return Err(Rejected::Manager { obeys: seal.manager });
+        if registration.manager != wanted.manager && !takeover {
+            return Err(Rejected::Manager { obeys: registration.manager });
         }
-        if seal.excludes(wanted.epoch, wanted.run) {
-            return Err(Rejected::Epoch { sealed: seal.epoch });
+        if registration.excludes(wanted.epoch, wanted.run) {
+            return Err(Rejected::Epoch { sealed: registration.epoch });
         }
         Ok(())
     }
 
-    pub(super) fn seal_stored(&mut self, now: Now, link: LinkId, seal: Seal, error: Option<&str>) {
+    /// Completes a registration after its record was written. `error` is set if the write has failed.
+    pub(super) fn registration_stored(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        registration: Registration,
+        error: Option<&str>,
+    ) {
         if let Some(session) = self.sessions.get_mut(&link) {
-            session.sealing = false;
+            session.is_registering = false;
         }
         if let Some(error) = error {
             return self.reject(link, Rejected::NotStored(error.to_owned()));
         }
+
         // Another connection may have registered a higher epoch while this record was being written.
-        if self.seal.as_ref().is_some_and(|present| present.excludes(seal.epoch, seal.run)) {
+        let Registration { epoch, run, .. } = registration;
+        if self.registration.as_ref().is_some_and(|current| current.excludes(epoch, run)) {
             return self.reject(link, Rejected::Epoch { sealed: self.sealed() });
         }
-        let epoch = seal.epoch;
-        self.seal = Some(seal);
+
         // From now on, reject all other connections, even if this one has already closed.
+        self.registration = Some(registration);
         self.active_link = None;
+        self.close_registered_links_except(link);
+
+        self.activate_link(now, link, epoch);
+    }
+
+    fn close_registered_links_except(&mut self, kept: LinkId) {
         let others: Vec<LinkId> = self
             .sessions
             .iter()
-            .filter(|(other, session)| **other != link && session.sealed)
-            .map(|(other, _)| *other)
+            .filter(|(link, session)| **link != kept && session.is_registered)
+            .map(|(link, _)| *link)
             .collect();
-        for other in others {
-            self.close(other);
+        for link in others {
+            self.close(link);
         }
+    }
+
+    /// Accepts operations from a newly registered connection, and sends it everything that it has missed.
+    fn activate_link(&mut self, now: Now, link: LinkId, epoch: Epoch) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
-        session.sealed = true;
+        session.is_registered = true;
         session.next_heartbeat = Some(now.mono);
-        let lease = session.hello.as_ref().and_then(|hello| hello.lease_ms);
+        let lease = session.lease();
         self.active_link = Some(link);
+
         let unfinished = self.unfinished();
         self.send(link, FromAgent::Sealed { epoch, unfinished, started: self.started_resources() });
         self.send_results(link);
-        self.announce_departure(link);
+        self.announce_shutdown(link);
+
+        // This manager will not renew a lease, so a watchdog that is still armed would reset a healthy host.
         if lease.is_none() {
             self.out.push(Effect::ReleaseWatchdog);
         }
     }
 
     fn acknowledged(&mut self, now: Now, link: LinkId, number: u64) {
-        let sent = self.heartbeats.sent_at(number);
-        let watchdog = self.identity.watchdog_ms.is_some();
-        let Some(session) = self.sessions.get_mut(&link).filter(|session| session.sealed) else { return };
-        let Some(sent) = sent.filter(|sent| *sent <= now.mono) else { return };
+        let Some(session) = self.sessions.get_mut(&link).filter(|session| session.is_registered) else {
+            return;
+        };
+        let Some(sent) = self.heartbeats.sent_at(number).filter(|sent| *sent <= now.mono) else { return };
         if session.acknowledged.is_some_and(|newer| newer >= sent) {
             return;
         }
         let is_first = session.acknowledged.replace(sent).is_none();
-        let lease = session.hello.as_ref().and_then(|hello| hello.lease_ms);
-        if let (Some(lease), true) = (lease, watchdog) {
-            // The lease counts from when the heartbeat was sent. The manager counts from its acknowledgement,
-            // which is later, so the agent's lease always expires first.
-            self.out.push(Effect::FeedWatchdogUntil(sent + Duration::from_millis(lease)));
-            if is_first && self.seal.as_ref().is_some_and(|seal| seal.batch.is_some()) {
-                self.send(link, FromAgent::Armed);
-            }
+
+        let Some(lease) = session.lease() else { return };
+        if self.identity.watchdog_ms.is_none() {
+            return;
+        }
+
+        // The lease counts from when the heartbeat was sent. The manager counts from its acknowledgement,
+        // which is later, so the agent's lease always expires first.
+        self.out.push(Effect::FeedWatchdogUntil(sent + lease));
+        if is_first && self.registration.as_ref().is_some_and(|registration| registration.batch.is_some()) {
+            self.send(link, FromAgent::Armed);
         }
     }
 

@@ -56,7 +56,8 @@ pub fn with_advice(message: &str, prefix: &str) -> String {
         "etcd requires a user; set `cluster.etcd_user` and `cluster.etcd_password_file`".to_owned()
     } else if message == PERMISSION_DENIED {
         format!(
-            "run `etcdctl role grant-permission ROLE --prefix readwrite {prefix}` for the role of the etcd user"
+            "run `etcdctl role grant-permission ROLE --prefix readwrite {prefix}` for the role of the etcd \
+             user"
         )
     } else if message.contains("invalid user ID or password") {
         "check `cluster.etcd_user` and `cluster.etcd_password_file`".to_owned()

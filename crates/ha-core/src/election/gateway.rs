@@ -2,6 +2,7 @@
 //! (`Documentation/dev-guide/api_grpc_gateway.md`, 3.4). Bytes are base64, 64-bit numbers are strings, and
 //! fields that are zero or false are omitted.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use base64::Engine as _;
@@ -25,28 +26,49 @@ pub fn encode(prefix: &str, request: &Request) -> (&'static str, String) {
 }
 
 fn transaction(prefix: &str, Transaction { conditions, changes, reads }: &Transaction) -> Value {
-    let key = |name: &str| STANDARD.encode(format!("{prefix}{name}"));
-    let range = |keys: &Range<String>| json!({"key": key(&keys.start), "range_end": key(&keys.end)});
-    let created =
-        |name, result| json!({"key": key(name), "target": "CREATE", "result": result, "create_revision": 0});
-    let compare = conditions.iter().map(|condition| match condition {
-        Condition::Absent(name) => created(name, "EQUAL"),
-        Condition::Present(name) => created(name, "GREATER"),
-        Condition::Equals(name, value) => {
-            json!({"key": key(name), "target": "VALUE", "value": STANDARD.encode(value)})
-        }
-    });
-    let changes = changes.iter().map(|change| match change {
-        Change::Put(name, value, lease) => {
-            let lease = lease.unwrap_or(0).to_string();
-            json!({"request_put": {"key": key(name), "value": STANDARD.encode(value), "lease": lease}})
-        }
-        Change::Delete(keys) => json!({"request_delete_range": range(keys)}),
-    });
-    let reads =
-        reads.iter().filter(|keys| !keys.is_empty()).map(|keys| json!({"request_range": range(keys)}));
+    let compare: Value = conditions.iter().map(|condition| encode_condition(prefix, condition)).collect();
+    let reads: Vec<Value> = reads
+        .iter()
+        .filter(|keys| !keys.is_empty())
+        .map(|keys| json!({"request_range": encode_range(prefix, keys)}))
+        .collect();
+
+    // The reads are in both branches, because they are wanted whether or not the conditions hold.
+    let changes = changes.iter().map(|change| encode_change(prefix, change));
     let success: Value = changes.chain(reads.clone()).collect();
-    json!({"compare": compare.collect::<Value>(), "success": success, "failure": reads.collect::<Value>()})
+    json!({"compare": compare, "success": success, "failure": reads})
+}
+
+fn encode_condition(prefix: &str, condition: &Condition) -> Value {
+    // A key that does not exist has the creation revision 0.
+    let (name, comparison) = match condition {
+        Condition::Absent(name) => (name, "EQUAL"),
+        Condition::Present(name) => (name, "GREATER"),
+        Condition::Equals(name, value) => {
+            let key = encode_key(prefix, name);
+            return json!({"key": key, "target": "VALUE", "value": STANDARD.encode(value)});
+        }
+    };
+    json!({"key": encode_key(prefix, name), "target": "CREATE", "result": comparison, "create_revision": 0})
+}
+
+fn encode_change(prefix: &str, change: &Change) -> Value {
+    match change {
+        Change::Put(name, value, lease) => {
+            let key = encode_key(prefix, name);
+            let lease = lease.unwrap_or(0).to_string();
+            json!({"request_put": {"key": key, "value": STANDARD.encode(value), "lease": lease}})
+        }
+        Change::Delete(keys) => json!({"request_delete_range": encode_range(prefix, keys)}),
+    }
+}
+
+fn encode_range(prefix: &str, keys: &Range<String>) -> Value {
+    json!({"key": encode_key(prefix, &keys.start), "range_end": encode_key(prefix, &keys.end)})
+}
+
+fn encode_key(prefix: &str, name: &str) -> String {
+    STANDARD.encode(format!("{prefix}{name}"))
 }
 
 /// The relevant fields of all response types.
@@ -78,45 +100,55 @@ struct Pair {
 /// # Errors
 /// Fails if etcd returned an error, or if the body is not an etcd response.
 pub fn decode(prefix: &str, bytes: &[u8]) -> Result<Answer, Error> {
-    let unexpected = || {
-        Error::Unavailable(format!(
-            "unexpected response: {:.120}",
-            String::from_utf8_lossy(bytes).trim().escape_debug().to_string()
-        ))
-    };
-    let mut body: Body = serde_json::from_slice(bytes).map_err(|_| unexpected())?;
-    let body = body.result.take().map_or(body, |first| *first);
+    let mut body: Body = serde_json::from_slice(bytes).map_err(|_| unexpected_response(bytes))?;
+    if let Some(first_of_stream) = body.result.take() {
+        body = *first_of_stream;
+    }
+
     match body.message.as_deref() {
         None if body.header.is_some() => {}
-        None => return Err(unexpected()),
+        // This is JSON from something other than etcd. It must not count as an expired lease.
+        None => return Err(unexpected_response(bytes)),
+        // An earlier attempt has created the lease, but its response was lost.
         Some("etcdserver: lease already exists") => {
             return Ok(Answer { succeeded: true, ..Answer::default() });
         }
         Some("etcdserver: mvcc: database space exceeded") => return Err(Error::Full),
         Some(message) => return Err(Error::Unavailable(format!("{message:.200}"))),
     }
-    let pairs =
-        body.responses.iter().flat_map(|response| &response.response_range).flat_map(|range| &range.kvs);
-    let values = pairs.map(|pair| {
+
+    let values = decode_values(prefix, &body).ok_or_else(|| unexpected_response(bytes))?;
+    let has_lease =
+        body.ttl.and_then(|seconds| seconds.parse::<u64>().ok()).is_some_and(|seconds| seconds > 0);
+    Ok(Answer { succeeded: body.succeeded || has_lease, values })
+}
+
+/// Returns the keys and values that a transaction has read, or `None` if any of them is malformed.
+fn decode_values(prefix: &str, body: &Body) -> Option<BTreeMap<String, Vec<u8>>> {
+    let ranges = body.responses.iter().flat_map(|response| &response.response_range);
+    let mut values = BTreeMap::new();
+    for pair in ranges.flat_map(|range| &range.kvs) {
         let key = String::from_utf8(STANDARD.decode(&pair.key).ok()?).ok()?;
-        Some((key.strip_prefix(prefix)?.to_owned(), STANDARD.decode(&pair.value).ok()?))
-    });
-    let has_lease = body.ttl.and_then(|seconds| seconds.parse::<u64>().ok()) > Some(0);
-    Ok(Answer {
-        succeeded: body.succeeded || has_lease,
-        values: values.collect::<Option<_>>().ok_or_else(unexpected)?,
-    })
+        values.insert(key.strip_prefix(prefix)?.to_owned(), STANDARD.decode(&pair.value).ok()?);
+    }
+    Some(values)
+}
+
+fn unexpected_response(bytes: &[u8]) -> Error {
+    let text = String::from_utf8_lossy(bytes).trim().escape_debug().to_string();
+    Error::Unavailable(format!("unexpected response: {text:.120}"))
 }
 
 /// Returns the fraction of its storage quota that an etcd member uses, given its `/metrics` output
 /// (`Documentation/op-guide/maintenance.md`).
 pub fn quota_used(metrics: &str) -> Option<f64> {
-    let value =
-        |name: &str| metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
-    Some(
-        value("etcd_mvcc_db_total_size_in_bytes ")?
-            / value("etcd_server_quota_backend_bytes ").filter(|quota| *quota > 0.0)?,
-    )
+    let size = metric(metrics, "etcd_mvcc_db_total_size_in_bytes")?;
+    let quota = metric(metrics, "etcd_server_quota_backend_bytes").filter(|quota| *quota > 0.0)?;
+    Some(size / quota)
+}
+
+fn metric(metrics: &str, name: &str) -> Option<f64> {
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
 #[cfg(test)]

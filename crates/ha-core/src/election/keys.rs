@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::etcd::{Answer, Condition};
 
-pub(super) const REIGN: &str = "reign";
+pub(super) const LEADERSHIP: &str = "reign";
 pub(super) const HEAD: &str = "head";
 pub(super) const BASE: &str = "base";
 pub(super) const LOG: &str = "log";
@@ -26,9 +26,9 @@ pub struct Member {
     pub address: Option<String>,
 }
 
-/// The value of [`REIGN`]: the current leader.
+/// The value of [`LEADERSHIP`]: the current leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Reign {
+pub(super) struct Leadership {
     #[serde(flatten)]
     pub leader: Member,
     /// The leader's minimum epoch. It uses a higher one if a local copy or an agent has already seen this
@@ -94,7 +94,14 @@ pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
 
-pub(super) fn decode<T: DeserializeOwned>(answer: &Answer, key: &str) -> Result<Option<T>, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("cannot parse the etcd key `{key}`: {source}")]
+pub(super) struct InvalidValue {
+    key: String,
+    source: serde_json::Error,
+}
+
+pub(super) fn decode<T: DeserializeOwned>(answer: &Answer, key: &str) -> Result<Option<T>, InvalidValue> {
     let value = answer.values.get(key).map(|bytes| serde_json::from_slice(bytes));
-    value.transpose().map_err(|error| format!("cannot parse the etcd key `{key}`: {error}"))
+    value.transpose().map_err(|source| InvalidValue { key: key.to_owned(), source })
 }

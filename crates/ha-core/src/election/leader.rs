@@ -13,7 +13,7 @@ use coordinatool_ha_model::status::ManagerStatus;
 
 use super::Output;
 use super::etcd::{Answer, Change, Condition, Error, Request, Transaction};
-use super::keys::{BASE, Base, HEAD, Head, LOG, MANAGERS, Member, REIGN};
+use super::keys::{BASE, Base, HEAD, Head, LEADERSHIP, LOG, MANAGERS, Member};
 use super::lease::Lease;
 use crate::election::keys;
 use crate::engine::{Effect, Released};
@@ -36,8 +36,38 @@ struct Write {
     commit: u64,
     head: Head,
     lines: Vec<u8>,
-    /// For a snapshot: its description, and the number of parts stored so far.
-    snapshot: Option<(Base, usize)>,
+    /// `None` for a batch.
+    snapshot: Option<SnapshotProgress>,
+}
+
+#[derive(Debug)]
+struct SnapshotProgress {
+    base: Base,
+    stored_parts: usize,
+}
+
+/// The reason why this manager no longer leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LeadershipLoss {
+    LeaseExpired,
+    Replaced,
+    ReplacedWhileCutOff,
+    RecordsLost,
+    KeysModified,
+}
+
+impl From<LeadershipLoss> for Output {
+    fn from(loss: LeadershipLoss) -> Self {
+        Self::Deposed(match loss {
+            LeadershipLoss::LeaseExpired => "the leader's etcd lease has expired",
+            LeadershipLoss::Replaced => "etcd no longer lists this manager as the leader",
+            LeadershipLoss::ReplacedWhileCutOff => {
+                "etcd is unreachable, and another manager has registered with the agents"
+            }
+            LeadershipLoss::RecordsLost => "etcd has lost records that it had stored",
+            LeadershipLoss::KeysModified => "another client has modified this cluster's keys in etcd",
+        })
+    }
 }
 
 /// The etcd request that is in flight.
@@ -55,7 +85,7 @@ pub struct Leader {
     lease: Lease,
     /// The expected values of the etcd keys `reign` and `head`. Any other value means that the leadership is
     /// lost.
-    reign: Vec<u8>,
+    leadership: Vec<u8>,
     head: Option<Vec<u8>>,
     last: Position,
     /// The lines for the next batch, or `None` if the next write must be a snapshot.
@@ -74,19 +104,19 @@ pub struct Leader {
     pending: Option<PendingRequest>,
     renewed_last: bool,
     /// When the last transaction completed. `write_due` is the earliest time to retry a write.
-    answered: Mono,
+    last_response: Mono,
     write_due: Mono,
     /// An agent was registered with a batch that this manager does not have, so another manager may be
     /// leading.
-    overtaken: bool,
+    may_be_replaced: bool,
     members: Vec<Member>,
 }
 
 impl Leader {
-    pub(super) fn new(lease: Lease, reign: Vec<u8>, head: Option<Vec<u8>>, last: Position) -> Self {
+    pub(super) fn new(lease: Lease, leadership: Vec<u8>, head: Option<Vec<u8>>, last: Position) -> Self {
         Self {
             lease,
-            reign,
+            leadership,
             head,
             last,
             unwritten: None,
@@ -99,9 +129,9 @@ impl Leader {
             confirming: BTreeMap::new(),
             pending: None,
             renewed_last: false,
-            answered: Mono(0),
+            last_response: Mono(0),
             write_due: Mono(0),
-            overtaken: false,
+            may_be_replaced: false,
             members: Vec::new(),
         }
     }
@@ -109,13 +139,18 @@ impl Leader {
     /// Queues a commit. A commit without records counts as stored once etcd confirms the leadership.
     pub fn append(&mut self, commit: u64, records: &[Record]) {
         self.commit = commit;
-        self.overtaken |= records.iter().any(|record| matches!(record, Record::WentBack { .. }));
-        self.unwritten = self.unwritten.take().and_then(|mut lines| {
-            lines.extend(log::lines(records).ok()?);
-            (lines.len() + BATCH_TRAILER_BYTES <= MAX_VALUE_BYTES
-                && self.log_length + lines.len() <= MAX_LOG_BYTES)
-                .then_some(lines)
-        });
+        self.may_be_replaced |= records.iter().any(|record| matches!(record, Record::WentBack { .. }));
+
+        // Leaving `unwritten` as `None` makes the next write a snapshot, which includes these records.
+        let Some(mut lines) = self.unwritten.take() else { return };
+        let Ok(new_lines) = log::lines(records) else { return };
+        lines.extend(new_lines);
+
+        let fits_in_batch = lines.len() + BATCH_TRAILER_BYTES <= MAX_VALUE_BYTES;
+        let fits_in_log = self.log_length + lines.len() <= MAX_LOG_BYTES;
+        if fits_in_batch && fits_in_log {
+            self.unwritten = Some(lines);
+        }
     }
 
     /// Checks an effect just before it is executed. Returns `None` if the effect is held; it is then returned
@@ -125,6 +160,8 @@ impl Leader {
             Effect::Send { link, message: ToAgent::Hello(hello) } if hello.lease_ms.is_some() => {
                 self.self_protected.insert(*link);
             }
+            // The agent stores the batch number, from which a later leader can detect that etcd has lost
+            // records.
             Effect::Send { link, message: ToAgent::Seal(seal) } => {
                 let message = ToAgent::SealWithBatch { seal: seal.clone(), batch: Some(self.last.batch) };
                 return Some(Released::InTime(Effect::Send { link: *link, message }));
@@ -140,11 +177,13 @@ impl Leader {
             Effect::Close { link } => self.disconnected(*link),
             _ => {}
         }
-        let lapsed = effect.changes_a_host() && !self.lease.holds(now);
-        Some(match effect.too_late(Duration::MAX).filter(|_| lapsed) {
-            Some(instead) => Released::TooLate(effect, instead),
-            None => Released::InTime(effect),
-        })
+
+        // This process may have stalled since etcd confirmed the decision, and a successor may be acting.
+        let is_too_late = effect.changes_a_host() && !self.lease.is_valid(now);
+        if is_too_late && let Some(instead) = effect.too_late(Duration::MAX) {
+            return Some(Released::TooLate(effect, instead));
+        }
+        Some(Released::InTime(effect))
     }
 
     /// Returns when the lease expires unless it is renewed.
@@ -176,17 +215,18 @@ impl Leader {
         self.last.run
     }
 
-    pub(super) fn reign(&self) -> &[u8] {
-        &self.reign
+    pub(super) fn leadership(&self) -> &[u8] {
+        &self.leadership
     }
 
     /// Lists all managers that hold a lease, with this one first.
     pub fn managers(&self) -> Vec<ManagerStatus> {
-        let shown =
-            |Member { run, host, address }| ManagerStatus { host, address, leads: run == self.last.run };
-        let mut all: Vec<_> = self.members.iter().cloned().map(shown).collect();
-        all.sort_by_key(|manager| (!manager.leads, manager.host.clone()));
-        all
+        let mut managers = Vec::new();
+        for Member { run, host, address } in self.members.iter().cloned() {
+            managers.push(ManagerStatus { host, address, leads: run == self.last.run });
+        }
+        managers.sort_by_key(|manager| (!manager.leads, manager.host.clone()));
+        managers
     }
 
     /// Returns the time by which [`Self::request`] must be called again.
@@ -199,10 +239,12 @@ impl Leader {
     }
 
     fn transaction_due(&self) -> Mono {
+        // Heartbeats and commits without records wait for a confirmation of the leadership.
         let is_awaited = !self.unconfirmed.is_empty() || (self.commit > self.stored && !self.has_records());
-        let confirmation =
-            self.answered + if is_awaited { MIN_REQUEST_INTERVAL } else { self.lease.interval() };
-        if self.has_records() { confirmation.min(self.write_due) } else { confirmation }
+        let interval = if is_awaited { MIN_REQUEST_INTERVAL } else { self.lease.interval() };
+
+        let confirmation_due = self.last_response + interval;
+        if self.has_records() { confirmation_due.min(self.write_due) } else { confirmation_due }
     }
 
     /// Returns the next etcd request, if one is due. `state` must include all appended records.
@@ -210,42 +252,59 @@ impl Leader {
         if now < self.next_deadline() {
             return None;
         }
+
         // Alternate between lease renewals and transactions, so that a slow etcd starves neither.
-        self.renewed_last = now >= self.lease.due() && !(self.renewed_last && now >= self.transaction_due());
+        let is_turn_of_transaction = self.renewed_last && now >= self.transaction_due();
+        self.renewed_last = now >= self.lease.due() && !is_turn_of_transaction;
         if self.renewed_last {
             self.pending = Some(PendingRequest::Lease);
             return Some(self.lease.renew(now));
         }
+
         if self.write.is_none() && self.has_records() {
             self.write = self.begin_write(state);
         }
-        let reads = vec![keys::only(REIGN), keys::only(HEAD), keys::below(MANAGERS)];
+
+        // Every transaction confirms the leadership by what it reads. A write succeeds only if this manager
+        // still leads and etcd still has all earlier batches.
+        let reads = vec![keys::only(LEADERSHIP), keys::only(HEAD), keys::below(MANAGERS)];
         let mut transaction = Transaction { reads, ..Transaction::default() };
-        self.pending = Some(PendingRequest::Confirmation(self.commit));
-        if let Some(write) = self.write.as_ref().filter(|_| now >= self.write_due) {
-            transaction.conditions =
-                vec![keys::unchanged(REIGN, Some(&self.reign)), keys::unchanged(HEAD, self.head.as_ref())];
+        if let Some(write) = &self.write
+            && now >= self.write_due
+        {
+            transaction.conditions = vec![
+                keys::unchanged(LEADERSHIP, Some(&self.leadership)),
+                keys::unchanged(HEAD, self.head.as_ref()),
+            ];
             write.add_to(&mut transaction);
             self.pending = Some(PendingRequest::Write);
+        } else {
+            self.pending = Some(PendingRequest::Confirmation(self.commit));
         }
+
+        // The response confirms only the heartbeats that arrived before the request.
         self.confirming.append(&mut self.unconfirmed);
         Some(Request::Transaction(transaction))
     }
 
+    /// Turns the unwritten records into the next batch, or the whole state into a snapshot.
     fn begin_write(&mut self, state: &State) -> Option<Write> {
         let position = Position { batch: self.last.batch.saturating_add(1), ..self.last };
-        let last_line = log::lines(&[Record::Batch { position, detached: false }]).ok()?;
+        let trailer = log::lines(&[Record::Batch { position, detached: false }]).ok()?;
         let is_snapshot = self.unwritten.is_none();
         let mut lines = self.unwritten.take().or_else(|| log::file(state).ok())?;
-        lines.extend(last_line);
+        lines.extend(trailer);
         self.unwritten = Some(Vec::new());
-        self.log_length = if is_snapshot { 0 } else { (self.log_length + lines.len()).min(MAX_LOG_BYTES) };
-        let base = || Base {
-            position,
-            parts: lines.len().div_ceil(MAX_VALUE_BYTES),
-            lineage: state.lineage.clone(),
+
+        let snapshot = if is_snapshot {
+            self.log_length = 0;
+            let parts = lines.len().div_ceil(MAX_VALUE_BYTES);
+            let base = Base { position, parts, lineage: state.lineage.clone() };
+            Some(SnapshotProgress { base, stored_parts: 0 })
+        } else {
+            self.log_length = (self.log_length + lines.len()).min(MAX_LOG_BYTES);
+            None
         };
-        let snapshot = is_snapshot.then(|| (base(), 0));
         Some(Write { commit: self.commit, head: Head { position, epoch: state.epoch }, lines, snapshot })
     }
 
@@ -253,99 +312,143 @@ impl Leader {
     pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Output> {
         let Some(pending) = self.pending.take() else { return Vec::new() };
         if pending != PendingRequest::Lease {
-            self.answered = now;
+            self.last_response = now;
         }
+
         match (pending, answer) {
-            (_, Err(error)) => self.failed(now, &error).into_iter().collect(),
+            (_, Err(error)) => self.handle_failure(now, &error).into_iter().collect(),
             (PendingRequest::Lease, Ok(Answer { succeeded: false, .. })) => {
-                vec![Output::Deposed("the leader's etcd lease has expired")]
+                vec![LeadershipLoss::LeaseExpired.into()]
             }
             (PendingRequest::Lease, Ok(_)) => {
                 self.lease.answered(true);
                 Vec::new()
             }
-            (_, Ok(answer)) => self.read(pending, &answer).unwrap_or_else(|why| vec![Output::Deposed(why)]),
+            (_, Ok(answer)) => {
+                self.handle_response(pending, &answer).unwrap_or_else(|loss| vec![loss.into()])
+            }
         }
     }
 
-    fn failed(&mut self, now: Mono, error: &Error) -> Option<Output> {
+    fn handle_failure(&mut self, now: Mono, error: &Error) -> Option<Output> {
+        // All heartbeats wait for the next request. A connection's newer heartbeat replaces its older one.
         self.confirming.append(&mut self.unconfirmed);
         self.unconfirmed = std::mem::take(&mut self.confirming);
+
         let is_full = *error == Error::Full;
-        let lapsed = !self.lease.holds(now);
         self.write_due = now + if is_full { self.lease.interval() } else { MIN_REQUEST_INTERVAL };
-        if lapsed && self.overtaken {
-            return Some(Output::Deposed(
-                "etcd is unreachable, and another manager has registered with the agents",
-            ));
+
+        // While the lease is valid, an unavailable etcd is retried without a report.
+        let has_lease_expired = !self.lease.is_valid(now);
+        if has_lease_expired && self.may_be_replaced {
+            Some(LeadershipLoss::ReplacedWhileCutOff.into())
+        } else if has_lease_expired || is_full {
+            Some(Output::Failing(error.to_string()))
+        } else {
+            None
         }
-        (is_full || lapsed).then(|| Output::Failing(error.to_string()))
     }
 
     /// Evaluates a transaction response. It relies on the values read, not on whether the conditions held,
     /// because an earlier attempt may have been stored although its response was lost.
-    fn read(&mut self, pending: PendingRequest, answer: &Answer) -> Result<Vec<Output>, &'static str> {
-        if answer.values.get(REIGN) != Some(&self.reign) {
-            return Err("etcd no longer lists this manager as the leader");
+    fn handle_response(
+        &mut self,
+        pending: PendingRequest,
+        answer: &Answer,
+    ) -> Result<Vec<Output>, LeadershipLoss> {
+        if answer.values.get(LEADERSHIP) != Some(&self.leadership) {
+            return Err(LeadershipLoss::Replaced);
         }
         let head = answer.values.get(HEAD);
         let written = self.write.take_if(|write| head == Some(&keys::encode(&write.head)));
         if written.is_none() && head != self.head.as_ref() {
-            return Err("etcd has lost records that it had stored");
+            return Err(LeadershipLoss::RecordsLost);
         }
-        self.overtaken = false;
+
+        self.may_be_replaced = false;
         let members = answer.values.range(keys::below(MANAGERS));
         self.members = members.filter_map(|(_, value)| serde_json::from_slice(value).ok()).collect();
 
         // Send acknowledgements before any operation, because the first one arms the watchdog.
-        let acknowledge = |(link, number)| {
-            Output::Confirmed(Effect::Send { link, message: ToAgent::Acknowledge { number } })
-        };
-        let mut outputs: Vec<_> = std::mem::take(&mut self.confirming).into_iter().map(acknowledge).collect();
+        let mut outputs = Vec::new();
+        for (link, number) in std::mem::take(&mut self.confirming) {
+            outputs.push(Output::Confirmed(Effect::Send { link, message: ToAgent::Acknowledge { number } }));
+        }
+
         if let Some(write) = written {
-            (self.head, self.last, self.stored) = (head.cloned(), write.head.position, write.commit);
-            let copy = if write.snapshot.is_some() { Output::ReplaceCopy } else { Output::ExtendCopy };
-            outputs.extend([copy(write.lines), Output::Stored(write.commit)]);
-        } else if let (PendingRequest::Confirmation(commit), false) = (pending, self.has_records()) {
+            self.head = head.cloned();
+            outputs.extend(self.complete_write(write));
+        } else if let PendingRequest::Confirmation(commit) = pending
+            && !self.has_records()
+        {
             self.stored = commit;
             outputs.push(Output::Stored(commit));
         } else if pending == PendingRequest::Write {
-            let snapshot = self.write.as_mut().and_then(|write| write.snapshot.as_mut());
-            let (_, parts) = snapshot
-                .filter(|_| answer.succeeded)
-                .ok_or("another client has modified this cluster's keys in etcd")?;
-            *parts += 1;
+            // The head has not moved, which is right only after a part of a snapshot that is not the last.
+            match self.write.as_mut().and_then(|write| write.snapshot.as_mut()) {
+                Some(snapshot) if answer.succeeded => snapshot.stored_parts += 1,
+                _ => return Err(LeadershipLoss::KeysModified),
+            }
         }
         Ok(outputs)
+    }
+
+    /// Records a write that etcd has stored. The local copy is updated before the commit counts as durable.
+    fn complete_write(&mut self, write: Write) -> [Output; 2] {
+        self.last = write.head.position;
+        self.stored = write.commit;
+
+        let update_copy = match write.snapshot {
+            Some(_) => Output::ReplaceCopy(write.lines),
+            None => Output::ExtendCopy(write.lines),
+        };
+        [update_copy, Output::Stored(write.commit)]
     }
 }
 
 impl Write {
     /// Adds the next step of this write to a transaction: the batch, or one part of the snapshot. The last
     /// part also deletes all older snapshots and the log.
-    fn add_to(&self, Transaction { conditions, changes, .. }: &mut Transaction) {
-        let position = self.head.position;
-        let put = |key: &str, value| Change::Put(key.to_owned(), value, None);
-        if let Some((base, part)) = &self.snapshot {
-            conditions
-                .extend(part.checked_sub(1).map(|before| Condition::Present(keys::part(position, before))));
-            changes.extend(
-                self.lines
-                    .chunks(MAX_VALUE_BYTES)
-                    .nth(*part)
-                    .map(|bytes| put(&keys::part(position, *part), bytes.to_vec())),
-            );
-            if part + 1 < base.parts {
-                return;
-            }
-            let all = keys::below(BASE);
-            let own = keys::below(&keys::snapshot(position));
-            changes.extend([keys::below(LOG), all.start..own.start, own.end..all.end].map(Change::Delete));
-            changes.push(put(BASE, keys::encode(base)));
-        } else {
-            conditions.push(Condition::Absent(keys::log(position.batch)));
-            changes.push(put(&keys::log(position.batch), self.lines.clone()));
+    fn add_to(&self, transaction: &mut Transaction) {
+        if let Some(snapshot) = &self.snapshot {
+            return self.add_snapshot_part(snapshot, transaction);
         }
-        changes.push(put(HEAD, keys::encode(&self.head)));
+
+        let key = keys::log(self.head.position.batch);
+        transaction.conditions.push(Condition::Absent(key.clone()));
+        transaction.changes.push(put(&key, self.lines.clone()));
+        transaction.changes.push(put(HEAD, keys::encode(&self.head)));
     }
+
+    fn add_snapshot_part(&self, snapshot: &SnapshotProgress, transaction: &mut Transaction) {
+        let position = self.head.position;
+        let part = snapshot.stored_parts;
+
+        // The head does not move between parts, so it cannot show that etcd has lost one.
+        if let Some(previous) = part.checked_sub(1) {
+            transaction.conditions.push(Condition::Present(keys::part(position, previous)));
+        }
+        if let Some(bytes) = self.lines.chunks(MAX_VALUE_BYTES).nth(part) {
+            transaction.changes.push(put(&keys::part(position, part), bytes.to_vec()));
+        }
+        if part + 1 < snapshot.base.parts {
+            return;
+        }
+
+        // Switch to the new snapshot atomically, so that a reader always finds a complete state.
+        let all_snapshots = keys::below(BASE);
+        let own_parts = keys::below(&keys::snapshot(position));
+        transaction.changes.extend([
+            Change::Delete(keys::below(LOG)),
+            Change::Delete(all_snapshots.start..own_parts.start),
+            Change::Delete(own_parts.end..all_snapshots.end),
+            put(BASE, keys::encode(&snapshot.base)),
+            put(HEAD, keys::encode(&self.head)),
+        ]);
+    }
+}
+
+/// Sets a key without a lease, so that it outlives this manager.
+fn put(key: &str, value: Vec<u8>) -> Change {
+    Change::Put(key.to_owned(), value, None)
 }

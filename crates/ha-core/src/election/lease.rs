@@ -47,7 +47,7 @@ impl Lease {
         self.length / 5
     }
 
-    pub fn holds(&self, now: Mono) -> bool {
+    pub fn is_valid(&self, now: Mono) -> bool {
         now < self.until
     }
 
@@ -65,11 +65,18 @@ impl Lease {
     }
 
     pub fn answered(&mut self, exists: bool) {
-        match (exists, self.granted, self.requested_at) {
-            (true, true, Some(requested_at)) => self.until = requested_at + self.length,
-            // A grant may have found a lease from an earlier request, so only a renewal establishes the
-            // expiry time.
-            _ => (self.granted, self.requested_at, self.until) = (exists, None, Mono(0)),
+        if exists
+            && self.granted
+            && let Some(requested_at) = self.requested_at
+        {
+            self.until = requested_at + self.length;
+            return;
         }
+
+        // A grant may have found a lease from an earlier request, so only a renewal establishes the expiry
+        // time. The next request is due at once.
+        self.granted = exists;
+        self.requested_at = None;
+        self.until = Mono(0);
     }
 }

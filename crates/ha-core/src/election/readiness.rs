@@ -40,6 +40,7 @@ impl Checklist {
                 parameters.extend(authorization);
             }
         }
+
         let secret_files = parameters.into_iter().filter_map(|parameter| match parameter {
             Parameter::File(path) => Some(path.clone()),
             Parameter::Plain(_) | Parameter::Secret(_) => None,
@@ -71,9 +72,14 @@ impl Readiness {
     /// Returns true if this standby would be a clearly better leader than `other`. The comparison is coarse,
     /// because the two checks ran at different times.
     pub fn outranks(&self, other: &Self) -> bool {
-        let rank =
-            |one: &Self| (one.reached > 0, one.reached >= one.unreached.len(), one.problems.is_empty());
-        rank(self) > rank(other)
+        self.rank() > other.rank()
+    }
+
+    /// Returns the criteria for a leader, the most important one first.
+    fn rank(&self) -> [bool; 3] {
+        let reaches_any_agent = self.reached > 0;
+        let reaches_most_agents = self.reached >= self.unreached.len();
+        [reaches_any_agent, reaches_most_agents, self.problems.is_empty()]
     }
 }
 
@@ -114,12 +120,12 @@ pub fn publish_readiness(run: ManagerRun, readiness: &Readiness) -> Request {
 #[derive(Debug)]
 pub struct ChecklistPublisher {
     run: ManagerRun,
-    reign: Vec<u8>,
+    leadership: Vec<u8>,
 }
 
 impl ChecklistPublisher {
     pub fn new(leader: &Leader) -> Self {
-        Self { run: leader.run(), reign: leader.reign().to_vec() }
+        Self { run: leader.run(), leadership: leader.leadership().to_vec() }
     }
 
     /// Returns the request that publishes `checklist` and deletes the result from this manager's time as a
@@ -130,7 +136,7 @@ impl ChecklistPublisher {
             return None;
         }
         Some(Request::Transaction(Transaction {
-            conditions: vec![keys::unchanged(keys::REIGN, Some(&self.reign))],
+            conditions: vec![keys::unchanged(keys::LEADERSHIP, Some(&self.leadership))],
             changes: vec![
                 Change::Put(CHECKLIST.to_owned(), keys::encode(checklist), None),
                 Change::Delete(keys::only(&readiness_key(self.run))),

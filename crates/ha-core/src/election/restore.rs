@@ -10,36 +10,44 @@ use super::LocalCopy;
 /// # Errors
 /// Fails if the state in etcd was written by a newer version.
 pub fn restore(stored: &[u8], copy: State, host: &str) -> Result<State, String> {
-    let mut state = State::default();
+    let mut shared = State::default();
     if !stored.is_empty() {
-        let found = log::recover(stored)?;
-        state = found.state;
-        if let Some(damage) = found.damage {
-            state.apply(&Record::WentBack {
-                why: format!("the state in etcd is damaged ({damage})"),
-                missing: None,
-            });
+        let recovered = log::recover(stored)?;
+        shared = recovered.state;
+        if let Some(damage) = recovered.damage {
+            let why = format!("the state in etcd is damaged ({damage})");
+            shared.apply(&Record::WentBack { why, missing: None });
         }
     }
-    let local = LocalCopy::of(&copy);
-    if !local.is_ahead_of(&state.lineage) {
-        // If etcd is empty, use the copy: it may hold state imported from HALO.
-        return Ok(if stored.is_empty() { copy } else { state });
+
+    if LocalCopy::of(&copy).is_ahead_of(&shared.lineage) {
+        return Ok(merge_copy_that_is_ahead(shared, copy, host));
     }
+
+    // If etcd is empty, use the copy: it may hold state imported from HALO.
+    Ok(if stored.is_empty() { copy } else { shared })
+}
+
+/// Merges the state from etcd with a local copy that has records which etcd lacks.
+fn merge_copy_that_is_ahead(shared: State, copy: State, host: &str) -> State {
     // A manager that previously ran without etcd imports its own state. In that case etcd has lost nothing.
-    let is_import = copy.detached || (local == LocalCopy::Unshared && state.seen.is_empty());
-    let ours = copy.lineage.highest();
-    let theirs = state.lineage.highest();
-    let is_newer = ours > theirs || only_observed_since(&state, &copy);
-    let mut state = if is_import || is_newer { join(copy, state) } else { join(state, copy) };
+    let is_import = copy.detached || (LocalCopy::of(&copy) == LocalCopy::Unshared && shared.seen.is_empty());
+
+    let local_batch = copy.lineage.highest();
+    let shared_batch = shared.lineage.highest();
+    let is_copy_newer = local_batch > shared_batch || only_observed_since(&shared, &copy);
+    let mut state = if is_import || is_copy_newer { join(copy, shared) } else { join(shared, copy) };
+
+    // etcd has lost records, and this copy may lack some of them too. After this record, the manager does not
+    // act until an operator resumes it.
     if !is_import {
         let why = format!(
-            "the manager on {host} has records that etcd lacks (batch {ours} on that host, batch \
-                 {theirs} in etcd)"
+            "the manager on {host} has records that etcd lacks (batch {local_batch} on that host, batch \
+             {shared_batch} in etcd)"
         );
         state.apply(&Record::WentBack { why, missing: None });
     }
-    Ok(state)
+    state
 }
 
 /// Returns true if `copy` has later batches of a leader that `stored` knows, and the leaders of `stored` have
@@ -61,14 +69,18 @@ fn join(mut newer: State, older: State) -> State {
         newer.adopt_later_decisions(&older);
     }
     newer.last_command = newer.last_command.max(older.last_command);
+
     for (identity, hosts) in older.candidates {
         let known = newer.candidates.entry(identity).or_default();
         for (host, candidate) in hosts {
             known.entry(host).or_insert(candidate);
         }
     }
-    // The joined candidates may link hosts that one of the two states kept apart. Without scopes, all of them are linked.
+
+    // The joined candidates may link hosts that one of the two states kept apart. Without scopes, all of them
+    // are linked.
     newer.storage_scopes.retain(|storage, scopes| older.storage_scopes.get(storage) == Some(scopes));
+
     newer.lineage.join(&older.lineage);
     newer.epoch = newer.epoch.max(older.epoch);
     newer

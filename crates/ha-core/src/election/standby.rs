@@ -8,8 +8,8 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::ids::Epoch;
 use coordinatool_ha_model::state::{Lineage, Position, State};
 
-use super::etcd::{Answer, Change, Error, Request, Transaction};
-use super::keys::{BASE, Base, HEAD, Head, Member, REIGN, Reign};
+use super::etcd::{Answer, Change, Condition, Error, Request, Transaction};
+use super::keys::{BASE, Base, HEAD, Head, InvalidValue, LEADERSHIP, Leadership, Member};
 use super::lease::Lease;
 use super::{Leader, Output};
 use crate::election::keys;
@@ -53,17 +53,33 @@ enum Step {
     Claim,
     /// Fetch this part of the snapshot.
     Part(usize),
-    /// Fetch the batches after the snapshot if `whole` is set, otherwise those after the local copy.
-    Log {
-        whole: bool,
-    },
+    /// Fetch batches.
+    Log(LogStart),
+}
+
+/// The point after which batches are fetched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LogStart {
+    Snapshot,
+    LocalCopy,
+}
+
+/// The reason why a transaction of a standby has failed.
+#[derive(Debug, thiserror::Error)]
+enum StandbyError {
+    #[error(transparent)]
+    Etcd(#[from] Error),
+    #[error(transparent)]
+    InvalidValue(#[from] InvalidValue),
+    #[error("some keys of the stored state are missing in etcd")]
+    MissingKeys,
 }
 
 /// The result of the latest poll of etcd.
 #[derive(Debug, Default)]
-struct View {
+struct Polled {
     read: Answer,
-    reign: Option<Reign>,
+    leadership: Option<Leadership>,
     head: Head,
     base: Base,
 }
@@ -75,15 +91,15 @@ pub struct Standby {
     lease: Lease,
     copy: LocalCopy,
     /// This process wrote the local copy, so the copy cannot end in a partial batch.
-    copied: bool,
-    view: View,
+    has_written_copy: bool,
+    polled: Polled,
     /// When the current leader, or the absence of one, was first seen.
     led_since: Mono,
     is_outranked: bool,
     step: Step,
     due: Mono,
     /// The latest request was a lease grant or renewal.
-    renews: bool,
+    is_renewing: bool,
     fetched: Vec<u8>,
     trouble: Option<String>,
 }
@@ -95,13 +111,13 @@ impl Standby {
             lease: Lease::new(me.run, lease),
             me,
             copy,
-            copied: false,
-            view: View::default(),
+            has_written_copy: false,
+            polled: Polled::default(),
             led_since: Mono(0),
             is_outranked: false,
             step: Step::Poll,
             due: Mono(0),
-            renews: false,
+            is_renewing: false,
             fetched: Vec::new(),
             trouble: None,
         }
@@ -109,7 +125,11 @@ impl Standby {
 
     /// Returns the leader as of the latest poll, unless it is this manager.
     pub fn leader(&self) -> Option<&Member> {
-        self.view.reign.as_ref().map(|reign| &reign.leader).filter(|leader| leader.run != self.me.run)
+        self.polled
+            .leadership
+            .as_ref()
+            .map(|leadership| &leadership.leader)
+            .filter(|leader| leader.run != self.me.run)
     }
 
     /// Returns the problem that currently prevents this standby from taking over, if any.
@@ -131,157 +151,224 @@ impl Standby {
     /// Returns the next etcd request, if one is due. Call [`Self::answered`] before calling this again.
     pub fn request(&mut self, now: Mono) -> Option<Request> {
         // Alternate between lease renewals and transactions, so that a slow etcd starves neither.
-        self.renews = now >= self.lease.due() && !(self.renews && now >= self.due);
-        if self.renews {
+        self.is_renewing = now >= self.lease.due() && !(self.is_renewing && now >= self.due);
+        if self.is_renewing {
             return Some(self.lease.renew(now));
         }
-        (now >= self.due).then(|| Request::Transaction(self.transaction()))
+
+        if now < self.due {
+            return None;
+        }
+        Some(Request::Transaction(self.transaction()))
     }
 
     fn transaction(&self) -> Transaction {
-        let View { read, head, base, .. } = &self.view;
-        let unchanged = |key| vec![keys::unchanged(key, read.values.get(key))];
-        let leased = |key: &str, value| Change::Put(key.to_owned(), value, Some(self.lease.id()));
-        let own = keys::manager(self.me.run);
-        let register = || leased(&own, keys::encode(&self.me));
-        let poll_keys = || [REIGN, HEAD, BASE, &own].map(keys::only).into();
-        let (conditions, changes, reads) = match self.step {
-            Step::Poll => (vec![], vec![], poll_keys()),
-            Step::Register => (vec![], vec![register()], poll_keys()),
-            Step::Claim => {
-                let epoch = Epoch(head.epoch.0.saturating_add(1));
-                let reign = Reign { leader: self.me.clone(), epoch, restores: self.is_ahead() };
-                (unchanged(REIGN), vec![leased(REIGN, keys::encode(&reign)), register()], poll_keys())
+        match self.step {
+            Step::Poll => self.poll(Vec::new()),
+            Step::Register => self.poll(vec![self.register()]),
+            Step::Claim => self.claim(),
+            Step::Part(part) => self.fetch(keys::only(&keys::part(self.polled.base.position, part))),
+            Step::Log(start) => {
+                let batches = self.batches(start);
+                self.fetch(keys::log(batches.start)..keys::log(batches.end))
             }
-            Step::Part(part) => (unchanged(BASE), vec![], vec![keys::only(&keys::part(base.position, part))]),
-            Step::Log { whole } => {
-                let batches = self.batches(whole);
-                (unchanged(BASE), vec![], vec![keys::log(batches.start)..keys::log(batches.end)])
-            }
-        };
-        Transaction { conditions, changes, reads }
+        }
     }
 
-    fn batches(&self, whole: bool) -> std::ops::Range<u64> {
+    /// Returns a transaction that applies `changes`, and reads the keys for [`Self::handle_poll`].
+    fn poll(&self, changes: Vec<Change>) -> Transaction {
+        let reads = [LEADERSHIP, HEAD, BASE, &keys::manager(self.me.run)].map(keys::only).into();
+        Transaction { conditions: Vec::new(), changes, reads }
+    }
+
+    fn register(&self) -> Change {
+        Change::Put(keys::manager(self.me.run), keys::encode(&self.me), Some(self.lease.id()))
+    }
+
+    /// Claims the leadership. The condition makes all but one of several concurrent claims fail.
+    fn claim(&self) -> Transaction {
+        let epoch = Epoch(self.polled.head.epoch.0.saturating_add(1));
+        let leadership = Leadership { leader: self.me.clone(), epoch, restores: self.is_ahead() };
+        let put = Change::Put(LEADERSHIP.to_owned(), keys::encode(&leadership), Some(self.lease.id()));
+        Transaction { conditions: vec![self.unchanged(LEADERSHIP)], ..self.poll(vec![put, self.register()]) }
+    }
+
+    /// Reads a part of the stored state. The condition shows whether a new snapshot has replaced it.
+    fn fetch(&self, keys: std::ops::Range<String>) -> Transaction {
+        Transaction { conditions: vec![self.unchanged(BASE)], changes: Vec::new(), reads: vec![keys] }
+    }
+
+    fn unchanged(&self, key: &str) -> Condition {
+        keys::unchanged(key, self.polled.read.values.get(key))
+    }
+
+    fn batches(&self, start: LogStart) -> std::ops::Range<u64> {
         let after = match self.copy {
-            LocalCopy::At(position) if !whole => position,
-            _ => self.view.base.position,
+            LocalCopy::At(position) if start == LogStart::LocalCopy => position,
+            _ => self.polled.base.position,
         };
-        after.batch.saturating_add(1)..self.view.head.position.batch.saturating_add(1)
+        after.batch.saturating_add(1)..self.polled.head.position.batch.saturating_add(1)
     }
 
     /// Processes the result of the request in flight.
     pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Option<Output> {
-        let answer = answer.map_err(|error| error.to_string());
-        if self.renews {
+        if self.is_renewing {
             match answer {
                 Ok(answer) => self.lease.answered(answer.succeeded),
-                Err(why) => self.trouble = Some(why),
+                Err(error) => self.trouble = Some(error.to_string()),
             }
             return None;
         }
-        let step = std::mem::replace(&mut self.step, Step::Poll);
-        let output = answer.and_then(|answer| match step {
-            Step::Poll | Step::Register | Step::Claim => self.handle_poll(now, answer).map(|()| None),
-            // The snapshot was replaced during the fetch, so poll again.
-            _ if !answer.succeeded => Ok(None),
-            Step::Part(part) => self.keep(answer, 1).map(|()| {
-                self.step = self.fetch_from(part + 1);
+
+        match self.handle_transaction(now, answer) {
+            Ok(output) => output,
+            Err(error) => {
+                self.trouble = Some(error.to_string());
+                self.due = now + self.lease.interval() / 2;
                 None
-            }),
-            Step::Log { whole } => {
-                self.keep(answer, self.batches(whole).count()).map(|()| Some(self.complete(whole)))
             }
-        });
-        output.unwrap_or_else(|why| {
-            (self.trouble, self.due) = (Some(why), now + self.lease.interval() / 2);
-            None
-        })
+        }
     }
 
-    fn handle_poll(&mut self, now: Mono, read: Answer) -> Result<(), String> {
-        let reign = keys::decode(&read, REIGN)?;
+    fn handle_transaction(
+        &mut self,
+        now: Mono,
+        answer: Result<Answer, Error>,
+    ) -> Result<Option<Output>, StandbyError> {
+        // Start again with a poll, unless the response leads to another step.
+        let step = std::mem::replace(&mut self.step, Step::Poll);
+        let answer = answer?;
+
+        match step {
+            Step::Poll | Step::Register | Step::Claim => self.handle_poll(now, answer)?,
+            // The snapshot was replaced during the fetch.
+            Step::Part(_) | Step::Log(_) if !answer.succeeded => {}
+            Step::Part(part) => {
+                self.append_fetched(answer, 1)?;
+                self.step = self.fetch_from(part + 1);
+            }
+            Step::Log(start) => {
+                self.append_fetched(answer, self.batches(start).count())?;
+                return Ok(Some(self.complete_fetch(start)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn handle_poll(&mut self, now: Mono, read: Answer) -> Result<(), InvalidValue> {
+        let leadership = keys::decode(&read, LEADERSHIP)?;
         let head: Head = keys::decode(&read, HEAD)?.unwrap_or_default();
         let mut base: Base = keys::decode(&read, BASE)?.unwrap_or_default();
         base.lineage.add(head.position);
-        if reign != self.view.reign {
+
+        if leadership != self.polled.leadership {
             self.led_since = now;
         }
-        self.view = View { read, reign, head, base };
+        self.polled = Polled { read, leadership, head, base };
         self.fetched = Vec::new();
+
         self.step = self.next_step(now);
         if self.step == Step::Poll {
             self.due = now + self.lease.interval() / 2;
-            self.trouble.take_if(|_| self.lease.holds(now));
+            if self.lease.is_valid(now) {
+                self.trouble = None;
+            }
         }
         Ok(())
     }
 
+    /// Decides what to do after a poll.
     fn next_step(&self, now: Mono) -> Step {
-        let View { read, reign, head, base } = &self.view;
+        // A new leader starts from the whole state in etcd.
         if self.is_elected() {
             return self.fetch_from(0);
         }
-        let is_ahead = self.is_ahead();
-        match self.copy {
-            _ if is_ahead || head.position == Position::default() => {}
-            LocalCopy::At(at) if self.copied && at == head.position => {}
-            LocalCopy::At(at)
-                if self.copied && at.run == base.position.run && at.batch >= base.position.batch =>
+        if let Some(fetch) = self.step_to_update_copy() {
+            return fetch;
+        }
+
+        // The keys of a claim or a registration are attached to the lease.
+        if !self.lease.is_valid(now) {
+            return Step::Poll;
+        }
+
+        let unchanged_for = now.since(self.led_since);
+        match &self.polled.leadership {
+            // Give the better standby time to claim first.
+            None if self.is_outranked && unchanged_for < self.lease.length() / 2 => Step::Poll,
+            None => Step::Claim,
+            // The leader lacks records that this copy has. If it is restoring its own copy, it first gets one
+            // lease duration to store that.
+            Some(current)
+                if self.is_ahead() && (!current.restores || unchanged_for > self.lease.length()) =>
             {
-                return Step::Log { whole: false };
+                Step::Claim
             }
-            _ => return self.fetch_from(0),
+            Some(_) if self.polled.read.values.contains_key(&keys::manager(self.me.run)) => Step::Poll,
+            Some(_) => Step::Register,
         }
-        // A leader that is also restoring its own copy gets one lease duration to store it.
-        let yields = |reign: &Reign| !reign.restores || now.since(self.led_since) > self.lease.length();
-        let defers =
-            reign.is_none() && self.is_outranked && now.since(self.led_since) < self.lease.length() / 2;
-        if !self.lease.holds(now) || defers {
-            Step::Poll
-        } else if reign.as_ref().is_none_or(|reign| is_ahead && yields(reign)) {
-            Step::Claim
-        } else if read.values.contains_key(&keys::manager(self.me.run)) {
-            Step::Poll
-        } else {
-            Step::Register
+    }
+
+    /// Returns the fetch that brings the local copy up to date, if one is needed.
+    fn step_to_update_copy(&self) -> Option<Step> {
+        // A copy that is ahead must not be overwritten, because it may be the only one with those records.
+        let Polled { head, base, .. } = &self.polled;
+        if self.is_ahead() || head.position == Position::default() {
+            return None;
         }
+
+        if let LocalCopy::At(at) = self.copy
+            && self.has_written_copy
+        {
+            if at == head.position {
+                return None;
+            }
+            if at.run == base.position.run && at.batch >= base.position.batch {
+                return Some(Step::Log(LogStart::LocalCopy));
+            }
+        }
+        Some(self.fetch_from(0))
     }
 
     fn is_elected(&self) -> bool {
-        self.view.reign.as_ref().is_some_and(|reign| reign.leader.run == self.me.run)
+        self.polled.leadership.as_ref().is_some_and(|leadership| leadership.leader.run == self.me.run)
     }
 
     fn is_ahead(&self) -> bool {
-        self.copy.is_ahead_of(&self.view.base.lineage)
+        self.copy.is_ahead_of(&self.polled.base.lineage)
     }
 
     fn fetch_from(&self, part: usize) -> Step {
-        if part < self.view.base.parts { Step::Part(part) } else { Step::Log { whole: true } }
+        if part < self.polled.base.parts { Step::Part(part) } else { Step::Log(LogStart::Snapshot) }
     }
 
-    fn keep(&mut self, answer: Answer, expected: usize) -> Result<(), String> {
+    fn append_fetched(&mut self, answer: Answer, expected: usize) -> Result<(), StandbyError> {
         if answer.values.len() != expected {
-            return Err("some keys of the stored state are missing in etcd".to_owned());
+            return Err(StandbyError::MissingKeys);
         }
         answer.values.values().for_each(|lines| self.fetched.extend_from_slice(lines));
         Ok(())
     }
 
-    fn complete(&mut self, whole: bool) -> Output {
+    fn complete_fetch(&mut self, start: LogStart) -> Output {
         let lines = std::mem::take(&mut self.fetched);
         if self.is_elected() {
             return Output::Elected(lines);
         }
-        (self.copy, self.copied) = (LocalCopy::At(self.view.head.position), true);
-        if whole { Output::ReplaceCopy(lines) } else { Output::ExtendCopy(lines) }
+
+        self.copy = LocalCopy::At(self.polled.head.position);
+        self.has_written_copy = true;
+        match start {
+            LogStart::Snapshot => Output::ReplaceCopy(lines),
+            LogStart::LocalCopy => Output::ExtendCopy(lines),
+        }
     }
 
     /// Converts this standby into the leader after [`Output::Elected`]. `state` is the result of
     /// [`super::restore()`].
     pub fn into_leader(mut self, state: &State) -> Leader {
-        let values = &mut self.view.read.values;
+        let values = &mut self.polled.read.values;
         let last = Position { batch: state.lineage.highest(), run: self.me.run };
-        Leader::new(self.lease, values.remove(REIGN).unwrap_or_default(), values.remove(HEAD), last)
+        Leader::new(self.lease, values.remove(LEADERSHIP).unwrap_or_default(), values.remove(HEAD), last)
     }
 }

@@ -24,7 +24,7 @@ pub struct StandbyMonitor {
     /// When the leader last received a message from any agent, or began to try.
     last_contact: Option<Mono>,
     /// Since when a standby has been reaching an agent while the leader reaches none.
-    outreached_since: Option<Mono>,
+    standby_better_since: Option<Mono>,
 }
 
 impl StandbyMonitor {
@@ -43,17 +43,17 @@ impl StandbyMonitor {
     /// trying to connect at present.
     pub fn postpone_handover(&mut self, now: Mono) {
         self.last_contact = Some(now);
-        self.outreached_since = None;
+        self.standby_better_since = None;
     }
 
     /// Returns true if the leader should give up the leadership.
     ///
     /// It does so if no agent has responded for `detection_time`, and a standby then reaches an agent for the
-    /// same time again. Any message counts for the leader, but only a handshake for a standby, so a new leader
-    /// never hands back for the same reason.
+    /// same time again. Any message counts for the leader, but only a handshake for a standby, so a new
+    /// leader never hands back for the same reason.
     ///
-    /// A standby of an older version publishes no result. It gets one chance if `has_lost_all_hosts`, which is
-    /// never true for a leader that has not reached any host.
+    /// A standby of an older version publishes no result. It gets one chance if `has_lost_all_hosts`, which
+    /// is never true for a leader that has not reached any host.
     pub fn should_hand_over<'a>(
         &mut self,
         now: Mono,
@@ -63,19 +63,21 @@ impl StandbyMonitor {
     ) -> bool {
         let wait = detection_time.max(MIN_HANDOVER_WAIT);
         let silence = now.since(*self.last_contact.get_or_insert(now));
-        let mut is_outreached = false;
+
+        let mut standby_reaches_agent = false;
         for standby in standbys {
             match self.results.get(&standby.run) {
-                Some((result, _)) => is_outreached |= result.reached > 0,
+                Some((result, _)) => standby_reaches_agent |= result.reached > 0,
                 None if has_lost_all_hosts() => return true,
                 None => {}
             }
         }
-        if !is_outreached || silence < wait {
-            self.outreached_since = None;
+
+        if !standby_reaches_agent || silence < wait {
+            self.standby_better_since = None;
             return false;
         }
-        now.since(*self.outreached_since.get_or_insert(now)) >= wait
+        now.since(*self.standby_better_since.get_or_insert(now)) >= wait
     }
 
     /// Returns the alert for a standby that could not lead. `connected_for` returns how long the leader has
@@ -90,25 +92,34 @@ impl StandbyMonitor {
         if result.problems.len() > MAX_LISTED {
             problems.push(format!("{} more files are unusable", result.problems.len() - MAX_LISTED));
         }
+
         // A host that is down, or that came up after the standby's check, is not the standby's problem.
-        let is_standby_fault =
-            |host: &HostId| connected_for(host).is_some_and(|time| time > result.period.saturating_mul(2));
-        let unreached: Vec<_> = result.unreached.iter().filter(|(host, _)| is_standby_fault(host)).collect();
+        let min_connected = result.period.saturating_mul(2);
+        let unreached: Vec<_> = result
+            .unreached
+            .iter()
+            .filter(|(host, _)| connected_for(host).is_some_and(|time| time > min_connected))
+            .collect();
         if !unreached.is_empty() {
-            let listed: Vec<String> =
-                unreached.iter().take(MAX_LISTED).map(|(host, why)| format!("{host} ({why})")).collect();
-            let more = match unreached.len() - listed.len() {
-                0 => String::new(),
-                more => format!(" and {more} more hosts"),
-            };
-            problems.push(format!("it cannot reach {}{more}", listed.join(", ")));
+            problems.push(describe_unreached(&unreached));
         }
+
         if problems.is_empty() {
             return None;
         }
         let text = format!("this standby manager is not ready to lead: {}", problems.join("; "));
         Some(Alert::new(AlertKind::StandbyNotReady, &standby.host, text, *since))
     }
+}
+
+fn describe_unreached(hosts: &[(&HostId, &String)]) -> String {
+    let listed: Vec<String> =
+        hosts.iter().take(MAX_LISTED).map(|(host, why)| format!("{host} ({why})")).collect();
+    let mut text = format!("it cannot reach {}", listed.join(", "));
+    if hosts.len() > MAX_LISTED {
+        text += &format!(" and {} more hosts", hosts.len() - MAX_LISTED);
+    }
+    text
 }
 
 #[cfg(test)]

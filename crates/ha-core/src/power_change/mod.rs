@@ -78,7 +78,7 @@ struct Device {
 impl Device {
     /// Returns true if this device only acts as a precondition for the others in its level, and its call has
     /// failed.
-    fn refuses(&self) -> bool {
+    fn has_failed_precondition(&self) -> bool {
         self.lacks_status && self.tries > 0 && !self.reported_success
     }
 }
@@ -174,16 +174,19 @@ impl PowerChange {
             if level.devices.is_empty() {
                 continue;
             }
+
             let timeouts = level.devices.iter().map(|device| device.timeout);
             let round = timeouts.fold(Duration::ZERO, Duration::saturating_add);
             sum = sum.saturating_add(match self.goal {
                 Goal::Status => round,
                 Goal::Off | Goal::On => {
+                    // Each attempt queries, switches and verifies all devices.
                     let attempts = most_attempts(level);
                     let attempt = round.saturating_mul(3).saturating_add(Self::VERIFY + LONGEST_PAUSE);
                     attempt.saturating_mul(attempts)
                 }
             });
+
             if self.goal == Goal::Off {
                 // Only one level applies its delay, but it is not known in advance which one.
                 sum = sum.saturating_add(longest_delay(level.devices.iter().map(|device| &**device)));
@@ -205,42 +208,55 @@ impl PowerChange {
         if let Some(verdict) = &self.verdict {
             return Step::Over(verdict.clone());
         }
+
         if let Some((device, action)) = self.called.take() {
             self.record_answer(device, action, answer.unwrap_or(DeviceAnswer::TimedOut));
         }
+
         loop {
             match self.advance(now) {
                 None => {}
-                Some(Step::Call { device, action, .. })
-                    if now + self.device(device).timeout + Self::AFTERLIFE > deadline =>
-                {
-                    let name = &self.device(device).name;
-                    let late = format!("{name}: not enough time left to call {}", action_name(action));
-                    self.report.push(self.level_report());
-                    self.report.push(late);
-                    return self.over(Verdict::Failed(self.report_text()));
+                Some(Step::Call { device, action, .. }) => {
+                    return self.begin_call(now, deadline, device, action);
                 }
-                Some(Step::Call { level, device, action }) => {
-                    self.called = Some((device, action));
-                    if matches!(action, DeviceAction::Off | DeviceAction::On) {
-                        let called = &mut self.devices[device];
-                        // Switching a device invalidates its earlier status.
-                        called.power = None;
-                        called.status.take_if(|_| !called.lacks_status);
-                        called.tries += 1;
-                        self.acted = true;
-                    }
-                    return Step::Call { level, device, action };
-                }
-                Some(Step::Over(verdict)) => return self.over(verdict),
-                Some(wait) => return wait,
+                Some(Step::Over(verdict)) => return self.finish(verdict),
+                Some(wait @ Step::Wait(_)) => return wait,
             }
         }
     }
 
-    fn over(&mut self, verdict: Verdict) -> Step {
+    /// Returns the step that calls a device, or fails the attempt if too little time is left.
+    fn begin_call(&mut self, now: Mono, deadline: Mono, index: usize, action: DeviceAction) -> Step {
+        // After the deadline, a manager may use the host again. A late `off` must not hit it then.
+        let device = self.device(index);
+        if now + device.timeout + Self::AFTERLIFE > deadline {
+            let too_late = format!("{}: not enough time left to call {}", device.name, action_name(action));
+            self.report.push(self.level_report());
+            self.report.push(too_late);
+            return self.finish(Verdict::Failed(self.report_text()));
+        }
+
+        // Switching a device invalidates its earlier status.
+        if matches!(action, DeviceAction::Off | DeviceAction::On) {
+            let device = &mut self.devices[index];
+            device.power = None;
+            if !device.lacks_status {
+                device.status = None;
+            }
+            device.tries += 1;
+            self.acted = true;
+        }
+
+        self.called = Some((index, action));
+        self.call(index, action)
+    }
+
+    fn finish(&mut self, verdict: Verdict) -> Step {
         if matches!(verdict, Verdict::Off { .. }) {
-            assert!(self.all(Power::Off), "an off verdict requires every device of the level to report off");
+            assert!(
+                self.all_report(Power::Off),
+                "an off verdict requires every device of the level to report off"
+            );
         }
         self.verdict = Some(verdict.clone());
         Step::Over(verdict)
@@ -259,6 +275,7 @@ impl PowerChange {
             device.status = Some(describe_answer(&answer));
             return;
         }
+
         device.switched = Some(describe_answer(&answer));
         device.reported_success = answer == DeviceAnswer::Done;
         if answer != DeviceAnswer::Done
@@ -271,33 +288,44 @@ impl PowerChange {
     /// Advances the state machine once. Returns the next step, or `None` if only the phase changed.
     fn advance(&mut self, now: Mono) -> Option<Step> {
         match self.phase.clone() {
-            Phase::Query { next } if next < self.devices.len() => {
-                self.phase = Phase::Query { next: next + 1 };
-                if self.devices[next].lacks_status {
-                    return None;
-                }
-                Some(self.call(next, DeviceAction::Status))
-            }
+            Phase::Query { next } if next < self.devices.len() => self.query(next),
             Phase::Query { .. } => self.all_queried(now),
             Phase::Pause { until, .. } if now < until => Some(Step::Wait(until)),
             Phase::Pause { then, .. } => self.go_to(*then),
-            Phase::Switch { .. } if self.devices.iter().any(|device| device.refuses()) => self.next_level(),
-            Phase::Switch { next, failed } => {
-                let Some(index) = (next..self.devices.len()).find(|&index| self.needs_switching(index))
-                else {
-                    if self.devices.iter().all(|device| device.lacks_status) {
-                        return self.pause(self.spared_until, Phase::NextLevel);
-                    }
-                    let until = if failed { now } else { now + Self::VERIFY };
-                    return self.go_to(Phase::Verify { next: 0, round: Round { until, pause: FIRST_PAUSE } });
-                };
-                self.phase = Phase::Switch { next: index + 1, failed };
-                let action = if self.goal == Goal::On { DeviceAction::On } else { DeviceAction::Off };
-                Some(self.call(index, action))
-            }
+            Phase::Switch { next, failed } => self.switch(now, next, failed),
             Phase::Verify { next, round } => self.verify(now, next, round),
             Phase::NextLevel => self.next_level(),
         }
+    }
+
+    fn query(&mut self, index: usize) -> Option<Step> {
+        self.phase = Phase::Query { next: index + 1 };
+        if self.devices[index].lacks_status {
+            return None;
+        }
+        Some(self.call(index, DeviceAction::Status))
+    }
+
+    /// Continues the `off` or `on` calls at the device `next`. `failed` is set if an earlier one has failed.
+    fn switch(&mut self, now: Mono, next: usize, failed: bool) -> Option<Step> {
+        if self.devices.iter().any(Device::has_failed_precondition) {
+            return self.next_level();
+        }
+
+        if let Some(index) = (next..self.devices.len()).find(|&index| self.needs_switching(index)) {
+            self.phase = Phase::Switch { next: index + 1, failed };
+            let action = if self.goal == Goal::On { DeviceAction::On } else { DeviceAction::Off };
+            return Some(self.call(index, action));
+        }
+
+        // Without `status`, this level can never prove anything. A crash dump gets its time first.
+        if self.devices.iter().all(|device| device.lacks_status) {
+            return self.pause(self.spared_until, Phase::NextLevel);
+        }
+
+        // A failed call may still have switched the power, so verify once even then.
+        let until = if failed { now } else { now + Self::VERIFY };
+        self.go_to(Phase::Verify { next: 0, round: Round { until, pause: FIRST_PAUSE } })
     }
 
     /// Changes the phase without producing a step.
@@ -312,30 +340,34 @@ impl PowerChange {
 
     /// Decides how to continue after all devices of the level have been queried.
     fn all_queried(&mut self, now: Mono) -> Option<Step> {
-        let answered = |device: &Device| device.power.is_some();
+        let responding = self.devices.iter().filter(|device| device.power.is_some()).count();
         match self.goal {
-            Goal::Status if self.devices.iter().all(answered) => Some(Step::Over(self.seen())),
+            Goal::Status if responding == self.devices.len() => Some(Step::Over(self.observed_verdict())),
             Goal::Status => self.next_level(),
-            Goal::Off if self.all(Power::Off) => Some(Step::Over(self.seen())),
-            Goal::On if !self.devices.iter().any(answered) && !self.switched() => self.next_level(),
-            Goal::On if self.reached() => Some(Step::Over(Verdict::On)),
-            Goal::Off | Goal::On => {
-                let to_switch = (0..self.devices.len()).filter(|&index| self.needs_switching(index));
-                if !self.may_switch() {
-                    return self.next_level();
-                }
-                let delay = longest_delay(to_switch.map(|index| self.device(index)));
-                self.attempt += 1;
-                let dumps =
-                    self.levels[self.level].devices.iter().filter(|device| device.agent == KDUMP_AGENT);
-                self.spared_until = now + dumps.map(|device| device.timeout).max().unwrap_or_default();
-                if self.goal == Goal::Off && !self.delayed {
-                    self.delayed = true;
-                    return self.pause(now + delay, Phase::Switch { next: 0, failed: false });
-                }
-                self.go_to(Phase::Switch { next: 0, failed: false })
-            }
+            Goal::Off if self.all_report(Power::Off) => Some(Step::Over(self.observed_verdict())),
+            Goal::On if responding == 0 && !self.has_switched() => self.next_level(),
+            Goal::On if self.is_goal_reached() => Some(Step::Over(Verdict::On)),
+            Goal::Off | Goal::On if self.may_switch() => self.begin_switching(now),
+            Goal::Off | Goal::On => self.next_level(),
         }
+    }
+
+    /// Begins a round of `off` or `on` calls.
+    fn begin_switching(&mut self, now: Mono) -> Option<Step> {
+        self.attempt += 1;
+        let kdump_devices =
+            self.levels[self.level].devices.iter().filter(|device| device.agent == KDUMP_AGENT);
+        self.spared_until = now + kdump_devices.map(|device| device.timeout).max().unwrap_or_default();
+
+        // The configured delay applies only once, before the first `off`.
+        let switching = Phase::Switch { next: 0, failed: false };
+        if self.goal == Goal::Off && !self.delayed {
+            self.delayed = true;
+            let to_switch = (0..self.devices.len()).filter(|&index| self.needs_switching(index));
+            let delay = longest_delay(to_switch.map(|index| self.device(index)));
+            return self.pause(now + delay, switching);
+        }
+        self.go_to(switching)
     }
 
     /// Continues the `status` calls that follow `off` or `on`. The device before `next` was queried last.
@@ -344,18 +376,22 @@ impl PowerChange {
         if self.devices.get(next).is_some_and(|device| device.lacks_status) {
             return self.go_to(Phase::Verify { next: next + 1, round });
         }
+
         if as_wanted && next < self.devices.len() {
             self.phase = Phase::Verify { next: next + 1, round };
             return Some(self.call(next, DeviceAction::Status));
         }
-        if as_wanted && self.reached() {
-            return Some(Step::Over(self.seen()));
+        if as_wanted && self.is_goal_reached() {
+            return Some(Step::Over(self.observed_verdict()));
         }
+
+        // A device can take a while to switch, so query again after a pause.
         if now < round.until {
             let at = (now + round.pause).min(round.until);
             let pause = (round.pause * 2).min(LONGEST_PAUSE);
             return self.pause(at, Phase::Verify { next: 0, round: Round { pause, ..round } });
         }
+
         if self.may_switch() {
             let backoff = (FIRST_PAUSE * (1 << (self.attempt - 1).min(4))).min(LONGEST_PAUSE);
             return self.pause(now + backoff, Phase::Query { next: 0 });
@@ -388,13 +424,13 @@ impl PowerChange {
         &self.levels[self.level].devices[index]
     }
 
-    fn all(&self, power: Power) -> bool {
+    fn all_report(&self, power: Power) -> bool {
         let mut with_status = self.devices.iter().filter(|device| !device.lacks_status).peekable();
         with_status.peek().is_some() && with_status.all(|device| device.power == Some(power))
     }
 
     /// Returns true if any device of the current level was switched.
-    fn switched(&self) -> bool {
+    fn has_switched(&self) -> bool {
         self.devices.iter().any(|device| device.tries > 0)
     }
 
@@ -410,9 +446,9 @@ impl PowerChange {
     }
 
     /// Returns true if the devices of the current level report the desired state.
-    fn reached(&self) -> bool {
+    fn is_goal_reached(&self) -> bool {
         match self.goal {
-            Goal::Off => self.all(Power::Off),
+            Goal::Off => self.all_report(Power::Off),
             Goal::On => {
                 self.devices.iter().any(|device| device.power == Some(Power::On))
                     && (0..self.devices.len()).all(|index| self.is_as_wanted(index))
@@ -433,21 +469,22 @@ impl PowerChange {
         left && !self.is_as_wanted(index)
     }
 
-    fn seen(&self) -> Verdict {
-        if self.all(Power::Off) { Verdict::Off { acted: self.acted } } else { Verdict::On }
+    fn observed_verdict(&self) -> Verdict {
+        if self.all_report(Power::Off) { Verdict::Off { acted: self.acted } } else { Verdict::On }
     }
 
     /// Formats the answers of the current level's devices for the report.
     fn level_report(&self) -> String {
-        let describe = |(index, device): (usize, &Device)| {
+        let action = if self.goal == Goal::On { "on" } else { "off" };
+        let mut reports = Vec::new();
+        for (index, device) in self.devices.iter().enumerate() {
             let mut report = format!("{}:", self.device(index).name);
             if let Some(switched) = &device.switched {
-                let action = if self.goal == Goal::On { "on" } else { "off" };
                 report += &format!(" {action}: {switched},");
             }
-            report + " status: " + device.status.as_deref().unwrap_or("not queried")
-        };
-        self.devices.iter().enumerate().map(describe).collect::<Vec<_>>().join("; ")
+            reports.push(report + " status: " + device.status.as_deref().unwrap_or("not queried"));
+        }
+        reports.join("; ")
     }
 
     fn report_text(&self) -> String {

@@ -1,70 +1,114 @@
 //! Rebuilds the agent's state from the records and processes of a previous agent process.
 
-use super::*;
+use std::collections::BTreeMap;
+
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::process::owner;
+use coordinatool_ha_model::protocol::Action;
+
+use super::{Operation, OperationStage};
+use crate::agent::event::{Effect, Intent, IntentRecord};
+use crate::agent::machine::{Agent, Registration};
+
+/// The content of the stored records.
+#[derive(Default)]
+struct Stored {
+    registration: Option<Registration>,
+    /// The operations that were not forgotten.
+    intents: BTreeMap<OrderId, Intent>,
+    completions: BTreeMap<OrderId, Completion>,
+}
+
+/// What the records show about the end of an operation.
+enum Completion {
+    /// The agent process ended before the operation did.
+    Unrecorded,
+    /// The operation was refused after its intent was stored.
+    NeverBegan,
+    Exited(Outcome),
+}
+
+impl Stored {
+    fn apply(&mut self, record: IntentRecord) {
+        match record {
+            // If two registrations with the same epoch were stored, the second one was rejected.
+            IntentRecord::Sealed { epoch, manager, run, cluster, batch } => {
+                if self.registration.as_ref().is_none_or(|highest| highest.epoch < epoch) {
+                    self.registration = Some(Registration { epoch, manager, run, cluster, batch });
+                }
+            }
+            IntentRecord::Intent(intent) => {
+                self.intents.insert(intent.order, intent);
+            }
+            IntentRecord::Over { order, outcome } => {
+                self.completions.insert(order, outcome.map_or(Completion::NeverBegan, Completion::Exited));
+            }
+            IntentRecord::Forgotten { order } => {
+                self.intents.remove(&order);
+            }
+        }
+    }
+}
 
 impl Agent {
+    /// Restores the registration and the operations. `alive` lists the operations that still have processes.
     pub(in crate::agent) fn recover(&mut self, records: Vec<IntentRecord>, alive: Vec<OrderId>) {
-        self.recovered = true;
-        let mut intents: std::collections::BTreeMap<OrderId, Intent> = Default::default();
-        let mut over: std::collections::BTreeMap<OrderId, Option<Outcome>> = Default::default();
+        let mut stored = Stored::default();
         for record in records {
-            match record {
-                IntentRecord::Sealed { epoch, manager, run, cluster, batch } => {
-                    let seal = crate::agent::machine::Seal { epoch, manager, run, cluster, batch };
-                    // If two registrations with the same epoch were stored, the second one was rejected.
-                    if self.seal.as_ref().is_none_or(|present| present.epoch < seal.epoch) {
-                        self.seal = Some(seal);
-                    }
-                }
-                IntentRecord::Intent(intent) => {
-                    intents.insert(intent.order, intent);
-                }
-                IntentRecord::Over { order, outcome } => {
-                    over.insert(order, outcome);
-                }
-                IntentRecord::Forgotten { order } => {
-                    intents.remove(&order);
-                }
-            }
+            stored.apply(record);
         }
+        let Stored { registration, intents, completions } = stored;
+        self.recovered = true;
+        self.registration = registration;
+
         for (order, intent) in &intents {
             // Operations from an earlier boot cannot still be running.
-            if intent.boot != self.identity.boot {
-                continue;
-            }
-            let resource = owner(&intent.operation.resource);
-            let has_processes = alive.contains(order);
-            let outcome = over.get(order).map_or(Some(&Outcome::Lost), Option::as_ref);
-            self.track_unstopped(*order, &intent.operation, outcome);
-            match over.get(order) {
-                Some(_) if !has_processes => {}
-                Some(Some(Outcome::Exited(0) | Outcome::Lost))
-                    if intent.operation.action == Action::Start =>
-                {
-                    self.started.entry(resource).or_default().push(*order);
-                }
-                // The leftover processes were due to be killed before the restart, so kill them now.
-                Some(Some(outcome)) => {
-                    let operation =
-                        Operation::new(intent.operation.clone(), OperationStage::Lingering(outcome.clone()));
-                    self.operations.insert(*order, operation);
-                    self.out.push(Effect::Kill { order: *order });
-                }
-                // The operation's completion was not recorded. Its exit code is lost, but it may have
-                // processes: wait for them and do not kill them.
-                Some(None) | None => {
-                    let operation = Operation::new(intent.operation.clone(), OperationStage::Inherited);
-                    self.operations.insert(*order, operation);
-                    self.out.push(Effect::Watch { order: *order });
-                }
+            if intent.boot == self.identity.boot {
+                let completion = completions.get(order).unwrap_or(&Completion::Unrecorded);
+                self.recover_operation(intent, completion, alive.contains(order));
             }
         }
+
+        // An operation without an intent is a monitor from the previous agent process. It changes nothing, so
+        // it is safe to kill.
         for order in alive {
-            let known = intents.contains_key(&order) || self.start_owns_processes(order);
-            if !known {
-                // This is a monitor from the previous agent process. It changes nothing, so it is safe to
-                // kill.
+            if !intents.contains_key(&order) && !self.start_owns_processes(order) {
                 self.out.push(Effect::Kill { order });
+            }
+        }
+    }
+
+    fn recover_operation(&mut self, intent: &Intent, completion: &Completion, has_processes: bool) {
+        let order = intent.order;
+        let spec = &intent.operation;
+
+        // A start without a recorded end may have succeeded, so its resource needs a stop too.
+        let outcome = match completion {
+            Completion::Unrecorded => Some(&Outcome::Lost),
+            Completion::NeverBegan => None,
+            Completion::Exited(outcome) => Some(outcome),
+        };
+        self.track_unstopped(order, spec, outcome);
+
+        match completion {
+            Completion::NeverBegan | Completion::Exited(_) if !has_processes => {}
+            // These processes are the running resource.
+            Completion::Exited(Outcome::Exited(0) | Outcome::Lost) if spec.action == Action::Start => {
+                self.started.entry(owner(&spec.resource)).or_default().push(order);
+            }
+            // The leftover processes were due to be killed before the restart, so kill them now.
+            Completion::Exited(outcome) => {
+                let stage = OperationStage::Lingering(outcome.clone());
+                self.operations.insert(order, Operation::new(spec.clone(), stage));
+                self.out.push(Effect::Kill { order });
+            }
+            // The exit code is lost, but the operation may still be at work: wait for its processes, and do
+            // not kill them.
+            Completion::Unrecorded | Completion::NeverBegan => {
+                let operation = Operation::new(spec.clone(), OperationStage::Inherited);
+                self.operations.insert(order, operation);
+                self.out.push(Effect::Watch { order });
             }
         }
     }

@@ -74,7 +74,8 @@ fn off_must_be_confirmed_by_status() {
     // A failed `status` proves nothing, so the device is switched.
     off(
         &[&[1, 1]],
-        "status a: nothing\n status b: failed x\n off a: done\n off b: done\n status a: off\n status b: off\n = off acted",
+        "status a: nothing\n status b: failed x\n off a: done\n off b: done\n status a: off\n \
+         status b: off\n = off acted",
     );
 }
 
@@ -90,7 +91,8 @@ fn a_device_without_status_is_called_first_and_is_no_proof() {
     run_script(
         &beside,
         Goal::Off,
-        "status a: blind\n status b: on\n off a: failed no\n status c: on\n off c: done\n status c: off\n = off acted",
+        "status a: blind\n status b: on\n off a: failed no\n status c: on\n off c: done\n status c: off\n \
+         = off acted",
     );
     run_script(&beside, Goal::Off, "status a: blind\n status b: off\n = off");
     let alone = levels(&[&[2], &[1]]);
@@ -108,14 +110,18 @@ fn a_device_without_status_is_called_first_and_is_no_proof() {
 
 #[test]
 fn a_slow_device_is_polled_until_the_verification_times_out() {
-    off(&[&[1]],
-        "status a: on\n off a: done\n status a: on\n wait 1\n status a: failed x\n wait 2\n status a: on\n wait 4\n
+    off(
+        &[&[1]],
+        "status a: on\n off a: done\n status a: on\n wait 1\n status a: failed x\n wait 2\n status a: on\n \
+         wait 4\n
          status a: off\n = off acted",
     );
     // The device reports success, but still reports the host as on after 20 s.
-    off(&[&[1]],
+    off(
+        &[&[1]],
         "status a: on\n off a: done\n status a: on\n wait 1\n status a: on\n wait 2\n status a: on\n wait 4\n
-         status a: on\n wait 4\n status a: on\n wait 4\n status a: on\n wait 4\n status a: on\n wait 1\n status a: on\n
+         status a: on\n wait 4\n status a: on\n wait 4\n status a: on\n wait 4\n status a: on\n wait 1\n \
+         status a: on\n
          = failed a: off: done, status: on",
     );
 }
@@ -131,8 +137,10 @@ fn an_off_that_failed_may_have_worked() {
 
 #[test]
 fn off_is_tried_as_often_as_configured_with_backoff() {
-    off(&[&[3]],
-        "status a: on\n off a: failed x\n status a: on\n wait 1\n status a: on\n off a: nothing\n status a: on\n
+    off(
+        &[&[3]],
+        "status a: on\n off a: failed x\n status a: on\n wait 1\n status a: on\n off a: nothing\n \
+         status a: on\n
          wait 2\n status a: on\n off a: failed y\n status a: on\n = failed a: off: failed (y), status: on",
     );
     // `attempts: 0` counts as one attempt.
@@ -156,8 +164,10 @@ fn off_is_tried_as_often_as_configured_with_backoff() {
 
 #[test]
 fn the_next_level_decides_when_one_fails() {
-    off(&[&[1], &[], &[1, 1]],
-        "status a: failed x\n off a: failed y\n status a: failed z\n status b: on\n status c: on\n off b: done\n
+    off(
+        &[&[1], &[], &[1, 1]],
+        "status a: failed x\n off a: failed y\n status a: failed z\n status b: on\n status c: on\n \
+         off b: done\n
          off c: done\n status b: off\n status c: off\n = off acted",
     );
     // `acted` is set if any level switched a device.
@@ -179,7 +189,8 @@ fn half_a_level_is_no_proof() {
     // A device that was off in the first query must also be off in the last one.
     off(
         &[&[1, 2]],
-        "status a: off\n status b: on\n off b: failed x\n status a: on\n wait 1\n status a: off\n status b: off\n = off acted",
+        "status a: off\n status b: on\n off b: failed x\n status a: on\n wait 1\n status a: off\n \
+         status b: off\n = off acted",
     );
     // A level has as many attempts as the largest `attempts` of its devices.
     off(
@@ -216,7 +227,8 @@ fn on_uses_the_first_level_that_answers() {
     run_script(
         &two,
         Goal::On,
-        "status a: off\n status b: nothing\n on a: done\n status a: off\n wait 1\n status a: on\n status b: nothing\n = on",
+        "status a: off\n status b: nothing\n on a: done\n status a: off\n wait 1\n status a: on\n \
+         status b: nothing\n = on",
     );
     run_script(
         &two,

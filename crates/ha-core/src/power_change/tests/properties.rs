@@ -61,7 +61,10 @@ proptest! {
                     calls += 1;
                     prop_assert!(calls < 400, "the power change does not terminate");
                     let configured = &levels[level].devices[device];
-                    prop_assert!(now + configured.timeout + PowerChange::AFTERLIFE <= begin + budget, "a call outlives the budget");
+                    prop_assert!(
+                        now + configured.timeout + PowerChange::AFTERLIFE <= begin + budget,
+                        "a call outlives the budget"
+                    );
                     let (given, per_cent) = answers.next().unwrap();
                     now += configured.timeout * u32::try_from(per_cent).unwrap() / 100;
                     match action {
@@ -84,13 +87,15 @@ proptest! {
                 // A device without `status` is not queried again and provides no proof.
                 let off = |level: &Vec<Option<DeviceAnswer>>| {
                     level.contains(&Some(DeviceAnswer::Off))
-                        && level.iter().all(|last_status| matches!(last_status, None | Some(DeviceAnswer::Off | DeviceAnswer::Unsupported)))
+                        && level.iter().all(|status| {
+                            matches!(status, None | Some(DeviceAnswer::Off | DeviceAnswer::Unsupported))
+                        })
                 };
                 prop_assert!(goal != Goal::On && last_status.iter().any(off));
             }
             Verdict::On => {
                 prop_assert!(goal != Goal::Off);
-                prop_assert!(last_status.iter().flatten().any(|last_status| *last_status == Some(DeviceAnswer::On)));
+                prop_assert!(last_status.iter().flatten().any(|status| *status == Some(DeviceAnswer::On)));
             }
             Verdict::Failed(words) => prop_assert!(!words.is_empty()),
         }

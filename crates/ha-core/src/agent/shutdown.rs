@@ -16,7 +16,7 @@ const SHUTDOWN_MANAGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The progress of a host shutdown.
 #[derive(Debug, Default)]
-pub(super) struct Departure {
+pub(super) struct Shutdown {
     /// The agent has confirmed to the manager that it will not start any more resources.
     confirmed: bool,
     /// When the agent exits if no manager is connected.
@@ -25,16 +25,16 @@ pub(super) struct Departure {
 
 impl Agent {
     /// Handles the start of a host shutdown.
-    pub(super) fn leave(&mut self) {
-        self.departure.get_or_insert_with(Departure::default);
+    pub(super) fn begin_shutdown(&mut self) {
+        self.shutdown.get_or_insert_with(Shutdown::default);
         if let Some(link) = self.active_link {
-            self.announce_departure(link);
+            self.announce_shutdown(link);
         }
     }
 
     /// Requests that the manager stop the local resources, if the host is shutting down.
-    pub(super) fn announce_departure(&mut self, link: LinkId) {
-        if self.departure.is_none() {
+    pub(super) fn announce_shutdown(&mut self, link: LinkId) {
+        if self.shutdown.is_none() {
             return;
         }
         if self.sessions.get(&link).is_some_and(|session| session.version() >= SAYS_GOODBYE) {
@@ -46,36 +46,40 @@ impl Agent {
     }
 
     /// Handles the manager's message that it has stopped the local resources.
-    pub(super) fn released(&mut self, link: LinkId) {
-        let idle = !self.is_changing_anything();
-        let Some(departure) = self.departure.as_mut().filter(|_| self.active_link == Some(link)) else {
+    pub(super) fn resources_stopped(&mut self, link: LinkId) {
+        if self.active_link != Some(link) {
             return;
-        };
-        if idle {
-            departure.confirmed = true;
-            self.send(link, FromAgent::Left);
-            self.out.push(Effect::ReleaseWatchdog);
-        } else {
-            self.out.push(Effect::Exit);
         }
+        let is_changing = self.is_changing_anything();
+        let Some(shutdown) = &mut self.shutdown else { return };
+
+        // The confirmation replaces an off-proof, so it must not be sent while a start or stop is unfinished.
+        if is_changing {
+            self.out.push(Effect::Exit);
+            return;
+        }
+
+        shutdown.confirmed = true;
+        self.send(link, FromAgent::Left);
+        self.out.push(Effect::ReleaseWatchdog);
     }
 
     /// Exits once the manager has disconnected after the confirmation, or after the timeout for a manager or
     /// its disconnect.
-    pub(super) fn depart(&mut self, now: Now) {
-        let Some(departure) = &mut self.departure else { return };
-        if self.active_link.is_some() && !departure.confirmed {
-            departure.until = None;
+    pub(super) fn exit_if_due(&mut self, now: Now) {
+        let Some(shutdown) = &mut self.shutdown else { return };
+        if self.active_link.is_some() && !shutdown.confirmed {
+            shutdown.until = None;
             return;
         }
-        let until = *departure.until.get_or_insert(now.mono + SHUTDOWN_MANAGER_TIMEOUT);
-        if now.mono >= until || (departure.confirmed && self.active_link.is_none()) {
+        let until = *shutdown.until.get_or_insert(now.mono + SHUTDOWN_MANAGER_TIMEOUT);
+        if now.mono >= until || (shutdown.confirmed && self.active_link.is_none()) {
             self.out.push(Effect::Exit);
         }
     }
 
     /// Returns the deadline at which the agent exits during a shutdown, if one is set.
-    pub(super) fn departs_at(&self) -> Option<Mono> {
-        self.departure.as_ref()?.until
+    pub(super) fn exit_deadline(&self) -> Option<Mono> {
+        self.shutdown.as_ref()?.until
     }
 }

@@ -1,0 +1,247 @@
+//! The end of an operation: the exit of its main process, and then of the processes that it left behind.
+
+use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::ids::{OrderId, ResourceId};
+use coordinatool_ha_model::ocf::{Monitored, Outcome};
+use coordinatool_ha_model::process::owner;
+use coordinatool_ha_model::protocol::{self, Action, Finished, FromAgent};
+
+use super::{Operation, OperationStage};
+use crate::agent::event::{Effect, IntentRecord};
+use crate::agent::machine::{AfterStore, Agent};
+
+/// The fields of [`crate::agent::Event::Exited`].
+pub(in crate::agent) struct MainProcessExit {
+    pub outcome: Outcome,
+    pub reason: String,
+    pub took_ms: u64,
+    pub left_behind: bool,
+    pub advised_interval_ms: Option<u64>,
+    pub unique: Vec<String>,
+}
+
+/// What the outcome of an operation shows about its resource.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Finding {
+    /// A start has succeeded, or may have. Its remaining processes are the resource itself.
+    Started,
+    /// A probe or monitor has found the resource running.
+    Running,
+    Stopped,
+    Nothing,
+}
+
+impl Finding {
+    fn of(operation: &Operation, outcome: &Outcome) -> Self {
+        match operation.spec.action {
+            Action::Start if outcome.succeeded() => Self::Started,
+            // The exit code is unknown, so the next probe decides: if it finds the resource stopped, the
+            // remaining processes are killed.
+            Action::Start if operation.is_inherited_start() && *outcome == Outcome::Lost => Self::Started,
+            Action::Stop if outcome.succeeded() => Self::Stopped,
+            Action::Probe | Action::Monitor { .. } => match outcome.monitored() {
+                Monitored::Running { .. } => Self::Running,
+                Monitored::Stopped | Monitored::NotInstalled => Self::Stopped,
+                Monitored::Failed(_) => Self::Nothing,
+            },
+            Action::Start | Action::Stop | Action::Query | Action::Change => Self::Nothing,
+        }
+    }
+}
+
+impl Agent {
+    /// Handles the exit of an operation's main process.
+    pub(in crate::agent) fn exited(&mut self, id: OrderId, exit: MainProcessExit) {
+        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let spec = operation.spec.clone();
+        let finding = Finding::of(operation, &exit.outcome);
+        operation.is_empty = !exit.left_behind;
+
+        // Leftover processes are killed, unless they are the resource. A stopped resource must have none from
+        // earlier starts either, because a child of a start could still act later.
+        let mut to_kill = Vec::new();
+        if exit.left_behind && finding != Finding::Started {
+            to_kill.push(id);
+        }
+        if finding == Finding::Stopped {
+            to_kill.extend(self.started.remove(&spec.resource.id).unwrap_or_default());
+        }
+
+        // The operation stays unfinished, and so is no proof, until those processes are gone.
+        let unfinished = !to_kill.is_empty();
+        if unfinished {
+            operation.stage = OperationStage::Lingering(exit.outcome.clone());
+        } else {
+            self.operations.remove(&id);
+        }
+
+        if finding == Finding::Running {
+            self.adopt_inherited_starts(&spec.resource.id, &owner(&spec.resource));
+        }
+        self.kill_leftovers(id, &spec, to_kill);
+
+        if spec.action.changes() {
+            let outcome = Some(exit.outcome.clone());
+            self.store(IntentRecord::Over { order: id, outcome }, AfterStore::Other);
+        }
+        if finding == Finding::Started && exit.left_behind {
+            self.started.entry(owner(&spec.resource)).or_default().push(id);
+        }
+        if let Some(earlier_start) = self.track_unstopped(id, &spec, Some(&exit.outcome)) {
+            self.forget_start(earlier_start);
+        }
+
+        self.report_exit(id, &spec, exit, unfinished);
+    }
+
+    /// Kills the processes of the operations in `to_kill`. Apart from `exited`, these are completed starts of
+    /// the same resource, which count as unfinished again until their processes are gone.
+    fn kill_leftovers(&mut self, exited: OrderId, spec: &protocol::Operation, to_kill: Vec<OrderId>) {
+        for order in to_kill {
+            if order != exited {
+                let start = protocol::Operation { action: Action::Start, ..spec.clone() };
+                let stage = OperationStage::Lingering(Outcome::Exited(0));
+                self.operations.insert(order, Operation::new(start, stage));
+            }
+            self.out.push(Effect::Kill { order });
+        }
+    }
+
+    fn report_exit(
+        &mut self,
+        id: OrderId,
+        spec: &protocol::Operation,
+        exit: MainProcessExit,
+        unfinished: bool,
+    ) {
+        let is_probe = matches!(spec.action, Action::Probe | Action::Monitor { .. });
+        let finished = Finished {
+            order: id,
+            resource: spec.resource.id.clone(),
+            action: spec.action,
+            outcome: exit.outcome,
+            unfinished,
+            reason: exit.reason,
+            took_ms: exit.took_ms,
+            advised_interval_ms: exit.advised_interval_ms,
+            unique: exit.unique,
+            unstopped: is_probe && self.unstopped.contains_key(&Resource::identify(&spec.resource)),
+        };
+
+        // The manager can repeat a probe, but not a change. So keep that result until it is acknowledged.
+        if spec.action.changes() {
+            self.results.insert(spec.resource.id.clone(), finished.clone());
+        }
+        self.send_to_manager(FromAgent::Finished(finished));
+    }
+
+    /// Updates the set of resources that were started and not stopped. Returns the earlier start that this
+    /// removes from the set.
+    pub(super) fn track_unstopped(
+        &mut self,
+        id: OrderId,
+        operation: &protocol::Operation,
+        outcome: Option<&Outcome>,
+    ) -> Option<OrderId> {
+        let resource = &operation.resource;
+        match (operation.action, outcome?) {
+            // With these exit codes the start was not even attempted (OCF RA API 1.1, exit codes).
+            (Action::Start, Outcome::Exited(2..=6) | Outcome::NotRun(_)) => None,
+            (Action::Start, _) => {
+                let replaced = self.unstopped.insert(Resource::identify(resource), (id, resource.clone()));
+                replaced.map(|(start, _)| start).filter(|start| *start != id)
+            }
+            (Action::Stop, Outcome::Exited(0)) => {
+                self.unstopped.remove(&Resource::identify(resource)).map(|(start, _)| start)
+            }
+            _ => None,
+        }
+    }
+
+    /// Records that a start can be forgotten, unless its processes, its result or its execution are still
+    /// tracked.
+    fn forget_start(&mut self, order: OrderId) {
+        let is_tracked = self.start_owns_processes(order)
+            || self.results.values().any(|result| result.order == order)
+            || self.operations.contains_key(&order);
+        if !is_tracked {
+            self.store(IntentRecord::Forgotten { order }, AfterStore::Other);
+        }
+    }
+
+    /// Completes the starts that a previous agent process began, after a probe found the resource running.
+    /// Their remaining processes now count as the resource.
+    fn adopt_inherited_starts(&mut self, resource: &ResourceId, owner: &ResourceId) {
+        let starts = self.operations_where(|operation| {
+            operation.spec.resource.id == *resource && operation.is_inherited_start()
+        });
+        for id in starts {
+            self.operations.remove(&id);
+            let outcome = Some(Outcome::Exited(0));
+            self.store(IntentRecord::Over { order: id, outcome }, AfterStore::Other);
+            self.started.entry(owner.clone()).or_default().push(id);
+            self.report_emptied(id, resource);
+        }
+    }
+
+    /// Handles the exit of an operation's last process.
+    pub(in crate::agent) fn emptied(&mut self, id: OrderId) {
+        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let resource = operation.spec.resource.id.clone();
+        let action = operation.spec.action;
+        operation.is_empty = true;
+
+        match operation.stage {
+            OperationStage::Inherited => self.complete_inherited(id, &resource, action),
+            OperationStage::Lingering(_) => {
+                if action == Action::Start {
+                    self.operations.remove(&id);
+                    self.report_emptied(id, &resource);
+                }
+                self.complete_lingering(&resource);
+            }
+            // The exit of the main process has not been reported yet, so the operation is not complete.
+            OperationStage::Intended(..) | OperationStage::Running => {}
+        }
+    }
+
+    /// Completes an operation of a previous agent process. Only that process could have read its exit code.
+    fn complete_inherited(&mut self, id: OrderId, resource: &ResourceId, action: Action) {
+        self.operations.remove(&id);
+        self.store(IntentRecord::Over { order: id, outcome: Some(Outcome::Lost) }, AfterStore::Other);
+
+        let finished = Finished {
+            order: id,
+            resource: resource.clone(),
+            action,
+            outcome: Outcome::Lost,
+            unfinished: false,
+            reason: "the agent restarted during the operation".to_owned(),
+            took_ms: 0,
+            advised_interval_ms: None,
+            unique: Vec::new(),
+            unstopped: false,
+        };
+        self.results.insert(resource.clone(), finished.clone());
+        self.send_to_manager(FromAgent::Finished(finished));
+        self.report_emptied(id, resource);
+    }
+
+    /// Completes the lingering operations on a resource that have no processes left. A stop or probe that
+    /// serves as proof also waits until the processes of earlier starts are gone.
+    fn complete_lingering(&mut self, resource: &ResourceId) {
+        let has_lingering_start = self
+            .operations
+            .values()
+            .any(|operation| operation.is_lingering_on(resource) && operation.is_start());
+        let complete = self.operations_where(|operation| {
+            let waits_for_start = has_lingering_start && !operation.is_start();
+            operation.is_lingering_on(resource) && operation.is_empty && !waits_for_start
+        });
+
+        for id in complete {
+            self.operations.remove(&id);
+            self.report_emptied(id, resource);
+        }
+    }
+}
