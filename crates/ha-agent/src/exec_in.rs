@@ -6,20 +6,21 @@
 //! child's parent. The child records its pid and start time in PIDFILE, unless PIDFILE is `-`.
 
 use std::convert::Infallible;
-use std::ffi::{CString, OsString};
+use std::ffi::{CString, OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 use std::process::ExitCode;
 
+use coordinatool_base::error::{Context, Result};
 use rustix::fs::Mode;
 
 /// Exit code when the program could not be executed. The cause is on standard error, after [`ERROR_PREFIX`].
-pub const FAILED_CODE: u8 = 125;
+pub(crate) const FAILED_CODE: u8 = 125;
 /// Prefix of the error line that goes with [`FAILED_CODE`].
-pub const ERROR_PREFIX: &str = "coordinatool-agent exec-in: ";
+pub(crate) const ERROR_PREFIX: &str = "coordinatool-agent exec-in: ";
 
 /// Replaces this process with the program. Returns only on failure.
-pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     match exec_program(arguments) {
         Ok(never) => match never {},
         Err(error) => {
@@ -29,36 +30,43 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-fn exec_program(mut arguments: impl Iterator<Item = OsString>) -> Result<Infallible, String> {
-    let file = arguments.next().ok_or("missing cgroup argument")?;
-    if let Some(agent) = file.to_str().and_then(|file| file.strip_prefix('-')) {
-        // If the agent was restarted, its scan for leftover processes may have missed this one. Do not run
-        // untracked.
-        let parent = rustix::process::getppid().map(|parent| parent.as_raw_nonzero().to_string());
-        if parent.as_deref() != Some(agent) {
-            return Err("the agent exited before the operation started".to_owned());
-        }
-    } else {
-        // Writing 0 moves the calling process. This fails if a restarted agent found the cgroup empty and
-        // removed it.
-        std::fs::write(&file, "0")
-            .map_err(|error| format!("cannot join the cgroup {}: {error}", Path::new(&file).display()))?;
-    }
+fn exec_program(mut arguments: impl Iterator<Item = OsString>) -> Result<Infallible> {
+    ensure_tracked(&arguments.next().ok_or("missing cgroup argument")?)?;
+
     let pid_file = arguments.next().ok_or("missing pid file argument")?;
     if pid_file != "-" {
         super::main_processes::write_pid_file(Path::new(&pid_file));
     }
+
     // Start a new session, so that the operation has its own process group to signal.
-    rustix::process::setsid().map_err(|error| format!("cannot create a session (setsid): {error}"))?;
+    rustix::process::setsid().context("cannot create a session (setsid)")?;
     rustix::process::umask(Mode::from_raw_mode(0o022));
+
     // The agent is exempt from the OOM killer, but its children must not be.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
-    let arguments: Vec<CString> = arguments
-        .map(|argument| CString::new(argument.into_vec()).map_err(|error| error.to_string()))
-        .collect::<Result<_, _>>()?;
-    let program = arguments.first().ok_or("missing program argument")?;
+
     // The standard library's `exec` would reset SIGPIPE, which Rust ignores at startup. It must stay ignored,
     // so that a resource survives a write to the agent's pipe after the agent has restarted.
+    let arguments: Vec<CString> =
+        arguments.map(|argument| CString::new(argument.into_vec())).collect::<Result<_, _>>()?;
+    let program = arguments.first().ok_or("missing program argument")?;
     nix::unistd::execv(program, &arguments)
-        .map_err(|error| format!("cannot execute {}: {error}", program.to_string_lossy()))
+        .with_context(|| format!("cannot execute {}", program.to_string_lossy()))
+}
+
+/// Makes sure that the agent, even a restarted one, can find this process. `file` is the argument FILE.
+fn ensure_tracked(file: &OsStr) -> Result {
+    let Some(agent_pid) = file.to_str().and_then(|file| file.strip_prefix('-')) else {
+        // Writing 0 moves the calling process. This fails if a restarted agent found the cgroup empty and
+        // removed it.
+        return std::fs::write(file, "0")
+            .with_context(|| format!("cannot join the cgroup {}", Path::new(file).display()));
+    };
+
+    // If the agent was restarted, its scan for leftover processes may have missed this one.
+    let parent_pid = rustix::process::getppid().map(|parent| parent.as_raw_nonzero().to_string());
+    if parent_pid.as_deref() != Some(agent_pid) {
+        return Err("the agent exited before the operation started".into());
+    }
+    Ok(())
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_ha_model::ids::BootId;
 use coordinatool_system::program;
 
@@ -11,27 +12,29 @@ use coordinatool_system::program;
 ///
 /// # Errors
 /// Fails if the file cannot be read.
-pub fn boot(path: &Path) -> Result<BootId, String> {
+pub(crate) fn boot(path: &Path) -> Result<BootId> {
     let text = fs::read_to_string(path)
-        .map_err(|error| format!("cannot read the boot id from {}: {error}", path.display()))?;
+        .with_context(|| format!("cannot read the boot id from {}", path.display()))?;
     Ok(text.trim().into())
 }
 
 /// Returns the machine's firmware UUID in lower case, or `None` if it is missing or a placeholder.
-pub fn system_uuid() -> Option<String> {
+pub(crate) fn system_uuid() -> Option<String> {
     let text = fs::read_to_string("/sys/class/dmi/id/product_uuid").ok()?;
     let uuid = text.trim().to_ascii_lowercase();
-    let digits = || uuid.bytes().filter(|byte| *byte != b'-');
+
     // Boards that were never given a UUID report all zeros or all ones.
-    let real =
-        digits().count() == 32 && digits().any(|digit| digit != b'0') && digits().any(|digit| digit != b'f');
-    real.then_some(uuid)
+    let digits = uuid.replace('-', "");
+    if digits.len() != 32 || digits == "0".repeat(32) || digits == "f".repeat(32) {
+        return None;
+    }
+    Some(uuid)
 }
 
 /// Returns whether systemd is shutting this machine down. It reports `stopping` while `shutdown.target` is
 /// queued or active (`manager_state` in systemd's `src/core/manager.c`), which includes the time when it
 /// stops this agent.
-pub async fn is_shutting_down() -> bool {
+pub(crate) async fn is_shutting_down() -> bool {
     const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(2);
     let state =
         program::output(program::command("systemctl").arg("is-system-running"), SYSTEMCTL_TIMEOUT).await;
@@ -42,7 +45,7 @@ pub async fn is_shutting_down() -> bool {
 
 /// Returns whether this is a virtual machine. A hypervisor can pause its watchdog too, so that watchdog
 /// cannot guarantee a reset.
-pub fn is_virtual() -> bool {
+pub(crate) fn is_virtual() -> bool {
     cpuinfo_shows_hypervisor(Path::new("/proc/cpuinfo"))
 }
 

@@ -20,7 +20,7 @@ const ZPOOL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Describes how a resource's storage is in use here, such as `/dev/mapper/ost0 is mounted on /mnt/ost0`.
 /// Returns `None` if it is not in use.
-pub async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
+pub(crate) async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
     if let Some(pool) = storage::pool(resource)
         && let Some(how) = pool_in_use(root, pool).await
     {
@@ -28,8 +28,9 @@ pub async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
     }
     let mount = mounted(root, resource).await?;
 
-    // A dataset that is mounted as an ordinary file system is not a Lustre target. `lustre/Lustre` could never
-    // unmount it, which would get the host fenced. The pool's own resource keeps other hosts away from it.
+    // A dataset that is mounted as an ordinary file system is not a Lustre target. `lustre/Lustre` could
+    // never unmount it, which would get the host fenced. The pool's own resource keeps other hosts away from
+    // it.
     if resource.kind == "lustre/Lustre" && mount.kind == "zfs" {
         return None;
     }
@@ -37,7 +38,7 @@ pub async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
 }
 
 /// Returns the mount of a resource's device, even if the device is mounted under another name.
-pub async fn mounted(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
+pub(crate) async fn mounted(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
     let root = root.clone();
     let device = storage::device(resource)?.to_owned();
     let find = move || find_mount(&root.mountinfo().ok()?, &device, |path| root.device_number(path));
@@ -45,16 +46,16 @@ pub async fn mounted(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
     tokio::task::spawn_blocking(find).await.ok()?
 }
 
-/// Finds the mount of a block device by its device number, or of a dataset by its name. `number` returns the
-/// device number of a path that is a block device.
-fn find_mount(mounts: &str, device: &str, number: impl Fn(&Path) -> Option<String>) -> Option<Mount> {
-    let wanted = number(&path_of(device));
+/// Finds the mount of a block device by its device number, or of a dataset by its name. `device_number`
+/// returns the device number of a path that is a block device.
+fn find_mount(mounts: &str, device: &str, device_number: impl Fn(&Path) -> Option<String>) -> Option<Mount> {
+    let wanted = device_number(&path_of(device));
     mounts.lines().filter_map(Mount::parse).find(|mount| match &wanted {
         // A mounted Lustre target has an anonymous device number, so check the mount source too.
         Some(wanted) => {
             mount.device == *wanted
                 || mount.source.starts_with("/dev/")
-                    && number(Path::new(&mount.source)).as_ref() == Some(wanted)
+                    && device_number(Path::new(&mount.source)).as_ref() == Some(wanted)
         }
         None => mount.source == device && matches!(mount.kind.as_str(), "lustre" | "zfs"),
     })
@@ -62,7 +63,7 @@ fn find_mount(mounts: &str, device: &str, number: impl Fn(&Path) -> Option<Strin
 
 /// Converts a tag such as `UUID=...`, which mount(8) and `heartbeat/Filesystem` accept, to its udev link.
 /// Returns a plain path unchanged.
-pub fn path_of(device: &str) -> PathBuf {
+pub(crate) fn path_of(device: &str) -> PathBuf {
     let tags = [
         ("UUID=", "uuid"),
         ("LABEL=", "label"),

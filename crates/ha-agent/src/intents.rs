@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use coordinatool_ha_core::agent::{Event, IntentRecord};
-use coordinatool_ha_model::ids::{BootId, OrderId};
+use coordinatool_ha_model::ids::{BootId, Epoch, OrderId};
 use coordinatool_ha_model::records;
 use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
@@ -21,10 +21,12 @@ use tokio::sync::mpsc::UnboundedSender;
 const MIN_COMPACTION_BYTES: u64 = 1 << 20;
 /// The agent never writes a file this large.
 const MAX_FILE_BYTES: u64 = 1 << 28;
+/// The maximum number of records that share one sync.
+const MAX_BATCH_RECORDS: usize = 256;
 
 /// The open intent file, and the lock on its directory.
 #[derive(Debug)]
-pub struct Intents {
+pub(crate) struct Intents {
     path: PathBuf,
     /// `None` until the file has been rewritten, which a full disk can prevent.
     file: Option<RecordsFile>,
@@ -41,16 +43,14 @@ impl Intents {
     ///
     /// # Errors
     /// Fails if another agent uses the directory, or if the file cannot be read.
-    pub fn open(directory: &Path, boot: &BootId) -> io::Result<(Self, Vec<IntentRecord>)> {
-        let at = |path: &Path, error: io::Error| {
-            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-        };
+    pub(crate) fn open(directory: &Path, boot: &BootId) -> io::Result<(Self, Vec<IntentRecord>)> {
         let lock = lock_directory(directory, |_| "another agent is using this directory".to_owned())
-            .map_err(|error| at(directory, error))?;
+            .map_err(|error| with_path(directory, error))?;
+
         let path = directory.join("intents");
         let bytes = match File::open(&path).and_then(|file| read_up_to(file, MAX_FILE_BYTES)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            bytes => bytes.map_err(|error| at(&path, error))?,
+            bytes => bytes.map_err(|error| with_path(&path, error))?,
         };
         let read = records::read::<IntentRecord>(&bytes);
         for place in &read.damaged {
@@ -61,7 +61,8 @@ impl Intents {
         let mut intents =
             Self { path, file: None, boot: boot.clone(), live: live.clone(), compact_at: 0, _lock: lock };
 
-        // An agent that exits gets its healthy host fenced. One that cannot store records only refuses new work.
+        // An agent that exits gets its healthy host fenced. One that cannot store records only refuses new
+        // work.
         if let Err(error) = intents.writable_file() {
             tracing::error!(
                 "cannot write {}: {error}; no operation can start until that is fixed",
@@ -105,35 +106,58 @@ impl Intents {
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    pub fn start(mut self, inputs: UnboundedSender<Event>) -> io::Result<mpsc::Sender<IntentRecord>> {
-        let (sender, receiver) = mpsc::channel::<IntentRecord>();
-        std::thread::Builder::new().name("intents".to_owned()).spawn(move || {
-            let mut count = 0;
-            let path = self.path.clone();
-            let mut report = |more: usize, result: io::Result<()>| {
-                count += more as u64;
-                let error = result.err().map(|error| format!("{}: {error}", path.display()));
-                error.iter().for_each(|error| {
-                    tracing::error!("cannot store an intent, so its operation will not run: {error}")
-                });
-                let _ = inputs.send(Event::Stored { count, error });
-            };
-            while let Ok(first) = receiver.recv() {
-                let batch: Vec<IntentRecord> =
-                    std::iter::once(first).chain(receiver.try_iter().take(255)).collect();
-                match self.append(&batch) {
-                    // A `Stored` event can report an error only for its last record, so retry the records
-                    // individually.
-                    Err(why) if batch.len() > 1 => {
-                        tracing::debug!("cannot store a batch of intents, retrying them individually: {why}");
-                        batch.chunks(1).for_each(|one| report(1, self.append(one)));
-                    }
-                    result => report(batch.len(), result),
-                }
-            }
-        })?;
+    pub(crate) fn start(self, events: UnboundedSender<Event>) -> io::Result<mpsc::Sender<IntentRecord>> {
+        let (sender, records) = mpsc::channel();
+        let writer = Writer { intents: self, events, completed: 0 };
+        std::thread::Builder::new().name("intents".to_owned()).spawn(move || writer.run(&records))?;
         Ok(sender)
     }
+}
+
+/// The state of the writer thread.
+struct Writer {
+    intents: Intents,
+    events: UnboundedSender<Event>,
+    /// The number of records that were stored or could not be stored.
+    completed: u64,
+}
+
+impl Writer {
+    fn run(mut self, records: &mpsc::Receiver<IntentRecord>) {
+        while let Ok(first) = records.recv() {
+            let mut batch = vec![first];
+            batch.extend(records.try_iter().take(MAX_BATCH_RECORDS - 1));
+            self.store(&batch);
+        }
+    }
+
+    fn store(&mut self, batch: &[IntentRecord]) {
+        match self.intents.append(batch) {
+            // A `Stored` event can report an error only for its last record, so retry the records
+            // individually.
+            Err(error) if batch.len() > 1 => {
+                tracing::debug!("cannot store a batch of intents, retrying them individually: {error}");
+                for record in batch.chunks(1) {
+                    self.store(record);
+                }
+            }
+            result => self.report(batch.len(), result),
+        }
+    }
+
+    fn report(&mut self, records: usize, result: io::Result<()>) {
+        let error = result.err().map(|error| with_path(&self.intents.path, error).to_string());
+        if let Some(error) = &error {
+            tracing::error!("cannot store an intent, so its operation will not run: {error}");
+        }
+
+        self.completed += records as u64;
+        let _ = self.events.send(Event::Stored { count: self.completed, error });
+    }
+}
+
+fn with_path(path: &Path, error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 fn compaction_threshold(compacted: &RecordsFile) -> u64 {
@@ -143,22 +167,23 @@ fn compaction_threshold(compacted: &RecordsFile) -> u64 {
 /// Keeps the highest registered epoch (`Sealed`), and the operations of this boot whose results the manager
 /// has not acknowledged.
 fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
-    let mut seal: Option<IntentRecord> = None;
+    let mut registration: Option<(Epoch, IntentRecord)> = None;
     let mut operations: BTreeMap<OrderId, Vec<IntentRecord>> = BTreeMap::new();
     let mut arrival_order = Vec::new();
+
     for record in all {
         match &record {
+            // Of two registrations with the same epoch, the first one counts.
             IntentRecord::Sealed { epoch, .. } => {
-                let higher = |present: &IntentRecord| matches!(present, IntentRecord::Sealed { epoch: present, .. } if present >= epoch);
-                if !seal.as_ref().is_some_and(higher) {
-                    seal = Some(record);
+                if registration.as_ref().is_none_or(|(highest, _)| highest < epoch) {
+                    registration = Some((*epoch, record));
                 }
             }
+            // An operation of an earlier boot cannot still be running.
+            IntentRecord::Intent(intent) if intent.boot != *boot => {}
             IntentRecord::Intent(intent) => {
-                if intent.boot == *boot {
-                    arrival_order.push(intent.order);
-                    operations.insert(intent.order, vec![record]);
-                }
+                arrival_order.push(intent.order);
+                operations.insert(intent.order, vec![record]);
             }
             IntentRecord::Over { order, .. } => {
                 if let Some(records) = operations.get_mut(order) {
@@ -170,8 +195,12 @@ fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
             }
         }
     }
-    let operations = arrival_order.iter().filter_map(|order| operations.remove(order)).flatten();
-    seal.into_iter().chain(operations).collect::<Vec<_>>()
+
+    let mut kept = Vec::from_iter(registration.map(|(_, record)| record));
+    for order in arrival_order {
+        kept.extend(operations.remove(&order).unwrap_or_default());
+    }
+    kept
 }
 
 fn lines(records: &[IntentRecord]) -> io::Result<Vec<u8>> {
@@ -187,7 +216,7 @@ mod tests {
     use std::fs;
 
     use coordinatool_ha_core::agent::Intent;
-    use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
+    use coordinatool_ha_model::ids::{ManagerId, ManagerRun};
     use coordinatool_ha_model::ocf::Outcome;
     use coordinatool_ha_model::protocol::{Action, Operation, ResourceSpec};
 
@@ -203,7 +232,7 @@ mod tests {
         IntentRecord::Intent(Intent { order: order(number), boot: boot.into(), operation })
     }
 
-    fn seal(epoch: u64) -> IntentRecord {
+    fn registration(epoch: u64) -> IntentRecord {
         let epoch = Epoch(epoch);
         let manager = ManagerId(1);
         let run = ManagerRun(1);
@@ -215,19 +244,22 @@ mod tests {
         let over = |number| IntentRecord::Over { order: order(number), outcome: Some(Outcome::Exited(0)) };
         let forgotten = |number| IntentRecord::Forgotten { order: order(number) };
         let all = vec![
-            seal(3),
+            registration(3),
             intent(1, "old"),
             intent(2, "now"),
             over(2),
             intent(3, "now"),
             over(3),
-            seal(4),
-            seal(2),
+            registration(4),
+            registration(2),
             forgotten(3),
             intent(4, "now"),
             over(1),
         ];
-        assert_eq!(compact(all, &"now".into()), [seal(4), intent(2, "now"), over(2), intent(4, "now")]);
+        assert_eq!(
+            compact(all, &"now".into()),
+            [registration(4), intent(2, "now"), over(2), intent(4, "now")]
+        );
     }
 
     #[test]
@@ -236,21 +268,20 @@ mod tests {
         let boot = "now".into();
         let (mut intents, live) = Intents::open(directory.path(), &boot).unwrap();
         assert!(live.is_empty());
-        intents.append(&[seal(1), intent(1, "now")]).unwrap();
-        let other = Intents::open(directory.path(), &boot).unwrap_err().to_string();
-        assert!(other.contains("another agent"), "{other}");
+        intents.append(&[registration(1), intent(1, "now")]).unwrap();
+        assert_eq!(Intents::open(directory.path(), &boot).unwrap_err().kind(), io::ErrorKind::WouldBlock);
         drop(intents);
         let path = directory.path().join("intents");
         let mut bytes = fs::read(&path).unwrap();
         bytes.extend(b"torn");
         fs::write(&path, bytes).unwrap();
         let (mut intents, live) = Intents::open(directory.path(), &boot).unwrap();
-        assert_eq!(live, [seal(1), intent(1, "now")]);
+        assert_eq!(live, [registration(1), intent(1, "now")]);
         intents.compact_at = 1;
         intents.append(&[IntentRecord::Forgotten { order: order(1) }]).unwrap();
         intents.append(&[intent(2, "now")]).unwrap();
         drop(intents);
-        assert_eq!(Intents::open(directory.path(), &boot).unwrap().1, [seal(1), intent(2, "now")]);
+        assert_eq!(Intents::open(directory.path(), &boot).unwrap().1, [registration(1), intent(2, "now")]);
     }
 
     /// The sample has a finished start, and a stop that was hanging when the agent was killed.

@@ -16,6 +16,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 mod exec_in;
 mod host;
 mod in_use;
@@ -29,27 +31,41 @@ pub mod options;
 mod orphans;
 mod pools;
 mod process;
+mod resource_agent;
 mod root;
 mod runner;
-mod script;
 mod shell;
 pub mod task;
 mod watchdog;
 
+use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
+use std::time::Duration;
 
 use clap::Parser;
-use coordinatool_ha_core::agent::{Agent, Identity};
-use coordinatool_ha_model::ids::AgentRun;
+use coordinatool_base::error::{Context, Result};
+use coordinatool_ha_core::agent::{Agent, Event, Identity, IntentRecord};
+use coordinatool_ha_model::ids::{AgentRun, BootId, OrderId};
+use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::service::Failure;
 use coordinatool_system::{logging, service, supervisor};
 use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
-use isolation::Isolation;
-use options::Options;
 use tokio::sync::mpsc;
+
+use crate::intents::Intents;
+use crate::isolation::Isolation;
+use crate::main_processes::MainProcesses;
+use crate::options::Options;
+use crate::runner::OperationRunner;
+use crate::shell::{Outputs, Shell};
+use crate::watchdog::Watchdog;
+
+/// How often the certificates are reloaded and checked for expiry.
+const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const MAX_QUEUED_INPUTS: usize = 256;
 
 /// Runs `coordinatool-agent`: the daemon, or the internal helper that the first argument selects.
 pub fn main() -> ExitCode {
@@ -67,29 +83,38 @@ fn transient_failure(error: impl ToString) -> Failure {
     Failure::System(error.to_string())
 }
 
-fn endpoint(options: &Options, host: &str, listening: &[SocketAddr]) -> Result<Option<Endpoint>, String> {
+/// Wraps an error that persists until the administrator changes the options or the files that they name.
+fn usage_failure(error: impl ToString) -> Failure {
+    Failure::User(vec![error.to_string()])
+}
+
+/// Loads the certificates. Returns `None` if TLS is disabled.
+fn tls_endpoint(options: &Options, host: &str, listening: &[SocketAddr]) -> Result<Option<Endpoint>> {
+    // Without TLS, everyone who can connect could run programs as root.
     if options.insecure_loopback {
-        let outside = listening.iter().find(|address| !address.ip().is_loopback());
-        return match outside {
-            Some(address) => Err(format!(
+        if let Some(address) = listening.iter().find(|address| !address.ip().is_loopback()) {
+            return Err(format!(
                 "cannot use --insecure-loopback with {address}, which is not a loopback address; \
-                     add --listen 127.0.0.1"
-            )),
-            None => Ok(None),
-        };
+                 add --listen 127.0.0.1"
+            )
+            .into());
+        }
+        return Ok(None);
     }
-    let standard = Paths::in_directory(&options.tls_dir, host);
+
+    let defaults = Paths::in_directory(&options.tls_dir, host);
     let paths = Paths {
-        authority: options.ca.clone().unwrap_or(standard.authority),
-        certificate: options.cert.clone().unwrap_or(standard.certificate),
-        key: options.key.clone().unwrap_or(standard.key),
+        authority: options.ca.clone().unwrap_or(defaults.authority),
+        certificate: options.cert.clone().unwrap_or(defaults.certificate),
+        key: options.key.clone().unwrap_or(defaults.key),
     };
     let allowed_names = options.trust_manager.iter().map(|name| name.to_ascii_lowercase()).collect();
-    let endpoint = Endpoint::open(Role::Agent, paths, Trust { allowed_names, ..Trust::default() });
-    let endpoint = endpoint.map_err(|error| {
+    let trust = Trust { allowed_names, ..Trust::default() };
+
+    let endpoint = Endpoint::open(Role::Agent, paths, trust).map_err(|error| {
         format!(
             "{error}; create a certificate with `ctool cert issue {host}` on the manager's host, \
-                 or set its directory with --tls-dir DIR"
+             or set its directory with --tls-dir DIR"
         )
     })?;
     endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -106,108 +131,167 @@ fn default_host_name(certificates: &Path, name: String) -> String {
     }
 }
 
+/// The bound sockets on which managers connect.
+struct Network {
+    listeners: Vec<std::net::TcpListener>,
+    addresses: Vec<SocketAddr>,
+    endpoint: Option<Endpoint>,
+}
+
+impl Network {
+    fn open(options: &Options, host: &str) -> Result<Self, Failure> {
+        options::check(options).map_err(usage_failure)?;
+        let requested = options::addresses(options).map_err(transient_failure)?;
+        let listeners = listener::listen(&requested, options.port).map_err(transient_failure)?;
+
+        let addresses: io::Result<Vec<_>> = listeners.iter().map(std::net::TcpListener::local_addr).collect();
+        let addresses = addresses.map_err(transient_failure)?;
+        let endpoint = tls_endpoint(options, host, &addresses).map_err(usage_failure)?;
+        Ok(Self { listeners, addresses, endpoint })
+    }
+}
+
+/// The locked state directory, and what an earlier agent process has left behind.
+struct RecoveredState {
+    /// The state directory, without symbolic links.
+    directory: PathBuf,
+    intents: Intents,
+    records: Vec<IntentRecord>,
+    isolation: Isolation,
+    main_processes: MainProcesses,
+    /// The operations that still have processes.
+    alive: Vec<OrderId>,
+}
+
+impl RecoveredState {
+    fn open(options: &Options, host: &str, boot: &BootId) -> Result<Self> {
+        const UNUSABLE: &str = "cannot use the state directory (--state-dir)";
+        let (intents, records) = Intents::open(&options.state_dir, boot).context(UNUSABLE)?;
+
+        // The state directory distinguishes agents that run on the same machine.
+        let directory = options.state_dir.canonicalize()?;
+        let agent_name = format!("{host}-{:08x}", crc32fast::hash(directory.as_os_str().as_encoded_bytes()));
+        let isolation = if options.no_cgroups {
+            Isolation::scan(&agent_name)
+        } else {
+            Isolation::new(&agent_name, options.cgroup_root.as_deref(), MainProcesses::at(&options.state_dir))
+        };
+
+        // Search for processes before stale pid files are removed, because the search reads them.
+        let alive = isolation.populated();
+        let main_processes = MainProcesses::open(&options.state_dir, &alive).context(UNUSABLE)?;
+        let alive = main_processes.safe_to_report(&records, alive);
+        Ok(Self { directory, intents, records, isolation, main_processes, alive })
+    }
+}
+
 fn run(options: &Options) -> Result<(), Failure> {
-    let host = options
-        .host
-        .clone()
-        .unwrap_or_else(|| default_host_name(&options.tls_dir, coordinatool_system::hostname()));
-    let boot = host::boot(&options.boot_id)?;
-    options::check(options)?;
-    let addresses = options::addresses(options).map_err(transient_failure)?;
-    let listeners = listener::listen(&addresses, options.port).map_err(transient_failure)?;
-    let listening: Vec<SocketAddr> =
-        listeners.iter().map(|one| one.local_addr()).collect::<Result<_, _>>().map_err(transient_failure)?;
-    let endpoint = endpoint(options, &host, &listening)?;
+    let host = match &options.host {
+        Some(host) => host.clone(),
+        None => default_host_name(&options.tls_dir, coordinatool_system::hostname()),
+    };
+    let boot = host::boot(&options.boot_id).map_err(usage_failure)?;
+    let network = Network::open(options, &host)?;
     let watchdog = match &options.watchdog {
-        Some(device) => Some(watchdog::Watchdog::find(device, &options.watchdog_class, host::is_virtual())?),
+        Some(device) => {
+            Some(Watchdog::find(device, &options.watchdog_class, host::is_virtual()).map_err(usage_failure)?)
+        }
         None => None,
     };
-    let (intents, records) = intents::Intents::open(&options.state_dir, &boot)
-        .map_err(|e| transient_failure(format!("cannot use the state directory (--state-dir): {e}")))?;
-    // The state directory distinguishes agents that run on the same machine.
-    let state_dir = options.state_dir.canonicalize().map_err(transient_failure)?;
-    let key = format!("{host}-{:08x}", crc32fast::hash(state_dir.as_os_str().as_encoded_bytes()));
-    let isolation = if options.no_cgroups {
-        Isolation::scan(&key)
-    } else {
-        Isolation::new(
-            &key,
-            options.cgroup_root.as_deref(),
-            main_processes::MainProcesses::at(&options.state_dir),
-        )
-    };
-    let alive = isolation.populated();
-    let main_processes = main_processes::MainProcesses::open(&options.state_dir, &alive)
-        .map_err(|e| transient_failure(format!("cannot use the state directory (--state-dir): {e}")))?;
-    let alive = main_processes.safe_to_report(&records, alive);
+    let state = RecoveredState::open(options, &host, &boot).map_err(transient_failure)?;
+
     let identity = Identity {
         host: host.as_str().into(),
         boot,
         run: AgentRun(coordinatool_system::random().map_err(transient_failure)?),
         program: env!("CARGO_PKG_VERSION").to_owned(),
         system_uuid: host::system_uuid(),
-        isolation: isolation.kind(),
-        watchdog_ms: watchdog
-            .as_ref()
-            .map(|dog| u64::try_from(dog.timeout().as_millis()).unwrap_or(u64::MAX)),
+        isolation: state.isolation.kind(),
+        watchdog_ms: watchdog.as_ref().map(|watchdog| runner::milliseconds(watchdog.timeout())),
     };
     coordinatool_system::stay_in_memory();
-    let absolute = |path| std::path::absolute(path).map_err(transient_failure);
-    let runner = runner::Runner {
-        ocf_root: options.ocf_root.clone(),
-        paths: task::TaskPaths {
-            root: root::Root(absolute(&options.root)?),
-            state: state_dir.clone(),
-            plugins: absolute(&options.plugins)?,
-        },
-        processes: process::directory(&state_dir, &identity.boot),
-        host: identity.host.clone(),
-        isolation: isolation.clone(),
-        main_processes: main_processes.clone(),
-        metadata: script::MetadataCache::default(),
-        prepared: Default::default(),
-        test_id: options.test_id.clone(),
+    let runner = operation_runner(options, &identity, &state).map_err(transient_failure)?;
+
+    let serving = async {
+        let (mut shell, events) = start_shell(Agent::new(identity), runner, state, watchdog)?;
+        serve(options, &host, network, &mut shell, events).await
     };
-    let failed = |error: std::io::Error| transient_failure(format!("cannot start the agent: {error}"));
-    let runtime = coordinatool_system::runtime().map_err(failed)?;
-    let local = tokio::task::LocalSet::new();
-    let agent = Agent::new(identity);
-    runtime
-        .block_on(local.run_until(async {
-            let (sender, events) = mpsc::unbounded_channel();
-            let (messages, received) = mpsc::channel(256);
-            let (orphans, orphan_requests) = mpsc::unbounded_channel();
-            tokio::task::spawn_local(orphans::supervise(
-                isolation,
-                main_processes,
-                orphan_requests,
-                sender.clone(),
-            ));
-            let intents = intents.start(sender.clone())?;
-            let outputs =
-                shell::Outputs { runner: Rc::new(runner), events: sender, orphans, intents, watchdog };
-            let mut shell = shell::Shell::new(agent, outputs, records, alive);
-            listener::start(listeners, endpoint.as_ref(), &messages)?;
-            if let Some(endpoint) = endpoint {
-                tokio::task::spawn_local(refresh_certificates(endpoint));
-            }
-            let stop = service::stop()?;
-            announce(options, &host, &listening)?;
-            shell.run(received, events, stop).await;
-            supervisor::stopping();
-            Ok(())
-        }))
-        .map_err(failed)
+    let runtime = coordinatool_system::runtime().map_err(start_failure)?;
+    let tasks = tokio::task::LocalSet::new();
+    runtime.block_on(tasks.run_until(serving)).map_err(start_failure)
 }
 
-fn announce(options: &Options, host: &str, listening: &[SocketAddr]) -> std::io::Result<()> {
+fn start_failure(error: io::Error) -> Failure {
+    transient_failure(format!("cannot start the agent: {error}"))
+}
+
+fn operation_runner(
+    options: &Options,
+    identity: &Identity,
+    state: &RecoveredState,
+) -> io::Result<OperationRunner> {
+    Ok(OperationRunner {
+        ocf_root: options.ocf_root.clone(),
+        paths: task::TaskPaths {
+            root: root::Root(std::path::absolute(&options.root)?),
+            state: state.directory.clone(),
+            plugins: std::path::absolute(&options.plugins)?,
+        },
+        processes: process::prepare_directory(&state.directory, &identity.boot),
+        host: identity.host.clone(),
+        isolation: state.isolation.clone(),
+        main_processes: state.main_processes.clone(),
+        metadata: resource_agent::MetadataCache::default(),
+        pending: Default::default(),
+        test_id: options.test_id.clone(),
+    })
+}
+
+/// Starts the components that execute effects. Returns the shell, and the queue of their results.
+fn start_shell(
+    agent: Agent,
+    runner: OperationRunner,
+    state: RecoveredState,
+    watchdog: Option<Watchdog>,
+) -> io::Result<(Shell, mpsc::UnboundedReceiver<Event>)> {
+    let RecoveredState { intents, records, isolation, main_processes, alive, .. } = state;
+    let (events, results) = mpsc::unbounded_channel();
+    let (orphans, orphan_requests) = mpsc::unbounded_channel();
+    tokio::task::spawn_local(orphans::supervise(isolation, main_processes, orphan_requests, events.clone()));
+    let intents = intents.start(events.clone())?;
+
+    let outputs = Outputs { runner: Rc::new(runner), events, orphans, intents, watchdog };
+    Ok((Shell::new(agent, outputs, records, alive), results))
+}
+
+/// Accepts managers and runs the event loop, until the agent has to exit.
+async fn serve(
+    options: &Options,
+    host: &str,
+    Network { listeners, addresses, endpoint }: Network,
+    shell: &mut Shell,
+    events: mpsc::UnboundedReceiver<Event>,
+) -> io::Result<()> {
+    let (inputs, received) = mpsc::channel(MAX_QUEUED_INPUTS);
+    listener::start(listeners, endpoint.as_ref(), &inputs)?;
+    if let Some(endpoint) = endpoint {
+        tokio::task::spawn_local(refresh_certificates(endpoint));
+    }
+
+    // Handle stop signals before anyone learns that the agent is ready.
+    let stop = service::stop()?;
+    announce(options, host, &addresses)?;
+
+    shell.run(received, events, stop).await;
+    supervisor::stopping();
+    Ok(())
+}
+
+fn announce(options: &Options, host: &str, listening: &[SocketAddr]) -> io::Result<()> {
     let shown: Vec<String> = listening.iter().map(ToString::to_string).collect();
     let shown = shown.join(" ");
     if let Some(path) = &options.address_file {
-        // Write and rename, so that a reader never sees a partial file.
-        let new = path.with_extension("new");
-        std::fs::write(&new, format!("{shown}\n"))?;
-        std::fs::rename(&new, path)?;
+        PendingFile::with_content(path, format!("{shown}\n").as_bytes(), 0o666)?.rename()?;
     }
     tracing::info!(target: logging::NOTICE, "agent for host {host} is listening on {shown}");
     supervisor::ready(&format!("agent for host {host} is listening on {shown}"));
@@ -216,7 +300,7 @@ fn announce(options: &Options, host: &str, listening: &[SocketAddr]) -> std::io:
 
 async fn refresh_certificates(endpoint: Endpoint) {
     loop {
-        tokio::time::sleep(shell::CERTIFICATE_CHECK_INTERVAL).await;
+        tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL).await;
         let refreshed = endpoint.clone();
         let _ = tokio::task::spawn_blocking(move || refreshed.refresh()).await;
         endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));

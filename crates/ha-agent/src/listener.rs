@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_ha_core::agent::Event;
 use coordinatool_ha_io::framed;
 use coordinatool_ha_io::framed::Stream;
@@ -31,25 +32,26 @@ const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(20);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The connection to a slow manager is closed when its send queue exceeds this length.
-pub const MAX_QUEUED_MESSAGES: usize = 4096;
+pub(crate) const MAX_QUEUED_MESSAGES: usize = 4096;
 
 /// Binds a listening socket to each address, or to all local addresses if `addresses` is empty.
 ///
 /// # Errors
 /// Fails if an address cannot be bound.
-pub fn listen(addresses: &[SocketAddr], port: u16) -> Result<Vec<std::net::TcpListener>, String> {
-    let bind = |address: SocketAddr| {
-        bind(address)
-            .map_err(|error| format!("cannot listen on {address}: {error}; check --listen and --port"))
-    };
-    if addresses.is_empty() {
-        // Try a dual-stack socket first, and fall back to IPv4 if IPv6 is unavailable.
-        let both = bind(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port));
-        return both
-            .or_else(|_| bind(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port)))
-            .map(|one| vec![one]);
+pub(crate) fn listen(addresses: &[SocketAddr], port: u16) -> Result<Vec<std::net::TcpListener>> {
+    if !addresses.is_empty() {
+        return addresses.iter().copied().map(listen_on).collect();
     }
-    addresses.iter().copied().map(bind).collect()
+
+    // Try a dual-stack socket first, and fall back to IPv4 if IPv6 is unavailable.
+    let listener = listen_on(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port))
+        .or_else(|_| listen_on(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port)))?;
+    Ok(vec![listener])
+}
+
+fn listen_on(address: SocketAddr) -> Result<std::net::TcpListener> {
+    bind(address)
+        .map_err(|error| format!("cannot listen on {address}: {error}; check --listen and --port").into())
 }
 
 fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
@@ -66,12 +68,12 @@ fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
 
 /// Spawns the tasks that accept connections until the agent exits. Without an `endpoint`, peers are not
 /// authenticated.
-pub fn start(
+pub(crate) fn start(
     listeners: Vec<std::net::TcpListener>,
     endpoint: Option<&Endpoint>,
     inputs: &mpsc::Sender<Input>,
 ) -> io::Result<()> {
-    let links = Rc::new(Links { last: Cell::new(0), permits: Semaphore::new(MAX_LINKS) });
+    let links = Rc::new(Links { last_id: Cell::new(0), permits: Semaphore::new(MAX_LINKS) });
     for listener in listeners {
         let listener = TcpListener::from_std(listener)?;
         tokio::task::spawn_local(accept(listener, endpoint.cloned(), Rc::clone(&links), inputs.clone()));
@@ -81,8 +83,15 @@ pub fn start(
 
 /// The last connection id and the connection limit, shared by all listeners.
 struct Links {
-    last: Cell<u64>,
+    last_id: Cell<u64>,
     permits: Semaphore,
+}
+
+impl Links {
+    fn next_id(&self) -> LinkId {
+        self.last_id.set(self.last_id.get() + 1);
+        LinkId(self.last_id.get())
+    }
 }
 
 async fn accept(
@@ -95,27 +104,33 @@ async fn accept(
     let mut sources = AddressLimit::new(MAX_HANDSHAKES_PER_ADDRESS);
     loop {
         let (stream, from, handshake_permit) = incoming.accept().await;
-        let Some(source) = sources.admit(from.ip()) else {
-            tracing::debug!(%from, "connection refused: this address already has {MAX_HANDSHAKES_PER_ADDRESS} unfinished \
-                 handshakes");
+        let Some(source_permit) = sources.admit(from.ip()) else {
+            tracing::debug!(
+                %from,
+                "connection refused: this address already has {MAX_HANDSHAKES_PER_ADDRESS} unfinished \
+                 handshakes"
+            );
             continue;
         };
+
         if let Err(error) = enable_keepalive(&stream) {
             tracing::debug!(%from, "cannot enable TCP keepalives: {error}");
         }
+
         let endpoint = endpoint.clone();
         let links = Rc::clone(&links);
         let inputs = inputs.clone();
         tokio::task::spawn_local(async move {
             let stream = authenticate(endpoint, stream, from).await;
-            drop((handshake_permit, source));
+            drop((handshake_permit, source_permit));
             let Some(stream) = stream else { return };
-            let Ok(_permit) = links.permits.try_acquire() else {
+
+            // Only authenticated peers count against this limit, so that strangers cannot use it up.
+            let Ok(_link_permit) = links.permits.try_acquire() else {
                 tracing::warn!(%from, "connection refused: the limit of {MAX_LINKS} connections is reached");
                 return;
             };
-            links.last.set(links.last.get() + 1);
-            serve(stream, from, LinkId(links.last.get()), inputs).await;
+            serve(stream, from, links.next_id(), inputs).await;
         });
     }
 }
@@ -150,12 +165,16 @@ async fn authenticate(
             None
         }
         Err(_) => {
-            tracing::warn!(%from, "connection refused: the TLS handshake timed out after {HANDSHAKE_TIMEOUT:?}");
+            tracing::warn!(
+                %from,
+                "connection refused: the TLS handshake timed out after {HANDSHAKE_TIMEOUT:?}"
+            );
             None
         }
     }
 }
 
+/// Passes messages between an authenticated connection and the event loop, until either side closes it.
 async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: mpsc::Sender<Input>) {
     let (reader, writer) = tokio::io::split(stream);
     let (outgoing, frames) = mpsc::channel(MAX_QUEUED_MESSAGES);
@@ -163,26 +182,31 @@ async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: 
     if inputs.send(Input::Connected { link, outgoing, closed: Rc::clone(&closed) }).await.is_err() {
         return;
     }
+
     let write = framed::write(writer, frames);
     let has_received = Cell::new(false);
     let read = framed::read(reader, async |message: ToAgent| {
         has_received.set(true);
         inputs.send(Input::Event(link, Event::Received { link, message })).await.is_ok()
     });
+
+    // A peer that never sends anything must not keep one of the few connections.
     let first_message_timeout = async {
         tokio::time::sleep(FIRST_MESSAGE_TIMEOUT).await;
         if has_received.get() {
             std::future::pending::<()>().await;
         }
     };
+
     tokio::pin!(write);
-    let ended = tokio::select! {
-        ended = read => ended,
-        ended = &mut write => ended,
+    let result = tokio::select! {
+        result = read => result,
+        result = &mut write => result,
         () = first_message_timeout => Err(io::ErrorKind::TimedOut.into()),
         // Flush the queued messages, but stop reading.
         () = closed.notified() => write.await,
     };
-    tracing::debug!(%from, %link, ?ended, "connection closed");
+
+    tracing::debug!(%from, %link, ended = ?result, "connection closed");
     let _ = inputs.send(Input::Event(link, Event::Disconnected { link })).await;
 }

@@ -10,13 +10,13 @@ use coordinatool_ha_model::ids::OrderId;
 
 /// A directory with one pid file per state-changing operation.
 #[derive(Debug, Clone)]
-pub struct MainProcesses {
+pub(crate) struct MainProcesses {
     directory: PathBuf,
 }
 
 /// The process that the agent started for an operation.
 #[derive(Debug, Clone, Copy)]
-pub struct MainProcess {
+pub(crate) struct MainProcess {
     pub pid: i32,
     /// Start time in clock ticks since boot. It detects a reused pid.
     pub start_ticks: u64,
@@ -24,18 +24,18 @@ pub struct MainProcess {
 
 impl MainProcesses {
     /// Refers to the pid files in the state directory, without creating or removing any.
-    pub fn at(state: &Path) -> Self {
+    pub(crate) fn at(state: &Path) -> Self {
         Self { directory: state.join("leaders") }
     }
 
     /// Returns the operations that have a pid file.
-    pub fn orders(&self) -> Vec<OrderId> {
+    pub(crate) fn operations(&self) -> Vec<OrderId> {
         let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
     }
 
     /// Returns the main process of an operation, or `None` if its pid file is missing or incomplete.
-    pub fn read(&self, order: OrderId) -> Option<MainProcess> {
+    pub(crate) fn read(&self, order: OrderId) -> Option<MainProcess> {
         let text = fs::read_to_string(self.path(order)).ok()?;
         let (pid, start) = text.trim_end().split_once(' ')?;
         Some(MainProcess { pid: pid.parse().ok()?, start_ticks: start.parse().ok()? })
@@ -45,7 +45,7 @@ impl MainProcesses {
     ///
     /// # Errors
     /// Fails if the directory cannot be created or listed.
-    pub fn open(state: &Path, alive: &[OrderId]) -> io::Result<Self> {
+    pub(crate) fn open(state: &Path, alive: &[OrderId]) -> io::Result<Self> {
         let Self { directory } = Self::at(state);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
         for entry in fs::read_dir(&directory)?.flatten() {
@@ -58,7 +58,7 @@ impl MainProcesses {
     }
 
     /// Returns the path of an operation's pid file.
-    pub fn path(&self, order: OrderId) -> PathBuf {
+    pub(crate) fn path(&self, order: OrderId) -> PathBuf {
         self.directory.join(order.to_string())
     }
 
@@ -67,26 +67,29 @@ impl MainProcesses {
     /// The state machine kills operations without an intent, because they are normally leftover probes or
     /// monitors of an earlier run. If the intents were lost, however, these processes could be running
     /// resources.
-    pub fn safe_to_report(&self, records: &[IntentRecord], alive: Vec<OrderId>) -> Vec<OrderId> {
-        let sealed = records.iter().any(|record| matches!(record, IntentRecord::Sealed { .. }));
-        let known = |order: OrderId| {
-            records
+    pub(crate) fn safe_to_report(&self, records: &[IntentRecord], alive: Vec<OrderId>) -> Vec<OrderId> {
+        // Every operation follows an epoch registration. Without one, the intent file was lost.
+        let has_registration = records.iter().any(|record| matches!(record, IntentRecord::Sealed { .. }));
+
+        let mut reported = Vec::new();
+        for order in alive {
+            let has_intent = records
                 .iter()
-                .any(|record| matches!(record, IntentRecord::Intent(intent) if intent.order == order))
-        };
-        let (reported, lost): (Vec<_>, Vec<_>) =
-            alive.into_iter().partition(|order| known(*order) || (sealed && !self.is_gone(*order)));
-        for order in lost {
-            tracing::error!(
-                "found processes of operation {order}, but its intent record is lost; leaving them \
+                .any(|record| matches!(record, IntentRecord::Intent(intent) if intent.order == order));
+            if has_intent || (has_registration && !self.is_gone(order)) {
+                reported.push(order);
+            } else {
+                tracing::error!(
+                    "found processes of operation {order}, but its intent record is lost; leaving them \
                      running"
-            );
+                );
+            }
         }
         reported
     }
 
     /// Returns whether the operation's main process is known to have exited.
-    pub fn is_gone(&self, order: OrderId) -> bool {
+    pub(crate) fn is_gone(&self, order: OrderId) -> bool {
         let Some(MainProcess { pid, start_ticks }) = self.read(order) else { return false };
         match fs::read_to_string(format!("/proc/{pid}/stat")) {
             // A different start time means that the pid was reused. A zombie no longer runs.
@@ -98,21 +101,21 @@ impl MainProcesses {
     }
 
     /// Removes the pid file of a finished operation.
-    pub fn forget(&self, order: OrderId) {
+    pub(crate) fn forget(&self, order: OrderId) {
         let _ = fs::remove_file(self.path(order));
     }
 }
 
 /// Writes the pid and start time of this process to `path`. Errors are ignored, because they should not fail
 /// the operation.
-pub fn write_pid_file(path: &Path) {
+pub(crate) fn write_pid_file(path: &Path) {
     let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return };
     let Some((_, start)) = state_and_start(&stat) else { return };
     let _ = fs::write(path, format!("{} {start}\n", std::process::id()));
 }
 
 /// Returns the start time of a process in clock ticks since boot.
-pub fn start_ticks(pid: i32) -> Option<u64> {
+pub(crate) fn start_ticks(pid: i32) -> Option<u64> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     state_and_start(&String::from_utf8_lossy(&stat))?.1.parse().ok()
 }

@@ -40,7 +40,11 @@ impl Mount {
     /// Returns the Lustre target of this mount, if it is one, with `serial` unset (`server_show_options` in
     /// `lustre/target/tgt_mount.c`).
     pub fn target(&self) -> Option<MountedTarget> {
-        let mut options = self.options.split(',').filter(|_| self.kind.starts_with("lustre"));
+        if !self.kind.starts_with("lustre") {
+            return None;
+        }
+
+        let mut options = self.options.split(',');
         Some(MountedTarget {
             is_mgs: options.clone().any(|option| option == "mgs"),
             label: options.find_map(|option| option.strip_prefix("svname="))?.to_owned(),
@@ -55,14 +59,27 @@ impl Mount {
 /// Splits the start of `a@tcp,a@o2ib:b@tcp,osd=...` into one NID list per host. Colons separate hosts, except
 /// before an `@`, where they are part of an IPv6 address.
 fn nodes(mut text: &str) -> Vec<String> {
-    let mut nodes = vec![Vec::new()];
-    while let Some(at) = text.find('@').filter(|at| !text[..*at].contains([',', '='])) {
-        let (nid, rest) = text.split_at(text[at..].find([',', ':']).map_or(text.len(), |end| at + end));
-        nodes.last_mut().into_iter().for_each(|node| node.push(nid));
-        nodes.extend(rest.starts_with(':').then(Vec::new));
+    let mut nodes = Vec::new();
+    let mut nids = Vec::new();
+    while let Some(at_sign) = text.find('@') {
+        // This `@` belongs to a later option.
+        if text[..at_sign].contains([',', '=']) {
+            break;
+        }
+
+        let end = text[at_sign..].find([',', ':']).map_or(text.len(), |length| at_sign + length);
+        let (nid, rest) = text.split_at(end);
+        nids.push(nid);
+        if rest.starts_with(':') {
+            nodes.push(std::mem::take(&mut nids).join(","));
+        }
         text = rest.get(1..).unwrap_or_default();
     }
-    nodes.iter().filter(|nids| !nids.is_empty()).map(|nids| nids.join(",")).collect()
+
+    if !nids.is_empty() {
+        nodes.push(nids.join(","));
+    }
+    nodes
 }
 
 /// Decodes the octal escapes, such as `\040`, that the kernel uses for white space and backslashes.

@@ -19,14 +19,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The disk of a start, with its state from before the start.
 #[derive(Debug)]
-pub struct DiskBeforeStart {
+pub(crate) struct DiskBeforeStart {
     disk: Disk,
     block: Option<MmpBlock>,
 }
 
 impl DiskBeforeStart {
     /// Returns `None` unless the operation starts a resource that has a disk.
-    pub async fn read(root: &Root, operation: &Operation) -> Option<Self> {
+    pub(crate) async fn read(root: &Root, operation: &Operation) -> Option<Self> {
         if operation.action != Action::Start {
             return None;
         }
@@ -40,7 +40,7 @@ impl DiskBeforeStart {
     }
 
     /// Describes who else is using the disk, after the start has failed with the standard error `errors`.
-    pub async fn describe_other_user(&self, root: &Root, errors: &str) -> Option<String> {
+    pub(crate) async fn describe_other_user(&self, root: &Root, errors: &str) -> Option<String> {
         let user = match &self.disk {
             Disk::Device(device) => {
                 let after = mmp_block(root, device).await?;
@@ -54,7 +54,7 @@ impl DiskBeforeStart {
 }
 
 /// Reads the hostid, and the protection of disks that are in use on this host.
-pub async fn report(root: &Root, disks: Vec<Disk>) -> ProtectionReport {
+pub(crate) async fn report(root: &Root, disks: Vec<Disk>) -> ProtectionReport {
     // Read the disks concurrently, so that those that hang do not use up the time of the others.
     let mut readings = Vec::new();
     for disk in disks {
@@ -92,8 +92,9 @@ async fn dumpe2fs(root: &Root, device: &str) -> Option<String> {
     output(root, "dumpe2fs", &[OsStr::new("-h"), path_of(device).as_os_str()]).await
 }
 
-/// Returns the standard output of a program, or `None` if it is not installed or hangs. The exit code is ignored,
-/// because `dumpe2fs` also fails after complete output if a checksum of a mounted file system is outdated.
+/// Returns the standard output of a program, or `None` if it is not installed or hangs. The exit code is
+/// ignored, because `dumpe2fs` also fails after complete output if a checksum of a mounted file system is
+/// outdated.
 async fn output(root: &Root, name: &str, arguments: &[&OsStr]) -> Option<String> {
     let mut command = program::command(root.program(name).ok()?);
     command.args(arguments).env_clear().envs(environment());

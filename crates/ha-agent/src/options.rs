@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{ArgAction, Parser};
+use coordinatool_base::error::{Context, Result};
 
 /// Options of `coordinatool-agent`.
 #[derive(Debug, Clone, Parser)]
@@ -91,30 +92,36 @@ pub struct Options {
 ///
 /// # Errors
 /// Fails if `--network` is not in CIDR notation.
-pub fn check(options: &Options) -> Result<(), String> {
-    options.network.as_deref().map_or(Ok(()), |network| Network::parse(network).map(drop))
+pub(crate) fn check(options: &Options) -> Result {
+    if let Some(network) = &options.network {
+        Network::parse(network)?;
+    }
+    Ok(())
 }
 
 /// Returns the addresses to listen on. An empty list means all addresses.
 ///
 /// # Errors
 /// Fails if this machine has no address in `--network` yet.
-pub fn addresses(options: &Options) -> Result<Vec<SocketAddr>, String> {
-    let port = options.port;
-    if let (Some(network), true) = (&options.network, options.listen.is_empty()) {
-        let wanted = Network::parse(network)?;
-        let local = if_addrs::get_if_addrs()
-            .map_err(|error| format!("cannot list the local network addresses: {error}"))?;
-        let mut local: Vec<IpAddr> = local.iter().map(if_addrs::Interface::ip).collect();
-        // Use the first matching address, as HALO does.
-        local.retain(|address| wanted.contains(*address));
-        let first = local
-            .first()
-            .ok_or_else(|| format!("this machine has no address in the network {network} (--network)"))?;
-        return Ok(vec![SocketAddr::new(*first, port)]);
-    }
-    Ok(options.listen.iter().map(|address| SocketAddr::new(*address, port)).collect())
+pub(crate) fn addresses(options: &Options) -> Result<Vec<SocketAddr>> {
+    let addresses = match &options.network {
+        Some(network) if options.listen.is_empty() => vec![first_address_in(network)?],
+        _ => options.listen.clone(),
+    };
+    Ok(addresses.into_iter().map(|address| SocketAddr::new(address, options.port)).collect())
 }
+
+/// Returns this machine's first address in a network, as HALO does.
+fn first_address_in(network: &str) -> Result<IpAddr> {
+    let parsed = Network::parse(network)?;
+    let interfaces = if_addrs::get_if_addrs().context("cannot list the local network addresses")?;
+    let first = interfaces.iter().map(if_addrs::Interface::ip).find(|address| parsed.contains(*address));
+    first.ok_or_else(|| format!("this machine has no address in the network {network} (--network)").into())
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("invalid network {0:?}: expected CIDR notation, such as 192.168.1.0/24")]
+struct InvalidNetwork(String);
 
 /// A network in CIDR notation: an address and a prefix length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,13 +131,14 @@ struct Network {
 }
 
 impl Network {
-    fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || format!("invalid network {text:?}: expected CIDR notation, such as 192.168.1.0/24");
-        let (address, bits) = text.split_once('/').ok_or_else(wrong)?;
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let bits: u8 = bits.parse().map_err(|_| wrong())?;
-        let max_bits = if address.is_ipv4() { 32 } else { 128 };
-        if bits > max_bits { Err(wrong()) } else { Ok(Self { address, bits }) }
+    fn parse(text: &str) -> Result<Self, InvalidNetwork> {
+        if let Some((address, bits)) = text.split_once('/')
+            && let (Ok(address), Ok(bits)) = (address.parse::<IpAddr>(), bits.parse())
+            && bits <= if address.is_ipv4() { 32 } else { 128 }
+        {
+            return Ok(Self { address, bits });
+        }
+        Err(InvalidNetwork(text.to_owned()))
     }
 
     fn contains(self, other: IpAddr) -> bool {
@@ -175,6 +183,6 @@ mod tests {
         let options = Options::parse_from(["coordinatool-agent", "--network", "127.0.0.0/8", "--port", "7"]);
         assert_eq!(addresses(&options).unwrap(), ["127.0.0.1:7".parse().unwrap()]);
         let options = Options::parse_from(["coordinatool-agent", "--network", "203.0.113.0/24"]);
-        assert!(addresses(&options).unwrap_err().contains("203.0.113.0/24"));
+        assert!(addresses(&options).unwrap_err().to_string().contains("203.0.113.0/24"));
     }
 }

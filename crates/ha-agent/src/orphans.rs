@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How to handle the remaining processes of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OrphanAction {
+pub(crate) enum OrphanAction {
     /// Leave them running, and report when all of them or the main process have exited.
     Watch,
     /// Kill them, and report when all have exited.
@@ -23,36 +23,23 @@ pub enum OrphanAction {
 }
 
 /// Serves watch and kill requests until the agent exits.
-pub async fn supervise(
+pub(crate) async fn supervise(
     isolation: Isolation,
     main_processes: MainProcesses,
-    mut orphan_requests: UnboundedReceiver<(OrderId, OrphanAction)>,
+    mut requests: UnboundedReceiver<(OrderId, OrphanAction)>,
     events: UnboundedSender<Event>,
 ) {
-    let orphans = Orphans { isolation, main_processes, events };
-    let mut orders: BTreeMap<OrderId, OrphanAction> = BTreeMap::new();
-    let mut poll = tokio::time::interval(POLL_INTERVAL);
-    poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut orphans = Orphans { isolation, main_processes, events, tracked: BTreeMap::new() };
+    let mut interval = tokio::time::interval(POLL_INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         tokio::select! {
             biased;
-            _ = poll.tick(), if !orders.is_empty() => {
-                let tracked: Vec<(OrderId, OrphanAction)> = orders.iter().map(|(order, action)| (*order, *action)).collect();
-                for (order, action) in tracked {
-                    if orphans.poll_once(order, action).await {
-                        orders.remove(&order);
-                    }
-                }
-            }
-            next = orphan_requests.recv() => {
-                let Some((order, action)) = next else { return };
-                // A later watch request does not cancel a kill request.
-                let action = if orders.get(&order) == Some(&OrphanAction::Kill) { OrphanAction::Kill } else { action };
-                if orphans.poll_once(order, action).await {
-                    orders.remove(&order);
-                } else {
-                    orders.insert(order, action);
-                }
+            _ = interval.tick(), if !orphans.tracked.is_empty() => orphans.poll_all().await,
+            request = requests.recv() => {
+                let Some((order, action)) = request else { return };
+                orphans.track(order, action).await;
             }
         }
     }
@@ -61,39 +48,56 @@ pub async fn supervise(
 struct Orphans {
     isolation: Isolation,
     main_processes: MainProcesses,
+    /// Send errors are ignored, because the receiver lives as long as this process.
     events: UnboundedSender<Event>,
+    /// The operations for which no final event has been sent yet.
+    tracked: BTreeMap<OrderId, OrphanAction>,
 }
 
 impl Orphans {
-    /// Checks an operation's processes once. Returns true if a final event was sent and the operation needs
-    /// no more polling. Send errors are ignored, because the receiver lives as long as this process.
-    async fn poll_once(&self, order: OrderId, action: OrphanAction) -> bool {
+    /// Starts to watch or kill an operation's processes.
+    async fn track(&mut self, order: OrderId, requested: OrphanAction) {
+        // A later watch request does not cancel a kill request.
+        let is_being_killed = self.tracked.get(&order) == Some(&OrphanAction::Kill);
+        let action = if is_being_killed { OrphanAction::Kill } else { requested };
+
+        self.tracked.insert(order, action);
+        self.poll(order, action).await;
+    }
+
+    async fn poll_all(&mut self) {
+        for (order, action) in self.tracked.clone() {
+            self.poll(order, action).await;
+        }
+    }
+
+    /// Checks an operation's processes once, and stops tracking it when there is something to report.
+    async fn poll(&mut self, order: OrderId, action: OrphanAction) {
+        // Removing the cgroup fails if a process has joined it since the check.
         if !self.isolation.is_populated(order).await && self.isolation.remove(order) {
             self.main_processes.forget(order);
+            self.tracked.remove(&order);
             let _ = self.events.send(Event::Emptied { order });
-            return true;
+            return;
         }
-        match action {
-            OrphanAction::Kill => {
-                self.isolation.kill(order).await;
-                false
-            }
-            // Check the process set again: the main process may have been the last one.
-            OrphanAction::Watch
-                if self.main_processes.is_gone(order) && self.isolation.is_populated(order).await =>
-            {
-                let _ = self.events.send(Event::Exited {
-                    order,
-                    outcome: Outcome::Lost,
-                    reason: "the agent was restarted while the operation was running".to_owned(),
-                    took_ms: 0,
-                    left_behind: true,
-                    advised_interval_ms: None,
-                    unique: Vec::new(),
-                });
-                true
-            }
-            OrphanAction::Watch => false,
+
+        if action == OrphanAction::Kill {
+            self.isolation.kill(order).await;
+            return;
+        }
+
+        // Check the processes again: the main process may have been the last one.
+        if self.main_processes.is_gone(order) && self.isolation.is_populated(order).await {
+            self.tracked.remove(&order);
+            let _ = self.events.send(Event::Exited {
+                order,
+                outcome: Outcome::Lost,
+                reason: "the agent was restarted while the operation was running".to_owned(),
+                took_ms: 0,
+                left_behind: true,
+                advised_interval_ms: None,
+                unique: Vec::new(),
+            });
         }
     }
 }

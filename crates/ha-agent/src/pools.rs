@@ -1,7 +1,8 @@
 //! Reads the state of this host's ZFS pools from the kernel's statistics.
 //!
-//! Unlike `zpool`, these files never wait for `spa_namespace_lock`. Before OpenZFS 2.3 (commit c183d164aa), an
-//! import holds that lock throughout, including the 20 s or more in which it watches the pool for another host.
+//! Unlike `zpool`, these files never wait for `spa_namespace_lock`. Before OpenZFS 2.3 (commit c183d164aa),
+//! an import holds that lock throughout, including the 20 s or more in which it watches the pool for another
+//! host.
 
 use std::time::Duration;
 use std::{fs, io};
@@ -17,7 +18,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The state of a pool on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PoolState {
+pub(crate) enum PoolState {
     NotImported,
     /// All I/O waits, because the disks have failed or `multihost` could not write to them in time.
     Suspended,
@@ -26,7 +27,7 @@ pub enum PoolState {
 }
 
 /// Returns `None` if the statistics cannot be read, as on a host that has not loaded ZFS.
-pub fn state(root: &Root, pool: &str) -> Option<PoolState> {
+pub(crate) fn state(root: &Root, pool: &str) -> Option<PoolState> {
     let statistics = root.path(STATISTICS);
 
     // The words come from `spa_state_to_name` in OpenZFS's `module/zfs/spa_misc.c`.
@@ -36,14 +37,14 @@ pub fn state(root: &Root, pool: &str) -> Option<PoolState> {
         // Before ZFS 0.7.10, an imported pool has its directory, but no such file.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let is_absent = statistics.is_dir() && matches!(statistics.join(pool).try_exists(), Ok(false));
-            is_absent.then_some(PoolState::NotImported)
+            if is_absent { Some(PoolState::NotImported) } else { None }
         }
         Err(_) => None,
     }
 }
 
 /// Waits until an operation on a pool or dataset has timed out.
-pub async fn expire(root: &Root, timeout: Duration) {
+pub(crate) async fn expire(root: &Root, timeout: Duration) {
     let start = Instant::now();
     let mut timeout = ImportAwareTimeout::new(timeout);
     loop {

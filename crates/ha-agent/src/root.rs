@@ -12,9 +12,27 @@ use super::runner::PATH;
 /// iSCSI have finished.
 const DEVICE_SETTLE_SECONDS: f64 = 180.0;
 
+#[derive(Debug, thiserror::Error)]
+#[error("{program} is not installed")]
+pub(crate) struct NotInstalled {
+    program: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read /proc/self/mountinfo: {0}")]
+pub(crate) struct MountTableError(#[from] io::Error);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MountpointError {
+    #[error("the mount point {0} is not an absolute path")]
+    Relative(String),
+    #[error("cannot create the mount point {mountpoint}: {source}")]
+    Create { mountpoint: String, source: io::Error },
+}
+
 /// The server's root directory: `/`, except for a simulated machine.
 #[derive(Debug, Clone)]
-pub struct Root(pub PathBuf);
+pub(crate) struct Root(pub PathBuf);
 
 impl Root {
     fn is_simulated(&self) -> bool {
@@ -22,67 +40,72 @@ impl Root {
     }
 
     /// Resolves a path on the server against the root directory.
-    pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
+    pub(crate) fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         self.0.join(path.strip_prefix("/").unwrap_or(path))
     }
 
     /// Returns the program directory of a simulated machine, or `None` on a real one.
-    pub fn programs(&self) -> Option<PathBuf> {
-        self.is_simulated().then(|| self.path("bin"))
+    pub(crate) fn programs(&self) -> Option<PathBuf> {
+        if self.is_simulated() { Some(self.path("bin")) } else { None }
     }
 
     /// Finds a program. A simulated machine uses only its own programs, so that it can never power off the
     /// real one.
-    pub fn program(&self, name: &str) -> Result<PathBuf, String> {
+    pub(crate) fn program(&self, name: &str) -> Result<PathBuf, NotInstalled> {
         let directories =
             self.programs().map_or_else(|| std::env::split_paths(PATH).collect(), |own| vec![own]);
         let found = directories.iter().map(|directory| directory.join(name)).find(|file| file.is_file());
-        found.ok_or_else(|| format!("{name} is not installed"))
+        found.ok_or_else(|| NotInstalled { program: name.to_owned() })
     }
 
     /// Reads `/proc/self/mountinfo`.
-    pub fn mountinfo(&self) -> io::Result<String> {
+    pub(crate) fn mountinfo(&self) -> Result<String, MountTableError> {
         Ok(String::from_utf8_lossy(&fs::read(self.path("/proc/self/mountinfo"))?).into_owned())
     }
 
     /// Returns `MAJOR:MINOR` of a block device without opening it. The devices of a simulated machine are
     /// regular files, identified by inode.
-    pub fn device_number(&self, path: &Path) -> Option<String> {
-        let file = fs::metadata(self.path(path)).ok().filter(|_| path.is_absolute())?;
-        if file.file_type().is_block_device() {
-            return Some(format!("{}:{}", rustix::fs::major(file.rdev()), rustix::fs::minor(file.rdev())));
+    pub(crate) fn device_number(&self, path: &Path) -> Option<String> {
+        if !path.is_absolute() {
+            return None;
         }
-        (self.is_simulated() && file.is_file()).then(|| format!("inode {}", file.ino()))
+
+        let file = fs::metadata(self.path(path)).ok()?;
+        if file.file_type().is_block_device() {
+            Some(format!("{}:{}", rustix::fs::major(file.rdev()), rustix::fs::minor(file.rdev())))
+        } else if self.is_simulated() && file.is_file() {
+            Some(format!("inode {}", file.ino()))
+        } else {
+            None
+        }
     }
 
     /// Blocks for up to `limit` until the device exists. Does not wait unless the server has just booted.
-    pub fn await_device(&self, path: &str, limit: Duration) {
+    pub(crate) fn await_device(&self, path: &str, limit: Duration) {
+        if !path.starts_with("/dev/") {
+            return;
+        }
+
         let began = Instant::now();
-        let is_booting = || {
-            let uptime = fs::read_to_string(self.path("/proc/uptime")).unwrap_or_default();
-            uptime
-                .split(' ')
-                .next()
-                .and_then(|seconds| seconds.parse().ok())
-                .is_some_and(|up: f64| up < DEVICE_SETTLE_SECONDS)
-        };
-        while path.starts_with("/dev/")
-            && !self.path(path).exists()
-            && began.elapsed() < limit
-            && is_booting()
-        {
+        while !self.path(path).exists() && began.elapsed() < limit && self.has_just_booted() {
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 
+    fn has_just_booted(&self) -> bool {
+        let uptime = fs::read_to_string(self.path("/proc/uptime")).unwrap_or_default();
+        let seconds = uptime.split(' ').next().and_then(|seconds| seconds.parse::<f64>().ok());
+        seconds.is_some_and(|seconds| seconds < DEVICE_SETTLE_SECONDS)
+    }
+
     /// Creates the mount point if it does not exist.
-    pub fn make_mountpoint(&self, mountpoint: &str) -> Result<(), String> {
+    pub(crate) fn make_mountpoint(&self, mountpoint: &str) -> Result<(), MountpointError> {
         if !mountpoint.starts_with('/') {
-            return Err(format!("the mount point {mountpoint} is not an absolute path"));
+            return Err(MountpointError::Relative(mountpoint.to_owned()));
         }
         fs::create_dir_all(self.path(mountpoint))
-            .map_err(|error| format!("cannot create the mount point {mountpoint}: {error}"))
+            .map_err(|source| MountpointError::Create { mountpoint: mountpoint.to_owned(), source })
     }
 }
 

@@ -26,10 +26,10 @@ use super::isolation::Isolation;
 use super::main_processes::MainProcesses;
 use super::multi_mount::DiskBeforeStart;
 use super::pools::{self, PoolState};
-use super::root::Root;
-use super::script::{MetadataCache, Script};
-use super::task::{Answer, TaskPaths};
-use crate::{in_use, script, task};
+use super::resource_agent::{FindError, MetadataCache, ResourceAgent};
+use super::root::{MountpointError, Root};
+use super::task::{QueryResultFile, TaskPaths};
+use crate::{in_use, resource_agent, task};
 
 /// Time limit for locating the resource agent and determining the operation's timeout. After it, the
 /// operation is not run, because the manager may have given up on it.
@@ -45,14 +45,14 @@ const MAX_STDERR_BYTES: usize = 16 * 1024;
 /// Time for short-lived background children, such as `logger &`, to exit before they count as left behind.
 const CHILD_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// The search path for programs.
-pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Directory under the OCF root with replacements for Pacemaker's tools (`conf/ocf/attrd_updater`). It is
 /// added to the `PATH` of clone instances.
 const CLONE_TOOLS: &str = "lib/coordinatool";
 
 /// Runs operations.
 #[derive(Debug)]
-pub struct Runner {
+pub(crate) struct OperationRunner {
     /// The directory that contains `resource.d`.
     pub ocf_root: PathBuf,
     /// The directories that tasks use.
@@ -67,139 +67,163 @@ pub struct Runner {
     pub main_processes: MainProcesses,
     /// Cached metadata of resource agents.
     pub metadata: MetadataCache,
-    /// Operations that have not started yet. The value is true if the operation was cancelled.
-    pub prepared: RefCell<HashMap<OrderId, bool>>,
+    /// Operations that have not started yet.
+    pub pending: RefCell<HashMap<OrderId, Pending>>,
     /// `HALO_TEST_ID` for resource agents of HALO's tests.
     pub test_id: Option<String>,
+}
+
+/// The state of an operation that has not started yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pending {
+    Preparing,
+    Cancelled,
 }
 
 /// What the agent has determined before it runs an operation.
 #[derive(Debug)]
 struct Prepared {
-    script: Script,
+    resource_agent: ResourceAgent,
     timeout: Duration,
     advised_interval: Option<Duration>,
     disk: Option<DiskBeforeStart>,
 }
 
+/// The reason why an operation is not run.
+#[derive(Debug, thiserror::Error)]
+enum PrepareError {
+    #[error(transparent)]
+    Mountpoint(#[from] MountpointError),
+    #[error(transparent)]
+    ResourceAgent(#[from] FindError),
+    #[error("timed out after {PREPARATION_TIMEOUT:?} while preparing to run the resource agent {kind}")]
+    TimedOut { kind: String },
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
+/// The main process of an operation, and its output.
+struct Spawned {
+    child: Child,
+    stderr: pipe::Receiver,
+    /// Only a query has a result file.
+    query_result: Option<QueryResultFile>,
+}
+
 /// Returns the base environment of child processes. Only `HOME` is inherited from the agent.
-pub fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
+pub(crate) fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
     let home = std::env::var_os("HOME").unwrap_or_else(|| "/".into());
     [("PATH", OsStr::new(PATH).to_owned()), ("LC_ALL", "C".into()), ("HOME", home)].into_iter()
 }
 
-impl Runner {
+impl OperationRunner {
     /// Registers an operation that is about to run, so that [`Self::cancel_pending`] can cancel it.
-    pub fn register(&self, order: OrderId) {
-        self.prepared.borrow_mut().insert(order, false);
+    pub(crate) fn register(&self, order: OrderId) {
+        self.pending.borrow_mut().insert(order, Pending::Preparing);
     }
 
     /// Cancels an operation that has not started yet. Returns false if it has already started.
-    pub fn cancel_pending(&self, order: OrderId) -> bool {
-        self.prepared.borrow_mut().get_mut(&order).map(|is_cancelled| *is_cancelled = true).is_some()
+    pub(crate) fn cancel_pending(&self, order: OrderId) -> bool {
+        let mut pending = self.pending.borrow_mut();
+        let Some(state) = pending.get_mut(&order) else { return false };
+        *state = Pending::Cancelled;
+        true
     }
 
     /// Runs an operation and returns its `Exited` event.
-    pub async fn run(self: Rc<Self>, order: OrderId, operation: Operation) -> Event {
+    pub(crate) async fn run(self: Rc<Self>, order: OrderId, operation: Operation) -> Event {
         let start = Instant::now();
-        let prepared = tokio::time::timeout(PREPARATION_TIMEOUT, self.prepare(&operation)).await;
-        let is_cancelled = self.prepared.borrow_mut().remove(&order).unwrap_or_default();
+        let prepared = tokio::time::timeout(PREPARATION_TIMEOUT, self.prepare(&operation))
+            .await
+            .unwrap_or_else(|_| Err(PrepareError::TimedOut { kind: operation.resource.kind.clone() }));
+
+        // This is the last point at which a cancellation prevents the start.
+        let is_cancelled = self.pending.borrow_mut().remove(&order) == Some(Pending::Cancelled);
+
         let mut unique = Vec::new();
-        let (outcome, reason, advised) = match prepared
-            .unwrap_or_else(|_| Err(preparation_timeout_message(&operation)))
-        {
-            // This is the last point at which a cancellation prevents the start.
-            _ if is_cancelled => (Outcome::Signaled(KILL), "cancelled before it started".to_owned(), None),
+        let mut advised_interval_ms = None;
+        let (outcome, reason) = match prepared {
+            _ if is_cancelled => (Outcome::Signaled(KILL), "cancelled before it started".to_owned()),
+            Err(error) => not_run(&error),
             Ok(prepared) => {
                 let adjusted = with_kernel_device_name(&self.paths, &operation).await;
-                let adjusted = adjusted.as_ref().unwrap_or(&operation);
-                let (outcome, reason) = self.execute(order, adjusted, &prepared).await;
                 let (outcome, reason) =
-                    override_if_storage_in_use(&self.paths.root, &operation, outcome, reason).await;
-                unique = self.metadata.unique(&prepared.script, &operation).await;
-                (outcome, reason, prepared.advised_interval)
+                    self.execute(order, adjusted.as_ref().unwrap_or(&operation), &prepared).await;
+                let checked = override_if_storage_in_use(&self.paths.root, &operation, outcome, reason).await;
+                unique = self.metadata.unique(&prepared.resource_agent, &operation).await;
+                advised_interval_ms = prepared.advised_interval.map(milliseconds);
+                checked
             }
-            Err(why) => (Outcome::NotRun(why.clone()), why, None),
         };
-        let is_successful_start = operation.action == Action::Start && outcome.succeeded();
-        let mut left_behind = self.isolation.is_populated(order).await;
-        let deadline = Instant::now() + CHILD_EXIT_TIMEOUT;
-        while left_behind && !is_successful_start && outcome != Outcome::TimedOut && Instant::now() < deadline
-        {
-            tokio::time::sleep(CHILD_EXIT_TIMEOUT / 10).await;
-            left_behind = self.isolation.is_populated(order).await;
-        }
+
         // Removing the cgroup fails if a process has just joined it.
-        left_behind = left_behind || !self.isolation.remove(order);
+        let left_behind = self.has_processes_after_exit(order, operation.action, &outcome).await
+            || !self.isolation.remove(order);
         if !left_behind {
             self.main_processes.forget(order);
         }
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let took_ms = millis(start.elapsed());
-        let advised_interval_ms = advised.map(millis);
-        if operation.action.changes() && !outcome.succeeded() {
-            tracing::warn!("{:?} of {} failed: {outcome}: {reason}", operation.action, operation.resource.id);
-        }
-        let is_answer = operation.action == Action::Query && outcome.succeeded();
-        let logged_reason = if is_answer { "" } else { reason.as_str() };
-        tracing::info!(%order, resource = %operation.resource.id, action = ?operation.action, %outcome, took_ms, reason = logged_reason);
+
+        let took_ms = milliseconds(start.elapsed());
+        log_result(order, &operation, &outcome, &reason, took_ms);
         Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms, unique }
     }
 
-    async fn prepare(&self, operation: &Operation) -> Result<Prepared, String> {
-        let root = self.ocf_root.clone();
-        let resource = operation.resource.clone();
-        let starts_on = (operation.action == Action::Start).then(|| self.paths.root.clone());
-        let find = move || {
-            starts_on.map_or(Ok(()), |machine| prepare_target(&machine, &resource))?;
-            script::find(&root, &resource)
-        };
-        // Use a blocking thread: a hung file system must not delay heartbeats.
-        let found = tokio::task::spawn_blocking(find).await;
-        let script = found.map_err(|error| error.to_string())??;
-        let (timeout, advised_interval) = self.metadata.timeout_and_interval(&script, operation).await;
-        let disk = DiskBeforeStart::read(&self.paths.root, operation).await;
-        Ok(Prepared { script, timeout, advised_interval, disk })
+    /// Returns whether an operation has left processes behind. Short-lived children get a moment to exit.
+    async fn has_processes_after_exit(&self, order: OrderId, action: Action, outcome: &Outcome) -> bool {
+        let mut is_populated = self.isolation.is_populated(order).await;
+
+        // The processes of a successful start are the resource, and those of a timeout have had their time.
+        if (action == Action::Start && outcome.succeeded()) || *outcome == Outcome::TimedOut {
+            return is_populated;
+        }
+
+        let deadline = Instant::now() + CHILD_EXIT_TIMEOUT;
+        while is_populated && Instant::now() < deadline {
+            tokio::time::sleep(CHILD_EXIT_TIMEOUT / 10).await;
+            is_populated = self.isolation.is_populated(order).await;
+        }
+        is_populated
     }
 
+    async fn prepare(&self, operation: &Operation) -> Result<Prepared, PrepareError> {
+        let root = self.paths.root.clone();
+        let ocf_root = self.ocf_root.clone();
+        let resource = operation.resource.clone();
+        let action = operation.action;
+
+        // Use a blocking thread: a hung file system must not delay heartbeats.
+        let resource_agent = tokio::task::spawn_blocking(move || -> Result<_, PrepareError> {
+            if action == Action::Start {
+                prepare_target(&root, &resource)?;
+            }
+            Ok(resource_agent::find(&ocf_root, &resource)?)
+        })
+        .await??;
+
+        let (timeout, advised_interval) =
+            self.metadata.timeout_and_interval(&resource_agent, operation).await;
+        let disk = DiskBeforeStart::read(&self.paths.root, operation).await;
+        Ok(Prepared { resource_agent, timeout, advised_interval, disk })
+    }
+
+    /// Runs the resource agent. Returns the outcome and its reason, which for a query is the result.
     async fn execute(&self, order: OrderId, operation: &Operation, prepared: &Prepared) -> (Outcome, String) {
-        let Prepared { ref script, timeout, .. } = *prepared;
         if let Some(reason) = why_stop_would_hang(&self.paths.root, operation) {
             return (Outcome::Exited(1), reason);
         }
 
-        let (mut child, errors, answer) = match self.spawn(order, operation, script, timeout) {
+        let mut spawned = match self.spawn(order, operation, prepared) {
             Ok(spawned) => spawned,
-            Err(error) => return (Outcome::NotRun(error.to_string()), error.to_string()),
+            Err(error) => return not_run(&error),
         };
-        let mut tail = Output::new(Keep::Last(MAX_STDERR_BYTES));
-        let exit = async {
-            tokio::select! {
-                status = child.wait() => return status,
-                // Standard error may be closed long before the process exits.
-                () = read_all(&errors, &mut tail) => {}
-            }
-            child.wait().await
-        };
-        let ended = tokio::select! {
-            biased;
-            status = exit => Some(status),
-            () = expire(&self.paths.root, &operation.resource, timeout) => None,
-        };
-        let outcome = match ended {
-            Some(Ok(status)) => outcome(status),
-            Some(Err(error)) => Outcome::NotRun(error.to_string()),
-            None => {
-                self.stop(order, &mut child).await;
-                Outcome::TimedOut
-            }
-        };
-        read_available(&errors, &mut tail);
-        let stderr = tail.text();
+        let (outcome, stderr) = self.wait(order, &operation.resource, &mut spawned, prepared.timeout).await;
+
+        // A resource agent can exit with the same code as `exec-in`, so the prefix must be there too.
         if outcome == Outcome::Exited(i32::from(exec_in::FAILED_CODE))
-            && let Some(why) = stderr.lines().last().and_then(|line| line.strip_prefix(exec_in::ERROR_PREFIX))
+            && let Some(cause) =
+                stderr.lines().last().and_then(|line| line.strip_prefix(exec_in::ERROR_PREFIX))
         {
-            return (Outcome::NotRun(why.to_owned()), why.to_owned());
+            return not_run(&cause);
         }
 
         // Resource agents report a refusal by the disk like any other failure.
@@ -210,57 +234,114 @@ impl Runner {
             return (Outcome::DISK_IN_USE, user);
         }
 
-        match answer.filter(|_| outcome.succeeded()).map(Answer::read) {
-            Some(Ok(answer)) => (outcome, answer),
-            Some(Err(error)) => (
-                Outcome::Exited(1),
-                format!("cannot read the result of a query that the manager sent to this host: {error}"),
-            ),
-            None => (outcome, ocf::exit_reason(&stderr)),
+        if outcome.succeeded()
+            && let Some(file) = spawned.query_result
+        {
+            return match file.read() {
+                Ok(result) => (outcome, result),
+                Err(error) => (
+                    Outcome::Exited(1),
+                    format!("cannot read the result of a query that the manager sent to this host: {error}"),
+                ),
+            };
         }
+        (outcome, ocf::exit_reason(&stderr))
     }
 
-    fn spawn(
+    /// Waits for the main process, and terminates it if it times out. Also returns the end of its standard
+    /// error.
+    async fn wait(
         &self,
         order: OrderId,
-        operation: &Operation,
-        script: &Script,
+        resource: &ResourceSpec,
+        Spawned { child, stderr, .. }: &mut Spawned,
         timeout: Duration,
-    ) -> std::io::Result<(Child, pipe::Receiver, Option<Answer>)> {
-        let group = self.isolation.prepare(order)?;
-        let (reader, writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
+    ) -> (Outcome, String) {
+        let mut tail = Output::new(Keep::Last(MAX_STDERR_BYTES));
+        let exit = async {
+            tokio::select! {
+                status = child.wait() => return status,
+                // Standard error may be closed long before the process exits.
+                () = read_all(stderr, &mut tail) => {}
+            }
+            child.wait().await
+        };
+        let status = tokio::select! {
+            biased;
+            status = exit => Some(status),
+            () = expire(&self.paths.root, resource, timeout) => None,
+        };
+
+        let outcome = match status {
+            Some(Ok(status)) => outcome(status),
+            Some(Err(error)) => Outcome::NotRun(error.to_string()),
+            None => {
+                self.terminate(order, child).await;
+                Outcome::TimedOut
+            }
+        };
+
+        // Do not wait for the end of the file, because a leftover child may keep the pipe open.
+        read_available(stderr, &mut tail);
+        (outcome, tail.text())
+    }
+
+    fn spawn(&self, order: OrderId, operation: &Operation, prepared: &Prepared) -> std::io::Result<Spawned> {
+        let cgroup = self.isolation.prepare(order)?;
+        let (stderr_reader, stderr_writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
+
+        // A restarted agent only waits for operations that change something, so only those need a pid file.
+        let pid_file = if operation.action.changes() {
+            self.main_processes.path(order).into_os_string()
+        } else {
+            "-".into()
+        };
         let mut command = Command::new("/proc/self/exe");
-        let changes = operation.action.changes();
-        let pid_file = if changes { self.main_processes.path(order).into_os_string() } else { "-".into() };
-        command.arg("exec-in").arg(group).arg(pid_file).arg(&script.path);
-        command.env_clear().envs(environment()).stdin(Stdio::null()).stdout(Stdio::null());
-        let mut answer = None;
+        command.arg("exec-in").arg(cgroup).arg(pid_file).arg(&prepared.resource_agent.path);
+        command.env_clear().envs(environment()).current_dir("/");
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::from(stderr_writer));
+
+        // A task reads its parameters from standard input, and every other resource agent from its
+        // environment.
+        let mut query_result = None;
         if operation.resource.kind == jobs::task::KIND {
-            answer = task::configure_command(&mut command, &self.paths, order, operation)?;
+            query_result = task::configure_command(&mut command, &self.paths, order, operation)?;
         } else {
             if operation.resource.kind == process::KIND {
                 command.arg(super::process::SUBCOMMAND).arg(&self.processes);
             }
-            let timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-            command.envs(ocf::variables(&self.ocf_root, &self.host, operation, timeout));
+            command.envs(ocf::variables(
+                &self.ocf_root,
+                &self.host,
+                operation,
+                milliseconds(prepared.timeout),
+            ));
         }
-        command.arg(ocf::argument(operation.action)).envs(self.isolation.variables(order));
-        let tools = Resource::is_instance(&operation.resource).then(|| self.ocf_root.join(CLONE_TOOLS));
-        let first = self.paths.root.programs().into_iter().chain(tools);
-        command
-            .env("PATH", first.rfold(PATH.to_owned(), |path, first| format!("{}:{path}", first.display())));
+
+        command.arg(ocf::argument(operation.action));
+        command.envs(self.isolation.variables(order)).env("PATH", self.search_path(&operation.resource));
         if let Some(id) = &self.test_id {
             command.env("HALO_TEST_ID", id);
         }
-        command.current_dir("/").stderr(Stdio::from(writer));
+
         // Children must survive a restart of the agent.
-        command.kill_on_drop(false);
-        let child = command.spawn()?;
-        Ok((child, pipe::Receiver::from_owned_fd(reader)?, answer))
+        let child = command.kill_on_drop(false).spawn()?;
+        Ok(Spawned { child, stderr: pipe::Receiver::from_owned_fd(stderr_reader)?, query_result })
+    }
+
+    fn search_path(&self, resource: &ResourceSpec) -> String {
+        let mut path = PATH.to_owned();
+        if Resource::is_instance(resource) {
+            path = format!("{}:{path}", self.ocf_root.join(CLONE_TOOLS).display());
+        }
+        if let Some(simulated_programs) = self.paths.root.programs() {
+            path = format!("{}:{path}", simulated_programs.display());
+        }
+        path
     }
 
     /// Terminates an operation that has timed out: SIGTERM first, then SIGKILL.
-    async fn stop(&self, order: OrderId, child: &mut Child) {
+    async fn terminate(&self, order: OrderId, child: &mut Child) {
         let pid = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         if let Some(pid) = pid {
             // `exec-in` made the child the leader of its own process group.
@@ -269,10 +350,14 @@ impl Runner {
         if tokio::time::timeout(SIGTERM_TIMEOUT, child.wait()).await.is_ok() {
             return;
         }
+
         self.isolation.kill(order).await;
         let _ = child.start_kill();
         if tokio::time::timeout(SIGKILL_TIMEOUT, child.wait()).await.is_err() {
-            tracing::warn!(%order, "the operation's process is still alive after SIGKILL; it is stuck in the kernel");
+            tracing::warn!(
+                %order,
+                "the operation's process is still alive after SIGKILL; it is stuck in the kernel"
+            );
         }
     }
 }
@@ -287,26 +372,33 @@ async fn expire(root: &Root, resource: &ResourceSpec, timeout: Duration) {
 
 /// Returns a reason if the operation stops a suspended pool or a target in one.
 ///
-/// An unmount or export waits for the pool's last writes, and cannot be killed. Failing at once lets the manager
-/// fence the host without waiting out the stop timeout.
+/// An unmount or export waits for the pool's last writes, and cannot be killed. Failing at once lets the
+/// manager fence the host without waiting out the stop timeout.
 fn why_stop_would_hang(root: &Root, operation: &Operation) -> Option<String> {
     let (Action::Stop, Some(Disk::Pool(pool))) = (operation.action, Disk::of(&operation.resource)) else {
         return None;
     };
 
-    let is_suspended = pools::state(root, &pool) == Some(PoolState::Suspended);
-    is_suspended.then(|| format!("pool {pool} is suspended, so an unmount or export would never finish"))
+    if pools::state(root, &pool) != Some(PoolState::Suspended) {
+        return None;
+    }
+    Some(format!("pool {pool} is suspended, so an unmount or export would never finish"))
 }
 
 /// Waits for a target's device and creates its mount point, if `make_mountpoint` is set. The host may have
 /// just booted, and may never have mounted this target.
-fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), String> {
-    let is_wanted = resource.parameters.get("make_mountpoint").is_some_and(|value| value == "true");
-    let mountpoint = resource.parameters.get("mountpoint").filter(|_| is_wanted);
-    if let Some(device) = resource.parameters.get("target").filter(|_| is_wanted) {
+fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), MountpointError> {
+    if resource.parameters.get("make_mountpoint").is_none_or(|value| value != "true") {
+        return Ok(());
+    }
+
+    if let Some(device) = resource.parameters.get("target") {
         root.await_device(device, PREPARATION_TIMEOUT * 2 / 3);
     }
-    mountpoint.map_or(Ok(()), |mountpoint| root.make_mountpoint(mountpoint))
+    if let Some(mountpoint) = resource.parameters.get("mountpoint") {
+        root.make_mountpoint(mountpoint)?;
+    }
+    Ok(())
 }
 
 /// Returns the operation with `target` replaced by the device name in the mount table, if the target is
@@ -318,9 +410,11 @@ async fn with_kernel_device_name(paths: &TaskPaths, operation: &Operation) -> Op
     if operation.resource.kind != "lustre/Lustre" || operation.action == Action::Start {
         return None;
     }
+
     let mount = in_use::mounted(&paths.root, &operation.resource).await?;
     let mut adjusted = operation.clone();
     adjusted.resource.parameters.insert("target".to_owned(), mount.source);
+
     // A killed job step can leave the target on a temporary mount point. Probes and stops must find that
     // mount, but a monitor must not report it as a running target.
     let paths = paths.clone();
@@ -347,6 +441,7 @@ async fn override_if_storage_in_use(
     if !is_check || !matches!(outcome, Outcome::Exited(OCF_ERR_INSTALLED | OCF_NOT_RUNNING)) {
         return (outcome, reason);
     }
+
     match in_use::in_use(root, &operation.resource).await {
         Some(how) => {
             let reason = format!("{} reports {outcome}, but {how}", operation.resource.kind);
@@ -356,11 +451,23 @@ async fn override_if_storage_in_use(
     }
 }
 
-fn preparation_timeout_message(operation: &Operation) -> String {
-    format!(
-        "timed out after {PREPARATION_TIMEOUT:?} while preparing to run the resource agent {}",
-        operation.resource.kind
-    )
+fn not_run(cause: &impl ToString) -> (Outcome, String) {
+    (Outcome::NotRun(cause.to_string()), cause.to_string())
+}
+
+fn log_result(order: OrderId, operation: &Operation, outcome: &Outcome, reason: &str, took_ms: u64) {
+    let Operation { action, resource, .. } = operation;
+    if action.changes() && !outcome.succeeded() {
+        tracing::warn!("{action:?} of {} failed: {outcome}: {reason}", resource.id);
+    }
+
+    // The reason of a successful query is its whole result.
+    let reason = if *action == Action::Query && outcome.succeeded() { "" } else { reason };
+    tracing::info!(%order, resource = %resource.id, ?action, %outcome, took_ms, reason);
+}
+
+pub(crate) fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn outcome(status: ExitStatus) -> Outcome {

@@ -3,24 +3,23 @@
 
 use std::collections::HashMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_core::agent::{Agent, Effect, Effects, Event, IntentRecord};
 use coordinatool_ha_model::ids::{LinkId, OrderId};
-use coordinatool_ha_model::protocol::{FromAgent, frame};
+use coordinatool_ha_model::protocol::{FromAgent, Operation, frame};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::logging::NOTICE;
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{Notify, mpsc};
 
 use super::orphans::OrphanAction;
-use super::runner::Runner;
+use super::runner::OperationRunner;
 use super::watchdog::Watchdog;
 
 /// Input from the connections to managers.
 #[derive(Debug)]
-pub enum Input {
+pub(crate) enum Input {
     /// A manager connected.
     Connected {
         link: LinkId,
@@ -34,21 +33,21 @@ pub enum Input {
 }
 
 /// Drives the agent's state machine and executes its effects.
-pub struct Shell {
+pub(crate) struct Shell {
     agent: Agent,
     clock: Clock,
     links: HashMap<LinkId, (mpsc::Sender<Vec<u8>>, Rc<Notify>)>,
     /// Connections that were closed because a send failed. The state machine is notified after the current
     /// event.
-    lost: Vec<LinkId>,
-    out: Outputs,
+    failed_links: Vec<LinkId>,
+    outputs: Outputs,
     /// The state machine has requested an exit.
     should_exit: bool,
 }
 
 /// The components to which the shell delegates effects.
-pub struct Outputs {
-    pub runner: Rc<Runner>,
+pub(crate) struct Outputs {
+    pub runner: Rc<OperationRunner>,
     /// Sends results back to the event loop.
     pub events: UnboundedSender<Event>,
     /// Requests to watch or kill leftover processes.
@@ -60,44 +59,59 @@ pub struct Outputs {
 
 impl Shell {
     /// Creates the shell, and passes the stored records and the surviving operations to the state machine.
-    pub fn new(agent: Agent, outputs: Outputs, records: Vec<IntentRecord>, alive: Vec<OrderId>) -> Self {
+    pub(crate) fn new(
+        agent: Agent,
+        outputs: Outputs,
+        records: Vec<IntentRecord>,
+        alive: Vec<OrderId>,
+    ) -> Self {
         let links = HashMap::new();
-        let lost = Vec::new();
+        let failed_links = Vec::new();
         let clock = Clock::new();
-        let mut shell = Self { agent, clock, links, lost, out: outputs, should_exit: false };
+        let mut shell = Self { agent, clock, links, failed_links, outputs, should_exit: false };
         shell.handle(Event::Recovered { records, alive });
         shell
     }
 
     /// Runs until a stop signal arrives. During a machine shutdown, it keeps running until the state machine
     /// requests an exit. Child processes are left running.
-    pub async fn run(
+    pub(crate) async fn run(
         &mut self,
         mut messages: Receiver<Input>,
         mut events: UnboundedReceiver<Event>,
         stop: impl Future<Output = &'static str>,
     ) {
         tokio::pin!(stop);
-        let mut stopped = false;
+        let mut is_leaving = false;
+
         while !self.should_exit {
-            let watchdog = self.out.watchdog.as_ref().map_or(Mono::MAX, Watchdog::next);
-            let wait = self.clock.sleep_until(self.agent.next_deadline().min(watchdog));
+            let deadline = self.clock.sleep_until(self.next_deadline());
             tokio::select! {
                 biased;
-                signal = &mut stop, if !stopped => {
+                signal = &mut stop, if !is_leaving => {
+                    // A restart of the agent alone must not disturb the resources.
                     if !super::host::is_shutting_down().await {
                         tracing::info!("received {signal}, exiting; resources and operations keep running");
                         return;
                     }
-                    tracing::info!(target: NOTICE, "this machine is shutting down; waiting for the manager to stop its resources");
-                    stopped = true;
+
+                    tracing::info!(
+                        target: NOTICE,
+                        "this machine is shutting down; waiting for the manager to stop its resources"
+                    );
+                    is_leaving = true;
                     self.handle(Event::Leave);
                 }
-                () = wait => self.handle(Event::Tick),
+                () = deadline => self.handle(Event::Tick),
                 Some(event) = events.recv() => self.handle(event),
                 Some(input) = messages.recv() => self.handle_input(input),
             }
         }
+    }
+
+    fn next_deadline(&self) -> Mono {
+        let next_feed = self.outputs.watchdog.as_ref().map_or(Mono::MAX, Watchdog::next_deadline);
+        self.agent.next_deadline().min(next_feed)
     }
 
     fn handle_input(&mut self, input: Input) {
@@ -119,57 +133,67 @@ impl Shell {
 
     fn handle(&mut self, event: Event) {
         let now = self.clock.now();
-        let mut effects = Effects::new();
-        let mut first = Some(event);
-        while let Some(event) = first.take().or_else(|| Some(Event::Disconnected { link: self.lost.pop()? }))
-        {
-            self.agent.handle(now, event, &mut effects);
-            for effect in effects.drain(..) {
-                self.execute(now, effect);
-            }
+        self.step(now, event);
+        while let Some(link) = self.failed_links.pop() {
+            self.step(now, Event::Disconnected { link });
         }
-        if let Some(watchdog) = &mut self.out.watchdog {
+
+        if let Some(watchdog) = &mut self.outputs.watchdog {
             watchdog.tick(now);
         }
     }
 
+    /// Passes one event to the state machine, and executes its effects.
+    fn step(&mut self, now: Now, event: Event) {
+        let mut effects = Effects::new();
+        self.agent.handle(now, event, &mut effects);
+        for effect in effects {
+            self.execute(now, effect);
+        }
+    }
+
     fn execute(&mut self, now: Now, effect: Effect) {
+        // Sending to the other threads and tasks cannot fail, because they live as long as the process.
         match effect {
-            Effect::Store(record) => {
-                // The send cannot fail: the thread lives as long as the process.
-                let _ = self.out.intents.send(record);
-            }
+            Effect::Store(record) => _ = self.outputs.intents.send(record),
             Effect::Send { link, message } => self.send(link, &message),
             Effect::Close { link } => self.close(link),
-            Effect::Run { order, operation } => {
-                let runner = Rc::clone(&self.out.runner);
-                let events = self.out.events.clone();
-                // Register before spawning, so that an immediate `Kill` finds the operation.
-                runner.register(order);
-                tokio::task::spawn_local(async move {
-                    let _ = events.send(runner.run(order, operation).await);
-                });
-            }
-            Effect::Kill { order } if self.out.runner.cancel_pending(order) => {}
-            Effect::Kill { order } => {
-                let _ = self.out.orphans.send((order, OrphanAction::Kill));
-            }
-            Effect::Watch { order } => {
-                let _ = self.out.orphans.send((order, OrphanAction::Watch));
-            }
-            Effect::FeedWatchdogUntil(until) => {
-                if let Some(watchdog) = &mut self.out.watchdog
-                    && let Err(error) = watchdog.feed_until(now, until)
-                {
-                    tracing::error!("cannot arm the watchdog: {error}");
-                }
-            }
-            Effect::Exit => self.should_exit = true,
+            Effect::Run { order, operation } => self.start_operation(order, operation),
+            Effect::Kill { order } => self.kill_operation(order),
+            Effect::Watch { order } => _ = self.outputs.orphans.send((order, OrphanAction::Watch)),
+            Effect::FeedWatchdogUntil(until) => self.feed_watchdog(now, until),
             Effect::ReleaseWatchdog => {
-                if let Some(watchdog) = &mut self.out.watchdog {
+                if let Some(watchdog) = &mut self.outputs.watchdog {
                     watchdog.release();
                 }
             }
+            Effect::Exit => self.should_exit = true,
+        }
+    }
+
+    fn start_operation(&self, order: OrderId, operation: Operation) {
+        let runner = Rc::clone(&self.outputs.runner);
+        let events = self.outputs.events.clone();
+
+        // Register before spawning, so that an immediate `Kill` finds the operation.
+        runner.register(order);
+        tokio::task::spawn_local(async move {
+            let _ = events.send(runner.run(order, operation).await);
+        });
+    }
+
+    fn kill_operation(&self, order: OrderId) {
+        let is_cancelled = self.outputs.runner.cancel_pending(order);
+        if !is_cancelled {
+            let _ = self.outputs.orphans.send((order, OrphanAction::Kill));
+        }
+    }
+
+    fn feed_watchdog(&mut self, now: Now, until: Mono) {
+        if let Some(watchdog) = &mut self.outputs.watchdog
+            && let Err(error) = watchdog.feed_until(now, until)
+        {
+            tracing::error!("cannot arm the watchdog: {error}");
         }
     }
 
@@ -183,7 +207,7 @@ impl Shell {
             Err(error) => tracing::error!(%link, "{error}"),
         }
         self.close(link);
-        self.lost.push(link);
+        self.failed_links.push(link);
     }
 
     fn close(&mut self, link: LinkId) {
@@ -192,6 +216,3 @@ impl Shell {
         }
     }
 }
-
-/// How often the certificates are reloaded and checked for expiry.
-pub const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);

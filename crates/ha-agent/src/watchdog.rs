@@ -11,15 +11,44 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 
+/// The reason why a watchdog cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WatchdogError {
+    #[error("cannot read the watchdog property {}: {source}", path.display())]
+    Unreadable { path: PathBuf, source: io::Error },
+    #[error(
+        "cannot use {}: it is a software watchdog ({identity}), which cannot reset a hung kernel",
+        device.display()
+    )]
+    Software { device: PathBuf, identity: String },
+    #[error(
+        "cannot use the watchdog {} ({identity}): this is a virtual machine, and pausing the machine also \
+         pauses the watchdog",
+        device.display()
+    )]
+    VirtualMachine { device: PathBuf, identity: String },
+    #[error("cannot use the watchdog {}: its timeout {timeout:?} is not a number", device.display())]
+    InvalidTimeout { device: PathBuf, timeout: String },
+    #[error("cannot use the watchdog {}: its timeout is 0", device.display())]
+    ZeroTimeout { device: PathBuf },
+    #[error(
+        "cannot use the IPMI watchdog: it does not reset the machine on expiry ({}/action is {action:?}); \
+         set the action to reset",
+        module.display()
+    )]
+    NoReset { module: PathBuf, action: String },
+}
+
 /// A hardware watchdog.
 #[derive(Debug)]
-pub struct Watchdog {
+pub(crate) struct Watchdog {
     device: PathBuf,
     timeout: Duration,
     /// The open device, while the watchdog is armed.
     armed: Option<File>,
-    until: Mono,
-    next: Mono,
+    lease_until: Mono,
+    /// `Mono::MAX` after the lease has expired.
+    next_feed: Mono,
 }
 
 impl Watchdog {
@@ -28,34 +57,29 @@ impl Watchdog {
     ///
     /// # Errors
     /// Fails if the watchdog does not exist or cannot guarantee a reset.
-    pub fn find(device: &Path, class: &Path, is_virtual: bool) -> Result<Self, String> {
-        let shown = device.display();
+    pub(crate) fn find(device: &Path, class: &Path, is_virtual: bool) -> Result<Self, WatchdogError> {
         let DriverInfo { identity, timeout } = DriverInfo::of(device, class)?;
-        let lower = identity.to_ascii_lowercase();
-        if lower.contains("software") || lower.contains("softdog") {
-            return Err(format!(
-                "cannot use {shown}: it is a software watchdog ({identity}), which cannot reset a \
-                     hung kernel"
-            ));
+        let device = device.to_owned();
+
+        // The manager treats the host as off once the timeout has passed, so the reset must be certain.
+        let lowercase = identity.to_ascii_lowercase();
+        if lowercase.contains("software") || lowercase.contains("softdog") {
+            return Err(WatchdogError::Software { device, identity });
         }
         if is_virtual {
-            return Err(format!(
-                "cannot use the watchdog {shown} ({identity}): this is a virtual machine, and pausing \
-                 the machine also pauses the watchdog"
-            ));
+            return Err(WatchdogError::VirtualMachine { device, identity });
         }
-        let seconds: u64 = timeout.parse().map_err(|_| {
-            format!("cannot use the watchdog {shown}: its timeout {timeout:?} is not a number")
-        })?;
-        if seconds == 0 {
-            return Err(format!("cannot use the watchdog {shown}: its timeout is 0"));
-        }
-        let timeout = Duration::from_secs(seconds);
-        Ok(Self { device: device.to_owned(), timeout, armed: None, until: Mono(0), next: Mono(0) })
+
+        let timeout = match timeout.parse() {
+            Ok(0) => return Err(WatchdogError::ZeroTimeout { device }),
+            Ok(seconds) => Duration::from_secs(seconds),
+            Err(_) => return Err(WatchdogError::InvalidTimeout { device, timeout }),
+        };
+        Ok(Self { device, timeout, armed: None, lease_until: Mono(0), next_feed: Mono(0) })
     }
 
     /// Returns the time from the last feed until the reset.
-    pub fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
 
@@ -63,8 +87,8 @@ impl Watchdog {
     ///
     /// # Errors
     /// Fails if the device cannot be opened.
-    pub fn feed_until(&mut self, now: Now, until: Mono) -> io::Result<()> {
-        self.until = self.until.max(until);
+    pub(crate) fn feed_until(&mut self, now: Now, until: Mono) -> io::Result<()> {
+        self.lease_until = self.lease_until.max(until);
         if self.armed.is_none() {
             self.armed = Some(OpenOptions::new().write(true).open(&self.device)?);
             tracing::warn!(
@@ -72,49 +96,53 @@ impl Watchdog {
                 self.device.display()
             );
         }
-        if self.next == Mono::MAX {
-            self.next = now.mono;
+
+        // Resume feeding if the previous lease has expired, but the machine has not been reset yet.
+        if self.next_feed == Mono::MAX {
+            self.next_feed = now.mono;
         }
         self.tick(now);
         Ok(())
     }
 
     /// Feeds the watchdog if a feed is due and the lease is valid.
-    pub fn tick(&mut self, now: Now) {
+    pub(crate) fn tick(&mut self, now: Now) {
         let Some(file) = &mut self.armed else { return };
-        if now.mono < self.next {
+        if now.mono < self.next_feed {
             return;
         }
-        if now.mono >= self.until {
+
+        if now.mono >= self.lease_until {
             tracing::error!(
                 "the manager's lease has expired: no longer feeding the watchdog {}, so this machine \
                  will reset",
                 self.device.display()
             );
-            self.next = Mono::MAX;
+            self.next_feed = Mono::MAX;
             return;
         }
+
         if let Err(error) = file.write_all(b"\0") {
             tracing::error!("cannot feed the watchdog {}: {error}", self.device.display());
         }
-        self.next = now.mono + self.timeout / 4;
+        self.next_feed = now.mono + self.timeout / 4;
     }
 
     /// Returns when [`Watchdog::tick`] must be called next.
-    pub fn next(&self) -> Mono {
-        if self.armed.is_some() { self.next } else { Mono::MAX }
+    pub(crate) fn next_deadline(&self) -> Mono {
+        if self.armed.is_some() { self.next_feed } else { Mono::MAX }
     }
 
     /// Disarms the watchdog. Call this only when no manager relies on the reset.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         let Some(mut file) = self.armed.take() else { return };
         // Writing `V` before closing disarms the watchdog (the kernel's "magic close").
         match file.write_all(b"V") {
             Ok(()) => tracing::info!("watchdog {} is disarmed", self.device.display()),
             Err(error) => tracing::error!("cannot disarm the watchdog {}: {error}", self.device.display()),
         }
-        self.until = Mono(0);
-        self.next = Mono(0);
+        self.lease_until = Mono(0);
+        self.next_feed = Mono(0);
     }
 }
 
@@ -126,11 +154,11 @@ struct DriverInfo {
 }
 
 impl DriverInfo {
-    fn of(device: &Path, class: &Path) -> Result<Self, String> {
+    fn of(device: &Path, class: &Path) -> Result<Self, WatchdogError> {
         let name = device.file_name().unwrap_or_default();
         let is_first = name == "watchdog" || name == "watchdog0";
-        let about = class.join(if is_first { "watchdog0".as_ref() } else { name });
-        if is_first && !about.exists() {
+        let entry = class.join(if is_first { "watchdog0".as_ref() } else { name });
+        if is_first && !entry.exists() {
             // The IPMI driver registers /dev/watchdog itself and has no class entry (`ipmi_wdog_miscdev` in
             // the kernel's drivers/char/ipmi/ipmi_watchdog.c). Read its module parameters instead;
             // /sys/module is next to /sys/class.
@@ -140,26 +168,21 @@ impl DriverInfo {
                 return Self::of_ipmi(&module);
             }
         }
-        Ok(Self { identity: read(&about, "identity")?, timeout: read(&about, "timeout")? })
+        Ok(Self { identity: read(&entry, "identity")?, timeout: read(&entry, "timeout")? })
     }
 
-    fn of_ipmi(module: &Path) -> Result<Self, String> {
+    fn of_ipmi(module: &Path) -> Result<Self, WatchdogError> {
         let action = read(module, "action")?;
         if !matches!(action.as_str(), "reset" | "power_cycle" | "power_off") {
-            let shown = module.display();
-            return Err(format!(
-                "cannot use the IPMI watchdog: it does not reset the machine on expiry \
-                     ({shown}/action is {action:?}); set the action to reset"
-            ));
+            return Err(WatchdogError::NoReset { module: module.to_owned(), action });
         }
         Ok(Self { identity: "IPMI".to_owned(), timeout: read(module, "timeout")? })
     }
 }
 
-fn read(directory: &Path, name: &str) -> Result<String, String> {
+fn read(directory: &Path, name: &str) -> Result<String, WatchdogError> {
     let path = directory.join(name);
-    let text = fs::read_to_string(&path)
-        .map_err(|error| format!("cannot read the watchdog property {}: {error}", path.display()))?;
+    let text = fs::read_to_string(&path).map_err(|source| WatchdogError::Unreadable { path, source })?;
     Ok(text.trim().to_owned())
 }
 
@@ -175,10 +198,10 @@ mod tests {
 
     fn mock_watchdog(identity: &str) -> (tempfile::TempDir, PathBuf) {
         let directory = tempfile::tempdir().unwrap();
-        let about = directory.path().join("watchdog0");
-        fs::create_dir(&about).unwrap();
-        fs::write(about.join("identity"), format!("{identity}\n")).unwrap();
-        fs::write(about.join("timeout"), "60\n").unwrap();
+        let entry = directory.path().join("watchdog0");
+        fs::create_dir(&entry).unwrap();
+        fs::write(entry.join("identity"), format!("{identity}\n")).unwrap();
+        fs::write(entry.join("timeout"), "60\n").unwrap();
         let device = directory.path().join("watchdog");
         fs::write(&device, "").unwrap();
         (directory, device)
@@ -187,13 +210,19 @@ mod tests {
     #[test]
     fn only_hardware_watchdogs_are_accepted() {
         let (directory, device) = mock_watchdog("iTCO_wdt");
-        assert!(Watchdog::find(&device, directory.path(), true).unwrap_err().contains("virtual"));
+        assert!(matches!(
+            Watchdog::find(&device, directory.path(), true),
+            Err(WatchdogError::VirtualMachine { .. })
+        ));
         assert_eq!(
             Watchdog::find(&device, directory.path(), false).unwrap().timeout(),
             Duration::from_secs(60)
         );
         let (directory, device) = mock_watchdog("Software Watchdog");
-        assert!(Watchdog::find(&device, directory.path(), false).unwrap_err().contains("software"));
+        assert!(matches!(
+            Watchdog::find(&device, directory.path(), false),
+            Err(WatchdogError::Software { .. })
+        ));
         assert!(Watchdog::find(Path::new("/dev/watchdog9"), directory.path(), false).is_err());
     }
 
@@ -203,14 +232,17 @@ mod tests {
         let class = directory.path().join("class/watchdog");
         let module = directory.path().join("module/ipmi_watchdog/parameters");
         let find = |device: &str| Watchdog::find(Path::new(device), &class, false);
-        assert!(find("/dev/watchdog").unwrap_err().contains("watchdog0/identity"));
+        assert!(matches!(
+            find("/dev/watchdog"),
+            Err(WatchdogError::Unreadable { path, .. }) if path.ends_with("watchdog0/identity")
+        ));
         fs::create_dir_all(&module).unwrap();
         fs::write(module.join("timeout"), "10\n").unwrap();
         fs::write(module.join("action"), "reset\n").unwrap();
         assert_eq!(find("/dev/watchdog").unwrap().timeout(), Duration::from_secs(10));
         assert!(find("/dev/watchdog1").is_err(), "the IPMI parameters apply only to the first watchdog");
         fs::write(module.join("action"), "none\n").unwrap();
-        assert!(find("/dev/watchdog").unwrap_err().contains("does not reset"));
+        assert!(matches!(find("/dev/watchdog"), Err(WatchdogError::NoReset { .. })));
     }
 
     #[test]

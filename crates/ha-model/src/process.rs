@@ -43,8 +43,8 @@ impl Mode {
         ("off", Self::Off),
     ];
 
-    fn word(self) -> &'static str {
-        Self::ALL.iter().find(|(_, mode)| *mode == self).map_or("", |(word, _)| word)
+    fn name(self) -> &'static str {
+        Self::ALL.iter().find(|(_, mode)| *mode == self).map_or("", |(name, _)| name)
     }
 }
 
@@ -52,9 +52,9 @@ impl std::str::FromStr for Mode {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let found = Self::ALL.iter().find(|(word, _)| *word == text).map(|(_, mode)| *mode);
+        let found = Self::ALL.iter().find(|(name, _)| *name == text).map(|(_, mode)| *mode);
         found.ok_or_else(|| {
-            format!("unknown mode {text:?}; valid modes: {}", Self::ALL.map(|(word, _)| word).join(", "))
+            format!("unknown mode {text:?}; valid modes: {}", Self::ALL.map(|(name, _)| name).join(", "))
         })
     }
 }
@@ -86,7 +86,7 @@ impl Task {
     pub fn spec(&self, id: ResourceId, group: &GroupId) -> ResourceSpec {
         let own = match self {
             Self::Process(mode, command) => {
-                vec![("mode", mode.word().to_owned()), ("command", command.clone())]
+                vec![("mode", mode.name().to_owned()), ("command", command.clone())]
             }
             Self::Root(stop) => vec![("stop", serde_json::json!(stop).to_string())],
             Self::Eligibility(checks, stop) => vec![
@@ -117,15 +117,21 @@ impl Task {
 
 /// Returns the group of a process resource, which is also the name of the group's root.
 pub fn group_of(spec: &ResourceSpec) -> Option<&str> {
-    spec.parameters.get("group").filter(|_| spec.kind == KIND).map(String::as_str)
+    if spec.kind != KIND {
+        return None;
+    }
+    spec.parameters.get("group").map(String::as_str)
 }
 
 /// Returns the resource whose stop kills the processes that the start of `spec` left behind. Except in
 /// `respawn` mode this is the group's root, because a daemon started by `wait` or `once` must live until the
 /// `stop` level has run.
 pub fn owner(spec: &ResourceSpec) -> ResourceId {
-    let respawns = spec.parameters.get("mode").is_some_and(|mode| mode == Mode::Respawn.word());
-    group_of(spec).filter(|_| !respawns).map_or_else(|| spec.id.clone(), Into::into)
+    let respawns = spec.parameters.get("mode").is_some_and(|mode| mode == Mode::Respawn.name());
+    match group_of(spec) {
+        Some(root) if !respawns => root.into(),
+        _ => spec.id.clone(),
+    }
 }
 
 /// Returns whether `name` is valid for a process or a process group. It is used as a file name on the host.

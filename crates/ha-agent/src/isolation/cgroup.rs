@@ -17,10 +17,11 @@ const MAX_DEPTH: usize = 16;
 
 /// A directory with a cgroup for each operation.
 #[derive(Debug, Clone)]
-pub struct Cgroups {
+pub(crate) struct Cgroups {
     /// New operations get their cgroups here.
     base: Base,
-    /// Directories that an earlier run of this agent used in other hierarchies. Its operations may still be running.
+    /// Directories that an earlier run of this agent used in other hierarchies. Its operations may still be
+    /// running.
     earlier: Vec<Base>,
 }
 
@@ -44,7 +45,7 @@ impl Cgroups {
     ///
     /// # Errors
     /// Fails if no hierarchy is writable.
-    pub fn open(agent: &str, root: Option<&Path>) -> io::Result<Self> {
+    pub(crate) fn open(agent: &str, root: Option<&Path>) -> io::Result<Self> {
         let mounts = match root {
             Some(root) => vec![(root.to_owned(), root.join("cgroup.controllers").exists())],
             None => mounted(&fs::read_to_string("/proc/self/mounts")?),
@@ -56,7 +57,8 @@ impl Cgroups {
         let name = format!("coordinatool-agent-{agent}");
         let mut bases =
             mounts.into_iter().map(|(mount, unified)| Base { directory: mount.join(&name), unified });
-        let mut failed = io::Error::new(io::ErrorKind::NotFound, "no cgroup file system is mounted");
+
+        let mut last_error = io::Error::new(io::ErrorKind::NotFound, "no cgroup file system is mounted");
         while let Some(base) = bases.next() {
             match create(&base.directory) {
                 Ok(()) => {
@@ -65,20 +67,20 @@ impl Cgroups {
                         earlier: bases.filter(|base| base.directory.is_dir()).collect(),
                     });
                 }
-                Err(error) => failed = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(failed)
+        Err(last_error)
     }
 
     /// Returns the directory and the cgroup version, for the log.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let version = if self.base.unified { 2 } else { 1 };
         format!("{} (version {version})", self.base.directory.display())
     }
 
     /// Returns whether new operations get version 2 cgroups.
-    pub fn is_unified(&self) -> bool {
+    pub(crate) fn is_unified(&self) -> bool {
         self.base.unified
     }
 
@@ -90,19 +92,19 @@ impl Cgroups {
     ///
     /// # Errors
     /// Fails if the directory cannot be created.
-    pub fn create(&self, order: OrderId) -> io::Result<PathBuf> {
+    pub(crate) fn create(&self, order: OrderId) -> io::Result<PathBuf> {
         let path = self.base.path(order);
         create(&path).map(|()| path.join("cgroup.procs"))
     }
 
     /// Returns whether the operation's cgroup or a nested one has a process. An unreadable cgroup counts as
     /// populated.
-    pub fn is_populated(&self, order: OrderId) -> bool {
+    pub(crate) fn is_populated(&self, order: OrderId) -> bool {
         self.bases().any(|base| populated(&base.path(order), base.unified, 0))
     }
 
     /// Kills all processes in the operation's cgroup.
-    pub fn kill(&self, order: OrderId) {
+    pub(crate) fn kill(&self, order: OrderId) {
         for base in self.bases() {
             let path = base.path(order);
             if !base.unified || fs::write(path.join("cgroup.kill"), "1").is_err() {
@@ -113,7 +115,7 @@ impl Cgroups {
 
     /// Removes the operation's cgroup and nested ones, so that no process can join. Returns false if the
     /// cgroup still exists because a process has just joined it.
-    pub fn remove(&self, order: OrderId) -> bool {
+    pub(crate) fn remove(&self, order: OrderId) -> bool {
         self.bases().all(|base| {
             let path = base.path(order);
             remove(&path, 0);
@@ -128,7 +130,7 @@ impl Cgroups {
     }
 
     /// Returns the operations whose cgroups are populated, and removes the empty cgroups.
-    pub fn populated(&self) -> Vec<OrderId> {
+    pub(crate) fn populated(&self) -> Vec<OrderId> {
         let mut found = Vec::new();
         for path in self.bases().flat_map(|base| directories(&base.directory)) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -146,17 +148,18 @@ fn mounted(mounts: &str) -> Vec<(PathBuf, bool)> {
     let mut found: Vec<(u8, PathBuf, bool)> = Vec::new();
     for line in mounts.lines() {
         let [_, path, kind, options, ..] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
-        let has = |wanted: &str| options.split(',').any(|option| option == wanted);
+        let options: Vec<&str> = options.split(',').collect();
         let rank = match kind {
             "cgroup2" => 0,
-            "cgroup" if has("freezer") => 1,
-            "cgroup" if has("pids") => 2,
-            "cgroup" if has("name=systemd") => 4,
+            "cgroup" if options.contains(&"freezer") => 1,
+            "cgroup" if options.contains(&"pids") => 2,
+            "cgroup" if options.contains(&"name=systemd") => 4,
             "cgroup" => 3,
             _ => continue,
         };
         found.push((rank, PathBuf::from(path.replace("\\040", " ")), kind == "cgroup2"));
     }
+
     found.sort();
     found.into_iter().map(|(_, path, unified)| (path, unified)).collect()
 }

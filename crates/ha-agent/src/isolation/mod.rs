@@ -17,13 +17,13 @@ use self::strays::Strays;
 use super::main_processes::MainProcesses;
 
 /// Environment variable with the id of the operation that a process belongs to.
-pub const ORDER: &str = "COORDINATOOL_ORDER";
+pub(crate) const OPERATION_VARIABLE: &str = "COORDINATOOL_ORDER";
 /// Environment variable that identifies the agent that started a process.
-pub const AGENT: &str = "COORDINATOOL_AGENT";
+pub(crate) const AGENT_VARIABLE: &str = "COORDINATOOL_AGENT";
 
 /// The method by which processes are assigned to operations.
 #[derive(Debug, Clone)]
-pub enum Isolation {
+pub(crate) enum Isolation {
     /// A cgroup for each operation, and a search for processes that were moved out of it.
     Cgroups(cgroup::Cgroups, Strays),
     /// A search of the environments of all processes.
@@ -33,7 +33,7 @@ pub enum Isolation {
 impl Isolation {
     /// Uses cgroups if they are available, and an environment scan otherwise. `agent` distinguishes agents on
     /// the same machine.
-    pub fn new(agent: &str, root: Option<&Path>, main_processes: MainProcesses) -> Self {
+    pub(crate) fn new(agent: &str, root: Option<&Path>, main_processes: MainProcesses) -> Self {
         match cgroup::Cgroups::open(agent, root) {
             Ok(cgroups) => {
                 tracing::info!("each operation runs in its own cgroup under {}", cgroups.describe());
@@ -52,12 +52,12 @@ impl Isolation {
     }
 
     /// Uses only the environment scan.
-    pub fn scan(agent: &str) -> Self {
+    pub(crate) fn scan(agent: &str) -> Self {
         Self::Scan(Scan { agent: agent.to_owned() })
     }
 
     /// Returns the method as it is reported to managers.
-    pub fn kind(&self) -> protocol::Isolation {
+    pub(crate) fn kind(&self) -> protocol::Isolation {
         match self {
             Self::Cgroups(..) => protocol::Isolation::Cgroup,
             Self::Scan(_) => protocol::Isolation::Scan,
@@ -68,7 +68,7 @@ impl Isolation {
     ///
     /// # Errors
     /// Fails if the cgroup cannot be created.
-    pub fn prepare(&self, order: OrderId) -> io::Result<OsString> {
+    pub(crate) fn prepare(&self, order: OrderId) -> io::Result<OsString> {
         match self {
             Self::Cgroups(cgroups, _) => cgroups.create(order).map(OsString::from),
             Self::Scan(_) => Ok(format!("-{}", std::process::id()).into()),
@@ -76,15 +76,15 @@ impl Isolation {
     }
 
     /// Returns the environment variables that mark the operation's processes.
-    pub fn variables(&self, order: OrderId) -> [(&'static str, String); 2] {
+    pub(crate) fn variables(&self, order: OrderId) -> [(&'static str, String); 2] {
         let agent = match self {
             Self::Cgroups(_, Strays { scan, .. }) | Self::Scan(scan) => &scan.agent,
         };
-        [(ORDER, order.to_string()), (AGENT, agent.to_owned())]
+        [(OPERATION_VARIABLE, order.to_string()), (AGENT_VARIABLE, agent.to_owned())]
     }
 
     /// Returns whether the operation has any process left. Returns true if the check fails.
-    pub async fn is_populated(&self, order: OrderId) -> bool {
+    pub(crate) async fn is_populated(&self, order: OrderId) -> bool {
         match self {
             Self::Cgroups(cgroups, strays) => {
                 cgroups.is_populated(order)
@@ -97,7 +97,7 @@ impl Isolation {
 
     /// Sends SIGKILL to every process of an operation. Processes may take time to exit or may have forked, so
     /// repeat the call while [`Isolation::is_populated`] returns true.
-    pub async fn kill(&self, order: OrderId) {
+    pub(crate) async fn kill(&self, order: OrderId) {
         match self {
             Self::Cgroups(cgroups, strays) => {
                 cgroups.kill(order);
@@ -112,7 +112,7 @@ impl Isolation {
     /// Removes the cgroup of an operation without processes, after which no process can join it. Returns
     /// false if a process has joined since the last check.
     #[must_use]
-    pub fn remove(&self, order: OrderId) -> bool {
+    pub(crate) fn remove(&self, order: OrderId) -> bool {
         match self {
             Self::Cgroups(cgroups, _) => cgroups.remove(order),
             Self::Scan(_) => true,
@@ -120,11 +120,11 @@ impl Isolation {
     }
 
     /// Returns all operations that have processes, and removes the empty cgroups of other operations.
-    pub fn populated(&self) -> Vec<OrderId> {
+    pub(crate) fn populated(&self) -> Vec<OrderId> {
         match self {
             Self::Cgroups(cgroups, strays) => {
                 let mut found = cgroups.populated();
-                for order in strays.main_processes.orders() {
+                for order in strays.main_processes.operations() {
                     if !found.contains(&order) && strays.exist(order) {
                         found.push(order);
                     }

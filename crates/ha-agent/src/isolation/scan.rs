@@ -7,11 +7,11 @@ use std::os::fd::OwnedFd;
 use coordinatool_ha_model::ids::OrderId;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
-use super::{AGENT, ORDER};
+use super::{AGENT_VARIABLE, OPERATION_VARIABLE};
 
 /// Finds processes by their environment.
 #[derive(Debug, Clone)]
-pub struct Scan {
+pub(crate) struct Scan {
     /// Only processes started by this agent are matched.
     pub agent: String,
 }
@@ -19,16 +19,16 @@ pub struct Scan {
 impl Scan {
     /// Returns whether the operation has any process. A process has no environment for a moment during
     /// `exec`, so an empty result is confirmed by a second scan.
-    pub fn is_populated(&self, order: OrderId) -> bool {
+    pub(crate) fn is_populated(&self, order: OrderId) -> bool {
         !self.processes(order).is_empty() || !self.processes(order).is_empty()
     }
 
     fn processes(&self, order: OrderId) -> Vec<Pid> {
-        all().into_iter().filter(|pid| self.order_of(*pid) == Some(order)).collect()
+        all_processes().into_iter().filter(|pid| self.operation_of(*pid) == Some(order)).collect()
     }
 
     /// Kills all processes of an operation.
-    pub fn kill(&self, order: OrderId) {
+    pub(crate) fn kill(&self, order: OrderId) {
         self.kill_each(order, self.processes(order));
     }
 
@@ -39,11 +39,12 @@ impl Scan {
         }
     }
 
-    /// Without a pidfd, the pid could be reused between the check and the signal. That is far less likely than the
-    /// lack of `pidfd_open`, which RHEL 8.9 does not have, and which also fails if no descriptor is free.
+    /// Without a pidfd, the pid could be reused between the check and the signal. That is far less likely
+    /// than the lack of `pidfd_open`, which RHEL 8.9 does not have, and which also fails if no descriptor is
+    /// free.
     fn kill_one(&self, order: OrderId, pid: Pid, pidfd: Option<OwnedFd>) {
         // Check again, because the pid may have been reused since the scan.
-        if self.order_of(pid) != Some(order) {
+        if self.operation_of(pid) != Some(order) {
             return;
         }
 
@@ -55,34 +56,39 @@ impl Scan {
     }
 
     /// Returns all operations that have processes.
-    pub fn populated(&self) -> Vec<OrderId> {
+    pub(crate) fn populated(&self) -> Vec<OrderId> {
         // Scan twice, for the same reason as in `is_populated`.
-        let orders: BTreeSet<OrderId> =
-            all().into_iter().chain(all()).filter_map(|pid| self.order_of(pid)).collect();
+        let orders: BTreeSet<OrderId> = all_processes()
+            .into_iter()
+            .chain(all_processes())
+            .filter_map(|pid| self.operation_of(pid))
+            .collect();
         orders.into_iter().collect()
     }
 
-    pub(super) fn order_of(&self, pid: Pid) -> Option<OrderId> {
+    pub(super) fn operation_of(&self, pid: Pid) -> Option<OrderId> {
         let environment = fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero())).ok()?;
-        order_in(&environment, &self.agent)
+        operation_in(&environment, &self.agent)
     }
 }
 
-pub(super) fn all() -> Vec<Pid> {
+pub(super) fn all_processes() -> Vec<Pid> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     entries.flatten().filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)).collect()
 }
 
-fn order_in(environment: &[u8], agent: &str) -> Option<OrderId> {
-    let value = |name: &str| {
-        let mut variables = environment.split(|byte| *byte == 0);
-        let found = variables.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="));
-        found.and_then(|value| std::str::from_utf8(value).ok())
-    };
-    if value(AGENT)? != agent {
+fn operation_in(environment: &[u8], agent: &str) -> Option<OrderId> {
+    if variable(environment, AGENT_VARIABLE)? != agent {
         return None;
     }
-    value(ORDER)?.parse().ok()
+    variable(environment, OPERATION_VARIABLE)?.parse().ok()
+}
+
+/// Looks up a variable in the content of `/proc/PID/environ`.
+fn variable<'a>(environment: &'a [u8], name: &str) -> Option<&'a str> {
+    let mut variables = environment.split(|byte| *byte == 0);
+    let value = variables.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+    std::str::from_utf8(value).ok()
 }
 
 #[cfg(test)]
@@ -99,10 +105,14 @@ mod tests {
 
         for (order, signal) in [(own, Some(libc::SIGKILL)), (other, None)] {
             let mut command = Command::new("cat");
-            let mut child =
-                command.env(AGENT, &scan.agent).env(ORDER, order).stdin(Stdio::piped()).spawn().unwrap();
+            let mut child = command
+                .env(AGENT_VARIABLE, &scan.agent)
+                .env(OPERATION_VARIABLE, order)
+                .stdin(Stdio::piped())
+                .spawn()
+                .unwrap();
             let pid = Pid::from_child(&child);
-            while scan.order_of(pid).is_none() {
+            while scan.operation_of(pid).is_none() {
                 std::thread::yield_now();
             }
 
@@ -116,9 +126,9 @@ mod tests {
     #[test]
     fn operation_id_is_read_from_the_environment() {
         let environment = b"PATH=/bin\0COORDINATOOL_ORDER=7-00000000000000ff-3\0COORDINATOOL_AGENT=a\0";
-        assert_eq!(order_in(environment, "a").unwrap().to_string(), "7-00000000000000ff-3");
-        assert_eq!(order_in(environment, "b"), None);
-        assert_eq!(order_in(b"COORDINATOOL_AGENT=a\0", "a"), None);
-        assert_eq!(order_in(b"", "a"), None);
+        assert_eq!(operation_in(environment, "a").unwrap().to_string(), "7-00000000000000ff-3");
+        assert_eq!(operation_in(environment, "b"), None);
+        assert_eq!(operation_in(b"COORDINATOOL_AGENT=a\0", "a"), None);
+        assert_eq!(operation_in(b"", "a"), None);
     }
 }

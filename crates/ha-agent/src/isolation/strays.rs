@@ -15,7 +15,7 @@ use crate::main_processes::{MainProcess, MainProcesses};
 /// Only likely candidates are examined, because reading the environment of an unrelated process can block,
 /// for example while it waits for a page of a hung file system.
 #[derive(Debug, Clone)]
-pub struct Strays {
+pub(crate) struct Strays {
     pub scan: Scan,
     pub main_processes: MainProcesses,
     /// With cgroup v2, a process leaves its cgroup only on request, as when a daemon moves to a systemd
@@ -27,24 +27,24 @@ pub struct Strays {
 impl Strays {
     /// Returns whether strays are tracked for an operation. Probes and monitors change nothing, so they are
     /// not tracked.
-    pub fn tracks(&self, order: OrderId) -> bool {
+    pub(crate) fn tracks(&self, order: OrderId) -> bool {
         self.main_processes.path(order).exists()
     }
 
     /// Returns whether an operation has stray processes. Scans twice, like [`Scan::is_populated`].
-    pub fn exist(&self, order: OrderId) -> bool {
+    pub(crate) fn exist(&self, order: OrderId) -> bool {
         !self.processes(order).is_empty() || !self.processes(order).is_empty()
     }
 
     /// Sends SIGKILL to the operation's stray processes.
-    pub fn kill(&self, order: OrderId) {
+    pub(crate) fn kill(&self, order: OrderId) {
         self.scan.kill_each(order, self.processes(order));
     }
 
     fn processes(&self, order: OrderId) -> Vec<Pid> {
         let Some(main) = self.main_processes.read(order) else { return Vec::new() };
-        let candidates = scan::all().into_iter().filter(|pid| self.is_candidate(*pid, main));
-        candidates.filter(|pid| self.scan.order_of(*pid) == Some(order)).collect()
+        let candidates = scan::all_processes().into_iter().filter(|pid| self.is_candidate(*pid, main));
+        candidates.filter(|pid| self.scan.operation_of(*pid) == Some(order)).collect()
     }
 
     fn is_candidate(&self, pid: Pid, main: MainProcess) -> bool {

@@ -7,6 +7,7 @@
 
 mod supervisor;
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
@@ -16,22 +17,29 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
+use crate::resource_agent::print_exit_reason;
 use coordinatool_ha_model::ids::BootId;
 use coordinatool_ha_model::process::{Check, Mode, Task, is_name};
 use coordinatool_system::program;
 use coordinatool_system::program::Keep;
 
 /// The first command-line argument, which selects this helper.
-pub const SUBCOMMAND: &str = "process";
+pub(crate) const SUBCOMMAND: &str = "process";
 /// The socket that systemd-cat(1) connects to.
 const JOURNAL_SOCKET: &str = "/run/systemd/journal/stdout";
-/// Exit codes (OCF RA API 1.1).
-const FAILED: u8 = 1;
-const NOT_RUNNING: u8 = 7;
-const DEGRADED: u8 = 190;
+/// The number of bytes that are kept from the end of a check's output.
+const MAX_CHECK_OUTPUT_BYTES: usize = 200;
+
+/// The result of an action, with the reason to report.
+enum OcfResult {
+    Success,
+    Failed(String),
+    NotRunning,
+    Degraded(String),
+}
 
 /// Returns the state directory for this boot, and removes those of earlier boots.
-pub fn directory(state: &Path, boot: &BootId) -> PathBuf {
+pub(crate) fn prepare_directory(state: &Path, boot: &BootId) -> PathBuf {
     let all = state.join("processes");
     let own = all.join(boot.as_str().replace('/', "_"));
     for old in fs::read_dir(all).into_iter().flatten().flatten().filter(|entry| entry.path() != own) {
@@ -41,43 +49,59 @@ pub fn directory(state: &Path, boot: &BootId) -> PathBuf {
 }
 
 /// Runs one action and returns its OCF exit code.
-pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let (code, reason) =
-        run_action(&arguments.collect::<Vec<_>>()).unwrap_or_else(|error| (FAILED, error.to_string()));
+pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let result = run_action(&arguments.collect::<Vec<_>>());
+
+    // The exit codes are those of the OCF RA API 1.1.
+    let (code, reason) = match result.unwrap_or_else(|error| OcfResult::Failed(error.to_string())) {
+        OcfResult::Success => (0, String::new()),
+        OcfResult::Failed(reason) => (1, reason),
+        OcfResult::NotRunning => (7, String::new()),
+        OcfResult::Degraded(reason) => (190, reason),
+    };
     if !reason.is_empty() {
-        // Ignore write errors: the pipe is closed if the agent has restarted.
-        let _ = io::Write::write_all(
-            &mut io::stderr(),
-            format!("ocf-exit-reason:{}\n", reason.replace('\n', " ")).as_bytes(),
-        );
+        print_exit_reason(&reason);
     }
-    code.into()
+    ExitCode::from(code)
 }
 
-fn run_action(arguments: &[OsString]) -> io::Result<(u8, String)> {
-    let parameter = |(name, value): (OsString, OsString)| {
-        Some((name.to_str()?.strip_prefix("OCF_RESKEY_")?.to_owned(), value.into_string().ok()?))
-    };
-    let parameters = std::env::vars_os().filter_map(parameter).collect();
-    let usage_error = || {
-        io::Error::other(
-            "this resource agent is only for the `processes` and `test` keys of a resource group",
-        )
-    };
+fn run_action(arguments: &[OsString]) -> io::Result<OcfResult> {
+    let parameters = parameters_from_environment();
     let ([directory, action], Some(task)) = (arguments, Task::of(&parameters)) else {
         return Err(usage_error());
     };
+
+    // The name becomes part of file names, so an invalid one is skipped.
     let name = ["name", "group"].iter().find_map(|key| parameters.get(*key).filter(|name| is_name(name)));
     let process = Process { directory: directory.into(), name: name.map_or("test", String::as_str) };
+
     match (action.to_str(), task) {
-        (Some("monitor"), Task::Eligibility(checks, cleanup)) => return process.test(&checks, &cleanup),
+        (Some("monitor"), Task::Eligibility(checks, cleanup)) => {
+            return process.check_eligibility(&checks, &cleanup);
+        }
         (Some("monitor"), task) => return process.monitor(&task),
         (Some("start"), task) => process.start(&task)?,
         (Some("stop"), task) => process.stop(&task)?,
         (Some(supervisor::ACTION), Task::Process(mode, line)) => supervisor::run(&process, mode, &line)?,
         _ => return Err(usage_error()),
     }
-    Ok((0, String::new()))
+    Ok(OcfResult::Success)
+}
+
+fn parameters_from_environment() -> BTreeMap<String, String> {
+    let mut parameters = BTreeMap::new();
+    for (name, value) in std::env::vars_os() {
+        if let Some(name) = name.to_str().and_then(|name| name.strip_prefix("OCF_RESKEY_"))
+            && let Ok(value) = value.into_string()
+        {
+            parameters.insert(name.to_owned(), value);
+        }
+    }
+    parameters
+}
+
+fn usage_error() -> io::Error {
+    io::Error::other("this resource agent is only for the `processes` and `test` keys of a resource group")
 }
 
 struct Process<'a> {
@@ -95,6 +119,7 @@ impl Process<'_> {
         if self.file("started").try_exists()? {
             return Ok(());
         }
+
         let mut error_text = String::new();
         match task {
             Task::Process(Mode::Once | Mode::Respawn, _) => return supervisor::start(self),
@@ -107,18 +132,19 @@ impl Process<'_> {
             }
             Task::Root(_) | Task::Eligibility(..) => {}
         }
+
         fs::write(self.file("started"), error_text)
     }
 
-    fn monitor(&self, task: &Task) -> io::Result<(u8, String)> {
+    fn monitor(&self, task: &Task) -> io::Result<OcfResult> {
         let error_text = match fs::read_to_string(self.file("started")) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((NOT_RUNNING, String::new())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(OcfResult::NotRunning),
             read => read?,
         };
         if matches!(task, Task::Process(Mode::Respawn, _)) && supervisor::find(self)?.is_none() {
-            return Ok((FAILED, "the supervisor of the process has exited".to_owned()));
+            return Ok(OcfResult::Failed("the supervisor of the process has exited".to_owned()));
         }
-        Ok((if error_text.is_empty() { 0 } else { DEGRADED }, error_text))
+        Ok(if error_text.is_empty() { OcfResult::Success } else { OcfResult::Degraded(error_text) })
     }
 
     /// Stops the process. The agent then kills any remaining processes through their cgroup.
@@ -126,7 +152,9 @@ impl Process<'_> {
         if !self.file("started").try_exists()? {
             return Ok(());
         }
+
         supervisor::stop(self)?;
+
         // Remove the marker first. If a command of the `stop` level hangs and is killed, the next stop then
         // succeeds and the host is not fenced.
         fs::remove_file(self.file("started"))?;
@@ -139,33 +167,31 @@ impl Process<'_> {
 
     /// Runs the eligibility checks. If a required check fails, runs `cleanup` and returns the check's last
     /// output line as the reason.
-    fn test(&self, checks: &[Check], cleanup: &[String]) -> io::Result<(u8, String)> {
+    fn check_eligibility(&self, checks: &[Check], cleanup: &[String]) -> io::Result<OcfResult> {
         fs::create_dir_all(&self.directory)?;
         let runtime = coordinatool_system::runtime()?;
-        for Check { command, counts } in checks {
-            if !counts {
+
+        for Check { command, counts: is_required } in checks {
+            if !is_required {
                 self.command(command)?.status()?;
                 continue;
             }
+
+            // No timeout here: the agent enforces the operation's timeout.
             let mut shell = program::command("sh");
             shell.args(["-c", &format!("exec 2>&1\n{command}")]);
-            // No timeout here: the agent enforces the operation's timeout.
-            let run = runtime
-                .block_on(program::run(&mut shell, b"", Keep::Last(200), Duration::MAX))
-                .map_err(io::Error::other)?;
+            let run = program::run(&mut shell, b"", Keep::Last(MAX_CHECK_OUTPUT_BYTES), Duration::MAX);
+            let run = runtime.block_on(run).map_err(io::Error::other)?;
+
             if !run.status.success() {
                 self.run_all(cleanup)?;
-                let last_line = run
-                    .output
-                    .text()
-                    .trim()
-                    .lines()
-                    .last()
-                    .map_or_else(|| run.status.to_string(), str::to_owned);
-                return Ok((FAILED, format!("`{command:.100}`: {last_line}")));
+                let output = run.output.text();
+                let last_line =
+                    output.trim().lines().last().map_or_else(|| run.status.to_string(), str::to_owned);
+                return Ok(OcfResult::Failed(format!("`{command:.100}`: {last_line}")));
             }
         }
-        Ok((0, String::new()))
+        Ok(OcfResult::Success)
     }
 
     /// Builds a shell command whose output goes to the journal, or to `NAME.log` if journald is not running.

@@ -41,8 +41,8 @@ pub(super) fn start(process: &Process<'_>) -> io::Result<()> {
 pub(super) fn find(process: &Process<'_>) -> io::Result<Option<File>> {
     match File::open(process.file("pid")) {
         Ok(file) => {
-            Ok((flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
-                .then_some(file))
+            let is_locked = flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK);
+            Ok(if is_locked { Some(file) } else { None })
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
@@ -61,23 +61,22 @@ pub(super) fn stop(process: &Process<'_>) -> io::Result<()> {
 
 /// Runs the supervisor in this process.
 pub(super) fn run(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<()> {
-    let mut held = File::create(process.file("pid"))?;
-    flock(&held, FlockOperation::LockExclusive)?;
-    write!(held, "{}", std::process::id())?;
+    let mut pid_file = File::create(process.file("pid"))?;
+    flock(&pid_file, FlockOperation::LockExclusive)?;
+    write!(pid_file, "{}", std::process::id())?;
     coordinatool_system::runtime()?.block_on(supervise(process, mode, line))
 }
 
 async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<()> {
     let stop = service::stop()?;
     tokio::pin!(stop);
-    let spawn = || {
-        fs::write(process.file("started"), "")?;
-        tokio::process::Command::from(process.command(line)?).process_group(0).spawn()
-    };
     let clock = Clock::new();
     let mut limit = RespawnLimit::default();
-    let mut child = spawn()?;
+
+    // `start` waits for this line.
+    let mut child = spawn(process, line)?;
     writeln!(io::stdout())?;
+
     loop {
         let group =
             child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).ok_or(io::ErrorKind::NotFound)?;
@@ -85,6 +84,7 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
             status = child.wait() => status?,
             _ = &mut stop => return terminate(group).await,
         };
+
         if mode != Mode::Respawn {
             if !status.success() {
                 // The monitor then reports the process as degraded, with this reason.
@@ -92,35 +92,48 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
             }
             return Ok(());
         }
+
+        // Children of the exited process must not run next to the new one.
         let _ = kill_process_group(group, Signal::KILL);
+
         let pause = limit.pause(clock.now().mono);
         if !pause.is_zero() {
-            let why = format!("respawning too rapidly ({status}): sleeping {} seconds", pause.as_secs());
+            let reason = format!("respawning too rapidly ({status}): sleeping {} seconds", pause.as_secs());
             // Ignore the error: a full disk must not stop the respawning.
-            let _ = fs::write(process.file("started"), why);
+            let _ = fs::write(process.file("started"), reason);
         }
-        if tokio::time::timeout(pause, &mut stop).await.is_ok() {
+        let is_stopping = tokio::time::timeout(pause, &mut stop).await.is_ok();
+        if is_stopping {
             return Ok(());
         }
-        child = spawn()?;
+
+        child = spawn(process, line)?;
     }
+}
+
+/// Marks the process as started without an error, and runs it in its own process group.
+fn spawn(process: &Process<'_>, line: &str) -> io::Result<tokio::process::Child> {
+    fs::write(process.file("started"), "")?;
+    tokio::process::Command::from(process.command(line)?).process_group(0).spawn()
 }
 
 async fn terminate(group: Pid) -> io::Result<()> {
     // The shell may exit before its child does. As a subreaper, this process can still wait for that child.
     set_child_subreaper(Some(getpid()))?;
+
     for (signal, grace) in [Signal::INT, Signal::TERM].into_iter().zip(GRACE) {
         let _ = kill_process_group(group, signal);
-        let ended = async {
+        let all_exited = async {
             while let Ok(reaped) = waitpgid(group, WaitOptions::NOHANG) {
                 if reaped.is_none() {
                     tokio::time::sleep(EXIT_POLL_INTERVAL).await;
                 }
             }
         };
-        if tokio::time::timeout(grace, ended).await.is_ok() {
+        if tokio::time::timeout(grace, all_exited).await.is_ok() {
             return Ok(());
         }
     }
+
     Ok(kill_process_group(group, Signal::KILL)?)
 }

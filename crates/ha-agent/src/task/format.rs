@@ -1,8 +1,9 @@
-//! Turns a blank device, or a new ZFS dataset, into a registered target. [`coordinatool_ha_model::file_system::format`] decides
-//! whether that is safe.
+//! Turns a blank device, or a new ZFS dataset, into a registered target.
+//! [`coordinatool_ha_model::file_system::format`] decides whether that is safe.
 
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_ha_model::file_system::format;
 use coordinatool_ha_model::file_system::format::{
     Condition, Content, Format, FormatIntent, INDEX_IN_USE, Stage,
@@ -10,8 +11,9 @@ use coordinatool_ha_model::file_system::format::{
 use coordinatool_ha_model::file_system::zfs::dataset;
 
 use super::devices::Devices;
-use super::step::Step;
-use super::{Failure, TaskPaths, capture, zfs};
+use super::signature::Inspection;
+use super::step::{Step, StepError};
+use super::{TaskPaths, capture, zfs};
 use crate::root::Root;
 use crate::task::{format_intents, signature};
 
@@ -23,8 +25,9 @@ const TUNEFS_TIMEOUT: Duration = Duration::from_secs(15);
 const NOT_FORMATTED: i32 = libc::ENODEV;
 
 /// Determines how far the creation of a target has progressed.
-pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Result<Condition, String> {
-    // `zpool` does not respond during a failover. That says nothing about the device, so the manager must ask again.
+pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Result<Condition> {
+    // `zpool` does not respond during a failover. That says nothing about the device, so the manager must ask
+    // again.
     if !wanted.device.is_dataset() {
         zfs::disks_in_pools(&paths.root).await?;
     }
@@ -33,39 +36,56 @@ pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Result<Condit
         Ok((content, intent)) => Ok(format::examine(wanted, &content, intent.as_ref())),
         // The pool may just be moving to another host, so the manager must ask again.
         Err(why) if wanted.device.is_dataset() => Err(why),
-        Err(why) => Ok(Condition::Refused(why)),
+        Err(why) => Ok(Condition::Refused(why.to_string())),
     }
 }
 
-async fn inspect(paths: &TaskPaths, wanted: &Format) -> Result<(Content, Option<FormatIntent>), String> {
+async fn inspect(paths: &TaskPaths, wanted: &Format) -> Result<(Content, Option<FormatIntent>)> {
     let root = &paths.root;
     if wanted.device.is_dataset() {
         return zfs::dataset::inspect(root, wanted).await;
     }
 
-    let path = &wanted.device.path;
-    root.await_device(path, Duration::MAX);
+    root.await_device(&wanted.device.path, Duration::MAX);
     let in_pools = zfs::disks_in_pools(root).await?;
-    let devices = Devices::read(root)?.with_pools(&in_pools);
+    inspect_block_device(paths, wanted, &in_pools).await
+}
+
+/// Reads the content, the use and the intent of a block device. Fails if any of them is uncertain.
+async fn inspect_block_device(
+    paths: &TaskPaths,
+    wanted: &Format,
+    in_pools: &[(String, String)],
+) -> Result<(Content, Option<FormatIntent>)> {
+    let root = &paths.root;
+    let path = &wanted.device.path;
+    let devices = Devices::read(root)?.with_pools(in_pools);
     let block = devices.find(&wanted.device)?;
     if block.is_read_only {
-        return Err(format!("{path} is read-only"));
+        return Err(format!("{path} is read-only").into());
     }
-    REQUIRED_PROGRAMS.iter().try_for_each(|name| root.program(name).map(drop))?;
+    for program in REQUIRED_PROGRAMS {
+        root.program(program)?;
+    }
+
+    // Another server may have written to the device, so the page cache is dropped unless this host uses it.
     let intent = format_intents::load(&paths.state, &wanted.device.serial)?;
     let in_use = devices.in_use(block);
-    let (signature, is_empty) = match in_use {
+    let Inspection { signature, is_empty } = match in_use {
         Some(_) => signature::inspect(root, path).await?,
         None => signature::inspect_afresh(root, path).await?,
     };
-    let has_unknown_data = signature.is_none() && !is_empty;
+
+    // The mount data show whether a format that this agent began has finished.
     let may_be_ours = signature.is_some() && intent.is_some() && in_use.is_none();
     let has_mountdata = may_be_ours && has_mountdata(root, path).await?;
+
+    let has_unknown_data = signature.is_none() && !is_empty;
     let is_mounted = devices.is_mounted_on(block, &wanted.mountpoint);
     Ok((Content { signature, has_unknown_data, has_mountdata, in_use, is_mounted }, intent))
 }
 
-async fn has_mountdata(root: &Root, path: &str) -> Result<bool, String> {
+async fn has_mountdata(root: &Root, path: &str) -> Result<bool> {
     let printed = capture(root, "tunefs.lustre", &["--dryrun", path], TUNEFS_TIMEOUT).await?;
     // If the file was created but not yet written, `tunefs.lustre` only prints an error (`ldiskfs_read_ldd`
     // in `libmount_utils_ldiskfs.c`).
@@ -74,17 +94,18 @@ async fn has_mountdata(root: &Root, path: &str) -> Result<bool, String> {
         0 => Ok(true),
         NOT_FORMATTED => Ok(false),
         // Do not treat other errors as "unformatted": a transient error would cause a reformat.
-        code => Err(format!("tunefs.lustre failed with exit code {code}: {}", printed.errors.trim())),
+        code => Err(format!("tunefs.lustre failed with exit code {code}: {}", printed.errors.trim()).into()),
     }
 }
 
 /// Runs `mkfs.lustre`, unless that could destroy data.
-pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result<(), Failure> {
+pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result {
+    // The manager has examined the device already, but it may have changed since then.
     let path = &wanted.device.path;
     let (content, intent) = inspect(step.paths, wanted).await?;
-    let reformat = match format::examine(wanted, &content, intent.as_ref()) {
-        Condition::Blank => None,
-        Condition::Unused => Some("--reformat"),
+    let mut arguments = match format::examine(wanted, &content, intent.as_ref()) {
+        Condition::Blank => Vec::new(),
+        Condition::Unused => vec!["--reformat".to_owned()],
         Condition::Formatted { .. } => {
             step.note(&format!("{path} is already formatted"));
             return Ok(());
@@ -95,62 +116,80 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result<(), Failu
         Condition::Refused(why) => return Err(why.into()),
     };
     let [before, after] = FormatIntent::around_mkfs(wanted, &content, intent.as_ref());
+
+    // A dataset and its intent are created together. `--reformat` destroys only this dataset.
     if wanted.device.is_dataset() {
-        // The dataset and its intent are created together. `--reformat` destroys only this dataset.
-        let own = dataset::mkfs_arguments(wanted, after.stage);
-        let arguments = reformat.into_iter().chain(own.iter().chain([path]).map(String::as_str));
-        return step.run("mkfs.lustre", &arguments.collect::<Vec<_>>()).await;
+        arguments.extend(dataset::mkfs_arguments(wanted, after.stage));
+        arguments.push(path.clone());
+        return Ok(step.run("mkfs.lustre", &arguments).await?);
     }
 
+    // Store the intent first. After a crash, only the intent shows that a half-written device is ours.
     store(step, &before.format, before.stage).await?;
-    let arguments = reformat.into_iter().chain(wanted.arguments.iter().chain([path]).map(String::as_str));
-    step.run("mkfs.lustre", &arguments.collect::<Vec<_>>()).await?;
-    if after == before { Ok(()) } else { store(step, &after.format, after.stage).await }
+    arguments.extend_from_slice(&wanted.arguments);
+    arguments.push(path.clone());
+    step.run("mkfs.lustre", &arguments).await?;
+
+    if after != before {
+        store(step, &after.format, after.stage).await?;
+    }
+    Ok(())
 }
 
 /// Mounts a newly formatted target for the first time, which registers it with the MGS.
-pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), Failure> {
+pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
     let path = wanted.device.path.as_str();
-    let mountpoint = wanted.mountpoint.as_str();
     let (content, intent) = inspect(step.paths, wanted).await?;
-    let tried = match format::examine(wanted, &content, intent.as_ref()) {
+    let was_tried_before = match format::examine(wanted, &content, intent.as_ref()) {
         Condition::Formatted { tried } => tried,
         Condition::Blank | Condition::Unused => return Err(format!("{path} is not formatted yet").into()),
         Condition::Registered => return Err(format!("{path} has already had its first mount").into()),
         Condition::Refused(why) => return Err(why.into()),
     };
-    step.paths.root.make_mountpoint(mountpoint)?;
+
+    // Store the attempt first, because the MGS may register the target even if this host dies in the mount.
+    step.paths.root.make_mountpoint(&wanted.mountpoint)?;
     store(step, wanted, Stage::Mounting).await?;
-    let is_taken =
-        |result: &Result<(), Failure>| result.as_ref().is_err_and(|it| it.code == Some(INDEX_IN_USE));
-    let mount = async |extra_option: Option<&str>| {
-        let options: Vec<&str> =
-            wanted.mount_options.iter().map(String::as_str).chain(extra_option).collect();
-        let options = options.join(",");
-        let mut arguments = vec!["-t", "lustre"];
-        if !options.is_empty() {
-            arguments.extend(["-o", &options]);
-        }
-        arguments.extend([path, mountpoint]);
-        step.run("mount", &arguments).await
-    };
-    let mut result = mount(None).await;
-    if tried && is_taken(&result) {
-        // The MGS accepts an index that it already has only with `writeconf`, and then rewrites the target's
-        // log. For MDT0000 it drops all logs of the file system (`mgs_target_reg` in
-        // `lustre/mgs/mgs_handler.c`), which is safe because no other target exists yet.
+    let mut mounted = mount(step, wanted, None).await;
+
+    // The MGS accepts an index that it already has only with `writeconf`, and then rewrites the target's
+    // log. For MDT0000 it drops all logs of the file system (`mgs_target_reg` in
+    // `lustre/mgs/mgs_handler.c`), which is safe because no other target exists yet.
+    if was_tried_before && is_index_in_use(&mounted) {
         step.note("the MGS already has this index from an earlier attempt; retrying with writeconf");
-        result = mount(Some("writeconf")).await;
+        mounted = mount(step, wanted, Some("writeconf")).await;
     }
-    let before = intent.map_or(Stage::Formatting, |intent| intent.stage);
-    let stage = if result.is_ok() { Stage::Mounted } else { before.after_failed_mount(is_taken(&result)) };
+
+    let stage = if mounted.is_ok() {
+        Stage::Mounted
+    } else {
+        let stage_before = intent.map_or(Stage::Formatting, |intent| intent.stage);
+        stage_before.after_failed_mount(is_index_in_use(&mounted))
+    };
     let stored = store(step, wanted, stage).await;
-    result.and(stored)
+    mounted?;
+    stored
 }
 
-async fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result<(), Failure> {
+async fn mount(step: &Step<'_>, target: &Format, extra_option: Option<&str>) -> Result<(), StepError> {
+    let options: Vec<&str> = target.mount_options.iter().map(String::as_str).chain(extra_option).collect();
+    let options = options.join(",");
+
+    let mut arguments = vec!["-t", "lustre"];
+    if !options.is_empty() {
+        arguments.extend(["-o", &options]);
+    }
+    arguments.extend([target.device.path.as_str(), &target.mountpoint]);
+    step.run("mount", &arguments).await
+}
+
+fn is_index_in_use(mounted: &Result<(), StepError>) -> bool {
+    matches!(mounted, Err(StepError::Exited { code: INDEX_IN_USE, .. }))
+}
+
+async fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result {
     if format.device.is_dataset() {
-        return zfs::dataset::store(step, format, stage).await;
+        return Ok(zfs::dataset::store(step, format, stage).await?);
     }
     Ok(format_intents::store(&step.paths.state, FormatIntent { format: format.clone(), stage })?)
 }

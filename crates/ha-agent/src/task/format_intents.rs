@@ -17,6 +17,21 @@ const VERSION: u32 = 1;
 /// The agent never writes a file this large.
 const MAX_FILE_BYTES: u64 = 1 << 21;
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FormatIntentError {
+    #[error("cannot read the device's format record {}: {source}", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error(
+        "cannot read the device's format record {}: the file is damaged or was written by a newer version",
+        path.display()
+    )]
+    Damaged { path: PathBuf },
+    #[error("cannot delete the format record {}: {source}", path.display())]
+    Delete { path: PathBuf, source: io::Error },
+    #[error("cannot store the format record {}: {source}", path.display())]
+    Store { path: PathBuf, source: io::Error },
+}
+
 /// The single record in each file.
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -36,35 +51,40 @@ fn path(state: &Path, serial: &str) -> PathBuf {
 
 /// Loads the format intent of a device. An unreadable file is an error, because it may have recorded that the
 /// device contains data.
-pub(super) fn load(state: &Path, serial: &str) -> Result<Option<FormatIntent>, String> {
+pub(super) fn load(state: &Path, serial: &str) -> Result<Option<FormatIntent>, FormatIntentError> {
     let path = path(state, serial);
-    let failed = |why: &str| format!("cannot read the device's format record {}: {why}", path.display());
     let bytes = match read_whole(&path, MAX_FILE_BYTES) {
+        Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        bytes => bytes.map_err(|error| failed(&error.to_string()))?,
+        Err(source) => return Err(FormatIntentError::Read { path, source }),
     };
+
     match records::read(&bytes).records.pop() {
         Some(Stored { version: VERSION, intent }) => Ok(Some(intent)),
-        _ => Err(failed("the file is damaged or was written by a newer version")),
+        _ => Err(FormatIntentError::Damaged { path }),
     }
 }
 
 /// Deletes a stored format intent, and returns once that is durable.
-pub(super) fn delete(state: &Path, serial: &str) -> Result<(), String> {
+pub(super) fn delete(state: &Path, serial: &str) -> Result<(), FormatIntentError> {
     let path = path(state, serial);
     let deleted = std::fs::remove_file(&path).and_then(|()| File::open(state.join(DIRECTORY))?.sync_all());
-    deleted.map_err(|error| format!("cannot delete the format record {}: {error}", path.display()))
+    deleted.map_err(|source| FormatIntentError::Delete { path, source })
 }
 
 /// Stores a format intent, and returns once it is durable.
-pub(super) fn store(state: &Path, intent: FormatIntent) -> Result<(), String> {
+pub(super) fn store(state: &Path, intent: FormatIntent) -> Result<(), FormatIntentError> {
     let path = path(state, &intent.format.device.serial);
-    let write = || {
-        DirBuilder::new().recursive(true).mode(0o700).create(state.join(DIRECTORY))?;
-        File::open(state)?.sync_all()?;
-        RecordsFile::create(&path, &records::line(&Stored { version: VERSION, intent })?)
-    };
-    write().map(drop).map_err(|error| format!("cannot store the format record {}: {error}", path.display()))
+    write(state, &path, intent).map_err(|source| FormatIntentError::Store { path, source })
+}
+
+fn write(state: &Path, path: &Path, intent: FormatIntent) -> io::Result<()> {
+    // The file survives a crash only if the entry of its directory does.
+    DirBuilder::new().recursive(true).mode(0o700).create(state.join(DIRECTORY))?;
+    File::open(state)?.sync_all()?;
+
+    RecordsFile::create(path, &records::line(&Stored { version: VERSION, intent })?)?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -80,7 +100,7 @@ mod tests {
         let state = tempfile::tempdir().unwrap();
         let state = state.path();
         let serial = "5000c500a1b2c3d1";
-        assert_eq!(load(state, serial), Ok(None));
+        assert_eq!(load(state, serial).unwrap(), None);
         let sample = include_bytes!("../../../../tests/data/formats/agent-format-intent-1");
         let file = state.join("formats/45e8cd2ce9aec4493bb43f5d4e92f746");
         fs::create_dir(state.join("formats")).unwrap();
@@ -89,8 +109,8 @@ mod tests {
         assert_eq!((intent.format.label.as_str(), intent.stage), ("scratch-OST0003", Stage::Mounting));
         let later = FormatIntent { stage: Stage::Mounted, ..intent };
         store(state, later.clone()).unwrap();
-        assert_eq!(load(state, serial), Ok(Some(later)));
+        assert_eq!(load(state, serial).unwrap(), Some(later));
         fs::write(&file, &sample[..40]).unwrap();
-        assert!(load(state, serial).unwrap_err().contains("damaged"));
+        assert!(matches!(load(state, serial), Err(FormatIntentError::Damaged { .. })));
     }
 }

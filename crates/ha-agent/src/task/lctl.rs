@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_ha_model::file_system::llog;
 use coordinatool_ha_model::jobs::task::Printed;
 
-use super::step::Step;
-use super::{Failure, capture, capture_up_to};
+use super::step::{Step, StepError};
+use super::{CaptureError, capture, capture_up_to};
 use crate::root::Root;
 
 /// The read-only subcommands of `lctl` (`cmdlist` in `lustre/utils/lctl.c`).
@@ -32,26 +33,30 @@ const EOVERFLOW_TEXT: &str = "Value too large";
 
 /// Runs a command that changes something.
 ///
-/// The exit code of `set_param` is that of its last assignment (`jt_lcfg_setparam` in `lustre/utils/lustre_param.c`), so each
-/// assignment gets its own call. All are tried, and the first failure is returned.
-pub(super) async fn change(step: &Step<'_>, arguments: &[String]) -> Result<(), Failure> {
-    let is_assignment = |argument: &String| argument.contains('=') && !argument.starts_with('-');
-    match arguments {
-        [command, assignments @ ..]
-            if command == "set_param" && assignments.len() > 1 && assignments.iter().all(is_assignment) =>
-        {
-            let mut result = Ok(());
-            for assignment in assignments {
-                result = result.and(step.run("lctl", &[command, assignment]).await);
-            }
-            result
+/// The exit code of `set_param` is that of its last assignment (`jt_lcfg_setparam` in
+/// `lustre/utils/lustre_param.c`), so each assignment gets its own call. All are tried, and the first failure
+/// is returned.
+pub(super) async fn change(step: &Step<'_>, arguments: &[String]) -> Result<(), StepError> {
+    if let [command, assignments @ ..] = arguments
+        && command == "set_param"
+        && assignments.len() > 1
+        && assignments.iter().all(|argument| is_assignment(argument))
+    {
+        let mut result = Ok(());
+        for assignment in assignments {
+            result = result.and(step.run("lctl", &[command, assignment]).await);
         }
-        _ => step.run("lctl", arguments).await,
+        return result;
     }
+    step.run("lctl", arguments).await
+}
+
+fn is_assignment(argument: &str) -> bool {
+    argument.contains('=') && !argument.starts_with('-')
 }
 
 /// Runs a read-only `lctl` command, and rejects any other.
-pub(super) async fn read(root: &Root, arguments: &[String]) -> Result<Printed, String> {
+pub(super) async fn read(root: &Root, arguments: &[String]) -> Result<Printed> {
     let subcommand = match arguments {
         [option, _, subcommand, ..] if option == "--device" => subcommand,
         [subcommand, ..] => subcommand,
@@ -61,18 +66,20 @@ pub(super) async fn read(root: &Root, arguments: &[String]) -> Result<Printed, S
         return Err(format!(
             "`lctl {subcommand}` is not allowed in a query; the read-only subcommands are: {}",
             READ_ONLY_SUBCOMMANDS.join(", ")
-        ));
+        )
+        .into());
     }
     if let [.., log] = arguments
         && arguments == llog::print(log)
         && has_incomplete_llog_print(root)
     {
-        return print_raw_log(root, log).await;
+        return Ok(print_raw_log(root, log).await?);
     }
-    capture(root, "lctl", arguments, LCTL_TIMEOUT).await
+    Ok(capture(root, "lctl", arguments, LCTL_TIMEOUT).await?)
 }
 
-/// In Lustre 2.15.0 to 2.15.3, `llog_print` stops without an error at the first 64 records that are all cancelled (LU-16167).
+/// In Lustre 2.15.0 to 2.15.3, `llog_print` stops without an error at the first 64 records that are all
+/// cancelled (LU-16167).
 fn has_incomplete_llog_print(root: &Root) -> bool {
     let version = std::fs::read_to_string(root.path("/sys/fs/lustre/version")).unwrap_or_default();
     let numbers =
@@ -80,23 +87,27 @@ fn has_incomplete_llog_print(root: &Root) -> bool {
     matches!(numbers.collect::<Vec<u32>>()[..], [2, 15, 0..=3])
 }
 
-/// Reads a log with `--raw`, which also prints cancelled records and so does not stop early, and then drops those records.
+/// Reads a log with `--raw`, which also prints cancelled records and so does not stop early, and then drops
+/// those records.
 ///
 /// `lctl` fetches 64 records into a buffer of 8 KiB, which long raw records overflow (`jt_llog_print_iter` in
 /// `lustre/utils/obd.c`). After an overflow, the next records are fetched as a shorter range.
-async fn print_raw_log(root: &Root, log: &str) -> Result<Printed, String> {
+async fn print_raw_log(root: &Root, log: &str) -> Result<Printed, CaptureError> {
     let mut raw = String::new();
     let mut has_overflowed = false;
     loop {
         let start = llog::last_index(&raw).map_or(1, |last| last.saturating_add(1));
         let mut arguments = llog::print(log);
         arguments.extend(["--raw".to_owned(), format!("--start={start}")]);
-        arguments.extend(
-            has_overflowed.then(|| format!("--end={}", start.saturating_add(SHORT_RANGE_RECORDS - 1))),
-        );
+        if has_overflowed {
+            arguments.push(format!("--end={}", start.saturating_add(SHORT_RANGE_RECORDS - 1)));
+        }
+
         let printed = capture_up_to(root, "lctl", &arguments, LCTL_TIMEOUT, MAX_RAW_LOG_BYTES).await?;
         raw.push_str(&printed.output);
+
         match (printed.code, has_overflowed) {
+            // The short range has been read, so try the rest of the log in one call again.
             (0, true) if !printed.output.is_empty() => has_overflowed = false,
             (1.., false) if printed.errors.contains(EOVERFLOW_TEXT) => has_overflowed = true,
             _ => return Ok(Printed { output: llog::active_records(&raw), ..printed }),

@@ -25,25 +25,28 @@ use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_ha_model::file_system::zfs::creation::{PoolChange, PoolQuery};
 use coordinatool_ha_model::ids::OrderId;
 use coordinatool_ha_model::jobs::task::{Change, MAX_ANSWER, Printed, Query, SECRETS, TASK};
 use coordinatool_ha_model::multi_mount::DiskQuery;
 use coordinatool_ha_model::protocol::{Action, Operation};
 use coordinatool_system::program;
-use coordinatool_system::program::Keep;
+use coordinatool_system::program::{Keep, RunError};
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::process::Command;
 
 pub(super) use self::offline::has_left_mounted;
-use self::step::Step;
+use self::step::{Step, StepError};
 use super::multi_mount;
-use super::root::Root;
+use super::resource_agent::print_exit_reason;
+use super::root::{NotInstalled, Root};
 
 /// The first command-line argument, which selects this helper.
 pub(super) const SUBCOMMAND: &str = "task";
+const USAGE: &str = "this resource agent is only for the manager's jobs and queries";
 
 /// The directories that tasks use. All paths are absolute.
 #[derive(Debug, Clone)]
@@ -58,11 +61,11 @@ pub(super) struct TaskPaths {
 
 /// The in-memory file to which a query writes its result.
 #[derive(Debug)]
-pub(super) struct Answer(File);
+pub(super) struct QueryResultFile(File);
 
-impl Answer {
+impl QueryResultFile {
     /// Reads the whole result. Call this after the query has exited.
-    pub fn read(mut self) -> io::Result<String> {
+    pub(crate) fn read(mut self) -> io::Result<String> {
         self.0.rewind()?;
         io::read_to_string(self.0)
     }
@@ -75,9 +78,8 @@ pub(super) fn configure_command(
     paths: &TaskPaths,
     order: OrderId,
     operation: &Operation,
-) -> io::Result<Option<Answer>> {
-    let memory = || memfd_create(SUBCOMMAND, MemfdFlags::CLOEXEC).map(File::from);
-    let mut input = memory()?;
+) -> io::Result<Option<QueryResultFile>> {
+    let mut input = memory_file()?;
     input.write_all(&serde_json::to_vec(&operation.resource.parameters)?)?;
     input.rewind()?;
     command
@@ -85,65 +87,60 @@ pub(super) fn configure_command(
         .args([&paths.root.0, &paths.state, &paths.plugins])
         .arg(order.to_string())
         .stdin(input);
+
     if operation.action != Action::Query {
         return Ok(None);
     }
-    let answer = memory()?;
-    command.stdout(answer.try_clone()?);
-    Ok(Some(Answer(answer)))
+    let result = memory_file()?;
+    command.stdout(result.try_clone()?);
+    Ok(Some(QueryResultFile(result)))
 }
 
-/// The error of a failed task.
-#[derive(Debug)]
-struct Failure {
-    /// The exit code of the external program, if that program caused the failure.
-    code: Option<u8>,
-    reason: String,
+fn memory_file() -> io::Result<File> {
+    Ok(memfd_create(SUBCOMMAND, MemfdFlags::CLOEXEC)?.into())
 }
 
-impl From<String> for Failure {
-    fn from(reason: String) -> Self {
-        Self { code: None, reason }
-    }
-}
-
-/// Runs one task and returns its exit code.
+/// Runs one task and returns its exit code. If an external program has failed, that is the program's code.
 pub(super) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let Err(Failure { code, reason }) = run_action(&arguments.collect::<Vec<_>>()) else {
-        return ExitCode::SUCCESS;
-    };
-    // Ignore write errors: the pipe is closed if the agent has restarted.
-    let _ = io::stderr().write_all(format!("ocf-exit-reason:{}\n", reason.replace('\n', " ")).as_bytes());
-    code.map_or(ExitCode::FAILURE, ExitCode::from)
+    let Err(error) = run_action(&arguments.collect::<Vec<_>>()) else { return ExitCode::SUCCESS };
+    print_exit_reason(&error.to_string());
+    error.downcast_ref().and_then(StepError::exit_code).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
-fn run_action(arguments: &[OsString]) -> Result<(), Failure> {
-    let usage_error = || "this resource agent is only for the manager's jobs and queries".to_owned();
-    let [root, state, plugins, order, action] = arguments else { return Err(usage_error().into()) };
+fn run_action(arguments: &[OsString]) -> Result {
+    let [root, state, plugins, order, action] = arguments else { return Err(USAGE.into()) };
     let paths = TaskPaths { root: Root(root.into()), state: state.into(), plugins: plugins.into() };
-    let order = order.to_str().and_then(|order| order.parse().ok()).ok_or_else(usage_error)?;
-    // Discard serde's error message, because it may quote a secret.
+    let order = order.to_str().and_then(|order| order.parse().ok()).ok_or(USAGE)?;
+
+    // Discard serde's error messages, because they may quote a secret.
     let parameters: BTreeMap<String, String> =
-        serde_json::from_reader(io::stdin().lock()).map_err(|_| usage_error())?;
-    let secrets = parameters.get(SECRETS).map_or(Ok(BTreeMap::new()), |text| serde_json::from_str(text));
-    let secrets = secrets.map_err(|_| "the task's secrets are not a JSON object of strings".to_owned())?;
-    let task = parameters.get(TASK).ok_or_else(usage_error)?;
-    let runtime = coordinatool_system::runtime().map_err(|error| error.to_string())?;
+        serde_json::from_reader(io::stdin().lock()).map_err(|_| USAGE)?;
+    let secrets = match parameters.get(SECRETS) {
+        Some(text) => {
+            serde_json::from_str(text).map_err(|_| "the task's secrets are not a JSON object of strings")?
+        }
+        None => BTreeMap::new(),
+    };
+    let task = parameters.get(TASK).ok_or(USAGE)?;
+
+    let runtime = coordinatool_system::runtime()?;
     match action.to_str() {
-        Some("query") => Ok(print(&runtime.block_on(answer(&paths, task))?)?),
+        Some("query") => print(&runtime.block_on(run_query(&paths, task))?),
         Some("change") => {
             let step = Step::begin(&paths, order, secrets)?;
-            step.end(runtime.block_on(change(&step, task)))
+            runtime
+                .block_on(run_change(&step, task))
+                .inspect_err(|error| step.note(&format!("failed: {error}")))
         }
-        _ => Err(usage_error().into()),
+        _ => Err(USAGE.into()),
     }
 }
 
-fn parse<T: DeserializeOwned>(task: &str) -> Result<T, String> {
-    serde_json::from_str(task).map_err(|error| format!("this agent does not support the task: {error}"))
+fn parse<T: DeserializeOwned>(task: &str) -> Result<T> {
+    serde_json::from_str(task).context("this agent does not support the task")
 }
 
-async fn answer(paths: &TaskPaths, task: &str) -> Result<serde_json::Value, String> {
+async fn run_query(paths: &TaskPaths, task: &str) -> Result<serde_json::Value> {
     if let Ok(DiskQuery::Protection(disks)) = serde_json::from_str(task) {
         return Ok(json!(multi_mount::report(&paths.root, disks).await));
     }
@@ -163,19 +160,21 @@ async fn answer(paths: &TaskPaths, task: &str) -> Result<serde_json::Value, Stri
     })
 }
 
-fn print(answer: &serde_json::Value) -> Result<(), String> {
-    let text = answer.to_string();
-    if text.len() > MAX_ANSWER {
-        return Err(format!(
-            "the query result is too large: {} bytes, and the limit is {MAX_ANSWER}",
-            text.len()
-        ));
+fn print(result: &serde_json::Value) -> Result {
+    let text = result.to_string();
+    let length = text.len();
+    if length > MAX_ANSWER {
+        return Err(
+            format!("the query result is too large: {length} bytes, and the limit is {MAX_ANSWER}").into()
+        );
     }
+
     let mut output = io::stdout();
-    output.write_all(text.as_bytes()).and_then(|()| output.flush()).map_err(|error| error.to_string())
+    output.write_all(text.as_bytes())?;
+    Ok(output.flush()?)
 }
 
-async fn change(step: &Step<'_>, task: &str) -> Result<(), Failure> {
+async fn run_change(step: &Step<'_>, task: &str) -> Result {
     match serde_json::from_str(task) {
         Ok(PoolChange::CreatePool(pool)) => return zfs::pool::create(step, &pool).await,
         Ok(PoolChange::RereadPartitions(pool)) => return zfs::pool::reread_partitions(step, &pool).await,
@@ -186,10 +185,19 @@ async fn change(step: &Step<'_>, task: &str) -> Result<(), Failure> {
         Change::Format(wanted) => format::format(step, &wanted).await,
         Change::FirstMount(wanted) => format::first_mount(step, &wanted).await,
         Change::Offline { device, label, work } => offline::work(step, &device, &label, &work).await,
-        Change::Lctl(arguments) => lctl::change(step, &arguments).await,
-        Change::PowerOff => step.run("systemctl", &["poweroff", "--no-block"]).await,
+        Change::Lctl(arguments) => Ok(lctl::change(step, &arguments).await?),
+        Change::PowerOff => Ok(step.run("systemctl", &["poweroff", "--no-block"]).await?),
         Change::Plugin(action) => plugin::apply(step, &action).await,
     }
+}
+
+/// The reason why a read-only program has no exit code.
+#[derive(Debug, thiserror::Error)]
+enum CaptureError {
+    #[error(transparent)]
+    NotInstalled(#[from] NotInstalled),
+    #[error("cannot run {program}: {source}")]
+    Run { program: String, source: RunError },
 }
 
 /// Runs a read-only program on the server and captures its output.
@@ -198,7 +206,7 @@ async fn capture(
     name: &str,
     arguments: &[impl AsRef<str>],
     limit: Duration,
-) -> Result<Printed, String> {
+) -> Result<Printed, CaptureError> {
     capture_up_to(root, name, arguments, limit, MAX_ANSWER).await
 }
 
@@ -209,11 +217,11 @@ async fn capture_up_to(
     arguments: &[impl AsRef<str>],
     limit: Duration,
     max_bytes: usize,
-) -> Result<Printed, String> {
+) -> Result<Printed, CaptureError> {
     let mut command = program::command(root.program(name)?);
     command.args(arguments.iter().map(AsRef::as_ref));
     let run = program::run(&mut command, b"", Keep::All(max_bytes), limit).await;
-    let run = run.map_err(|error| format!("cannot run {name}: {error}"))?;
+    let run = run.map_err(|source| CaptureError::Run { program: name.to_owned(), source })?;
     Ok(Printed { code: exit_code(run.status).into(), output: run.output.text(), errors: run.errors.text() })
 }
 

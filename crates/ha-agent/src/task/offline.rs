@@ -5,13 +5,14 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::jobs::task::OfflineWork;
 use rustix::fs::{FlockOperation, flock};
 
 use super::devices::Devices;
-use super::step::Step;
-use super::{Failure, TaskPaths, zfs};
+use super::step::{Step, StepError};
+use super::{TaskPaths, zfs};
 use crate::root::Root;
 use crate::task::{format_intents, signature};
 
@@ -22,12 +23,7 @@ const CORRECTED: u8 = 3;
 const UNCORRECTED: u8 = 4;
 
 /// Performs `work`, after checking that the device has the expected label and is not in use on this host.
-pub(super) async fn work(
-    step: &Step<'_>,
-    device: &DeviceName,
-    label: &str,
-    work: &OfflineWork,
-) -> Result<(), Failure> {
+pub(super) async fn work(step: &Step<'_>, device: &DeviceName, label: &str, work: &OfflineWork) -> Result {
     let root = &step.paths.root;
     let path = device.path.as_str();
     if device.is_dataset() {
@@ -41,27 +37,28 @@ pub(super) async fn work(
 
     match work {
         OfflineWork::Tunefs(arguments) => {
-            step.run("tunefs.lustre", &[&arguments[..], &[path.to_owned()]].concat()).await
+            Ok(step.run("tunefs.lustre", &[&arguments[..], &[path.to_owned()]].concat()).await?)
         }
-        OfflineWork::Check { repair } => check(step, path, *repair).await,
+        OfflineWork::Check { repair } => Ok(run_e2fsck(step, path, *repair).await?),
         OfflineWork::ReplaceNids(targets) => replace_nids(step, device, targets).await,
     }
 }
 
-async fn check_block_device(root: &Root, device: &DeviceName, label: &str) -> Result<(), String> {
+async fn check_block_device(root: &Root, device: &DeviceName, label: &str) -> Result {
     let path = device.path.as_str();
     root.await_device(path, Duration::MAX);
     let devices = Devices::read(root)?;
     if let Some(how) = devices.in_use(devices.find(device)?) {
-        return Err(format!("{path} is in use: {how}"));
+        return Err(format!("{path} is in use: {how}").into());
     }
 
-    match signature::inspect_afresh(root, path).await?.0 {
+    match signature::inspect_afresh(root, path).await?.signature {
         Some(found) if is_label_of(&found.label, label) => Ok(()),
-        Some(found) => Err(format!("{path} contains {found}, not the target {label}")),
+        Some(found) => Err(format!("{path} contains {found}, not the target {label}").into()),
         None => Err(format!(
             "{path} has no file system signature: it is not the target {label}, or the target is damaged"
-        )),
+        )
+        .into()),
     }
 }
 
@@ -72,13 +69,16 @@ fn is_label_of(found: &str, target: &str) -> bool {
     ['-', '=', ':', '+'].iter().any(|sign| found == format!("{system}{sign}{name}"))
 }
 
-async fn check(step: &Step<'_>, path: &str, repair: bool) -> Result<(), Failure> {
+async fn run_e2fsck(step: &Step<'_>, path: &str, repair: bool) -> Result<(), StepError> {
     match step.run("e2fsck", &["-f", if repair { "-p" } else { "-n" }, path]).await {
-        Err(Failure { code: code @ Some(UNCORRECTED), .. }) => {
+        Err(StepError::Exited { code: UNCORRECTED, .. }) => {
             let which = if repair { " that it cannot repair automatically" } else { "" };
-            Err(Failure { code, reason: format!("e2fsck found errors on {path}{which}") })
+            Err(StepError::Exited {
+                code: UNCORRECTED,
+                reason: format!("e2fsck found errors on {path}{which}"),
+            })
         }
-        Err(Failure { code: Some(..=CORRECTED), .. }) if repair => Ok(()),
+        Err(StepError::Exited { code: ..=CORRECTED, .. }) if repair => Ok(()),
         result => result,
     }
 }
@@ -98,47 +98,60 @@ fn lock(paths: &TaskPaths, how: FlockOperation) -> io::Result<File> {
 }
 
 /// Replaces the NIDs of `targets` on the MGS, following lctl-replace_nids(8).
-async fn replace_nids(
-    step: &Step<'_>,
-    DeviceName { serial, path }: &DeviceName,
-    targets: &[(String, String)],
-) -> Result<(), Failure> {
-    if let Some((target, _)) =
-        targets.iter().find(|(target, nids)| target.starts_with('-') || nids.starts_with('-'))
-    {
-        return Err(
-            format!("cannot pass {target} to lctl: its name or NIDs start with `-`, like an option").into()
-        );
+async fn replace_nids(step: &Step<'_>, mgt: &DeviceName, targets: &[(String, String)]) -> Result {
+    for (target, nids) in targets {
+        if target.starts_with('-') || nids.starts_with('-') {
+            return Err(format!(
+                "cannot pass {target} to lctl: its name or NIDs start with `-`, like an option"
+            )
+            .into());
+        }
     }
-    let mountpoint = step.paths.state.join(MOUNTS).join(format_intents::file_name(serial));
+
+    // The lock shows probes and stops that this mount is not a leftover (see `has_left_mounted`).
+    let mountpoint = step.paths.state.join(MOUNTS).join(format_intents::file_name(&mgt.serial));
     let mountpoint = &*mountpoint.to_string_lossy();
     step.paths.root.make_mountpoint(mountpoint)?;
-    let _mount_lock = lock(step.paths, FlockOperation::LockShared)
-        .map_err(|error| format!("cannot lock {mountpoint}: {error}"))?;
-    let mount = async |options| step.run("mount", &["-t", "lustre", "-o", options, path, mountpoint]).await;
+    let _mount_lock =
+        lock(step.paths, FlockOperation::LockShared).with_context(|| format!("cannot lock {mountpoint}"))?;
+    mount_only_mgs(step, &mgt.path, mountpoint).await?;
+
+    let mut replaced = Ok(());
+    for (target, nids) in targets {
+        replaced = step.run("lctl", &["replace_nids", target, nids]).await.map_err(explain_busy_mgs);
+        if replaced.is_err() {
+            break;
+        }
+    }
+
+    // Unmount even after a failure, but report the first error.
+    let unmounted = step.run("umount", &[mountpoint]).await;
+    Ok(replaced.and(unmounted)?)
+}
+
+/// Starts the MGS of a device, without an MDT that the device may also hold.
+async fn mount_only_mgs(step: &Step<'_>, path: &str, mountpoint: &str) -> Result<(), StepError> {
     // The MGS rejects `replace_nids` while any node is connected (`only_mgs_is_running` in
     // `lustre/mgs/mgs_llog.c`). `noclient` blocks connections, but only recent versions have it (LU-19746).
-    if mount("nosvc,noclient").await.is_err() {
-        step.note("this Lustre version may not support the mount option noclient; mounting without it");
-        mount("nosvc").await?;
+    if step.run("mount", &["-t", "lustre", "-o", "nosvc,noclient", path, mountpoint]).await.is_ok() {
+        return Ok(());
     }
-    let replaced = async {
-        for (target, nids) in targets {
-            step.run("lctl", &["replace_nids", target, nids]).await.map_err(explain_busy_mgs)?;
-        }
-        Ok(())
-    };
-    let replaced = replaced.await;
-    replaced.and(step.run("umount", &[mountpoint]).await)
+
+    step.note("this Lustre version may not support the mount option noclient; mounting without it");
+    step.run("mount", &["-t", "lustre", "-o", "nosvc", path, mountpoint]).await
 }
 
 /// Adds advice to an `EINPROGRESS` failure. The MGS returns this error if its host has other Lustre devices,
 /// or if a node is connected to it.
-fn explain_busy_mgs(mut failure: Failure) -> Failure {
-    if failure.reason.contains("in progress") {
-        failure.reason += "; unmount all other Lustre targets and clients on this host, and all clients of this MGS, then retry";
+fn explain_busy_mgs(mut error: StepError) -> StepError {
+    // `reason` is the output of `lctl`, which contains the text of the errno.
+    if let StepError::Exited { reason, .. } = &mut error
+        && reason.contains("in progress")
+    {
+        *reason += "; unmount all other Lustre targets and clients on this host, and all clients of this \
+                    MGS, then retry";
     }
-    failure
+    error
 }
 
 #[cfg(test)]

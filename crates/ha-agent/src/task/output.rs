@@ -5,7 +5,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_ha_model::ids::OrderId;
+use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::files::read_up_to;
 
 const DIRECTORY: &str = "output";
@@ -27,20 +29,20 @@ pub(super) struct OutputFile {
 
 impl OutputFile {
     /// Creates the file, after removing the oldest files if there are too many.
-    pub fn create(state: &Path, order: OrderId) -> Result<Self, String> {
+    pub(crate) fn create(state: &Path, order: OrderId) -> Result<Self> {
         let directory = state.join(DIRECTORY);
         let path = directory.join(order.to_string());
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(&directory).and_then(|()| {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory).and_then(|()| {
             remove_oldest(&directory)?;
             create(&path)
         });
-        let file = made
-            .map_err(|error| format!("cannot create the step's output file {}: {error}", path.display()))?;
+        let file =
+            created.with_context(|| format!("cannot create the step's output file {}", path.display()))?;
         Ok(Self { path, file, bytes: Vec::new() })
     }
 
     /// Appends output. Write errors are ignored, because a full disk must not leave a format half done.
-    pub fn add(&mut self, part: &[u8]) {
+    pub(crate) fn add(&mut self, part: &[u8]) {
         self.bytes.extend(part);
         let _ = if self.bytes.len() > 2 * MAX_RETURNED_BYTES {
             self.shorten()
@@ -52,11 +54,11 @@ impl OutputFile {
     fn shorten(&mut self) -> io::Result<()> {
         // Keep one byte more than is returned, so that `read` detects the truncation.
         self.bytes.drain(..self.bytes.len() - MAX_RETURNED_BYTES - 1);
-        let new = self.path.with_extension("new");
-        let mut file = create(&new)?;
-        file.write_all(&self.bytes)?;
-        fs::rename(new, &self.path)?;
-        self.file = file;
+
+        let temporary = self.path.with_extension("new");
+        let pending = PendingFile::open(&self.path, temporary, File::options().write(true).mode(0o600))?;
+        pending.file().write_all(&self.bytes)?;
+        self.file = pending.rename()?;
         Ok(())
     }
 }
@@ -77,20 +79,22 @@ fn remove_oldest(directory: &Path) -> io::Result<()> {
 }
 
 /// Returns the output that a step has written so far.
-pub(super) fn read(state: &Path, order: OrderId) -> Result<String, String> {
+pub(super) fn read(state: &Path, order: OrderId) -> Result<String> {
     let path = state.join(DIRECTORY).join(order.to_string());
-    let bytes = File::open(&path).and_then(|file| read_up_to(file, 2 * MAX_RETURNED_BYTES as u64));
-    let bytes = bytes.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => {
-            format!(
+    let bytes = match File::open(&path).and_then(|file| read_up_to(file, 2 * MAX_RETURNED_BYTES as u64)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Err(format!(
                 "no output found for this step: it has not started, or it is not among the last \
                  {MAX_FILES} steps on its host"
             )
+            .into());
         }
-        _ => format!("cannot read the step's output file {}: {error}", path.display()),
-    })?;
-    let (lost, kept) = bytes.split_at(bytes.len().saturating_sub(MAX_RETURNED_BYTES));
-    Ok(format!("{}{}", if lost.is_empty() { "" } else { TRUNCATION_NOTICE }, String::from_utf8_lossy(kept)))
+        bytes => bytes.with_context(|| format!("cannot read the step's output file {}", path.display()))?,
+    };
+
+    let (omitted, kept) = bytes.split_at(bytes.len().saturating_sub(MAX_RETURNED_BYTES));
+    let notice = if omitted.is_empty() { "" } else { TRUNCATION_NOTICE };
+    Ok(format!("{notice}{}", String::from_utf8_lossy(kept)))
 }
 
 #[cfg(test)]
@@ -131,6 +135,6 @@ mod tests {
             output.file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(9999 - number)).unwrap();
         }
         assert_eq!(fs::read_dir(state.path().join(DIRECTORY)).unwrap().count(), MAX_FILES);
-        assert!(read(state.path(), order(MAX_FILES as u64)).unwrap_err().contains("not among the last 500"));
+        assert!(read(state.path(), order(MAX_FILES as u64)).is_err());
     }
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_ha_model::jobs::task::PluginAction;
 use coordinatool_system::plugin::{check_permissions, is_plugin, not_started};
 use coordinatool_system::program;
@@ -11,7 +12,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::Failure;
 use super::step::Step;
 
 /// Shorter than the timeout of a query, so that the error names the plugin as the cause.
@@ -20,7 +20,7 @@ const MAX_PLAN_BYTES: usize = 64 << 10;
 
 #[derive(Deserialize)]
 #[serde(expecting = "an object with `plan`")]
-struct Answer {
+struct PlanReply {
     plan: Vec<String>,
 }
 
@@ -28,45 +28,54 @@ struct Answer {
 ///
 /// # Errors
 /// Fails if the reply contains no plan, as with a plugin that can only list components.
-pub fn parse_plan(answer: &str) -> Result<Vec<String>, String> {
-    let Answer { plan } = serde_json::from_str(answer.trim_start_matches('\u{feff}'))
+pub fn parse_plan(reply: &str) -> Result<Vec<String>, String> {
+    let PlanReply { plan } = serde_json::from_str(reply.trim_start_matches('\u{feff}'))
         .map_err(|error| format!("the plugin returned no plan, so it cannot make changes ({error})"))?;
     Ok(plan.iter().map(|sentence| sentence.replace(char::is_control, " ")).collect())
 }
 
 /// Returns the plugin's description of the change, without applying it.
-pub(super) async fn plan(folder: &Path, action: &PluginAction) -> Result<Vec<String>, String> {
+pub(super) async fn plan(folder: &Path, action: &PluginAction) -> Result<Vec<String>> {
     let mut command = command(folder, &action.plugin)?;
+    request_plan(&mut command, action).await.context(&action.plugin)
+}
+
+async fn request_plan(command: &mut Command, action: &PluginAction) -> Result<Vec<String>> {
     let request = format!("{}\n", request("plan", action));
-    let sentences =
-        match program::run(&mut command, request.as_bytes(), Keep::All(MAX_PLAN_BYTES), PLAN_TIMEOUT).await {
-            Ok(run) if run.status.success() => parse_plan(&run.output.text()),
-            Ok(run) => {
-                let stderr = run.errors.text();
-                Err(stderr.trim().lines().last().map_or_else(|| run.status.to_string(), str::to_owned))
-            }
-            Err(error @ RunError::Start(_)) => Err(not_started(error)),
-            Err(error) => Err(error.to_string()),
-        };
-    sentences.map_err(|why| format!("{}: {why}", action.plugin))
+    let run = match program::run(command, request.as_bytes(), Keep::All(MAX_PLAN_BYTES), PLAN_TIMEOUT).await {
+        Err(error @ RunError::Start(_)) => return Err(not_started(error).into()),
+        run => run?,
+    };
+
+    if !run.status.success() {
+        let stderr = run.errors.text();
+        return Err(stderr
+            .trim()
+            .lines()
+            .last()
+            .map_or_else(|| run.status.to_string(), str::to_owned)
+            .into());
+    }
+    Ok(parse_plan(&run.output.text())?)
 }
 
 /// Runs the plugin to apply the change.
-pub(super) async fn apply(step: &Step<'_>, action: &PluginAction) -> Result<(), Failure> {
+pub(super) async fn apply(step: &Step<'_>, action: &PluginAction) -> Result {
     // Require a plan first. A list-only plugin may ignore the request and exit successfully without changing
     // anything.
     plan(&step.paths.plugins, action).await?.iter().for_each(|sentence| step.note(sentence));
+
     let mut request = request("apply", action);
     request["secrets"] = json!(step.secrets);
     let line = format!("{} {} {}", action.plugin, action.action, action.component);
     let mut command = command(&step.paths.plugins, &action.plugin)?;
-    step.execute(&line, &mut command, format!("{request}\n").as_bytes()).await
+    Ok(step.execute(&line, &mut command, format!("{request}\n").as_bytes()).await?)
 }
 
-fn command(folder: &Path, name: &str) -> Result<Command, String> {
+fn command(folder: &Path, name: &str) -> Result<Command> {
     let path = folder.join(name);
     if !is_plugin(name) || !path.is_file() {
-        return Err(format!("there is no plugin {name} in {}", folder.display()));
+        return Err(format!("there is no plugin {name} in {}", folder.display()).into());
     }
     check_permissions(&path)?;
     Ok(program::command(path))

@@ -10,7 +10,7 @@ use std::time::Duration;
 use coordinatool_ha_model::file_system::device::Signature;
 use coordinatool_system::block::{drop_cache, text};
 
-use super::capture;
+use super::{CaptureError, capture};
 use crate::root::Root;
 
 const BLKID_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,50 +21,93 @@ const AMBIVALENT: i32 = 8;
 const SIGNATURE_AREA_BYTES: u64 = 1 << 20;
 const STALE_PARTITION: &str = "a stale partition that is not in its disk's partition table";
 
+/// What reading a device has shown.
+#[derive(Debug)]
+pub(super) struct Inspection {
+    pub signature: Option<Signature>,
+    /// The first MiB consists of one repeated byte, as on a new disk.
+    pub is_empty: bool,
+}
+
+/// A device whose content is unknown.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read {path}: {}", source.to_string().trim())]
+pub(super) struct Unreadable {
+    path: String,
+    source: ReadError,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    BlkidNotRun(#[from] CaptureError),
+    #[error("blkid failed with exit code {code}: {errors}")]
+    BlkidFailed { code: i32, errors: String },
+}
+
+/// The result of `blkid`.
+struct Probed {
+    signature: Option<Signature>,
+    /// The device has an entry in its disk's partition table.
+    is_in_partition_table: bool,
+}
+
 /// Returns the content that prevents a device from being offered as free, or `None` if it is blank. This
 /// includes data that `blkid` does not recognize: a file system without its first superblock, an encrypted
 /// volume without a header, or a database's raw device.
 pub(super) async fn describe(root: &Root, path: &str) -> Option<Signature> {
     match inspect(root, path).await {
-        Ok((found, is_empty)) => found.or_else(|| (!is_empty).then(|| unlabelled(Signature::UNKNOWN))),
+        Ok(Inspection { signature: None, is_empty: false }) => Some(unlabelled(Signature::UNKNOWN)),
+        Ok(Inspection { signature, .. }) => signature,
         Err(_) => Some(unlabelled("unreadable")),
     }
 }
 
-/// Returns the device's signature, and whether its first MiB is blank. On error, the content is unknown.
-pub(super) async fn inspect(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
-    let unreadable = |why: String| format!("cannot read {path}: {}", why.trim());
-    if let (Some(found), _) = blkid(root, path).await.map_err(unreadable)? {
-        return Ok((Some(found), false));
-    }
-    // `blkid` reports "nothing found" even if reads fail (`lowprobe_device` in util-linux), so read the
-    // device directly.
-    let is_empty = read_ends(&root.path(path)).map_err(|error| unreadable(error.to_string()))?;
-    // Probe again, because the first result may have come from the page cache that `read_ends` has just
-    // dropped. The cache is not dropped earlier, because a target that runs on this host needs it.
-    let (found, is_in_table) = blkid(root, path).await.map_err(unreadable)?;
-    // Linux keeps stale partition devices after another server has overwritten the whole disk.
-    let is_stale = !is_in_table && is_partition(root, path);
-    Ok((found.or_else(|| is_stale.then(|| unlabelled(STALE_PARTITION))), is_empty))
+/// Reads the signature and the first MiB of a device.
+pub(super) async fn inspect(root: &Root, path: &str) -> Result<Inspection, Unreadable> {
+    read_content(root, path).await.map_err(|source| Unreadable { path: path.to_owned(), source })
 }
 
-/// Like [`inspect`], before a change to a device that is not in use on this host. Neither the result nor the program
-/// that runs next can see what the device held before another server wrote to it.
-pub(super) async fn inspect_afresh(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
+async fn read_content(root: &Root, path: &str) -> Result<Inspection, ReadError> {
+    if let Some(signature) = blkid(root, path).await?.signature {
+        return Ok(Inspection { signature: Some(signature), is_empty: false });
+    }
+
+    // `blkid` reports "nothing found" even if reads fail (`lowprobe_device` in util-linux), so read the
+    // device directly.
+    let is_empty = read_ends(&root.path(path))?;
+
+    // Probe again, because the first result may have come from the page cache that `read_ends` has just
+    // dropped. The cache is not dropped earlier, because a target that runs on this host needs it.
+    let Probed { mut signature, is_in_partition_table } = blkid(root, path).await?;
+
+    // Linux keeps stale partition devices after another server has overwritten the whole disk.
+    if signature.is_none() && !is_in_partition_table && is_partition(root, path) {
+        signature = Some(unlabelled(STALE_PARTITION));
+    }
+    Ok(Inspection { signature, is_empty })
+}
+
+/// Like [`inspect`], before a change to a device that is not in use on this host. Neither the result nor the
+/// program that runs next can see what the device held before another server wrote to it.
+pub(super) async fn inspect_afresh(root: &Root, path: &str) -> Result<Inspection, Unreadable> {
     File::open(root.path(path))
         .and_then(|device| drop_cache(&device))
-        .map_err(|error| format!("cannot read {path}: {error}"))?;
+        .map_err(|error| Unreadable { path: path.to_owned(), source: error.into() })?;
     inspect(root, path).await
 }
 
-/// Returns the signature that `blkid` finds, which may come from the page cache. Unlike [`inspect`], this cannot
-/// disturb a program that is formatting the device.
+/// Returns the signature that `blkid` finds, which may come from the page cache. Unlike [`inspect`], this
+/// cannot disturb a program that is formatting the device.
 pub(super) async fn probe(root: &Root, path: &str) -> Option<Signature> {
-    blkid(root, path).await.ok()?.0
+    blkid(root, path).await.ok()?.signature
 }
 
-/// Returns the type of a partition according to its disk's partition table, or `None` if it has no entry there.
-pub(super) async fn partition_type(root: &Root, path: &str) -> Result<Option<String>, String> {
+/// Returns the type of a partition according to its disk's partition table, or `None` if it has no entry
+/// there.
+pub(super) async fn partition_type(root: &Root, path: &str) -> Result<Option<String>, CaptureError> {
     let printed = capture(root, "blkid", &["-p", "-o", "export", path], BLKID_TIMEOUT).await?;
     Ok(printed.output.lines().find_map(|line| line.strip_prefix("PART_ENTRY_TYPE=")).map(str::to_owned))
 }
@@ -78,16 +121,16 @@ fn is_partition(root: &Root, path: &str) -> bool {
     })
 }
 
-/// Runs `blkid`. Returns the signature, and whether the device has an entry in its disk's partition table.
-async fn blkid(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
+/// Probes the device itself (`-p`), instead of reading the cache file of `blkid`.
+async fn blkid(root: &Root, path: &str) -> Result<Probed, ReadError> {
     let printed = capture(root, "blkid", &["-p", "-o", "export", path], BLKID_TIMEOUT).await?;
-    let found = match printed.code {
+    let signature = match printed.code {
         0 => parse(&printed.output),
         NOTHING_FOUND if printed.errors.is_empty() => None,
         AMBIVALENT => Some(unlabelled("several signatures")),
-        code => return Err(format!("blkid failed with exit code {code}: {}", printed.errors)),
+        code => return Err(ReadError::BlkidFailed { code, errors: printed.errors }),
     };
-    Ok((found, printed.output.contains("PART_ENTRY_")))
+    Ok(Probed { signature, is_in_partition_table: printed.output.contains("PART_ENTRY_") })
 }
 
 fn unlabelled(kind: &str) -> Signature {
@@ -104,9 +147,16 @@ pub fn parse(export: &str) -> Option<Signature> {
 
 /// Removes the backslashes that `blkid` puts before shell metacharacters.
 fn unescape(text: &str) -> String {
+    let mut unescaped = String::new();
     let mut letters = text.chars();
-    std::iter::from_fn(|| letters.next().and_then(|one| if one == '\\' { letters.next() } else { Some(one) }))
-        .collect()
+    while let Some(letter) = letters.next() {
+        if letter == '\\' {
+            unescaped.extend(letters.next());
+        } else {
+            unescaped.push(letter);
+        }
+    }
+    unescaped
 }
 
 /// Reads both ends of the device, bypassing cached data. Returns true if the start consists of one repeated
@@ -117,7 +167,8 @@ fn read_ends(path: &Path) -> io::Result<bool> {
     let size = device.seek(SeekFrom::End(0))?;
     let length = size.min(SIGNATURE_AREA_BYTES);
     let mut bytes = vec![0; length as usize];
-    [size - length, 0].into_iter().try_for_each(|offset| device.read_exact_at(&mut bytes, offset))?;
+    device.read_exact_at(&mut bytes, size - length)?;
+    device.read_exact_at(&mut bytes, 0)?;
     Ok(bytes.first().is_none_or(|first| bytes == vec![*first; bytes.len()]))
 }
 

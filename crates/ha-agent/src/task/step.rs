@@ -2,15 +2,18 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::process::ExitStatus;
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_ha_model::ids::OrderId;
 use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Output, RunError, Running, Sink};
 use tokio::process::Command;
 
 use super::output::OutputFile;
-use super::{Failure, TaskPaths, exit_code};
+use super::{TaskPaths, exit_code};
+use crate::root::NotInstalled;
 
 /// How long to keep reading output after a program has exited. A leftover child may hold the pipes open.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,6 +23,27 @@ const REASON_LINES: usize = 3;
 /// The replacement for a secret.
 const REDACTED: &[u8] = b"***";
 
+/// The failure of a program that a job step runs.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StepError {
+    #[error(transparent)]
+    NotInstalled(#[from] NotInstalled),
+    #[error("cannot run {program}: {source}")]
+    Run { program: String, source: RunError },
+    /// `reason` is the end of the program's output.
+    #[error("{reason}")]
+    Exited { code: u8, reason: String },
+}
+
+impl StepError {
+    pub(crate) fn exit_code(&self) -> Option<u8> {
+        match self {
+            Self::Exited { code, .. } => Some(*code),
+            Self::NotInstalled(_) | Self::Run { .. } => None,
+        }
+    }
+}
+
 /// A running job step.
 pub(super) struct Step<'a> {
     pub paths: &'a TaskPaths,
@@ -28,62 +52,73 @@ pub(super) struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    pub fn begin(
+    pub(crate) fn begin(
         paths: &'a TaskPaths,
         order: OrderId,
         secrets: BTreeMap<String, String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self> {
         Ok(Self { paths, secrets, output: OutputFile::create(&paths.state, order)?.into() })
     }
 
-    /// Appends the reason to the output if `result` is a failure, and returns `result`.
-    pub fn end(&self, result: Result<(), Failure>) -> Result<(), Failure> {
-        result.inspect_err(|failure| self.note(&format!("failed: {}", failure.reason)))
-    }
-
     /// Appends a comment line to the output.
-    pub fn note(&self, line: &str) {
+    pub(crate) fn note(&self, line: &str) {
         self.output.borrow_mut().add(format!("# {line}\n").as_bytes());
     }
 
     /// Runs a program on the server, without a timeout.
-    pub async fn run(&self, name: &str, arguments: &[impl AsRef<str>]) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, name: &str, arguments: &[impl AsRef<str>]) -> Result<(), StepError> {
         let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
         let mut command = program::command(self.paths.root.program(name)?);
         self.execute(&format!("{name} {}", arguments.join(" ")), command.args(arguments), b"").await
     }
 
     /// Runs a [`program::command`]. `line` is the command line to show in the output.
-    pub async fn execute(&self, line: &str, command: &mut Command, input: &[u8]) -> Result<(), Failure> {
+    pub(crate) async fn execute(
+        &self,
+        line: &str,
+        command: &mut Command,
+        input: &[u8],
+    ) -> Result<(), StepError> {
         self.output.borrow_mut().add(format!("$ {line}\n").as_bytes());
         let name = line.split(' ').next().unwrap_or(line);
-        let failed = |error: RunError| format!("cannot run {name}: {error}");
-        let mut running = Running::start(command, input).map_err(failed)?;
-        let mut output = self.stream();
-        let mut errors = self.stream();
-        let status = {
-            let mut printing = std::pin::pin!(running.communicate(&mut output, &mut errors));
-            tokio::select! {
-                _ = &mut printing => running.wait().await,
-                status = running.wait() => {
-                    let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, printing).await;
-                    status
-                }
-            }
-        };
-        let output = output.last_lines();
-        let errors = errors.last_lines();
-        let status = status.map_err(failed)?;
+
+        let mut stdout = self.stream();
+        let mut stderr = self.stream();
+        let status = run_to_exit(command, input, &mut stdout, &mut stderr).await;
+
+        // Flush both streams whatever the result is, because they may hold back the end of the output.
+        let last_output = stdout.into_last_lines();
+        let last_errors = stderr.into_last_lines();
+
+        let status = status.map_err(|source| StepError::Run { program: name.to_owned(), source })?;
         if status.success() {
             return Ok(());
         }
-        let reason = errors.or(output).unwrap_or_else(|| format!("{name} failed with no output ({status})"));
-        Err(Failure { code: Some(exit_code(status)), reason })
+        let reason =
+            last_errors.or(last_output).unwrap_or_else(|| format!("{name} failed with no output ({status})"));
+        Err(StepError::Exited { code: exit_code(status), reason })
     }
 
     fn stream(&self) -> Stream<'_> {
         let redactor = Redactor::new(self.secrets.values());
         Stream { file: &self.output, redactor, tail: Output::new(Keep::Last(REASON_BYTES)) }
+    }
+}
+
+async fn run_to_exit(
+    command: &mut Command,
+    input: &[u8],
+    stdout: &mut Stream<'_>,
+    stderr: &mut Stream<'_>,
+) -> Result<ExitStatus, RunError> {
+    let mut running = Running::start(command, input)?;
+    let mut communication = std::pin::pin!(running.communicate(stdout, stderr));
+    tokio::select! {
+        _ = &mut communication => running.wait().await,
+        status = running.wait() => {
+            let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, communication).await;
+            status
+        }
     }
 }
 
@@ -102,7 +137,7 @@ impl Stream<'_> {
     }
 
     /// Flushes the stream and returns its last non-empty lines, joined into one.
-    fn last_lines(mut self) -> Option<String> {
+    fn into_last_lines(mut self) -> Option<String> {
         self.add(b"", true);
         let text = self.tail.text();
         let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
@@ -127,17 +162,11 @@ struct Redactor {
 
 impl Redactor {
     fn new<'a>(secrets: impl Iterator<Item = &'a String>) -> Self {
-        let spellings = |secret: &String| {
-            let quoted = serde_json::json!(secret).to_string();
-            let json = &quoted[1..quoted.len() - 1];
-            let unit = |unit| match u8::try_from(unit) {
-                Ok(byte @ ..0x7f) => char::from(byte).to_string(),
-                _ => format!("\\u{unit:04x}"),
-            };
-            [secret.clone(), json.to_owned(), json.encode_utf16().map(unit).collect()].map(String::into_bytes)
-        };
         Self {
-            secrets: secrets.filter(|secret| !secret.is_empty()).flat_map(spellings).collect(),
+            secrets: secrets
+                .filter(|secret| !secret.is_empty())
+                .flat_map(|secret| spellings(secret))
+                .collect(),
             held: Vec::new(),
         }
     }
@@ -147,15 +176,18 @@ impl Redactor {
         self.held.extend(part);
         let mut shown = Vec::new();
         let mut rest = &self.held[..];
+
         while let Some((first, after)) = rest.split_first() {
-            if !is_last
-                && self.secrets.iter().any(|secret| secret.len() > rest.len() && secret.starts_with(rest))
-            {
+            let may_become_secret =
+                self.secrets.iter().any(|secret| secret.len() > rest.len() && secret.starts_with(rest));
+            if may_become_secret && !is_last {
                 break;
             }
-            if let Some(length) =
-                self.secrets.iter().filter(|secret| rest.starts_with(secret)).map(Vec::len).max()
-            {
+
+            // One secret can be the start of another, so replace the longest match.
+            let longest_match =
+                self.secrets.iter().filter(|secret| rest.starts_with(secret)).map(Vec::len).max();
+            if let Some(length) = longest_match {
                 shown.extend(REDACTED);
                 rest = &rest[length..];
             } else {
@@ -163,9 +195,25 @@ impl Redactor {
                 rest = after;
             }
         }
+
         self.held = rest.to_vec();
         shown
     }
+}
+
+/// Returns the forms that [`Redactor::secrets`] describes.
+fn spellings(secret: &str) -> [Vec<u8>; 3] {
+    let quoted = serde_json::json!(secret).to_string();
+    let json = &quoted[1..quoted.len() - 1];
+
+    let mut ascii_json = String::new();
+    for unit in json.encode_utf16() {
+        match u8::try_from(unit) {
+            Ok(byte @ ..0x7f) => ascii_json.push(char::from(byte)),
+            _ => ascii_json += &format!("\\u{unit:04x}"),
+        }
+    }
+    [secret.into(), json.into(), ascii_json.into()]
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_ha_model::file_system::device::{Device, Survey};
 use tokio::sync::Semaphore;
 
@@ -15,7 +16,7 @@ const MAX_CONCURRENT_READS: usize = 16;
 const LCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Surveys this server. Devices are opened only if `signatures` is set.
-pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey, String> {
+pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey> {
     let in_pools = zfs::disks_in_pools(root).await?;
     let all = Devices::read(root)?.with_pools(&in_pools);
     let mut devices = all.listed();
@@ -23,6 +24,7 @@ pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey, Stri
         root.program("blkid")?;
         read_signatures(root, &mut devices).await?;
     }
+
     let (nids, version) =
         tokio::join!(lctl(root, &["list_nids"]), lctl(root, &["get_param", "-n", "version"]));
     // Before Lustre 2.8, the output is `lustre: 2.7.0` followed by more lines.
@@ -30,27 +32,31 @@ pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey, Stri
     Ok(Survey { devices, targets: all.targets(), nids, version })
 }
 
-async fn read_signatures(root: &Root, devices: &mut [Device]) -> Result<(), String> {
+async fn read_signatures(root: &Root, devices: &mut [Device]) -> Result {
     let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_READS));
-    let begin = |device: &Device| {
+    let mut readings = Vec::new();
+    for device in &*devices {
         let root = root.clone();
         let path = device.path.clone();
         let permits = Arc::clone(&permits);
-        tokio::spawn(async move {
+        readings.push(tokio::spawn(async move {
             let _permit = permits.acquire().await;
             signature::describe(&root, &path).await
-        })
-    };
-    let readings: Vec<_> = devices.iter().map(begin).collect();
+        }));
+    }
+
     for (device, reading) in devices.iter_mut().zip(readings) {
-        device.signature = reading.await.map_err(|error| error.to_string())?;
+        device.signature = reading.await?;
     }
     Ok(())
 }
 
 /// Returns the output lines of `lctl`, or no lines if Lustre is not installed or not loaded.
 async fn lctl(root: &Root, arguments: &[&str]) -> Vec<String> {
-    let printed =
-        capture(root, "lctl", arguments, LCTL_TIMEOUT).await.ok().filter(|printed| printed.code == 0);
-    printed.iter().flat_map(|printed| printed.output.lines()).map(|line| line.trim().to_owned()).collect()
+    match capture(root, "lctl", arguments, LCTL_TIMEOUT).await {
+        Ok(printed) if printed.code == 0 => {
+            printed.output.lines().map(|line| line.trim().to_owned()).collect()
+        }
+        _ => Vec::new(),
+    }
 }

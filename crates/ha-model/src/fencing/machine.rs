@@ -11,7 +11,7 @@
 pub fn same_machine(one: &str, other: &str) -> Option<bool> {
     let one = bytes(one)?;
     let other = bytes(other)?;
-    let reversed = |uuid: [u8; 16]| u128::from_be_bytes(uuid).to_le_bytes();
+
     Some([one, swapped(one), reversed(one), swapped(reversed(one)), reversed(swapped(one))].contains(&other))
 }
 
@@ -20,6 +20,10 @@ pub fn guid_of_ipmitool(output: &str) -> Option<String> {
     let line = output.lines().find_map(|line| line.trim_start().strip_prefix("System GUID"))?;
     let guid = line.trim_start().strip_prefix(':')?.trim().to_ascii_lowercase();
     bytes(&guid).map(|_| guid)
+}
+
+fn reversed(uuid: [u8; 16]) -> [u8; 16] {
+    u128::from_be_bytes(uuid).to_le_bytes()
 }
 
 /// Reverses the byte order of the first three fields.
@@ -32,7 +36,10 @@ fn bytes(text: &str) -> Option<[u8; 16]> {
     let digits = text.trim().trim_start_matches('{').trim_end_matches('}').replace('-', "");
     let is_hex = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     let uuid = u128::from_str_radix(&digits, 16).ok()?;
-    (is_hex && uuid != 0 && uuid != u128::MAX).then_some(uuid.to_be_bytes())
+    if !is_hex || uuid == 0 || uuid == u128::MAX {
+        return None;
+    }
+    Some(uuid.to_be_bytes())
 }
 
 #[cfg(test)]

@@ -57,6 +57,7 @@ impl Metadata {
         if text.len() > MAX_METADATA_BYTES {
             return Err(format!("the metadata is larger than {MAX_METADATA_BYTES} bytes"));
         }
+
         let options =
             ParsingOptions { allow_dtd: false, nodes_limit: MAX_XML_NODES, ..ParsingOptions::default() };
         let document =
@@ -65,31 +66,12 @@ impl Metadata {
         if root.tag_name().name() != "resource-agent" {
             return Err(format!("the root element is {:?}, not resource-agent", root.tag_name().name()));
         }
-        let attribute = |node: Node<'_, '_>, name| node.attribute(name).unwrap_or_default().to_owned();
-        let below = |list: &'static str, element: &'static str| {
-            let lists = root.children().filter(move |node| node.has_tag_name(list));
-            lists.flat_map(|node| node.children()).filter(move |node| node.has_tag_name(element))
-        };
-        let parameters = below("parameters", "parameter").map(|node| {
-            let content = node.children().find(|child| child.has_tag_name("content"));
-            let parameter = KnownParameter {
-                required: is_set(node, "required"),
-                default: content.and_then(|content| content.attribute("default")).map(str::to_owned),
-                kind: content.map(|content| attribute(content, "type")).unwrap_or_default(),
-                deprecated: is_set(node, "deprecated"),
-            };
-            (attribute(node, "name").replace('-', "_"), parameter)
-        });
-        let actions = below("actions", "action").map(|node| {
-            let action =
-                KnownAction { automatic: is_set(node, "automatic"), on_target: is_set(node, "on_target") };
-            (attribute(node, "name"), action)
-        });
+
         Ok(Self {
             name: attribute(root, "name"),
             about: attribute(root, "shortdesc"),
-            parameters: parameters.collect(),
-            actions: actions.collect(),
+            parameters: list_items(root, "parameters", "parameter").map(parse_parameter).collect(),
+            actions: list_items(root, "actions", "action").map(parse_action).collect(),
         })
     }
 
@@ -111,6 +93,37 @@ impl Metadata {
             _ => Unfencing::NotNeeded,
         }
     }
+}
+
+/// Returns the `item` elements in the `list` elements below `root`.
+fn list_items<'a, 'input>(
+    root: Node<'a, 'input>,
+    list: &'static str,
+    item: &'static str,
+) -> impl Iterator<Item = Node<'a, 'input>> {
+    let lists = root.children().filter(move |node| node.has_tag_name(list));
+    lists.flat_map(|node| node.children()).filter(move |node| node.has_tag_name(item))
+}
+
+fn parse_parameter(node: Node<'_, '_>) -> (String, KnownParameter) {
+    let content = node.children().find(|child| child.has_tag_name("content"));
+    let parameter = KnownParameter {
+        required: is_set(node, "required"),
+        default: content.and_then(|content| content.attribute("default")).map(str::to_owned),
+        kind: content.map(|content| attribute(content, "type")).unwrap_or_default(),
+        deprecated: is_set(node, "deprecated"),
+    };
+    (attribute(node, "name").replace('-', "_"), parameter)
+}
+
+fn parse_action(node: Node<'_, '_>) -> (String, KnownAction) {
+    let action = KnownAction { automatic: is_set(node, "automatic"), on_target: is_set(node, "on_target") };
+    (attribute(node, "name"), action)
+}
+
+/// Returns an empty string if the attribute is missing.
+fn attribute(node: Node<'_, '_>, name: &str) -> String {
+    node.attribute(name).unwrap_or_default().to_owned()
 }
 
 fn is_set(node: Node<'_, '_>, attribute: &str) -> bool {

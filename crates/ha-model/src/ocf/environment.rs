@@ -6,7 +6,7 @@ use crate::ids::HostId;
 use crate::protocol::{Action, Operation, ResourceSpec};
 
 pub(crate) const MAX_PARAMETERS: usize = 256;
-const MAX_VALUE: usize = 64 * 1024;
+const MAX_VALUE_BYTES: usize = 64 * 1024;
 
 /// Returns the command-line argument for an action.
 pub fn argument(action: Action) -> &'static str {
@@ -32,32 +32,50 @@ pub(crate) fn is_parameter(name: &str) -> bool {
 
 /// Returns whether `value` can be passed in an environment variable.
 pub(crate) fn is_value(value: &str) -> bool {
-    value.len() <= MAX_VALUE && !value.contains('\0')
+    value.len() <= MAX_VALUE_BYTES && !value.contains('\0')
+}
+
+/// The reason why a resource cannot be passed to a resource agent.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidResource {
+    #[error("{0:?} is not a valid resource agent name: expected provider/type")]
+    Kind(String),
+    #[error("the resource has too many parameters ({0})")]
+    TooManyParameters(usize),
+    #[error("invalid parameter name {0:?}")]
+    ParameterName(String),
+    #[error("the value of parameter {0} is too long or contains a null byte")]
+    ParameterValue(String),
 }
 
 /// Returns the path of a resource agent under `resource.d` of the OCF root.
 ///
 /// # Errors
 /// Fails if the kind is not `provider/type`, or if a parameter cannot be passed in the environment.
-pub fn script(root: &Path, resource: &ResourceSpec) -> Result<PathBuf, String> {
-    let kind = &resource.kind;
-    let invalid = || format!("{kind:?} is not a valid resource agent name: expected provider/type");
-    let (provider, name) = kind.split_once('/').ok_or_else(invalid)?;
-    if !is_file_name(provider) || !is_file_name(name) {
-        return Err(invalid());
-    }
+pub fn resource_agent_path(root: &Path, resource: &ResourceSpec) -> Result<PathBuf, InvalidResource> {
+    // Both parts become path components, so neither may lead out of `resource.d`.
+    let (provider, name) = match resource.kind.split_once('/') {
+        Some((provider, name)) if is_file_name(provider) && is_file_name(name) => (provider, name),
+        _ => return Err(InvalidResource::Kind(resource.kind.clone())),
+    };
+
     if resource.parameters.len() > MAX_PARAMETERS {
-        return Err(format!("the resource has too many parameters ({})", resource.parameters.len()));
+        return Err(InvalidResource::TooManyParameters(resource.parameters.len()));
     }
     for (name, value) in &resource.parameters {
         if !is_parameter(name) {
-            return Err(format!("invalid parameter name {name:?}"));
+            return Err(InvalidResource::ParameterName(name.clone()));
         }
         if !is_value(value) {
-            return Err(format!("the value of parameter {name} is too long or contains a null byte"));
+            return Err(InvalidResource::ParameterValue(name.clone()));
         }
     }
     Ok(root.join("resource.d").join(provider).join(name))
+}
+
+/// The released form of [`resource_agent_path`], with the error as text.
+pub fn script(root: &Path, resource: &ResourceSpec) -> Result<PathBuf, String> {
+    resource_agent_path(root, resource).map_err(|error| error.to_string())
 }
 
 /// Returns the OCF environment variables of an operation. They do not include `PATH` and other general
@@ -75,6 +93,7 @@ pub fn variables(
         // A probe is a monitor with no interval.
         _ => (0, 0),
     };
+
     let mut variables: Vec<(String, String)> = vec![
         ("OCF_ROOT".into(), root.display().to_string()),
         ("OCF_RA_VERSION_MAJOR".into(), "1".into()),
@@ -89,16 +108,18 @@ pub fn variables(
         ("OCF_RESKEY_CRM_meta_name".into(), argument(operation.action).into()),
         ("OCF_RESKEY_crm_feature_set".into(), "3.15.1".into()),
     ];
-    let mut depth = depth.to_string();
+
+    // `OCF_CHECK_LEVEL` has no prefix. A parameter of that name overrides the monitor's depth.
+    let mut check_level = depth.to_string();
     for (name, value) in &resource.parameters {
         if name == "OCF_CHECK_LEVEL" {
-            depth.clone_from(value);
+            check_level.clone_from(value);
         } else {
             variables.push((format!("OCF_RESKEY_{name}"), value.clone()));
         }
     }
     if matches!(operation.action, Action::Monitor { .. }) {
-        variables.push(("OCF_CHECK_LEVEL".into(), depth));
+        variables.push(("OCF_CHECK_LEVEL".into(), check_level));
     }
     variables
 }
@@ -107,11 +128,13 @@ pub fn variables(
 /// last `ocf-exit-reason:` line, followed by the last lines of output, which often have details from the
 /// programs that the agent ran.
 pub fn exit_reason(standard_error: &str) -> String {
-    const MAX_REASON: usize = 500;
+    const MAX_REASON_CHARS: usize = 500;
     const MAX_LINES: usize = 5;
     const PREFIX: &str = "ocf-exit-reason:";
+
     let lines: Vec<&str> = standard_error.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let reason = lines.iter().rev().find_map(|line| line.strip_prefix(PREFIX));
+
     let mut parts: Vec<&str> = reason.into_iter().collect();
     for line in lines.get(lines.len().saturating_sub(MAX_LINES)..).unwrap_or_default() {
         let line = line.strip_prefix(PREFIX).unwrap_or(line);
@@ -119,7 +142,7 @@ pub fn exit_reason(standard_error: &str) -> String {
             parts.push(line);
         }
     }
-    parts.join(" | ").chars().filter(|c| !c.is_control()).take(MAX_REASON).collect()
+    parts.join(" | ").chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect()
 }
 
 #[cfg(test)]
@@ -133,7 +156,10 @@ mod tests {
     #[test]
     fn paths_outside_the_ocf_root_are_rejected() {
         let root = Path::new("/usr/lib/ocf");
-        assert_eq!(script(root, &spec("lustre/Lustre")), Ok("/usr/lib/ocf/resource.d/lustre/Lustre".into()));
+        assert_eq!(
+            resource_agent_path(root, &spec("lustre/Lustre")),
+            Ok("/usr/lib/ocf/resource.d/lustre/Lustre".into())
+        );
         for kind in [
             "",
             "x",
@@ -148,12 +174,12 @@ mod tests {
             "a\0/b",
             ".ocf/x",
         ] {
-            assert!(script(root, &spec(kind)).is_err(), "{kind:?}");
+            assert!(resource_agent_path(root, &spec(kind)).is_err(), "{kind:?}");
         }
         for parameter in ["", "a b", "LD=", "a\n", "\u{e4}"] {
             let mut resource = spec("a/b");
             resource.parameters.insert(parameter.to_owned(), "x".to_owned());
-            assert!(script(root, &resource).is_err(), "{parameter:?}");
+            assert!(resource_agent_path(root, &resource).is_err(), "{parameter:?}");
         }
     }
 
@@ -165,8 +191,10 @@ mod tests {
             ("ocf-exit-reason:first\nocf-exit-reason:no pool\nnoise\n", "no pool | first | noise"),
             ("1\n2\n3\n4\n4\n5\n6\n", "3 | 4 | 5 | 6"),
             (
-                "mount.lustre: mount /dev/sdb at /mnt/ost0 failed: Not a directory\nmount failed\nError: 20\n",
-                "mount.lustre: mount /dev/sdb at /mnt/ost0 failed: Not a directory | mount failed | Error: 20",
+                "mount.lustre: mount /dev/sdb at /mnt/ost0 failed: Not a directory\n\
+                 mount failed\nError: 20\n",
+                "mount.lustre: mount /dev/sdb at /mnt/ost0 failed: Not a directory | \
+                 mount failed | Error: 20",
             ),
             ("\u{1b}[31mred\n", "[31mred"),
         ] {

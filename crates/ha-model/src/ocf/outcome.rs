@@ -53,8 +53,8 @@ pub enum Monitored {
 }
 
 impl Outcome {
-    /// The outcome of a start that the multi-mount protection of its disk has refused. No process can exit with
-    /// this code, and managers of earlier versions treat it as an ordinary failure.
+    /// The outcome of a start that the multi-mount protection of its disk has refused. No process can exit
+    /// with this code, and managers of earlier versions treat it as an ordinary failure.
     pub const DISK_IN_USE: Self = Self::Exited(256);
 
     /// Formats the outcome followed by the resource agent's `reason`. `NotRun` already contains its reason.
@@ -98,30 +98,37 @@ impl Outcome {
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = match self {
-            &Outcome::DISK_IN_USE => return f.write_str("refused by the disk"),
-            Outcome::Exited(code) => match code {
-                0 => "success",
-                1 => "failed",
-                2 => "invalid parameters on this host",
-                3 => "action not supported",
-                4 => "insufficient privileges",
-                5 => "not installed",
-                6 => "invalid configuration",
-                7 => "not running",
-                8 => "running (promoted)",
-                9 => "failed (promoted)",
-                190 => "degraded",
-                191 => "degraded (promoted)",
-                _ => return write!(f, "exit code {code}"),
+        match self {
+            &Outcome::DISK_IN_USE => f.write_str("refused by the disk"),
+            Outcome::Exited(code) => match meaning_of_exit_code(*code) {
+                Some(meaning) => write!(f, "{meaning} ({code})"),
+                None => write!(f, "exit code {code}"),
             },
-            Outcome::Signaled(signal) => return write!(f, "killed by signal {signal}"),
-            Outcome::TimedOut => "timed out",
-            Outcome::NotRun(why) => return write!(f, "could not be run: {why}"),
-            Outcome::Lost => "result unknown (the agent was restarted during the operation)",
-        };
-        if let Outcome::Exited(code) = self { write!(f, "{name} ({code})") } else { f.write_str(name) }
+            Outcome::Signaled(signal) => write!(f, "killed by signal {signal}"),
+            Outcome::TimedOut => f.write_str("timed out"),
+            Outcome::NotRun(why) => write!(f, "could not be run: {why}"),
+            Outcome::Lost => f.write_str("result unknown (the agent was restarted during the operation)"),
+        }
     }
+}
+
+/// Describes the exit codes of the OCF RA API 1.1.
+fn meaning_of_exit_code(code: i32) -> Option<&'static str> {
+    Some(match code {
+        0 => "success",
+        1 => "failed",
+        2 => "invalid parameters on this host",
+        3 => "action not supported",
+        4 => "insufficient privileges",
+        5 => "not installed",
+        6 => "invalid configuration",
+        7 => "not running",
+        8 => "running (promoted)",
+        9 => "failed (promoted)",
+        190 => "degraded",
+        191 => "degraded (promoted)",
+        _ => return None,
+    })
 }
 
 #[cfg(test)]

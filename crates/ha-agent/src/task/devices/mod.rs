@@ -12,11 +12,29 @@ use coordinatool_ha_model::file_system::device::{Device, DeviceName, MountedTarg
 use coordinatool_system::block::{SECTOR, entries, text};
 
 use crate::mounts::{Mount, unescape};
-use crate::root::Root;
+use crate::root::{MountTableError, Root};
 
+const SYS_BLOCK: &str = "/sys/block";
 const BY_ID: &str = "/dev/disk/by-id";
 /// Prefixes of the `by-id` links that contain a world wide id. These links are preferred.
 const WWID_LINK_PREFIXES: [&str; 3] = ["wwn-", "nvme-eui.", "md-uuid-"];
+
+/// The device at a path is not the one that a job step names.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WrongDevice {
+    #[error("{path} has the serial {found}, not {expected}")]
+    OtherSerial { path: String, found: String, expected: String },
+    #[error("{path} has no serial, but the serial {expected} is expected")]
+    NoSerial { path: String, expected: String },
+    #[error("there is no block device {path}")]
+    Missing { path: String },
+    /// One of the other errors, on a host that has the expected device under another path.
+    #[error("{source}; on this host, the device with the serial {expected} is {actual_path}")]
+    Elsewhere { source: Box<WrongDevice>, expected: String, actual_path: String },
+}
+
+/// The names in [`BY_ID`] of each device number.
+type LinksByDevice = HashMap<String, Vec<String>>;
 
 /// A disk, a partition or a mapped device.
 #[derive(Debug)]
@@ -44,28 +62,27 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// Reads a device from its sysfs `directory`. `links` maps device numbers to their names in [`BY_ID`].
-    fn read(root: &Root, directory: &Path, links: &HashMap<String, Vec<String>>) -> Option<Self> {
+    /// Reads a device from its sysfs `directory`. Returns `None` if it is hidden or has no size.
+    fn read(root: &Root, directory: &Path, links: &LinksByDevice) -> Option<Self> {
+        // Native NVMe multipath hides the devices of its paths.
+        if text(directory, "hidden").as_deref() == Some("1") {
+            return None;
+        }
         let name = directory.file_name()?.to_str()?.to_owned();
-        // Skip the hidden path devices of native NVMe multipath.
-        let number = text(directory, "dev").filter(|_| text(directory, "hidden").as_deref() != Some("1"))?;
+        let number = text(directory, "dev")?;
         let sectors: u64 = text(directory, "size")?.parse().ok().filter(|sectors| *sectors > 0)?;
+
+        // sysfs writes a `/` in a device's name as `!`.
         let file = format!("/dev/{}", name.replace('!', "/"));
         let node = root.device_number(Path::new(&file));
         let links = node.as_ref().and_then(|node| links.get(node)).map_or(&[][..], Vec::as_slice);
-        let link =
-            links.iter().min_by_key(|link| !WWID_LINK_PREFIXES.iter().any(|kind| link.starts_with(kind)));
-        // `mount.lustre` uses the `/dev/mapper` name of a mapped device, and `lustre/Lustre` compares names
-        // as text.
-        let mapped = text(directory, "dm/name").map(|name| format!("/dev/mapper/{name}"));
+
         let uuid = text(directory, "dm/uuid").unwrap_or_default();
-        let model: Vec<_> =
-            ["device/vendor", "device/model"].iter().filter_map(|file| text(directory, file)).collect();
         Some(Self {
-            path: mapped.or_else(|| Some(format!("{BY_ID}/{}", link?))).unwrap_or(file),
+            path: stable_path(directory, links).unwrap_or(file),
             serial: serial::of(directory, links),
             size: sectors.saturating_mul(SECTOR),
-            model: directory.join("device/model").exists().then(|| model.join(" ")),
+            model: model(directory),
             is_read_only: text(directory, "ro").as_deref() == Some("1"),
             is_multipath: uuid.starts_with("mpath-"),
             is_private: is_private(&uuid),
@@ -78,9 +95,45 @@ impl Block {
         })
     }
 
+    /// Reads the partition with this `number` of the device with the kernel name `disk`.
+    fn read_partition(
+        root: &Root,
+        directory: &Path,
+        links: &LinksByDevice,
+        disk: &str,
+        number: &str,
+    ) -> Option<Self> {
+        let whole = Self::read(root, &root.path(SYS_BLOCK).join(disk), links);
+        let serial = whole.and_then(|whole| whole.serial).map(|serial| format!("{serial}-part{number}"));
+        Some(Self { serial, disk: Some(disk.to_owned()), ..Self::read(root, directory, links)? })
+    }
+
     fn is_same(&self, other: &Self) -> bool {
         self.name == other.name || (self.serial.is_some() && self.serial == other.serial)
     }
+}
+
+/// Returns a path that is likely to be the same after a reboot and on other servers, if the device has one.
+fn stable_path(directory: &Path, links: &[String]) -> Option<String> {
+    // `mount.lustre` uses the `/dev/mapper` name of a mapped device, and `lustre/Lustre` compares names as
+    // text.
+    if let Some(name) = text(directory, "dm/name") {
+        return Some(format!("/dev/mapper/{name}"));
+    }
+
+    let with_wwid =
+        links.iter().find(|link| WWID_LINK_PREFIXES.iter().any(|prefix| link.starts_with(prefix)));
+    Some(format!("{BY_ID}/{}", with_wwid.or(links.first())?))
+}
+
+/// Returns the vendor and the model of a disk.
+fn model(directory: &Path) -> Option<String> {
+    if !directory.join("device/model").exists() {
+        return None;
+    }
+    let parts: Vec<_> =
+        ["device/vendor", "device/model"].iter().filter_map(|file| text(directory, file)).collect();
+    Some(parts.join(" "))
 }
 
 /// Returns whether a mapped device with this UUID is internal to LVM or Stratis, such as a thin pool. Such a
@@ -97,40 +150,45 @@ pub(super) struct Devices<'a> {
     blocks: Vec<Block>,
     /// Each mount, with the index of its device in `blocks`.
     mounts: Vec<(Mount, Option<usize>)>,
-    /// Uses that are neither a mount nor a holder (swap, loop devices, ZFS pools), with the index of the device in
-    /// `blocks`.
+    /// Uses that are neither a mount nor a holder (swap, loop devices, ZFS pools), with the index of the
+    /// device in `blocks`.
     other_uses: Vec<(usize, String)>,
 }
 
 impl<'a> Devices<'a> {
     /// Takes the snapshot. Fails if the mount table cannot be read.
-    pub fn read(root: &'a Root) -> Result<Self, String> {
-        let mountinfo =
-            root.mountinfo().map_err(|error| format!("cannot read /proc/self/mountinfo: {error}"))?;
-        let mut all = Self { root, blocks: blocks(root), mounts: Vec::new(), other_uses: Vec::new() };
-        // Resolve only paths in /dev. Any other path may be on a hung network file system.
-        let index = |all: &Self, file: &str| file.starts_with("/dev/").then(|| all.index_of(file)).flatten();
+    pub(crate) fn read(root: &'a Root) -> Result<Self, MountTableError> {
+        let mountinfo = root.mountinfo()?;
+        let mut devices = Self { root, blocks: blocks(root), mounts: Vec::new(), other_uses: Vec::new() };
+
+        // A mounted Lustre target has an anonymous device number, so its source is resolved instead.
         for mount in mountinfo.lines().filter_map(Mount::parse) {
-            let by_number = all.blocks.iter().position(|block| block.number == mount.device);
-            let index = by_number.or_else(|| index(&all, &mount.source));
-            all.mounts.push((mount, index));
+            let by_number = devices.blocks.iter().position(|block| block.number == mount.device);
+            let index = by_number.or_else(|| devices.index_of_dev_path(&mount.source));
+            devices.mounts.push((mount, index));
         }
+
         let swaps = fs::read_to_string(root.path("/proc/swaps")).unwrap_or_default();
-        let swaps = swaps.lines().filter_map(|line| line.split_whitespace().next());
-        let swaps =
-            swaps.filter_map(|file| Some((index(&all, &unescape(file))?, "it is swap space".to_owned())));
-        let loops = all.blocks.iter().filter_map(|block| {
-            Some((index(&all, block.backing_file.as_ref()?)?, format!("held by {}", block.name)))
-        });
-        all.other_uses = swaps.chain(loops).collect();
-        Ok(all)
+        for file in swaps.lines().filter_map(|line| line.split_whitespace().next()) {
+            if let Some(index) = devices.index_of_dev_path(&unescape(file)) {
+                devices.other_uses.push((index, "it is swap space".to_owned()));
+            }
+        }
+
+        // A loop device is not listed as a holder of the device that backs it.
+        for block in &devices.blocks {
+            if let Some(index) = block.backing_file.as_ref().and_then(|file| devices.index_of_dev_path(file))
+            {
+                devices.other_uses.push((index, format!("held by {}", block.name)));
+            }
+        }
+        Ok(devices)
     }
 
     /// Adds the disks of imported ZFS pools, given as pairs of a pool and a path.
-    pub fn with_pools(mut self, disks: &[(String, String)]) -> Self {
-        // Resolve only paths in /dev. A pool may also use a file on a hung network file system.
-        for (pool, path) in disks.iter().filter(|(_, path)| path.starts_with("/dev/")) {
-            if let Some(index) = self.index_of(path) {
+    pub(crate) fn with_pools(mut self, disks: &[(String, String)]) -> Self {
+        for (pool, path) in disks {
+            if let Some(index) = self.index_of_dev_path(path) {
                 self.other_uses.push((index, format!("it belongs to the imported pool {pool}")));
             }
         }
@@ -138,90 +196,122 @@ impl<'a> Devices<'a> {
     }
 
     /// Returns the partitions that the kernel has for a disk.
-    pub fn partitions_of(&self, disk: &Block) -> Vec<&Block> {
+    pub(crate) fn partitions_of(&self, disk: &Block) -> Vec<&Block> {
         self.blocks.iter().filter(|block| block.disk.as_ref() == Some(&disk.name)).collect()
     }
 
     /// Returns all devices except the individual paths of multipath devices and the partitions of those
     /// paths.
-    pub fn listed(&self) -> Vec<Device> {
-        let listed = self.blocks.iter().filter(|block| self.multipath_above(block).is_none());
-        let device = |block: &Block| Device {
-            serial: block.serial.clone(),
-            path: block.path.clone(),
-            size: block.size,
-            model: block.model.clone(),
-            in_use: self.in_use(block),
-            signature: None,
-        };
-        listed.map(device).collect()
+    pub(crate) fn listed(&self) -> Vec<Device> {
+        self.without_multipath_paths()
+            .map(|block| Device {
+                serial: block.serial.clone(),
+                path: block.path.clone(),
+                size: block.size,
+                model: block.model.clone(),
+                in_use: self.in_use(block),
+                signature: None,
+            })
+            .collect()
+    }
+
+    fn without_multipath_paths(&self) -> impl Iterator<Item = &Block> {
+        self.blocks.iter().filter(|block| self.multipath_above(block).is_none())
     }
 
     /// Returns the mounted Lustre targets.
-    pub fn targets(&self) -> Vec<MountedTarget> {
-        let target = |(mount, index): &(Mount, Option<usize>)| {
-            let mut target = mount.target()?;
-            if let Some(block) = index.map(|index| &self.blocks[index]) {
-                (target.device, target.serial) = (block.path.clone(), block.serial.clone());
+    pub(crate) fn targets(&self) -> Vec<MountedTarget> {
+        let mut targets = Vec::new();
+        for (mount, index) in &self.mounts {
+            let Some(mut target) = mount.target() else { continue };
+            if let Some(index) = *index {
+                target.device.clone_from(&self.blocks[index].path);
+                target.serial.clone_from(&self.blocks[index].serial);
             }
-            Some(target)
-        };
-        self.mounts.iter().filter_map(target).collect()
+            targets.push(target);
+        }
+        targets
     }
 
     /// Returns the device at `path`. Fails unless it has the expected `serial`.
-    pub fn find(&self, DeviceName { serial, path }: &DeviceName) -> Result<&Block, String> {
-        let found = self.index_of(path).map(|index| &self.blocks[index]);
-        let mismatch = match found.map(|block| (block, &block.serial)) {
-            Some((block, Some(own))) if own == serial => return Ok(block),
-            Some((_, Some(own))) => format!("{path} has the serial {own}, not {serial}"),
-            Some((_, None)) => format!("{path} has no serial, but the serial {serial} is expected"),
-            None => format!("there is no block device {path}"),
-        };
-        let mut listed = self.blocks.iter().filter(|block| self.multipath_above(block).is_none());
-        Err(match listed.find(|block| block.serial.as_ref() == Some(serial)) {
-            Some(block) => {
-                format!("{mismatch}; on this host, the device with the serial {serial} is {}", block.path)
+    pub(crate) fn find(&self, name: &DeviceName) -> Result<&Block, WrongDevice> {
+        let path = name.path.clone();
+        let expected = name.serial.clone();
+        let error = match self.index_of(&path).map(|index| &self.blocks[index]) {
+            Some(block) if block.serial.as_ref() == Some(&expected) => return Ok(block),
+            Some(Block { serial: Some(found), .. }) => {
+                WrongDevice::OtherSerial { path, found: found.clone(), expected }
             }
-            None => mismatch,
-        })
+            Some(_) => WrongDevice::NoSerial { path, expected },
+            None => WrongDevice::Missing { path },
+        };
+
+        match self.without_multipath_paths().find(|block| block.serial.as_ref() == Some(&name.serial)) {
+            Some(block) => Err(WrongDevice::Elsewhere {
+                source: Box::new(error),
+                expected: name.serial.clone(),
+                actual_path: block.path.clone(),
+            }),
+            None => Err(error),
+        }
     }
 
     /// Describes how a device is in use, under any of its names. Returns `None` if it is unused.
-    pub fn in_use(&self, block: &Block) -> Option<String> {
-        let partitions = || {
-            let mut disks = self.blocks.iter().filter_map(|other| self.named(other.disk.as_ref()?));
-            disks.any(|disk| disk.is_same(block)).then(|| "it has partitions".to_owned())
-        };
-        let of_disk =
-            || Some(format!("its disk is in use ({})", self.use_of(self.named(block.disk.as_ref()?)?)?));
-        let path =
-            || Some(format!("it belongs to the multipath device {}", self.multipath_above(block)?.path));
-        let private = || block.is_private.then(|| "it is an internal volume of LVM or Stratis".to_owned());
-        self.use_of(block).or_else(partitions).or_else(of_disk).or_else(path).or_else(private)
+    pub(crate) fn in_use(&self, block: &Block) -> Option<String> {
+        if let Some(how) = self.use_of(block) {
+            return Some(how);
+        }
+
+        // Writing to a disk destroys its partitions, and writing to a partition damages its disk.
+        let mut partitioned_disks = self.blocks.iter().filter_map(|other| self.disk_of(other));
+        if partitioned_disks.any(|disk| disk.is_same(block)) {
+            return Some("it has partitions".to_owned());
+        }
+        if let Some(how) = self.disk_of(block).and_then(|disk| self.use_of(disk)) {
+            return Some(format!("its disk is in use ({how})"));
+        }
+
+        if let Some(multipath) = self.multipath_above(block) {
+            return Some(format!("it belongs to the multipath device {}", multipath.path));
+        }
+        if block.is_private {
+            return Some("it is an internal volume of LVM or Stratis".to_owned());
+        }
+        None
+    }
+
+    /// Returns the disk of a partition.
+    fn disk_of(&self, block: &Block) -> Option<&Block> {
+        self.named(block.disk.as_ref()?)
     }
 
     /// Returns whether the device is mounted on `point`, under any of its names.
-    pub fn is_mounted_on(&self, block: &Block, point: &str) -> bool {
-        let real = |point| self.root.path(point).canonicalize().ok();
+    pub(crate) fn is_mounted_on(&self, block: &Block, point: &str) -> bool {
+        // The mount table has the mount point without symbolic links.
         self.mounts_of(block).any(|mount| {
-            Path::new(&mount.point) == Path::new(point) || real(point) == Some(self.root.path(&mount.point))
+            Path::new(&mount.point) == Path::new(point)
+                || self.root.path(point).canonicalize().is_ok_and(|real| real == self.root.path(&mount.point))
         })
     }
 
     /// Describes a use of the whole device, ignoring its multipath device and its partitions.
     fn use_of(&self, block: &Block) -> Option<String> {
-        let mounted = self.mounts_of(block).next().map(|mount| format!("mounted on {}", mount.point));
-        let other = || self.other_uses.iter().find(|(index, _)| self.blocks[*index].is_same(block));
-        let held = || {
-            let mut holders =
-                self.blocks.iter().filter(|one| one.is_same(block)).flat_map(|one| &one.holders);
-            holders.find_map(|name| match self.named(name) {
-                Some(holder) if holder.is_multipath || holder.disk.is_some() => None,
-                holder => Some(format!("held by {}", holder.map_or(name, |holder| &holder.path))),
-            })
-        };
-        mounted.or_else(|| other().map(|(_, how)| how.clone())).or_else(held)
+        if let Some(mount) = self.mounts_of(block).next() {
+            return Some(format!("mounted on {}", mount.point));
+        }
+        if let Some((_, how)) = self.other_uses.iter().find(|(index, _)| self.blocks[*index].is_same(block)) {
+            return Some(how.clone());
+        }
+
+        let same_devices = self.blocks.iter().filter(|other| other.is_same(block));
+        for name in same_devices.flat_map(|other| &other.holders) {
+            match self.named(name) {
+                Some(holder) if holder.is_multipath || holder.disk.is_some() => {}
+                Some(holder) => return Some(format!("held by {}", holder.path)),
+                None => return Some(format!("held by {name}")),
+            }
+        }
+        None
     }
 
     fn mounts_of(&self, block: &Block) -> impl Iterator<Item = &Mount> {
@@ -231,13 +321,19 @@ impl<'a> Devices<'a> {
 
     /// Returns the multipath device of which this device, or this partition's disk, is a path.
     fn multipath_above(&self, block: &Block) -> Option<&Block> {
-        let disk = block.disk.as_ref().and_then(|disk| self.named(disk)).unwrap_or(block);
+        let disk = self.disk_of(block).unwrap_or(block);
         disk.holders.iter().filter_map(|name| self.named(name)).find(|holder| holder.is_multipath)
     }
 
     fn named(&self, name: &str) -> Option<&Block> {
         let index = self.blocks.binary_search_by(|block| block.name.as_str().cmp(name)).ok()?;
         Some(&self.blocks[index])
+    }
+
+    /// Like [`Self::index_of`], but ignores a path outside `/dev`, which may be on a hung network file
+    /// system.
+    fn index_of_dev_path(&self, path: &str) -> Option<usize> {
+        if path.starts_with("/dev/") { self.index_of(path) } else { None }
     }
 
     fn index_of(&self, path: &str) -> Option<usize> {
@@ -248,34 +344,42 @@ impl<'a> Devices<'a> {
 
 /// Reads all block devices, sorted by name.
 fn blocks(root: &Root) -> Vec<Block> {
-    let mut links: HashMap<String, Vec<String>> = HashMap::new();
+    let links = links_by_device(root);
+    let sys_block = root.path(SYS_BLOCK);
+    let mut blocks = Vec::new();
+
+    for name in entries(&sys_block) {
+        // kpartx creates the partitions of a mapped device. Their UUID is the parent's UUID with a prefix
+        // such as `part1-`.
+        let directory = sys_block.join(&name);
+        let uuid = text(&directory, "dm/uuid").unwrap_or_default();
+        if let Some((number, _)) = uuid.strip_prefix("part").and_then(|rest| rest.split_once('-'))
+            && let [disk] = &entries(&directory.join("slaves"))[..]
+        {
+            blocks.extend(Block::read_partition(root, &directory, &links, disk, number));
+        } else {
+            blocks.extend(Block::read(root, &directory, &links));
+        }
+
+        // The kernel's own partitions are subdirectories of their disk.
+        for entry in entries(&directory).iter().filter(|entry| entry.starts_with(&name)) {
+            let subdirectory = directory.join(entry);
+            if let Some(number) = text(&subdirectory, "partition") {
+                blocks.extend(Block::read_partition(root, &subdirectory, &links, &name, &number));
+            }
+        }
+    }
+
+    blocks.sort_by(|a, b| a.name.cmp(&b.name));
+    blocks
+}
+
+fn links_by_device(root: &Root) -> LinksByDevice {
+    let mut links = LinksByDevice::new();
     for link in entries(&root.path(BY_ID)) {
         if let Some(number) = root.device_number(&Path::new(BY_ID).join(&link)) {
             links.entry(number).or_default().push(link);
         }
     }
-    let sys = root.path("/sys/block");
-    let partition = |directory: &Path, disk: &str, number: &str| {
-        let serial = Block::read(root, &sys.join(disk), &links).and_then(|disk| disk.serial);
-        let serial = serial.map(|serial| format!("{serial}-part{number}"));
-        Some(Block { serial, disk: Some(disk.to_owned()), ..Block::read(root, directory, &links)? })
-    };
-    let mut blocks = Vec::new();
-    for name in entries(&sys) {
-        let directory = sys.join(&name);
-        // kpartx creates the partitions of a mapped device. Their UUID is the parent's UUID with a prefix
-        // such as `part1-`.
-        let uuid = text(&directory, "dm/uuid").unwrap_or_default();
-        let number = uuid.strip_prefix("part").and_then(|rest| rest.split_once('-'));
-        blocks.extend(match (number, &entries(&directory.join("slaves"))[..]) {
-            (Some((number, _)), [disk]) => partition(&directory, disk, number),
-            _ => Block::read(root, &directory, &links),
-        });
-        for below in entries(&directory).iter().filter(|below| below.starts_with(&name)) {
-            let below = directory.join(below);
-            blocks.extend(text(&below, "partition").and_then(|number| partition(&below, &name, &number)));
-        }
-    }
-    blocks.sort_by(|a, b| a.name.cmp(&b.name));
-    blocks
+    links
 }

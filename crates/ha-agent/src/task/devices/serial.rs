@@ -17,12 +17,14 @@ pub(super) fn of(directory: &Path, links: &[String]) -> Option<String> {
         let of_paths = paths.iter().find_map(|path| of_disk(&directory.with_file_name(path)));
         return of_paths.or_else(|| Some(clean_serial(id)));
     }
+
     if directory.join("md").exists() {
         // Older kernels have no `md/uuid`, but udev's link contains the UUID.
-        let linked = || links.iter().find_map(|link| Some(link.strip_prefix("md-uuid-")?.to_owned()));
-        let uuid = text(directory, "md/uuid").or_else(linked)?;
+        let linked = links.iter().find_map(|link| link.strip_prefix("md-uuid-"));
+        let uuid = text(directory, "md/uuid").or(linked.map(str::to_owned))?;
         return Some(format!("md-{}", plain_wwid(&uuid)?));
     }
+
     if let Some(file) = text(directory, "loop/backing_file") {
         let offset = text(directory, "loop/offset").filter(|offset| offset != "0");
         return Some(format!("loop:{file}{}", offset.map(|offset| format!("+{offset}")).unwrap_or_default()));
@@ -37,10 +39,14 @@ fn of_disk(directory: &Path) -> Option<String> {
             .map(|serial| clean_serial(&serial))
             .filter(|serial| !serial.is_empty());
     };
+
     // `plain_wwid` rejects a numeric id only if it is all zeros. Non-numeric ids consist of vendor, model and
     // serial number.
-    let is_number = wwid.starts_with("naa.") || wwid.starts_with("eui.");
-    plain_wwid(&wwid).or_else(|| (!is_number).then(|| clean_serial(&wwid)))
+    let is_numeric = wwid.starts_with("naa.") || wwid.starts_with("eui.");
+    match plain_wwid(&wwid) {
+        None if !is_numeric => Some(clean_serial(&wwid)),
+        serial => serial,
+    }
 }
 
 /// Removes the spaces and `\0` with which firmware pads its fields, and normalizes the serial as the

@@ -1,19 +1,19 @@
 //! Reads a dataset of a pool that this host has imported, and stores the format intent in it.
 
+use coordinatool_base::error::Result;
 use coordinatool_ha_model::file_system::format::{Content, Format, FormatIntent, Stage};
 use coordinatool_ha_model::file_system::zfs::dataset::{self, Properties};
 
-use super::read;
+use super::{ZfsError, read};
 use crate::mounts::Mount;
-use crate::root::Root;
-use crate::task::Failure;
-use crate::task::step::Step;
+use crate::root::{MountTableError, Root};
+use crate::task::step::{Step, StepError};
 
 /// Returns the content and the intent of the dataset that is `wanted`.
 pub(in crate::task) async fn inspect(
     root: &Root,
     wanted: &Format,
-) -> Result<(Content, Option<FormatIntent>), String> {
+) -> Result<(Content, Option<FormatIntent>)> {
     let name = &wanted.device.path;
     let Some(properties) = properties(root, name, "local").await? else {
         return Ok((Content::default(), None));
@@ -29,9 +29,9 @@ pub(in crate::task) async fn inspect(
 }
 
 /// Returns the label of a dataset that exists and is not mounted on this host.
-pub(in crate::task) async fn label_if_unused(root: &Root, name: &str) -> Result<String, String> {
+pub(in crate::task) async fn label_if_unused(root: &Root, name: &str) -> Result<String> {
     if let Some(point) = mount_point(root, name)? {
-        return Err(format!("{name} is in use: mounted on {point}"));
+        return Err(format!("{name} is in use: mounted on {point}").into());
     }
 
     // The properties of a target that was copied with `zfs send` have the source `received`.
@@ -43,14 +43,15 @@ pub(in crate::task) async fn label_if_unused(root: &Root, name: &str) -> Result<
 }
 
 /// Stores an intent. `zfs set` returns once the change is on the disks.
-pub(in crate::task) async fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result<(), Failure> {
+pub(in crate::task) async fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result<(), StepError> {
     step.run("zfs", &["set", &dataset::intent_property(format, stage), &format.device.path]).await
 }
 
-/// Returns the properties of a dataset that have one of the `sources`, or `None` if it does not exist. Fails if its
-/// pool is not imported.
-async fn properties(root: &Root, name: &str, sources: &str) -> Result<Option<Properties>, String> {
-    // `zfs get` has the same exit code for a missing dataset as for any other error, so list the parent's children.
+/// Returns the properties of a dataset that have one of the `sources`, or `None` if it does not exist. Fails
+/// if its pool is not imported.
+async fn properties(root: &Root, name: &str, sources: &str) -> Result<Option<Properties>, ZfsError> {
+    // `zfs get` has the same exit code for a missing dataset as for any other error, so list the parent's
+    // children.
     let mut parent = String::new();
     for part in name.split('/') {
         if parent.is_empty() {
@@ -71,7 +72,7 @@ async fn properties(root: &Root, name: &str, sources: &str) -> Result<Option<Pro
     Ok(Some(dataset::parse_properties(&output)))
 }
 
-fn mount_point(root: &Root, name: &str) -> Result<Option<String>, String> {
-    let mounts = root.mountinfo().map_err(|error| format!("cannot read /proc/self/mountinfo: {error}"))?;
+fn mount_point(root: &Root, name: &str) -> Result<Option<String>, MountTableError> {
+    let mounts = root.mountinfo()?;
     Ok(mounts.lines().filter_map(Mount::parse).find(|mount| mount.source == name).map(|mount| mount.point))
 }

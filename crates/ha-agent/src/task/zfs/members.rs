@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coordinatool_base::error::Result;
 use coordinatool_ha_model::file_system::device::{DeviceName, Signature};
 use coordinatool_ha_model::file_system::zfs::creation::{
     MEMBER_SIGNATURE, Member, MemberContent, MemberHistory,
@@ -11,21 +12,23 @@ use coordinatool_ha_model::file_system::zfs::pool::NewPool;
 use super::disks_in_pools;
 use crate::root::Root;
 use crate::task::devices::Devices;
+use crate::task::signature::Inspection;
 use crate::task::{TaskPaths, format_intents, signature};
 
 const MAX_CONCURRENT_READS: usize = 16;
-/// The GPT types of the two partitions that ZFS makes on a whole disk (`EFI_USR` and `EFI_RESERVED` in OpenZFS's
-/// `include/sys/efi_partition.h`).
+/// The GPT types of the two partitions that ZFS makes on a whole disk (`EFI_USR` and `EFI_RESERVED` in
+/// OpenZFS's `include/sys/efi_partition.h`).
 const ZFS_PARTITION_TYPES: [&str; 2] =
     ["6a898cc3-1dd2-11b2-99a6-080020736631", "6a945a3b-1dd2-11b2-99a6-080020736631"];
 
 /// Returns the content and the history of each disk of a pool.
-pub(in crate::task) async fn examine(paths: &TaskPaths, pool: &NewPool) -> Result<Vec<Member>, String> {
+pub(in crate::task) async fn examine(paths: &TaskPaths, pool: &NewPool) -> Result<Vec<Member>> {
     let root = &paths.root;
     for disk in &pool.disks {
         root.await_device(&disk.path, Duration::MAX);
     }
 
+    // The disks of this pool are in use by the pool itself if an earlier attempt has created it.
     let mut in_pools = disks_in_pools(root).await?;
     in_pools.retain(|(name, _)| *name != pool.name);
     let devices = Devices::read(root)?.with_pools(&in_pools);
@@ -35,53 +38,58 @@ pub(in crate::task) async fn examine(paths: &TaskPaths, pool: &NewPool) -> Resul
         let mut readings = Vec::new();
         for disk in disks {
             let partitions = partitions_if_unused(&devices, disk);
-            let (root, path, name) = (root.clone(), disk.path.clone(), pool.name.clone());
+            let root = root.clone();
+            let path = disk.path.clone();
+            let name = pool.name.clone();
             readings.push(tokio::spawn(async move { content(&root, &path, &partitions?, &name).await }));
         }
 
         for (disk, reading) in disks.iter().zip(readings) {
-            let content = reading.await.map_err(|error| error.to_string())?;
-            let intent = format_intents::load(&paths.state, &disk.serial);
-            members.push(Member {
-                path: disk.path.clone(),
-                history: MemberHistory::of(pool, intent.as_ref().ok().and_then(Option::as_ref)),
-                content: intent.and(content).unwrap_or_else(MemberContent::Unusable),
-            });
+            members.push(member(paths, pool, disk, reading.await?));
         }
     }
     Ok(members)
 }
 
+/// Adds the stored intent to a disk's content. The disk is unusable if either cannot be read.
+fn member(paths: &TaskPaths, pool: &NewPool, disk: &DeviceName, content: Result<MemberContent>) -> Member {
+    let (intent, content) = match format_intents::load(&paths.state, &disk.serial) {
+        Ok(intent) => (intent, content),
+        Err(error) => (None, Err(error.into())),
+    };
+    Member {
+        path: disk.path.clone(),
+        history: MemberHistory::of(pool, intent.as_ref()),
+        content: content.unwrap_or_else(|error| MemberContent::Unusable(error.to_string())),
+    }
+}
+
 /// Returns the paths of a disk's partitions. Fails if the disk is missing, or if any part of it is in use.
-fn partitions_if_unused(devices: &Devices<'_>, disk: &DeviceName) -> Result<Vec<String>, String> {
+fn partitions_if_unused(devices: &Devices<'_>, disk: &DeviceName) -> Result<Vec<String>> {
     let path = &disk.path;
     let block = devices.find(disk)?;
     if block.is_read_only {
-        return Err(format!("{path} is read-only"));
+        return Err(format!("{path} is read-only").into());
     }
 
     // A disk with partitions always counts as in use. Its partitions also report any other use of the disk.
     let partitions = devices.partitions_of(block);
     let parts = if partitions.is_empty() { vec![block] } else { partitions.clone() };
     if let Some(how) = parts.into_iter().find_map(|part| devices.in_use(part)) {
-        return Err(format!("{path} is in use: {how}"));
+        return Err(format!("{path} is in use: {how}").into());
     }
     Ok(partitions.into_iter().map(|partition| partition.path.clone()).collect())
 }
 
-async fn content(
-    root: &Root,
-    path: &str,
-    partitions: &[String],
-    pool: &str,
-) -> Result<MemberContent, String> {
-    let (signature, is_empty) = signature::inspect_afresh(root, path).await?;
+async fn content(root: &Root, path: &str, partitions: &[String], pool: &str) -> Result<MemberContent> {
+    let Inspection { signature, is_empty } = signature::inspect_afresh(root, path).await?;
     let Some(signature) = signature else {
         if !partitions.is_empty() {
             return Err(format!(
                 "the kernel still has partitions of {path}, which has no partition table; run `blockdev \
                  --rereadpt {path}`"
-            ));
+            )
+            .into());
         }
         return Ok(if is_empty { MemberContent::Blank } else { MemberContent::UnknownData });
     };
@@ -99,10 +107,10 @@ async fn content_of_partitions(
     path: &str,
     partitions: &[String],
     pool: &str,
-) -> Result<MemberContent, String> {
+) -> Result<MemberContent> {
     let mut content = MemberContent::Prepared;
     for partition in partitions {
-        if let (Some(signature), _) = signature::inspect_afresh(root, partition).await?
+        if let Some(signature) = signature::inspect_afresh(root, partition).await?.signature
             && content_of_labels(partition, &signature, pool)? == MemberContent::Labelled
         {
             content = MemberContent::Labelled;
@@ -110,16 +118,16 @@ async fn content_of_partitions(
 
         let kind = signature::partition_type(root, partition).await?;
         if !kind.is_some_and(|kind| ZFS_PARTITION_TYPES.contains(&kind.as_str())) {
-            return Err(format!("{path} has partitions that were not made by ZFS"));
+            return Err(format!("{path} has partitions that were not made by ZFS").into());
         }
     }
     Ok(content)
 }
 
-fn content_of_labels(path: &str, signature: &Signature, pool: &str) -> Result<MemberContent, String> {
+fn content_of_labels(path: &str, signature: &Signature, pool: &str) -> Result<MemberContent> {
     match (signature.kind.as_str(), signature.label.as_str()) {
         (MEMBER_SIGNATURE, "") => Ok(MemberContent::Prepared),
         (MEMBER_SIGNATURE, label) if label == pool => Ok(MemberContent::Labelled),
-        _ => Err(format!("{path} contains {signature}")),
+        _ => Err(format!("{path} contains {signature}").into()),
     }
 }

@@ -11,7 +11,7 @@ use coordinatool_ha_model::file_system::zfs::imports::{self, Imports};
 use coordinatool_ha_model::multi_mount::zfs::hostid;
 use coordinatool_system::block::entries;
 
-use super::capture;
+use super::{CaptureError, capture};
 use crate::root::Root;
 
 /// `zpool` and `zfs` wait while any pool is being imported.
@@ -19,20 +19,31 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// Has a subdirectory for each imported pool.
 const POOL_STATISTICS: &str = "/proc/spl/kstat/zfs";
 
+/// The failure of a read-only `zpool` or `zfs` command.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ZfsError {
+    #[error(transparent)]
+    NotRun(#[from] CaptureError),
+    #[error("`{command}` failed: {errors}")]
+    Failed { command: String, errors: String },
+    #[error("cannot parse the output of `zpool list`")]
+    UnexpectedOutput,
+}
+
 /// Returns the hostid and the imported pools.
-pub(super) async fn imports(root: &Root) -> Result<Imports, String> {
+pub(super) async fn imports(root: &Root) -> Result<Imports, ZfsError> {
     let Ok(content) = fs::read_to_string(root.path("/proc/sys/kernel/spl/hostid")) else {
         return Ok(Imports::default());
     };
 
     let output = read(root, "zpool", &imports::LIST_POOLS).await?;
-    let pools = imports::parse_pools(&output).ok_or("cannot parse the output of `zpool list`")?;
+    let pools = imports::parse_pools(&output).ok_or(ZfsError::UnexpectedOutput)?;
     Ok(Imports { hostid: hostid(&content), pools })
 }
 
-/// Returns pairs of an imported pool and the path of one of its disks. The kernel shows neither a mount nor a holder
-/// for such a disk, and `blkid` may not recognize a cache or spare disk.
-pub(super) async fn disks_in_pools(root: &Root) -> Result<Vec<(String, String)>, String> {
+/// Returns pairs of an imported pool and the path of one of its disks. The kernel shows neither a mount nor a
+/// holder for such a disk, and `blkid` may not recognize a cache or spare disk.
+pub(super) async fn disks_in_pools(root: &Root) -> Result<Vec<(String, String)>, ZfsError> {
     let directory = root.path(POOL_STATISTICS);
     let mut pools = entries(&directory);
     pools.retain(|name| directory.join(name).is_dir());
@@ -46,10 +57,13 @@ pub(super) async fn disks_in_pools(root: &Root) -> Result<Vec<(String, String)>,
 }
 
 /// Runs a read-only command that must succeed, and returns its output.
-async fn read(root: &Root, program: &str, arguments: &[&str]) -> Result<String, String> {
+async fn read(root: &Root, program: &str, arguments: &[&str]) -> Result<String, ZfsError> {
     let printed = capture(root, program, arguments, READ_TIMEOUT).await?;
     if printed.code != 0 {
-        return Err(format!("`{program} {}` failed: {}", arguments.join(" "), printed.errors.trim()));
+        return Err(ZfsError::Failed {
+            command: format!("{program} {}", arguments.join(" ")),
+            errors: printed.errors.trim().to_owned(),
+        });
     }
     Ok(printed.output)
 }

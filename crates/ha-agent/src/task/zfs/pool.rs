@@ -1,5 +1,6 @@
 //! Creates a pool, or finishes an interrupted creation.
 
+use coordinatool_base::error::Result;
 use coordinatool_ha_model::file_system::format::Stage;
 use coordinatool_ha_model::file_system::zfs::creation::{
     self, MEMBER_SIGNATURE, Member, MemberContent, PoolCondition,
@@ -8,14 +9,14 @@ use coordinatool_ha_model::file_system::zfs::pool::NewPool;
 
 use super::{imports, members};
 use crate::task::step::Step;
-use crate::task::{Failure, format_intents, signature, survey};
+use crate::task::{format_intents, signature, survey};
 
-/// Exists if ZFS supports names that are longer than Lustre allows. `mkfs.lustre` disables this feature in the
-/// pools that it creates (`ZFS_LONGNAME_FEATURE` in `lustre/utils/libmount_utils_zfs.c`).
+/// Exists if ZFS supports names that are longer than Lustre allows. `mkfs.lustre` disables this feature in
+/// the pools that it creates (`ZFS_LONGNAME_FEATURE` in `lustre/utils/libmount_utils_zfs.c`).
 const LONG_NAME_FEATURE: &str = "/sys/module/zfs/features.pool/org.zfsonlinux:longname";
 
 /// Creates a pool, unless that could destroy data. Afterwards, the pool is imported on this host.
-pub(in crate::task) async fn create(step: &Step<'_>, pool: &NewPool) -> Result<(), Failure> {
+pub(in crate::task) async fn create(step: &Step<'_>, pool: &NewPool) -> Result {
     let mut members = members::examine(step.paths, pool).await?;
     if let PoolCondition::Refused(why) = creation::examine(&members) {
         return Err(why.into());
@@ -35,7 +36,7 @@ pub(in crate::task) async fn create(step: &Step<'_>, pool: &NewPool) -> Result<(
 }
 
 /// Makes the kernel read the partition tables that another host has written to the disks of a pool.
-pub(in crate::task) async fn reread_partitions(step: &Step<'_>, pool: &NewPool) -> Result<(), Failure> {
+pub(in crate::task) async fn reread_partitions(step: &Step<'_>, pool: &NewPool) -> Result {
     let members = members::examine(step.paths, pool).await?;
     reread(step, pool, &members).await.map(drop)
 }
@@ -45,7 +46,7 @@ fn has_unread_partitions(member: &Member) -> bool {
 }
 
 /// Reads the unread partition tables of `members`, and examines the disks again.
-async fn reread(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result<Vec<Member>, Failure> {
+async fn reread(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result<Vec<Member>> {
     for member in members.iter().filter(|member| has_unread_partitions(member)) {
         step.run("blockdev", &["--rereadpt", &member.path]).await?;
     }
@@ -61,7 +62,7 @@ async fn reread(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result<V
 }
 
 /// Continues after an interrupted `zpool create`, which may or may not have committed the pool.
-async fn resume(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result<(), Failure> {
+async fn resume(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result {
     let name = &pool.name;
     if members.iter().any(|member| member.content == MemberContent::Labelled) {
         // The import may fail for any reason. If the pool is complete, `zpool create` refuses its disks too.
@@ -73,8 +74,8 @@ async fn resume(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result<(
     };
     if imported.comment != pool.comment() {
         return Err(format!(
-            "pool {name} exists, but was not created with the configured vdevs and properties; to use it as it \
-             is, remove its `vdevs` from the configuration"
+            "pool {name} exists, but was not created with the configured vdevs and properties; to use it as \
+             it is, remove its `vdevs` from the configuration"
         )
         .into());
     }
@@ -85,7 +86,7 @@ async fn resume(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result<(
 }
 
 /// Imports a pool from its own disks. Without `-f`, ZFS refuses a pool that another host has not exported.
-async fn import(step: &Step<'_>, pool: &NewPool) -> Result<(), Failure> {
+async fn import(step: &Step<'_>, pool: &NewPool) -> Result {
     let root = &step.paths.root;
     if imports(root).await?.pools.contains_key(&pool.name) {
         return Ok(());
@@ -102,10 +103,10 @@ async fn import(step: &Step<'_>, pool: &NewPool) -> Result<(), Failure> {
         arguments.extend(paths.into_iter().flat_map(|path| ["-d", path]));
     }
     arguments.push(&pool.name);
-    step.run("zpool", &arguments).await
+    Ok(step.run("zpool", &arguments).await?)
 }
 
-async fn run_create(step: &Step<'_>, pool: &NewPool) -> Result<(), Failure> {
+async fn run_create(step: &Step<'_>, pool: &NewPool) -> Result {
     check_name_is_free(step, pool).await?;
 
     let mut arguments = vec!["create".to_owned()];
@@ -116,16 +117,16 @@ async fn run_create(step: &Step<'_>, pool: &NewPool) -> Result<(), Failure> {
     arguments.extend(pool.arguments());
 
     store(step, pool, Stage::Formatting)?;
-    if let Err(failure) = step.run("zpool", &arguments).await {
+    if let Err(error) = step.run("zpool", &arguments).await {
         forget_untouched_disks(step, pool).await?;
-        return Err(failure);
+        return Err(error.into());
     }
     store(step, pool, Stage::Mounted)
 }
 
-/// Deletes the intents of the disks that a failed `zpool create` has left blank. Someone else may use these disks
-/// before the next attempt, which would take that data for the remains of this one.
-async fn forget_untouched_disks(step: &Step<'_>, pool: &NewPool) -> Result<(), String> {
+/// Deletes the intents of the disks that a failed `zpool create` has left blank. Someone else may use these
+/// disks before the next attempt, which would take that data for the remains of this one.
+async fn forget_untouched_disks(step: &Step<'_>, pool: &NewPool) -> Result {
     let members = members::examine(step.paths, pool).await?;
     for (disk, member) in pool.disks.iter().zip(members) {
         if member.content == MemberContent::Blank {
@@ -135,13 +136,13 @@ async fn forget_untouched_disks(step: &Step<'_>, pool: &NewPool) -> Result<(), S
     Ok(())
 }
 
-/// Checks that no other disk belongs to a pool of the same name. The resource agent imports a pool by its name, and
-/// would find two.
-async fn check_name_is_free(step: &Step<'_>, pool: &NewPool) -> Result<(), String> {
+/// Checks that no other disk belongs to a pool of the same name. The resource agent imports a pool by its
+/// name, and would find two.
+async fn check_name_is_free(step: &Step<'_>, pool: &NewPool) -> Result {
     let root = &step.paths.root;
     let name = &pool.name;
     if imports(root).await?.pools.contains_key(name) {
-        return Err(format!("a pool named {name} is already imported"));
+        return Err(format!("a pool named {name} is already imported").into());
     }
 
     for device in survey::survey(root, false).await?.devices {
@@ -154,13 +155,15 @@ async fn check_name_is_free(step: &Step<'_>, pool: &NewPool) -> Result<(), Strin
 
         let signature = signature::probe(root, &device.path).await;
         if signature.is_some_and(|found| found.kind == MEMBER_SIGNATURE && found.label == *name) {
-            return Err(format!("{} belongs to another pool named {name}; choose another name", device.path));
+            return Err(
+                format!("{} belongs to another pool named {name}; choose another name", device.path).into()
+            );
         }
     }
     Ok(())
 }
 
-fn store(step: &Step<'_>, pool: &NewPool, stage: Stage) -> Result<(), Failure> {
+fn store(step: &Step<'_>, pool: &NewPool, stage: Stage) -> Result {
     for disk in &pool.disks {
         format_intents::store(&step.paths.state, pool.intent(disk, stage))?;
     }
