@@ -572,7 +572,9 @@ pub mod server {
         pub use crate::server::ha_child as child;
         pub mod fence_agent { pub use coordinatool_ha_manager::fence_agent::{call, stand_in_for_ipmitool}; }
         pub mod handle {
-            pub use coordinatool_ha_manager::handle::{EventFilter, Manager, Order, Snapshot, Stopping};
+            pub use coordinatool_ha_manager::handle::{
+                EventFilter, Manager, OperatorCommand as Order, Snapshot, Stopping,
+            };
         }
         pub mod options {
             pub use coordinatool_ha_manager::options::{

@@ -35,14 +35,14 @@ pub(super) struct Batching {
 
 impl Batching {
     /// Requests a pause if the cluster is large and idle. Call this after the engine has processed an event.
-    pub fn stepped(&self, now: Mono, agents: usize, heartbeat_interval: Duration) {
+    pub(crate) fn stepped(&self, now: Mono, agents: usize, heartbeat_interval: Duration) {
         if agents >= MIN_AGENTS && now >= self.not_before {
             NEXT_PAUSE.set(MAX_PAUSE.min(heartbeat_interval / 50));
         }
     }
 
     /// Suspends batching after a commit or an API request.
-    pub fn interrupt(&mut self, now: Mono) {
+    pub(crate) fn interrupt(&mut self, now: Mono) {
         self.not_before = now + SUSPEND_DURATION;
         NEXT_PAUSE.set(Duration::ZERO);
     }

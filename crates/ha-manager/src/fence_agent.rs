@@ -11,23 +11,37 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use coordinatool_ha_io::process_tree::{self, Program};
+use coordinatool_base::error;
+use coordinatool_ha_io::process_tree::{self, ProcessError, Program};
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Metadata, Unfencing};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_system::program::{Output, Run};
-use input::Values;
+use input::DeviceParameters;
+
+use crate::text::one_line;
 
 /// The maximum length of a fence agent's output line in an error message.
 const MAX_MESSAGE_CHARS: usize = 200;
 /// The number of bytes that are kept from the end of a fence agent's output.
 const MAX_OUTPUT_BYTES: usize = 4096;
+/// The exit code of `status` for a host that is off.
+const STATUS_OFF: i32 = 2;
 const MAX_METADATA_BYTES: usize = 1 << 20;
 /// The timeout of the `metadata` action, which never needs to contact the device.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub use ipmitool_wrapper::stand_in_for_ipmitool;
+
+/// The reason why a fence agent has no exit status.
+#[derive(Debug, thiserror::Error)]
+enum CallError {
+    #[error("this manager's leadership lease has expired")]
+    LeaseExpired,
+    #[error(transparent)]
+    Process(#[from] ProcessError),
+}
 
 /// Runs a fence device's `action` for a host, and returns the result within `timeout`.
 ///
@@ -48,7 +62,7 @@ pub async fn call(
     call_before(None, path, device, host, action, timeout).await
 }
 
-/// Like [`call`], but refuses to switch the power at or after the deadline `deadline`. The deadline is checked
+/// Like [`call`], but refuses to switch the power at or after `deadline`. The deadline is checked
 /// just before the fence agent starts, because this process can be stalled until then.
 pub(super) async fn call_before(
     deadline: Option<Instant>,
@@ -73,78 +87,97 @@ async fn call_without_limit(
     action: DeviceAction,
     timeout: Duration,
 ) -> DeviceAnswer {
-    let prepared = {
-        // File access can hang, and must not block the caller's thread.
+    // File access can hang, and must not block the caller's thread.
+    let reading = tokio::task::spawn_blocking({
         let path = path.clone();
         let device = device.clone();
-        tokio::task::spawn_blocking(move || {
-            Ok::<_, String>((path.find(&device.agent)?, Values::read(&device)?))
-        })
-    };
-    let (program, values) = match prepared.await {
-        Ok(Ok(prepared)) => prepared,
+        move || find_program_and_parameters(&path, &device)
+    });
+    let (program, parameters) = match reading.await {
+        Ok(Ok(found)) => found,
         // Without the fence agent's metadata, it is unknown whether the host needs unfencing. If it does,
         // starting a resource there will fail anyway. That is better than excluding a host because its power
         // switch is misconfigured.
         Ok(Err(_)) if action == DeviceAction::Unfence => return DeviceAnswer::Unsupported,
-        Ok(Err(reason)) => return DeviceAnswer::Failed(reason),
+        Ok(Err(error)) => return DeviceAnswer::Failed(error.to_string()),
         Err(error) => return DeviceAnswer::Failed(error.to_string()),
     };
-    let wrapper = match ipmitool_wrapper::prepare(path, device, &values) {
+
+    let wrapper = match ipmitool_wrapper::prepare(path, device, &parameters) {
         Ok(wrapper) => wrapper,
         Err(error) => {
             return DeviceAnswer::Failed(format!("cannot pass the password to the fence agent: {error}"));
         }
     };
-    let agent = Agent { program, values, wrapper, host, timeout, deadline };
+
+    let agent = FenceAgent { program, parameters, wrapper, host, timeout, deadline };
     match action {
-        DeviceAction::Status => match agent.run("status").await {
-            Ok(run) if run.status.success() => DeviceAnswer::On,
-            Ok(run)
-                if run.status.code() == Some(2) && (reports_off(&run.output) || reports_off(&run.errors)) =>
-            {
-                DeviceAnswer::Off
-            }
-            Ok(run) if run.status.code() == Some(2) && is_blank(&run.output) && is_blank(&run.errors) => {
-                DeviceAnswer::OffWithoutWord
-            }
-            // `fence_kdump`, `fence_heuristics_ping` and `fence_rcd_serial` have no `status` action.
-            run => match agent.metadata().await {
-                Some(metadata) if !metadata.supports("status") => DeviceAnswer::Unsupported,
-                _ => agent.failed(run),
-            },
-        },
+        DeviceAction::Status => agent.status().await,
         DeviceAction::Off => agent.act("off").await,
         DeviceAction::On => agent.act("on").await,
         DeviceAction::Monitor => agent.act("monitor").await,
-        DeviceAction::Identify => identify::identify(path, device, &agent.values, timeout).await,
+        DeviceAction::Identify => identify::identify(path, device, &agent.parameters, timeout).await,
         DeviceAction::Unfence => agent.unfence().await,
     }
 }
 
+fn find_program_and_parameters(
+    path: &AgentPath,
+    device: &FenceDevice,
+) -> error::Result<(PathBuf, DeviceParameters)> {
+    Ok((path.find(&device.agent)?, DeviceParameters::read(device)?))
+}
+
 /// A fence agent that is ready to be called.
-struct Agent<'a> {
+struct FenceAgent<'a> {
     program: PathBuf,
-    values: Values,
+    parameters: DeviceParameters,
     wrapper: Option<ipmitool_wrapper::IpmitoolWrapper>,
     host: &'a HostId,
     deadline: Option<Instant>,
     timeout: Duration,
 }
 
-impl Agent<'_> {
-    async fn run(&self, action: &str) -> Result<Run, String> {
-        let nothing = (BTreeMap::new(), Vec::new());
-        let (overrides, environment) = self
-            .wrapper
-            .as_ref()
-            .map_or((&nothing.0, &nothing.1), |wrapper| (&wrapper.overrides, &wrapper.environment));
-        let input = self.values.lines(self.host, action, overrides);
+impl FenceAgent<'_> {
+    async fn run(&self, action: &str) -> Result<Run, CallError> {
+        let (input, environment) = match &self.wrapper {
+            Some(wrapper) => {
+                (self.parameters.lines(self.host, action, &wrapper.overrides), &wrapper.environment[..])
+            }
+            None => (self.parameters.lines(self.host, action, &BTreeMap::new()), &[][..]),
+        };
+
+        // After the lease, another manager may lead and may have started resources on the host.
         let changes_state = matches!(action, "off" | "on");
         if changes_state && self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            return Err("this manager's leadership lease has expired".to_owned());
+            return Err(CallError::LeaseExpired);
         }
-        self.process(input, MAX_OUTPUT_BYTES, changes_state, environment).await
+        Ok(self.process(input, MAX_OUTPUT_BYTES, changes_state, environment).await?)
+    }
+
+    async fn status(&self) -> DeviceAnswer {
+        let result = self.run("status").await;
+        if let Ok(run) = &result {
+            if run.status.success() {
+                return DeviceAnswer::On;
+            }
+
+            // A failure can exit with the same code as "off", so the output must confirm it.
+            if run.status.code() == Some(STATUS_OFF) {
+                if reports_off(&run.output) || reports_off(&run.errors) {
+                    return DeviceAnswer::Off;
+                }
+                if is_blank(&run.output) && is_blank(&run.errors) {
+                    return DeviceAnswer::OffWithoutWord;
+                }
+            }
+        }
+
+        // `fence_kdump`, `fence_heuristics_ping` and `fence_rcd_serial` have no `status` action.
+        match self.metadata().await {
+            Some(metadata) if !metadata.supports("status") => DeviceAnswer::Unsupported,
+            _ => self.failed(result),
+        }
     }
 
     async fn process(
@@ -153,7 +186,7 @@ impl Agent<'_> {
         max_output_bytes: usize,
         changes_state: bool,
         environment: &[(&'static str, OsString)],
-    ) -> Result<Run, String> {
+    ) -> Result<Run, ProcessError> {
         let program = Program {
             path: &self.program,
             arguments: &[],
@@ -162,7 +195,7 @@ impl Agent<'_> {
             max_output_bytes,
             changes_state,
         };
-        process_tree::run(program, self.timeout).await.map_err(|error| error.to_string())
+        process_tree::run(program, self.timeout).await
     }
 
     async fn act(&self, action: &str) -> DeviceAnswer {
@@ -175,8 +208,8 @@ impl Agent<'_> {
     /// Returns the fence agent's metadata, or `None` if it does not provide valid metadata in time.
     async fn metadata(&self) -> Option<Metadata> {
         let input = b"action=metadata\n".to_vec();
-        let asked = self.process(input, MAX_METADATA_BYTES, false, &[]);
-        match tokio::time::timeout(METADATA_TIMEOUT.min(self.timeout / 2), asked).await {
+        let running = self.process(input, MAX_METADATA_BYTES, false, &[]);
+        match tokio::time::timeout(METADATA_TIMEOUT.min(self.timeout / 2), running).await {
             Ok(Ok(run)) if run.status.success() => Metadata::parse(&run.output.text()).ok(),
             _ => None,
         }
@@ -195,10 +228,10 @@ impl Agent<'_> {
         }
     }
 
-    fn failed(&self, run: Result<Run, String>) -> DeviceAnswer {
+    fn failed(&self, run: Result<Run, CallError>) -> DeviceAnswer {
         DeviceAnswer::Failed(match run {
-            Ok(run) => failure(&run, &self.values),
-            Err(reason) => reason,
+            Ok(run) => failure(&run, &self.parameters),
+            Err(error) => error.to_string(),
         })
     }
 }
@@ -217,19 +250,19 @@ fn is_blank(output: &Output) -> bool {
 }
 
 /// Describes a failed run: its exit status and its last output line, with secrets removed.
-fn failure(run: &Run, values: &Values) -> String {
-    let last = |output: &Output| {
-        let text = values.without_secrets(output);
-        let line = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
-        let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
-        Some(line.chars().map(printable).take(MAX_MESSAGE_CHARS).collect::<String>())
-    };
-    let ended = match run.status.code() {
+fn failure(run: &Run, parameters: &DeviceParameters) -> String {
+    let status = match run.status.code() {
         Some(code) => format!("exit code {code}"),
         None => format!("killed by signal {}", run.status.signal().unwrap_or_default()),
     };
-    match last(&run.errors).or_else(|| last(&run.output)) {
-        Some(words) => format!("{ended}: {words}"),
-        None => ended,
+    match last_line(&run.errors, parameters).or_else(|| last_line(&run.output, parameters)) {
+        Some(line) => format!("{status}: {line}"),
+        None => status,
     }
+}
+
+fn last_line(output: &Output, parameters: &DeviceParameters) -> Option<String> {
+    let text = parameters.without_secrets(output);
+    let line = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
+    Some(one_line(line, MAX_MESSAGE_CHARS))
 }

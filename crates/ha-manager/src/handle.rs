@@ -15,7 +15,7 @@ use coordinatool_ha_model::status::{CommandStatus, Status};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::configuration::Keeper;
+use crate::configuration::ConfigVersions;
 
 /// The error that all requests return once the manager is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -81,12 +81,12 @@ pub(super) enum LoopRequest {
     Events(EventFilter, oneshot::Sender<(Vec<Event>, u64)>),
     Read(Box<dyn FnOnce(&Engine) + Send>),
     Query(HostId, Box<Query>, oneshot::Sender<Result<String, Denied>>),
-    Do(Order, oneshot::Sender<Result<Accepted, Denied>>),
+    Command(OperatorCommand, oneshot::Sender<Result<Accepted, Denied>>),
 }
 
 /// A command from an operator, with the details that the history records.
 #[derive(Debug)]
-pub struct Order {
+pub struct OperatorCommand {
     pub command: Command,
     /// The user who issued the command.
     pub by: String,
@@ -103,37 +103,37 @@ pub struct Order {
 pub struct Manager {
     requests: mpsc::Sender<LoopRequest>,
     changes: watch::Receiver<u64>,
-    keeper: Option<Arc<Keeper>>,
+    versions: Option<Arc<ConfigVersions>>,
 }
 
 impl Manager {
     pub(super) fn new(requests: mpsc::Sender<LoopRequest>, changes: watch::Receiver<u64>) -> Self {
-        Self { requests, changes, keeper: None }
+        Self { requests, changes, versions: None }
     }
 
-    pub(super) fn with_keeper(self, keeper: Keeper) -> Self {
-        Self { keeper: Some(Arc::new(keeper)), ..self }
+    pub(super) fn with_versions(self, versions: ConfigVersions) -> Self {
+        Self { versions: Some(Arc::new(versions)), ..self }
     }
 
     /// Returns the record of the configuration in force, through which every reload must pass.
-    pub(crate) fn keeper(&self) -> Result<Arc<Keeper>, Stopping> {
-        self.keeper.clone().ok_or(Stopping)
+    pub(crate) fn versions(&self) -> Result<Arc<ConfigVersions>, Stopping> {
+        self.versions.clone().ok_or(Stopping)
     }
 
-    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> LoopRequest) -> Result<T, Stopping> {
+    async fn request<T>(&self, build: impl FnOnce(oneshot::Sender<T>) -> LoopRequest) -> Result<T, Stopping> {
         let (sender, answer) = oneshot::channel();
-        self.requests.send(question(sender)).await.map_err(|_| Stopping)?;
+        self.requests.send(build(sender)).await.map_err(|_| Stopping)?;
         answer.await.map_err(|_| Stopping)
     }
 
     /// Returns the current status of the cluster.
     pub async fn status(&self) -> Result<Arc<Snapshot>, Stopping> {
-        self.ask(LoopRequest::Status).await
+        self.request(LoopRequest::Status).await
     }
 
     /// Returns the matching events, oldest first, and the current value of the event counter.
     pub async fn events(&self, filter: EventFilter) -> Result<(Vec<Event>, u64), Stopping> {
-        self.ask(|answer| LoopRequest::Events(filter, answer)).await
+        self.request(|reply| LoopRequest::Events(filter, reply)).await
     }
 
     /// Returns the progress of a command, or `None` if the id is unknown.
@@ -152,7 +152,7 @@ impl Manager {
         &self,
         read: impl FnOnce(&Engine) -> T + Send + 'static,
     ) -> Result<T, Stopping> {
-        self.ask(|answer| LoopRequest::Read(Box::new(|engine| drop(answer.send(read(engine)))))).await
+        self.request(|reply| LoopRequest::Read(Box::new(|engine| drop(reply.send(read(engine)))))).await
     }
 
     /// Sends a query to the agent on a host.
@@ -161,11 +161,10 @@ impl Manager {
     /// Fails if the host is unknown or not connected, its agent is too old, or the query fails. The message
     /// names the host.
     pub async fn query<T: DeserializeOwned>(&self, host: &HostId, query: Query) -> Result<T, Denied> {
-        let denied = |message| Denied { kind: DeniedKind::Conflict, message };
-        let answer = self.ask(|answer| LoopRequest::Query(host.clone(), Box::new(query), answer)).await;
-        let answer = answer.map_err(|stopping| denied(stopping.to_string()))??;
-        serde_json::from_str(&answer)
-            .map_err(|error| denied(format!("cannot parse the response of the agent on {host}: {error}")))
+        let response = self.request(|reply| LoopRequest::Query(host.clone(), Box::new(query), reply)).await;
+        let json = response.map_err(|stopping| conflict(stopping.to_string()))??;
+        serde_json::from_str(&json)
+            .map_err(|error| conflict(format!("cannot parse the response of the agent on {host}: {error}")))
     }
 
     /// Sends the same query to the agents on several hosts concurrently. The results are in the order of
@@ -185,34 +184,37 @@ impl Manager {
         query: &Query,
         timeout: Duration,
     ) -> Vec<(HostId, Result<T, Denied>)> {
-        let ask = |host: HostId| {
+        let mut tasks = Vec::new();
+        for host in hosts {
             let manager = self.clone();
             let query = query.clone();
-            tokio::spawn(async move {
-                let answer = tokio::time::timeout(timeout, manager.query(&host, query)).await;
-                let late = |_| {
-                    let message = format!("no response within {} s", timeout.as_secs());
-                    Err(Denied { kind: DeniedKind::Conflict, message })
-                };
-                (host, answer.unwrap_or_else(late))
-            })
-        };
-        let asked: Vec<_> = hosts.into_iter().map(ask).collect();
-        let mut answers = Vec::new();
-        for one in asked {
-            answers.extend(one.await);
+            tasks.push(tokio::spawn(async move {
+                let result = tokio::time::timeout(timeout, manager.query(&host, query))
+                    .await
+                    .unwrap_or_else(|_| Err(conflict(format!("no response within {} s", timeout.as_secs()))));
+                (host, result)
+            }));
         }
-        answers
+
+        let mut results = Vec::new();
+        for task in tasks {
+            results.extend(task.await);
+        }
+        results
     }
 
     /// Submits a command, and returns once the engine's decision is durable. The command continues even if
     /// the caller stops waiting.
-    pub async fn order(&self, order: Order) -> Result<Result<Accepted, Denied>, Stopping> {
-        self.ask(|answer| LoopRequest::Do(order, answer)).await
+    pub async fn submit(&self, command: OperatorCommand) -> Result<Result<Accepted, Denied>, Stopping> {
+        self.request(|reply| LoopRequest::Command(command, reply)).await
     }
 
     /// Returns a counter that increases with every commit, so that callers can wait for changes.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()
     }
+}
+
+fn conflict(message: String) -> Denied {
+    Denied { kind: DeniedKind::Conflict, message }
 }

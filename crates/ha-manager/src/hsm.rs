@@ -16,6 +16,7 @@ use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 
 use crate::names;
+use crate::text::one_line;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -26,14 +27,44 @@ const OWN_HOLD: &str = "ha-manager";
 /// The name of the hold that `ctool` and the web UI set before they stop a file system.
 const STOP_HOLD: &str = "stop";
 
-/// Sends a request to all daemons of a file system, and returns the response of the active one. They are called
-/// concurrently, so that a silent host causes no delay. Standbys respond with 503.
-pub async fn call(
+/// Sends a request to all daemons of a file system, and returns the response of the active one. They are
+/// called concurrently, so that a silent host causes no delay. Standbys respond with 503.
+pub(crate) async fn call(
     file_system: &str,
     daemons: Vec<HsmAddress>,
     request: HsmRequest,
     tls: Option<Endpoint>,
 ) -> Result<HsmAnswer, HsmError> {
+    let mut calls = JoinSet::new();
+    for (position, address) in daemons.into_iter().enumerate() {
+        let (path, body) = encode(file_system, request);
+        let tls = tls.clone();
+        calls.spawn_local(async move {
+            let result = tokio::time::timeout(CALL_TIMEOUT, post(&address, path, body, tls))
+                .await
+                .unwrap_or_else(|_| Err(timeout_error()))
+                .and_then(|(status, body)| parse(request, status, &body));
+            result.map_err(|error| (position, error.kind, format!("{address}: {}", error.message)))
+        });
+    }
+
+    let mut failures = Vec::new();
+    while let Some(Ok(result)) = calls.join_next().await {
+        match result {
+            Ok(answer) => return Ok(answer),
+            Err(failure) => failures.push(failure),
+        }
+    }
+
+    // Report the daemons in their configured order, with the kind of error that has precedence.
+    failures.sort();
+    let kind = failures.iter().map(|(_, kind, _)| *kind).max().unwrap_or(HsmErrorKind::Unavailable);
+    let messages: Vec<String> = failures.into_iter().map(|(.., message)| message).collect();
+    Err(HsmError { kind, message: messages.join(", ") })
+}
+
+/// Returns the path below `/api/v1/hsm` and the body of a request.
+fn encode(file_system: &str, request: HsmRequest) -> (&'static str, Bytes) {
     let (path, body) = match request {
         HsmRequest::Drain => {
             let reason = "planned move or stop of an MDT";
@@ -43,39 +74,15 @@ pub async fn call(
         HsmRequest::Undrain => ("undrain", json!({"name": OWN_HOLD, "fsname": file_system})),
         HsmRequest::Reconcile => ("reconcile/run", json!({})),
     };
-    let body = Bytes::from(body.to_string());
-    let mut calls = JoinSet::new();
-    for (position, address) in daemons.into_iter().enumerate() {
-        let body = body.clone();
-        let tls = tls.clone();
-        calls.spawn_local(async move {
-            let response = tokio::time::timeout(CALL_TIMEOUT, post(&address, path, body, tls)).await;
-            let answer = match response {
-                Ok(Ok((status, body))) => parse(request, status, &body),
-                Ok(Err(error)) => Err(error),
-                Err(_) => {
-                    Err(error(HsmErrorKind::Unavailable, format!("no response within {CALL_TIMEOUT:?}")))
-                }
-            };
-            answer.map_err(|error| (position, error.kind, format!("{address}: {}", error.message)))
-        });
-    }
-    let mut failures = Vec::new();
-    while let Some(Ok(result)) = calls.join_next().await {
-        match result {
-            Ok(answer) => return Ok(answer),
-            Err(failure) => failures.push(failure),
-        }
-    }
-    failures.sort();
-    let kind = failures.iter().map(|(_, kind, _)| *kind).max().unwrap_or(HsmErrorKind::Unavailable);
-    let messages: Vec<String> = failures.into_iter().map(|(.., message)| message).collect();
-    Err(HsmError { kind, message: messages.join(", ") })
+    (path, Bytes::from(body.to_string()))
 }
 
 fn error(kind: HsmErrorKind, message: impl ToString) -> HsmError {
-    let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
-    HsmError { kind, message: message.to_string().chars().map(printable).take(MAX_ERROR_CHARS).collect() }
+    HsmError { kind, message: one_line(&message.to_string(), MAX_ERROR_CHARS) }
+}
+
+fn timeout_error() -> HsmError {
+    error(HsmErrorKind::Unavailable, format!("no response within {CALL_TIMEOUT:?}"))
 }
 
 fn connection_error(cause: &io::Error) -> HsmError {
@@ -127,6 +134,7 @@ fn parse(request: HsmRequest, status: StatusCode, body: &[u8]) -> Result<HsmAnsw
     struct Hold {
         name: String,
     }
+
     if !status.is_success() {
         return Err(rejection(request, status, body));
     }
@@ -143,6 +151,7 @@ fn rejection(request: HsmRequest, status: StatusCode, body: &[u8]) -> HsmError {
     if response.as_ref().is_some_and(|response| response.kind == Some(ErrorKind::UnknownPath)) {
         return error(HsmErrorKind::Unsupported, "the HSM daemon is too old for this request; upgrade it");
     }
+
     let kind = match status {
         // The daemon has no source for the MDTs' listings.
         StatusCode::CONFLICT if request == HsmRequest::Reconcile => HsmErrorKind::Unsupported,

@@ -24,13 +24,15 @@ const MAX_FILE_BYTES: u64 = 1 << 30;
 const STACK_BYTES: usize = 256 << 10;
 /// The delay before a failed write is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The maximum number of queued commits that are added to one write.
+const MAX_COMBINED_COMMITS: usize = 1000;
 
 /// Name of the file in the state directory.
-pub const FILE: &str = "state";
+pub(crate) const FILE: &str = "state";
 
 /// Work for the journal thread.
 #[derive(Debug)]
-pub enum Job {
+pub(crate) enum Job {
     /// A commit number and its records.
     Append(u64, Vec<Record>),
     /// The new content of the file, which includes all earlier commits. It is serialized from the engine's
@@ -40,7 +42,7 @@ pub enum Job {
 
 /// A message to the event loop from the journal thread or from the etcd tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Report {
+pub(crate) enum Report {
     /// All commits up to and including this one are durable.
     Durable(u64),
     /// The file has grown enough to need a [`Job::Compact`].
@@ -59,10 +61,9 @@ pub enum Report {
 
 /// The open state file, and the lock on its directory.
 #[derive(Debug)]
-pub struct Journal {
+pub(crate) struct Journal {
     file: RecordsFile,
     compact_at: u64,
-
     _lock: File,
 }
 
@@ -73,27 +74,31 @@ impl Journal {
     /// # Errors
     /// Fails if another manager uses the directory, a newer version wrote the file, an I/O error occurs, or
     /// `earlier` fails.
-    pub fn open(
+    pub(crate) fn open(
         directory: &Path,
         earlier: impl FnOnce() -> io::Result<Vec<Record>>,
     ) -> io::Result<(Self, State, LostState)> {
         let lock = lock(directory)?;
         let path = directory.join(FILE);
+
         let (state, lost) = match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let mut state = State::default();
                 earlier()?.iter().for_each(|record| state.apply(record));
                 (state, LostState::Absent)
             }
-            Err(error) => return Err(at(&path, error)),
+            Err(error) => return Err(with_path(&path, error)),
             Ok(_) => {
                 let found = read(&path)?;
                 (found.state, found.damage.map_or(LostState::No, LostState::Damaged))
             }
         };
-        let file =
-            log::file(&state).map_err(io::Error::from).and_then(|bytes| RecordsFile::create(&path, &bytes));
-        let file = file.map_err(|error| at(&path, error))?;
+
+        // Rewrite the file, because nothing can be appended after a torn or damaged record.
+        let file = log::file(&state)
+            .map_err(io::Error::from)
+            .and_then(|bytes| RecordsFile::create(&path, &bytes))
+            .map_err(|error| with_path(&path, error))?;
         let compact_at = MIN_COMPACT_BYTES.max(2 * file.length());
         let journal = Self { file, compact_at, _lock: lock };
         Ok((journal, state, lost))
@@ -104,10 +109,12 @@ impl Journal {
         while let Err(error) =
             log::lines(records).map_err(io::Error::from).and_then(|lines| self.file.append(&lines))
         {
-            report(Report::Failing(at(self.file.path(), error).to_string()));
+            report(Report::Failing(with_path(self.file.path(), error).to_string()));
             std::thread::sleep(RETRY_DELAY);
         }
         report(Report::Durable(commit));
+
+        // Request the compaction only once. `compact` sets the next threshold.
         if self.file.length() > self.compact_at {
             self.compact_at = u64::MAX;
             report(Report::NeedsCompaction);
@@ -126,38 +133,54 @@ impl Journal {
     ///
     /// # Errors
     /// Fails if the thread cannot be created.
-    pub fn start(mut self, report: impl Fn(Report) + Send + 'static) -> io::Result<mpsc::Sender<Job>> {
-        let (sender, receiver) = mpsc::channel::<Job>();
-        std::thread::Builder::new().name("journal".to_owned()).stack_size(STACK_BYTES).spawn(move || {
-            let mut next = None;
-            while let Some(job) = next.take().or_else(|| receiver.recv().ok()) {
-                match job {
-                    Job::Append(mut commit, mut records) => {
-                        for job in receiver.try_iter().take(1000) {
-                            let Job::Append(later, more) = job else {
-                                next = Some(job);
-                                break;
-                            };
-                            commit = later;
-                            records.extend(more);
-                        }
-                        self.append(commit, &records, &report);
-                    }
-                    Job::Compact(whole) => self.compact(&whole),
+    pub(crate) fn start(self, report: impl Fn(Report) + Send + 'static) -> io::Result<mpsc::Sender<Job>> {
+        let (sender, jobs) = mpsc::channel();
+        let thread = std::thread::Builder::new().name("journal".to_owned()).stack_size(STACK_BYTES);
+        thread.spawn(move || self.run(&jobs, &report))?;
+        Ok(sender)
+    }
+
+    fn run(mut self, jobs: &mpsc::Receiver<Job>, report: &impl Fn(Report)) {
+        while let Ok(job) = jobs.recv() {
+            match job {
+                Job::Append(commit, records) => self.append_with_queued(commit, records, jobs, report),
+                Job::Compact(whole) => self.compact(&whole),
+            }
+        }
+    }
+
+    /// Appends a commit together with those that are already queued, so that they share one sync.
+    fn append_with_queued(
+        &mut self,
+        mut commit: u64,
+        mut records: Vec<Record>,
+        jobs: &mpsc::Receiver<Job>,
+        report: &impl Fn(Report),
+    ) {
+        for job in jobs.try_iter().take(MAX_COMBINED_COMMITS) {
+            match job {
+                Job::Append(later_commit, later_records) => {
+                    commit = later_commit;
+                    records.extend(later_records);
+                }
+                // The new content lacks the commits that follow it, so those must be appended afterwards.
+                Job::Compact(whole) => {
+                    self.append(commit, &records, report);
+                    return self.compact(&whole);
                 }
             }
-        })?;
-        Ok(sender)
+        }
+        self.append(commit, &records, report);
     }
 }
 
-pub(super) fn at(path: &Path, error: io::Error) -> io::Error {
+pub(super) fn with_path(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 pub(super) fn lock(directory: &Path) -> io::Result<File> {
     lock_directory(directory, |_| "another manager uses this directory".to_owned())
-        .map_err(|error| at(directory, error))
+        .map_err(|error| with_path(directory, error))
 }
 
 /// Reads the state file. If it is damaged, saves a copy as `state.damaged.N`.
@@ -169,7 +192,7 @@ pub(super) fn read(path: &Path) -> io::Result<log::Recovered> {
         }
         Ok(found)
     });
-    read.map_err(|error| at(path, error))
+    read.map_err(|error| with_path(path, error))
 }
 
 fn save_damaged_copy(path: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -16,6 +16,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 pub mod api;
 mod batching;
 mod configuration;
@@ -30,6 +32,8 @@ mod names;
 mod notify;
 pub mod options;
 pub mod process;
+mod released;
 pub mod reload;
 pub(crate) mod restart;
 mod shell;
+mod text;

@@ -34,7 +34,7 @@ const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The agent to connect to.
 #[derive(Debug, Clone)]
-pub struct Call {
+pub(crate) struct ConnectRequest {
     /// The engine's id for this connection.
     pub link: LinkId,
     /// The host that the agent's certificate must name.
@@ -48,7 +48,7 @@ pub struct Call {
 
 /// The manager's end of a connection. Dropping it sends the queued frames and then closes the connection.
 #[derive(Debug)]
-pub struct Link {
+pub(crate) struct Link {
     frames: mpsc::Sender<Vec<u8>>,
     closed: Rc<Notify>,
     host: HostId,
@@ -66,21 +66,25 @@ struct Connection {
 impl Link {
     /// Connects to an agent, and reports the connection's events on `events` until it closes. Without a TLS
     /// `endpoint`, only loopback addresses are allowed and neither side is authenticated.
-    pub fn open(call: Call, endpoint: Option<Endpoint>, events: mpsc::Sender<Event>) -> Self {
+    pub(crate) fn open(
+        request: ConnectRequest,
+        endpoint: Option<Endpoint>,
+        events: mpsc::Sender<Event>,
+    ) -> Self {
         let (frames, outgoing) = mpsc::channel(MAX_QUEUED_FRAMES);
         let closed = Rc::new(Notify::new());
         let stop = Rc::clone(&closed);
         let expiry = Rc::new(RefCell::new(None));
-        let handle = Self { frames, closed, host: call.host.clone(), expiry: Rc::clone(&expiry) };
+        let handle = Self { frames, closed, host: request.host.clone(), expiry: Rc::clone(&expiry) };
 
         tokio::task::spawn_local(async move {
-            let link = call.link;
+            let link = request.link;
             let connection = tokio::select! {
                 () = stop.notified() => return,
-                connected = connect(&call, endpoint.clone()) => match connected {
+                connected = connect(&request, endpoint.clone()) => match connected {
                     Ok(connection) => connection,
                     Err(error) => {
-                        tracing::debug!(host = %call.host, ?error, "cannot connect to the agent");
+                        tracing::debug!(host = %request.host, ?error, "cannot connect to the agent");
                         let _ = events.send(Event::ConnectFailed { link, error }).await;
                         return;
                     }
@@ -93,10 +97,10 @@ impl Link {
 
             let error = tokio::select! {
                 error = transfer_messages(connection.stream, link, outgoing, &events, &stop) => error,
-                never = follow_renewal(&call, endpoint, &expiry) => match never {},
+                never = follow_renewal(&request, endpoint, &expiry) => match never {},
             };
             if let Some(error) = error {
-                tracing::debug!(host = %call.host, ?error, "disconnected");
+                tracing::debug!(host = %request.host, ?error, "disconnected");
                 let _ = events.send(Event::Disconnected { link, error }).await;
             }
         });
@@ -104,14 +108,14 @@ impl Link {
     }
 
     /// Returns the host and a warning if the agent's certificate expires soon.
-    pub fn certificate_warning(&self, now: SystemTime) -> Option<(&HostId, String)> {
+    pub(crate) fn certificate_warning(&self, now: SystemTime) -> Option<(&HostId, String)> {
         let warning = self.expiry.borrow().as_ref()?.warning("the agent's certificate", now)?;
         Some((&self.host, warning))
     }
 
     /// Queues a frame. Returns false if the queue is full or closed, which means that the agent is not
     /// reading.
-    pub fn send(&self, frame: Vec<u8>) -> bool {
+    pub(crate) fn send(&self, frame: Vec<u8>) -> bool {
         self.frames.try_send(frame).is_ok()
     }
 }
@@ -122,9 +126,10 @@ impl Drop for Link {
     }
 }
 
-/// Notices when an expiring certificate is renewed. That takes another handshake, because a connection can last for months.
+/// Notices when an expiring certificate is renewed. That takes another handshake, because a connection can
+/// last for months.
 async fn follow_renewal(
-    call: &Call,
+    request: &ConnectRequest,
     endpoint: Option<Endpoint>,
     expiry: &RefCell<Option<Expiry>>,
 ) -> Infallible {
@@ -132,9 +137,9 @@ async fn follow_renewal(
         tokio::time::sleep(RENEWAL_CHECK_INTERVAL).await;
 
         let is_near = expiry.borrow().as_ref().is_some_and(|expiry| expiry.is_near(SystemTime::now()));
-        if is_near && let Ok(mut connection) = connect(call, endpoint.clone()).await {
+        if is_near && let Ok(mut connection) = connect(request, endpoint.clone()).await {
             expiry.replace(connection.expiry);
-            let _ = tokio::time::timeout(call.timeout, connection.stream.shutdown()).await;
+            let _ = tokio::time::timeout(request.timeout, connection.stream.shutdown()).await;
         }
     }
 }
@@ -154,15 +159,18 @@ async fn transfer_messages(
         events.send(Event::Received { link, message }).await.is_ok()
     });
     tokio::pin!(write);
-    let ended = tokio::select! {
-        ended = read => ended,
-        ended = &mut write => ended,
+
+    let result = tokio::select! {
+        result = read => result,
+        result = &mut write => result,
         () = stop.notified() => {
+            // Send the queued frames first.
             let _ = write.await;
             return None;
         }
     };
-    Some(match ended {
+
+    Some(match result {
         Ok(()) => ConnectError::Refused("the agent closed the connection".to_owned()),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             ConnectError::Untrusted(error.to_string())
@@ -173,36 +181,43 @@ async fn transfer_messages(
 
 /// Tries all addresses of the host with staggered starts, so that an unresponsive address does not block the
 /// others.
-async fn connect(call: &Call, endpoint: Option<Endpoint>) -> Result<Connection, ConnectError> {
-    let until = Instant::now() + call.timeout;
-    let found = tokio::time::timeout_at(until, names::addresses(&call.address, call.port)).await;
-    let addresses = found.map_err(|_| {
-        ConnectError::Local(format!("cannot resolve {}: the name lookup timed out", call.address))
-    })?;
-    let addresses = addresses
-        .map_err(|error| ConnectError::Local(format!("cannot resolve {}: {error}", call.address)))?;
-    let mut failed = ConnectError::Local(format!("{} has no address", call.address));
+async fn connect(request: &ConnectRequest, endpoint: Option<Endpoint>) -> Result<Connection, ConnectError> {
+    let deadline = Instant::now() + request.timeout;
+    let addresses = resolve(request, deadline).await?;
+
     let mut attempts = JoinSet::new();
-    for (place, address) in (0..).zip(addresses) {
-        let call = call.clone();
+    for (position, address) in (0..).zip(addresses) {
+        let request = request.clone();
         let endpoint = endpoint.clone();
         attempts.spawn_local(async move {
-            tokio::time::sleep(NEXT_ADDRESS_DELAY * place).await;
-            let attempt = connect_to(address, &call, endpoint);
-            tokio::time::timeout_at(until, attempt).await.unwrap_or(Err(ConnectError::TimedOut))
+            tokio::time::sleep(NEXT_ADDRESS_DELAY * position).await;
+            let attempt = connect_to(address, &request, endpoint);
+            tokio::time::timeout_at(deadline, attempt).await.unwrap_or(Err(ConnectError::TimedOut))
         });
     }
-    let mut first = true;
-    while let Some(ended) = attempts.join_next().await {
-        match ended.unwrap_or_else(|error| Err(ConnectError::Local(error.to_string()))) {
-            Ok(connection) => return Ok(connection),
-            Err(error) if std::mem::take(&mut first) || error_rank(&error) > error_rank(&failed) => {
-                failed = error
-            }
-            Err(_) => {}
+
+    // The first connection wins. Returning drops the other attempts.
+    let mut most_telling: Option<ConnectError> = None;
+    while let Some(finished) = attempts.join_next().await {
+        let error = match finished {
+            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(error)) => error,
+            Err(error) => ConnectError::Local(error.to_string()),
+        };
+        if most_telling.as_ref().is_none_or(|earlier| error_rank(&error) > error_rank(earlier)) {
+            most_telling = Some(error);
         }
     }
-    Err(failed)
+    Err(most_telling.unwrap_or_else(|| ConnectError::Local(format!("{} has no address", request.address))))
+}
+
+async fn resolve(request: &ConnectRequest, deadline: Instant) -> Result<Vec<SocketAddr>, ConnectError> {
+    let name = &request.address;
+    match tokio::time::timeout_at(deadline, names::addresses(name, request.port)).await {
+        Ok(Ok(addresses)) => Ok(addresses),
+        Ok(Err(error)) => Err(ConnectError::Local(format!("cannot resolve {name}: {error}"))),
+        Err(_) => Err(ConnectError::Local(format!("cannot resolve {name}: the name lookup timed out"))),
+    }
 }
 
 /// Ranks an error by how much it reveals about the host. If all addresses fail, the error with the highest
@@ -219,7 +234,7 @@ fn error_rank(error: &ConnectError) -> u8 {
 
 async fn connect_to(
     address: SocketAddr,
-    call: &Call,
+    request: &ConnectRequest,
     endpoint: Option<Endpoint>,
 ) -> Result<Connection, ConnectError> {
     if endpoint.is_none() && !address.ip().is_loopback() {
@@ -230,7 +245,7 @@ async fn connect_to(
     let _ = stream.set_nodelay(true);
     let Some(endpoint) = &endpoint else { return Ok(Connection { stream: Box::new(stream), expiry: None }) };
 
-    let names = [call.host.as_str(), &call.address];
+    let names = [request.host.as_str(), &request.address];
     let stream = endpoint.connect(&names, stream).await.map_err(|error| connect_error(&error))?;
     let (_, session) = stream.get_ref();
     let expiry = session.peer_certificates().and_then(|chain| Expiry::of(chain.first()?));

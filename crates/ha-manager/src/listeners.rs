@@ -23,20 +23,16 @@ pub(super) struct Listeners {
 
 impl Listeners {
     /// Binds the configured sockets. Must be called inside a Tokio runtime.
-    pub fn bind(options: &HaOptions) -> Result<Self, Failure> {
-        let metrics = |address| {
-            coordinatool_http::serve::bind_tcp(address)
-                .map_err(|error| format!("cannot listen on {address}: {error} (--metrics-listen)"))
-        };
+    pub(crate) fn bind(options: &HaOptions) -> Result<Self, Failure> {
         Ok(Self {
-            metrics: options.metrics_listen.as_deref().map(metrics).transpose()?,
-            remote: options.api_listen.as_deref().map(|address| remote(address, options)).transpose()?,
-            local: local(&options.socket)?,
+            metrics: options.metrics_listen.as_deref().map(bind_metrics).transpose()?,
+            remote: options.api_listen.as_deref().map(|address| bind_remote(address, options)).transpose()?,
+            local: bind_local(&options.socket)?,
         })
     }
 
     /// Duplicates the sockets for the tasks that serve them.
-    pub fn sockets(&self) -> io::Result<crate::api::Sockets> {
+    pub(crate) fn sockets(&self) -> io::Result<crate::api::Sockets> {
         let metrics =
             self.metrics.as_ref().map(|socket| tokio::net::TcpListener::from_std(socket.try_clone()?));
         Ok(crate::api::Sockets {
@@ -47,7 +43,7 @@ impl Listeners {
     }
 
     /// Returns this manager's election entry, with the address at which other managers reach its API.
-    pub fn member(&self, run: ManagerRun, options: &HaOptions) -> Member {
+    pub(crate) fn member(&self, run: ManagerRun, options: &HaOptions) -> Member {
         let host = options.advertise.clone().unwrap_or_else(coordinatool_system::hostname);
         let address = match self.remote.as_ref().and_then(coordinatool_http::remote::Listener::address) {
             _ if options.insecure_loopback => {
@@ -68,7 +64,12 @@ impl Listeners {
     }
 }
 
-fn local(socket: &Path) -> Result<UnixListener, Failure> {
+fn bind_metrics(address: &str) -> Result<TcpListener, Failure> {
+    coordinatool_http::serve::bind_tcp(address)
+        .map_err(|error| format!("cannot listen on {address}: {error} (--metrics-listen)").into())
+}
+
+fn bind_local(socket: &Path) -> Result<UnixListener, Failure> {
     local_socket::bind(socket, None).and_then(tokio::net::UnixListener::into_std).map_err(|error| {
         let text = format!("cannot listen on {}: {error} (--socket)", socket.display());
         match error.kind() {
@@ -83,13 +84,13 @@ fn local(socket: &Path) -> Result<UnixListener, Failure> {
 
 /// Binds the TLS port with the separate certificate `api`, because the manager's own certificate is valid
 /// only for TLS clients.
-fn remote(address: &str, options: &HaOptions) -> Result<coordinatool_http::remote::Listener, String> {
+fn bind_remote(address: &str, options: &HaOptions) -> Result<coordinatool_http::remote::Listener, Failure> {
     coordinatool_http::remote::Listener::bind(address, Paths::in_directory(&options.tls_dir, "api")).map_err(
         |error| {
-            format!(
+            Failure::from(format!(
                 "--api-listen {address}: {error} (to create the API's certificate, run `ctool cert issue \
              api --role server --also HOST`)"
-            )
+            ))
         },
     )
 }

@@ -24,7 +24,7 @@ static CACHE: LazyLock<Mutex<HashMap<String, Vec<IpAddr>>>> = LazyLock::new(Mute
 ///
 /// # Errors
 /// Fails if the lookup fails and the name is not cached.
-pub async fn addresses(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn addresses(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     addresses_by(name, port, |name| {
         (name, 0).to_socket_addrs().map(|found| found.map(|address| address.ip()).collect())
     })

@@ -1,9 +1,7 @@
 //! Sends notifications (`notify` in the configuration). The notifier polls the manager like any client.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_ha_model::config::Notify;
 use coordinatool_notify::{Origin, Receiver};
 use coordinatool_system::clock::Clock;
 
@@ -15,7 +13,7 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Sends notifications for as long as the manager runs.
-pub async fn run(manager: Manager) {
+pub(crate) async fn run(manager: Manager) {
     // The loop ends only when the manager stops.
     let Err(Stopping) = notify_until_stopped(manager).await;
 }
@@ -25,23 +23,28 @@ async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallib
     let mut changes = manager.changes();
     let (_, mut after) = manager.events(events_after(0)).await?;
     let mut receivers = receivers(&manager, Vec::new()).await?;
+
     loop {
         let (events, recorded) = manager.events(events_after(after)).await?;
         after = recorded;
         if events.iter().any(|event| event.event == "reload") {
             receivers = self::receivers(&manager, receivers).await?;
         }
+
+        // Only a reload can add a receiver, and a reload is a commit.
         if receivers.is_empty() {
             changes.changed().await.map_err(|_| Stopping)?;
             tokio::time::sleep(MIN_POLL_INTERVAL).await;
             continue;
         }
+
         let snapshot = manager.status().await?;
         for receiver in &mut receivers {
             receiver.poll(clock.now(), |notices, now| notices.look(now, &snapshot.status, &events)).await;
         }
-        tokio::time::sleep(MIN_POLL_INTERVAL).await;
+
         // Poll again after a change or after the timeout, whichever comes first.
+        tokio::time::sleep(MIN_POLL_INTERVAL).await;
         let _ = tokio::time::timeout(MAX_POLL_INTERVAL - MIN_POLL_INTERVAL, changes.changed()).await;
     }
 }
@@ -54,9 +57,12 @@ fn events_after(after: u64) -> EventFilter {
 /// notifications already sent.
 async fn receivers(manager: &Manager, mut old: Vec<Receiver>) -> Result<Vec<Receiver>, Stopping> {
     let config = manager.config().await?;
-    let one = |wants: &Arc<Notify>| match old.iter().position(|receiver| receiver.configuration() == wants) {
-        Some(place) => old.swap_remove(place),
-        None => Receiver::new(wants.clone(), Origin::ha_manager()),
-    };
-    Ok(config.notify.iter().map(one).collect())
+    let mut receivers = Vec::new();
+    for configuration in &config.notify {
+        receivers.push(match old.iter().position(|receiver| receiver.configuration() == configuration) {
+            Some(index) => old.swap_remove(index),
+            None => Receiver::new(configuration.clone(), Origin::ha_manager()),
+        });
+    }
+    Ok(receivers)
 }

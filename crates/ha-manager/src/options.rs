@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{ArgAction, Args, Parser};
+use coordinatool_base::config::address::parse_listen_address;
+use coordinatool_base::error;
 use coordinatool_base::sockets::HA_SOCKET;
 
 /// The default configuration file.
@@ -41,7 +43,13 @@ pub struct HaOptions {
     #[arg(long, visible_alias = "ha-config", value_name = "FILE", env = "HALO_CONFIG")]
     pub config: Option<PathBuf>,
     /// Unix socket on which the manager serves its API
-    #[arg(long, visible_alias = "ha-socket", value_name = "PATH", env = "HALO_SOCKET", default_value = HA_SOCKET)]
+    #[arg(
+        long,
+        visible_alias = "ha-socket",
+        value_name = "PATH",
+        env = "HALO_SOCKET",
+        default_value = HA_SOCKET
+    )]
     pub socket: PathBuf,
     /// Directory for the manager's persistent state
     #[arg(long, visible_alias = "ha-state-dir", value_name = "DIR", default_value = STATE_DIR)]
@@ -63,10 +71,10 @@ pub struct HaOptions {
     #[arg(long, value_name = "NAME", env = "HALO_SERVER_DOMAIN_NAME")]
     pub server_name: Option<String>,
     /// Also serve Prometheus metrics over TCP, on PORT of the loopback address or on ADDRESS:PORT
-    #[arg(long, value_name = "PORT", value_parser = metrics_listen)]
+    #[arg(long, value_name = "PORT", value_parser = listen_address)]
     pub metrics_listen: Option<String>,
     /// Also serve the API over TLS, using api.crt and api.key in --tls-dir (clients use port 5126 by default)
-    #[arg(long, value_name = "ADDRESS:PORT", value_parser = metrics_listen)]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = listen_address)]
     pub api_listen: Option<String>,
     /// With etcd: host name at which other managers and clients reach --api-listen (default: the output of
     /// `hostname`)
@@ -80,9 +88,9 @@ pub struct HaOptions {
     pub mtls: bool,
 }
 
-fn metrics_listen(value: &str) -> Result<String, String> {
-    coordinatool_base::config::address::listen_address(value)?
-        .ok_or_else(|| "`none` is not accepted here; omit the option to disable this port".to_owned())
+fn listen_address(value: &str) -> error::Result<String> {
+    parse_listen_address(value)?
+        .ok_or_else(|| "`none` is not accepted here; omit the option to disable this port".into())
 }
 
 impl HaOptions {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
+use coordinatool_base::error;
 use coordinatool_ha_core::election;
-use coordinatool_ha_core::election::{LocalCopy, Standby};
+use coordinatool_ha_core::election::{LocalCopy, Member, Standby};
 use coordinatool_ha_core::engine::{LostState, Start};
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
-use coordinatool_ha_model::config::{Config, Etcd};
+use coordinatool_ha_model::config::{Config, Etcd, Settings};
 use coordinatool_ha_model::ids::{ManagerId, ManagerRun};
 use coordinatool_ha_model::state::{Record, State};
 use coordinatool_system::clock::Clock;
@@ -25,23 +26,28 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
-use super::configuration::{Keeper, WorkingCopy};
+use super::configuration::{ConfigVersions, WorkingCopy};
 use super::etcd::leader::EtcdStore;
 use super::etcd::self_check::SelfCheck;
 use super::etcd::{Client, CopyFile};
-use super::handle::{Manager, Order};
+use super::handle::{Manager, OperatorCommand};
 use super::journal::{Journal, Report};
 use super::listeners::Listeners;
 use super::options::{HaOptions, Options};
 use super::restart::{EtcdSwitch, StandbySummary};
-use super::shell::Store;
+use super::shell::{StopReason, Store};
 use crate::{batching, etcd, notify, reload, restart, shell};
 
 /// The time that an exiting manager spends trying to give up its lease in etcd.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn failed(error: io::Error) -> Failure {
+fn start_failure(error: io::Error) -> Failure {
     Failure::System(format!("cannot start: {error}"))
+}
+
+/// Wraps an error that persists until the administrator changes the options or the files that they name.
+fn usage_failure(error: impl ToString) -> Failure {
+    Failure::User(vec![error.to_string()])
 }
 
 /// The entry point of `coordinatool ha-manager`. The first argument is the program name.
@@ -61,6 +67,7 @@ pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 pub fn run(options: &HaOptions) -> Result<(), Failure> {
     coordinatool_system::file_limit::raise_file_limit();
     coordinatool_system::keep_secrets();
+
     let file = options.config_file()?;
     let host = options.advertise.clone().unwrap_or_else(coordinatool_system::hostname);
     let process = Process {
@@ -68,20 +75,27 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         files: Arc::new(WorkingCopy::new(file.clone(), &options.state_dir, host)),
         file,
         switch: EtcdSwitch::new(&options.state_dir),
-        run: ManagerRun(coordinatool_system::random().map_err(failed)?),
+        run: ManagerRun(coordinatool_system::random().map_err(start_failure)?),
         clock: Clock::new(),
     };
-    let runtime =
-        coordinatool_system::runtime_builder().on_thread_park(batching::pause).build().map_err(failed)?;
+
+    let runtime = coordinatool_system::runtime_builder()
+        .on_thread_park(batching::pause)
+        .build()
+        .map_err(start_failure)?;
     runtime.spawn(keep_alive());
-    let end = match StandbySummary::inherited() {
-        Some(summary) => runtime.block_on(process.with_etcd(summary)),
-        None => runtime.block_on(process.begin()),
+    // A manager that uses etcd first restarts itself, and then finds the summary.
+    let exit = match StandbySummary::inherited() {
+        Some(summary) => runtime.block_on(process.run_with_etcd(summary)),
+        None => runtime.block_on(process.run_from_files()),
     };
     runtime.shutdown_background();
-    match end? {
-        End::Signal(signal) => tracing::info!("got {signal}, exiting; resources keep running on the servers"),
-        End::Restart(summary) => return Err(failed(restart::execute(summary.as_ref()))),
+
+    match exit? {
+        Exit::Signal(signal) => {
+            tracing::info!("got {signal}, exiting; resources keep running on the servers")
+        }
+        Exit::Restart(summary) => return Err(start_failure(restart::execute(summary.as_ref()))),
     }
     supervisor::stopping();
     let _ = std::fs::remove_file(&options.socket);
@@ -99,151 +113,175 @@ struct Process<'a> {
 }
 
 /// The reason why a run ended.
-enum End {
+enum Exit {
     Signal(&'static str),
     Restart(Option<StandbySummary>),
+}
+
+/// What a manager with etcd uses first as a standby, and then as the leader.
+struct Candidate<'a> {
+    cluster: String,
+    etcd: Etcd,
+    member: Member,
+    standby: Standby,
+    client: &'a mut Client,
+    copy: CopyFile,
+    endpoint: Option<Endpoint>,
+    listeners: &'a Listeners,
 }
 
 impl Process<'_> {
     /// Loads the configuration and the state. Then runs as the only manager, with the state in the local
     /// file, or restarts as a standby if etcd is in use.
-    async fn begin(&self) -> Result<End, Failure> {
-        let Self { options, .. } = self;
-        let config = self.load()?;
-        let endpoint = endpoint(options)?;
-        let opened = Journal::open(&options.state_dir, || import(&options.statefile));
+    async fn run_from_files(&self) -> Result<Exit, Failure> {
+        let options = self.options;
+        let config = self.load_files()?;
+        let endpoint = tls_endpoint(options).map_err(usage_failure)?;
+
         // A full disk, or the lock of a manager that is still exiting, can be temporary. Report a system
         // failure, so that systemd retries.
-        let (journal, state, lost) = opened.map_err(|error| Failure::System(error.to_string()))?;
+        let (journal, state, lost) =
+            Journal::open(&options.state_dir, || import_halo_state(&options.statefile))
+                .map_err(|error| Failure::System(error.to_string()))?;
         if let LostState::Damaged(what) = &lost {
             tracing::error!(
                 "the stored state was damaged ({what}); querying the agents for the highest epoch"
             );
         }
+
         let config = match config.settings.etcd {
             None => config,
+            // A detached manager continues with the configuration that was in force in etcd.
             Some(_) if self.switch.is_detached() => {
                 self.files.follow();
                 self.active_config(&state, None)?
             }
             Some(etcd) => {
-                let summary = StandbySummary {
-                    cluster: config.settings.cluster,
-                    etcd,
-                    etcd_user: config.settings.etcd_user,
-                    copy: LocalCopy::of(&state),
-                };
-                return Ok(End::Restart(Some(summary)));
+                let Settings { cluster, etcd_user, .. } = config.settings;
+                let summary = StandbySummary { cluster, etcd, etcd_user, copy: LocalCopy::of(&state) };
+                return Ok(Exit::Restart(Some(summary)));
             }
         };
+
         let listeners = Listeners::bind(options)?;
         self.until_stopped(async {
-            let (reported, reports) = mpsc::unbounded_channel();
-            let journal = journal.start(move |report| drop(reported.send(report))).map_err(failed)?;
-            let start = self.start(config, state, lost)?;
-            Err(Failure::System(
-                self.lead(start, (Store::File(journal), reports), endpoint, &listeners).await?,
-            ))
+            let (report_sender, reports) = mpsc::unbounded_channel();
+            let journal =
+                journal.start(move |report| drop(report_sender.send(report))).map_err(start_failure)?;
+            let start = self.engine_start(config, state, lost)?;
+            let reason = self.lead(start, Store::File(journal), reports, endpoint, &listeners).await?;
+            Err(Failure::System(reason.to_string()))
         })
         .await
     }
 
     /// Runs as a standby until elected, and then as the leader until the leadership in etcd is lost.
-    async fn with_etcd(
-        &self,
-        StandbySummary { cluster, etcd, etcd_user, copy }: StandbySummary,
-    ) -> Result<End, Failure> {
-        let mut client = Client::new(&cluster, &etcd)?.with_user(etcd_user)?;
-        let mut file = CopyFile::open(&self.options.state_dir).map_err(failed)?;
+    async fn run_with_etcd(&self, summary: StandbySummary) -> Result<Exit, Failure> {
+        let StandbySummary { cluster, etcd, etcd_user, copy: local_copy } = summary;
+        let mut client = Client::new(&cluster, &etcd)
+            .and_then(|client| client.with_user(etcd_user))
+            .map_err(usage_failure)?;
+        let copy = CopyFile::open(&self.options.state_dir).map_err(start_failure)?;
         self.files.follow();
-        let endpoint = endpoint(self.options)?;
+        let endpoint = tls_endpoint(self.options).map_err(usage_failure)?;
         let listeners = Listeners::bind(self.options)?;
-        let me = listeners.member(self.run, self.options);
-        let mut standby = Standby::new(me.clone(), etcd.lease, copy);
+
         let lease = etcd.lease;
-        let end = self
+        let member = listeners.member(self.run, self.options);
+        let standby = Standby::new(member.clone(), lease, local_copy);
+        let mut candidate = Candidate {
+            cluster,
+            etcd,
+            member,
+            standby,
+            client: &mut client,
+            copy,
+            endpoint,
+            listeners: &listeners,
+        };
+        let exit = self
             .until_stopped(async {
-                let (seen, leadership) = watch::channel(Default::default());
-                let stored = LocalSet::new()
-                    .run_until(async {
-                        listeners.sockets()?.serve_standby(
-                            leadership,
-                            endpoint.clone(),
-                            self.switch.clone(),
-                            self.files.clone(),
-                        );
-                        tokio::task::spawn_local(forward_hangup(
-                            signal(SignalKind::hangup())?,
-                            self.options.socket.clone(),
-                        ));
-                        supervisor::ready("standing by");
-                        let check = SelfCheck {
-                            client: client.with_new_connection(),
-                            cluster: cluster.clone(),
-                            run: self.run,
-                            endpoint: endpoint.clone(),
-                            files: self.files.clone(),
-                            pause: lease,
-                        };
-                        etcd::standby::wait(
-                            &mut standby,
-                            self.clock,
-                            &mut client,
-                            &mut file,
-                            seen,
-                            check.start(),
-                        )
-                        .await
-                    })
-                    .await
-                    .map_err(failed)?;
-                let state = election::restore(&stored, file.read().map_err(failed)?, &me.host);
-                let state = state.map_err(|why| format!("cannot use the state stored in etcd: {why}"))?;
-                drop(stored);
-                let (reported, reports) = mpsc::unbounded_channel();
-                let store = EtcdStore::start(
-                    standby.into_leader(&state),
-                    client.with_new_connection(),
-                    file,
-                    etcd.lease * 4,
-                    reported,
-                );
-                let start = self.start(self.active_config(&state, Some(etcd))?, state, LostState::No)?;
-                let why =
-                    self.lead(start, (Store::Etcd(Box::new(store)), reports), endpoint, &listeners).await?;
-                tracing::warn!("this manager lost the leadership and is restarting: {why}");
-                Ok(End::Restart(None))
+                // The standby's tasks have their own set, so that they end with the election.
+                let stored = LocalSet::new().run_until(self.stand_by(&mut candidate)).await;
+                self.lead_with_etcd(candidate, stored.map_err(start_failure)?).await
             })
             .await;
-        let _ = tokio::time::timeout(
-            RESIGN_TIMEOUT,
-            client.with_new_connection().resign(&election::resign(self.run)),
-        )
-        .await;
-        if !matches!(end, Ok(End::Restart(_))) {
-            return end;
+
+        // Revoke the lease, so that a standby need not wait for it to expire.
+        let resignation = election::resign(self.run);
+        let _ = tokio::time::timeout(RESIGN_TIMEOUT, client.with_new_connection().resign(&resignation)).await;
+        if !matches!(exit, Ok(Exit::Restart(_))) {
+            return exit;
         }
+
         // Delay the restart, so that another manager can win the election first.
         self.until_stopped(async {
             tokio::time::sleep((lease / 4).min(RESIGN_TIMEOUT)).await;
-            end
+            exit
         })
         .await
     }
 
+    /// Serves the standby's API until this manager is elected. Returns the state that is stored in etcd.
+    async fn stand_by(&self, candidate: &mut Candidate<'_>) -> io::Result<Vec<u8>> {
+        let Candidate { cluster, etcd, standby, client, copy, endpoint, listeners, .. } = candidate;
+        let (leadership_sender, leadership) = watch::channel(Default::default());
+        listeners.sockets()?.serve_standby(
+            leadership,
+            endpoint.clone(),
+            self.switch.clone(),
+            self.files.clone(),
+        );
+        tokio::task::spawn_local(forward_hangup(signal(SignalKind::hangup())?, self.options.socket.clone()));
+        supervisor::ready("standing by");
+
+        let check = SelfCheck {
+            client: client.with_new_connection(),
+            cluster: cluster.clone(),
+            run: self.run,
+            endpoint: endpoint.clone(),
+            files: self.files.clone(),
+            pause: etcd.lease,
+        };
+        etcd::standby::wait(standby, self.clock, client, copy, leadership_sender, check.start()).await
+    }
+
+    /// Leads from the state `stored` in etcd, until the leadership is lost.
+    async fn lead_with_etcd(&self, candidate: Candidate<'_>, stored: Vec<u8>) -> Result<Exit, Failure> {
+        let Candidate { etcd, member, standby, client, copy, endpoint, listeners, .. } = candidate;
+        let state = election::restore(&stored, copy.read().map_err(start_failure)?, &member.host)
+            .map_err(|why| format!("cannot use the state stored in etcd: {why}"))?;
+        // This function runs for as long as the manager leads, so free the memory now.
+        drop(stored);
+
+        let (report_sender, reports) = mpsc::unbounded_channel();
+        let leader = standby.into_leader(&state);
+        let health_interval = etcd.lease * 4;
+        let store =
+            EtcdStore::start(leader, client.with_new_connection(), copy, health_interval, report_sender);
+
+        let start = self.engine_start(self.active_config(&state, Some(etcd))?, state, LostState::No)?;
+        let reason = self.lead(start, Store::Etcd(Box::new(store)), reports, endpoint, listeners).await?;
+        tracing::warn!("this manager lost the leadership and is restarting: {reason}");
+        Ok(Exit::Restart(None))
+    }
+
     /// Runs `work` until it finishes, a stop signal arrives, or etcd is attached or detached. On return, all
     /// its tasks have been dropped, which also kills all running fence agents.
-    async fn until_stopped(&self, work: impl Future<Output = Result<End, Failure>>) -> Result<End, Failure> {
-        let stop = service::stop().map_err(failed)?;
+    async fn until_stopped(
+        &self,
+        work: impl Future<Output = Result<Exit, Failure>>,
+    ) -> Result<Exit, Failure> {
+        let stop = service::stop().map_err(start_failure)?;
         let tasks = LocalSet::new();
         tokio::select! {
-            end = tasks.run_until(work) => end,
-            signal = stop => Ok(End::Signal(signal)),
-            () = self.switch.switched() => Ok(End::Restart(None)),
+            exit = tasks.run_until(work) => exit,
+            signal = stop => Ok(Exit::Signal(signal)),
+            () = self.switch.switched() => Ok(Exit::Restart(None)),
         }
     }
 
-    fn load(&self) -> Result<Config, Failure> {
+    fn load_files(&self) -> Result<Config, Failure> {
         let loaded = self.files.load().map_err(Failure::User)?;
         loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(loaded.config)
@@ -253,20 +291,24 @@ impl Process<'_> {
     fn active_config(&self, state: &State, etcd: Option<Etcd>) -> Result<Config, Failure> {
         let mut config = match &state.configuration {
             Some(text) => {
-                tracing::info!(target: NOTICE, "using the configuration stored with the state; run `ctool ha reload` to apply {}", self.file.display());
+                tracing::info!(
+                    target: NOTICE,
+                    "using the configuration stored with the state; run `ctool ha reload` to apply {}",
+                    self.file.display()
+                );
                 let loaded = config::load(text, "the stored configuration");
                 loaded
                     .map_err(|problems| Failure::User(problems.iter().map(ToString::to_string).collect()))?
                     .config
             }
-            None => self.load()?,
+            None => self.load_files()?,
         };
         config.settings.etcd = etcd;
         Ok(config)
     }
 
-    fn start(&self, config: Config, state: State, lost: LostState) -> Result<Start, Failure> {
-        let new_manager = ManagerId(coordinatool_system::random().map_err(failed)?);
+    fn engine_start(&self, config: Config, state: State, lost: LostState) -> Result<Start, Failure> {
+        let new_manager = ManagerId(coordinatool_system::random().map_err(start_failure)?);
         Ok(Start { config, manage: self.options.manage_resources, state, lost, new_manager, run: self.run })
     }
 
@@ -274,45 +316,52 @@ impl Process<'_> {
     async fn lead(
         &self,
         mut start: Start,
-        (store, reports): (Store, mpsc::UnboundedReceiver<Report>),
+        store: Store,
+        reports: mpsc::UnboundedReceiver<Report>,
         endpoint: Option<Endpoint>,
         listeners: &Listeners,
-    ) -> Result<String, Failure> {
-        let keeper =
-            Keeper::start(self.files.clone(), &mut start.config, &start.state).map_err(Failure::User)?;
+    ) -> Result<StopReason, Failure> {
+        let versions = ConfigVersions::start(self.files.clone(), &mut start.config, &start.state)
+            .map_err(Failure::User)?;
         coordinatool_system::stay_in_memory();
-        let switch = start.config.source.is_some().then(|| self.switch.clone());
-        let detaches = switch.as_ref().is_some_and(EtcdSwitch::is_detached) && !start.state.detached;
+
+        // Only a configuration with `cluster.etcd` has a source.
+        let switch = if start.config.source.is_some() { Some(self.switch.clone()) } else { None };
+        let is_newly_detached = switch.as_ref().is_some_and(EtcdSwitch::is_detached) && !start.state.detached;
+
         let agents = AgentPath::from_environment();
-        let clock = self.clock;
-        let (run, manager) = shell::start(shell::Parts { start, endpoint, agents, store, clock, reports });
-        let manager = manager.with_keeper(keeper);
-        listeners
-            .sockets()
-            .map_err(failed)?
-            .serve_leader(crate::api::Context::new(manager.clone(), self.file.clone()), switch);
+        let (event_loop, manager) =
+            shell::start(shell::Parts { start, endpoint, agents, store, clock: self.clock, reports });
+        let manager = manager.with_versions(versions);
+
+        let context = crate::api::Context::new(manager.clone(), self.file.clone());
+        listeners.sockets().map_err(start_failure)?.serve_leader(context, switch);
         tokio::task::spawn_local(notify::run(manager.clone()));
-        let hangup = signal(SignalKind::hangup()).map_err(failed)?;
+        let hangup = signal(SignalKind::hangup()).map_err(start_failure)?;
         tokio::task::spawn_local(reload_on_hangup(hangup, manager.clone(), self.file.clone()));
-        if detaches {
-            let order = Order {
+
+        // The takeover makes the agents reject the managers that may still be using etcd.
+        if is_newly_detached {
+            let takeover = OperatorCommand {
                 command: Command::Takeover,
                 by: "etcd detach".to_owned(),
                 reason: None,
                 dry_run: false,
             };
-            tokio::task::spawn_local(async move { manager.order(order).await });
+            tokio::task::spawn_local(async move { manager.submit(takeover).await });
         }
+
         tracing::info!(target: NOTICE, "the API is listening on {}", self.options.socket.display());
         supervisor::ready("serving");
-        Ok(run.await)
+        Ok(event_loop.await)
     }
 }
 
-fn endpoint(options: &HaOptions) -> Result<Option<Endpoint>, String> {
+fn tls_endpoint(options: &HaOptions) -> error::Result<Option<Endpoint>> {
     if options.insecure_loopback {
         return Ok(None);
     }
+
     let paths = Paths::in_directory(&options.tls_dir, &options.tls_name);
     let trust = Trust { server_name: options.server_name.clone(), ..Trust::default() };
     let endpoint = Endpoint::open(Role::Manager, paths, trust).map_err(|error| {
@@ -328,7 +377,7 @@ fn endpoint(options: &HaOptions) -> Result<Option<Endpoint>, String> {
 
 /// Imports HALO's state file on the first start. An unreadable file is an error, because ignoring it could
 /// put a host back in service that was deactivated in HALO.
-fn import(file: &Path) -> io::Result<Vec<Record>> {
+fn import_halo_state(file: &Path) -> io::Result<Vec<Record>> {
     let bytes = match std::fs::read(file) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -339,6 +388,7 @@ fn import(file: &Path) -> io::Result<Vec<Record>> {
             ));
         }
     };
+
     let imported = config::halo_state::import(&bytes, Clock::new().now().wall.0);
     imported.warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", file.display()));
     tracing::warn!("{}: {} records imported", file.display(), imported.records.len());

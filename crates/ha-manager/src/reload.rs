@@ -11,7 +11,7 @@ use coordinatool_http::envelope::Problem;
 use serde::{Deserialize, Serialize};
 
 use super::handle::Manager;
-use crate::configuration::{Change, FileSet, SentFiles, invalid};
+use crate::configuration::{ChangeRequest, FileSet, SentFiles, invalid};
 
 /// The result of a reload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,13 +52,13 @@ pub async fn reload(
     reason: Option<String>,
     dry_run: bool,
 ) -> Result<Reloaded, Vec<String>> {
-    if manager.keeper().is_ok_and(|keeper| keeper.files.path != file) {
+    if manager.versions().is_ok_and(|versions| versions.files.path != file) {
         return Err(vec![format!(
             "cannot reload {}: the manager was started with another file",
             file.display()
         )]);
     }
-    let change = Change { by, reason, dry_run, force: false };
+    let change = ChangeRequest { by, reason, dry_run, force: false };
     reload_files(manager, None, change).await.map_err(|problem| problem.errors)
 }
 
@@ -66,16 +66,19 @@ pub async fn reload(
 pub(crate) async fn reload_files(
     manager: &Manager,
     sent: Option<Arc<SentFiles>>,
-    change: Change,
+    change: ChangeRequest,
 ) -> Result<Reloaded, Problem> {
-    let keeper = manager.keeper()?;
+    let versions = manager.versions()?;
     let old = manager.config().await?;
-    let source_note = keeper.source_note(sent.as_deref());
-    let proposal = keeper.propose(sent, old.clone()).await?;
+    let source_note = versions.source_note(sent.as_deref());
+    let proposal = versions.propose(sent, old.clone()).await?;
     let difference = config::difference(&old, &proposal.config);
     let mut warnings = proposal.warnings.clone();
-    let answer = keeper.apply(manager.clone(), proposal, change, |config| Command::Reload { config }).await?;
+
+    let answer =
+        versions.apply(manager.clone(), proposal, change, |config| Command::Reload { config }).await?;
     let mut accepted = answer.map_err(|denied| invalid(vec![denied.message]))?;
+
     // `reload -y` prints only the consequences.
     let notes = if accepted.command.is_some() { &mut accepted.consequences } else { &mut warnings };
     notes.extend(source_note);

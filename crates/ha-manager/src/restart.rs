@@ -35,21 +35,25 @@ pub(super) struct StandbySummary {
 
 impl StandbySummary {
     /// Returns the summary that this process passed to itself across `exec`, if any.
-    pub fn inherited() -> Option<Self> {
+    pub(crate) fn inherited() -> Option<Self> {
         let (process, summary): (u32, _) =
             serde_json::from_str(&std::env::var(SUMMARY_VARIABLE).ok()?).ok()?;
-        (process == std::process::id()).then_some(summary)?
+
+        // Child processes inherit the variable too.
+        if process == std::process::id() { summary } else { None }
     }
 }
 
 /// Replaces this process with a new manager. Returns only on failure.
 pub(super) fn execute(summary: Option<&StandbySummary>) -> io::Error {
     drop(logging::Flush);
+
     // Use the executable's path, so that the process keeps its name. Fall back to `/proc/self/exe` if an
     // upgrade has replaced the file.
     let program = std::env::current_exe().ok().filter(|path| path.exists());
     let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
     let inherited = serde_json::to_string(&(std::process::id(), summary)).unwrap_or_default();
+
     // Pin the mmap threshold to its default. Otherwise glibc raises it, and then does not release the memory
     // of fetched snapshots (mallopt(3)).
     command.env("MALLOC_MMAP_THRESHOLD_", "131072");
@@ -69,12 +73,12 @@ impl EtcdSwitch {
         Self { directory: directory.to_owned(), switched: Arc::default() }
     }
 
-    pub fn is_detached(&self) -> bool {
+    pub(crate) fn is_detached(&self) -> bool {
         self.directory.join(DETACHED_MARKER_FILE).exists()
     }
 
     /// Stores the setting durably and triggers a restart of the process. Blocks on disk I/O.
-    pub fn set(&self, detached: bool) -> io::Result<()> {
+    pub(crate) fn set(&self, detached: bool) -> io::Result<()> {
         let marker = self.directory.join(DETACHED_MARKER_FILE);
         if detached { fs::write(marker, "") } else { fs::remove_file(marker) }?;
         File::open(&self.directory)?.sync_all()?;

@@ -7,7 +7,6 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use axum::routing::post;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Accepted;
@@ -17,32 +16,34 @@ use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use super::ApiResult;
 use super::Context;
 use super::commands::check_reason;
-use super::sent_files::Sent;
+use super::sent_files::StandbyFiles;
 use crate::configuration::{WorkingCopy, blocking, invalid};
-
-type Answer = Result<Response, Problem>;
 
 /// How long `pull` waits for a version to reach this manager's copy of the state.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `GET /api/v1/ha/config`
-pub async fn show(State(context): State<Context>) -> Answer {
-    Ok(good(StatusCode::OK, context.manager.keeper()?.in_force().await?))
+pub(super) async fn show(State(context): State<Context>) -> ApiResult {
+    Ok(good(StatusCode::OK, context.manager.versions()?.in_force().await?))
 }
 
 /// `GET /api/v1/ha/config/history`
-pub async fn history(State(context): State<Context>) -> Answer {
-    Ok(good(StatusCode::OK, context.manager.keeper()?.history()))
+pub(super) async fn history(State(context): State<Context>) -> ApiResult {
+    Ok(good(StatusCode::OK, context.manager.versions()?.history()))
 }
 
 /// `GET /api/v1/ha/config/diff`
-pub async fn diff(State(Context { manager, .. }): State<Context>, Sent(sent): Sent) -> Answer {
-    let keeper = manager.keeper()?;
-    let proposal = keeper.propose(sent, manager.config().await?).await?;
-    Ok(good(StatusCode::OK, keeper.compare(proposal).await?.1))
+pub(super) async fn diff(
+    State(Context { manager, .. }): State<Context>,
+    StandbyFiles(sent): StandbyFiles,
+) -> ApiResult {
+    let versions = manager.versions()?;
+    let proposal = versions.propose(sent, manager.config().await?).await?;
+    Ok(good(StatusCode::OK, versions.compare(proposal).await?.1))
 }
 
 /// Returns the route that changes the files of the manager that receives it, whether it leads or not.
@@ -59,9 +60,10 @@ struct PullBody {
     version: VersionNumber,
 }
 
-async fn pull((State(files), ConnectInfo(caller)): Operator<Arc<WorkingCopy>>, bytes: Bytes) -> Answer {
+async fn pull((State(files), ConnectInfo(caller)): Operator<Arc<WorkingCopy>>, bytes: Bytes) -> ApiResult {
     let PullBody { reason, dry_run, version } = coordinatool_http::body::parse(&bytes)?;
     check_reason(reason.as_deref())?;
+
     let stored = wait_for_version(&files, version).await?;
     let version = stored.history.number();
     let mut consequences = blocking(move || files.pull(&stored, dry_run).map_err(invalid)).await?;
@@ -75,22 +77,29 @@ async fn pull((State(files), ConnectInfo(caller)): Operator<Arc<WorkingCopy>>, b
 }
 
 async fn wait_for_version(files: &Arc<WorkingCopy>, version: VersionNumber) -> Result<Stored, Problem> {
-    let refused = |why: &str| Problem::new(ErrorKind::Conflict, format!("cannot update the files: {why}"));
     let deadline = Instant::now() + COPY_TIMEOUT;
     loop {
         let files = Arc::clone(files);
         let stored = blocking(move || Ok(files.stored())).await?;
         let stored = stored.ok_or_else(|| {
-            refused("this manager has no stored configuration, because it does not use etcd or has not reached it yet")
+            cannot_pull(
+                "this manager has no stored configuration, because it does not use etcd or has not \
+                 reached it yet",
+            )
         })?;
+
         if stored.history.number() >= version {
             return Ok(stored);
         }
         if Instant::now() >= deadline {
-            return Err(refused(&format!(
+            return Err(cannot_pull(&format!(
                 "this manager has not received version {version} from etcd; see its log"
             )));
         }
         tokio::time::sleep(COPY_POLL_INTERVAL).await;
     }
+}
+
+fn cannot_pull(why: &str) -> Problem {
+    Problem::new(ErrorKind::Conflict, format!("cannot update the files: {why}"))
 }

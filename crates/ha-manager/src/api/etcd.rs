@@ -5,23 +5,24 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Path, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use axum::routing::post;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Accepted;
 use coordinatool_http::caller::Operator;
 use coordinatool_http::envelope::{Problem, good, no_such_verb};
 
+use super::ApiResult;
 use super::commands::Body;
+use crate::configuration::blocking;
 use crate::restart::EtcdSwitch;
 
-const DETACH: &[&str] = &[
+const DETACH_CONSEQUENCES: &[&str] = &[
     "this manager continues alone with its local copy of the state, and the agents reject all \
          other managers",
     "that copy lacks any decisions that a leader made since this manager last reached etcd",
     "if any host uses self_protection, make sure that no other manager is running",
 ];
-const ATTACH: &[&str] =
+const ATTACH_CONSEQUENCES: &[&str] =
     &["this manager writes its state to etcd; resources are not managed until etcd responds"];
 
 pub(super) fn router(switch: Option<EtcdSwitch>) -> Router {
@@ -32,32 +33,36 @@ async fn set(
     (State(switch), ConnectInfo(caller)): Operator<Option<EtcdSwitch>>,
     Path(verb): Path<String>,
     bytes: Bytes,
-) -> Result<Response, Problem> {
+) -> ApiResult {
     let Body { dry_run, reason, .. } = Body::parse(&bytes)?;
     let (detached, consequences) = match verb.as_str() {
-        "detach" => (true, DETACH),
-        "attach" => (false, ATTACH),
+        "detach" => (true, DETACH_CONSEQUENCES),
+        "attach" => (false, ATTACH_CONSEQUENCES),
         other => return Err(no_such_verb(other, "detach, attach")),
     };
-    let conflict = |why: String| Problem::new(ErrorKind::Conflict, why);
-    let switch =
-        switch.ok_or_else(|| conflict("this manager was started without `cluster.etcd`".to_owned()))?;
-    let set = tokio::task::spawn_blocking(move || {
+    let switch = switch.ok_or_else(|| conflict("this manager was started without `cluster.etcd`"))?;
+
+    // The switch is a file in the state directory.
+    let code = blocking(move || {
         if switch.is_detached() == detached {
-            return Err(format!("this manager is already {verb}ed"));
+            return Err(conflict(format!("this manager is already {verb}ed")));
         }
         if dry_run {
             return Ok(StatusCode::OK);
         }
+
         tracing::warn!(%caller, ?reason, "etcd {verb}");
-        switch
-            .set(detached)
-            .map(|()| StatusCode::ACCEPTED)
-            .map_err(|error| format!("cannot store the etcd setting in the state directory: {error}"))
-    });
-    let code = set.await.unwrap_or_else(|error| Err(error.to_string())).map_err(conflict)?;
-    Ok(good(
-        code,
-        Accepted { command: None, consequences: consequences.iter().map(ToString::to_string).collect() },
-    ))
+        switch.set(detached).map_err(|error| {
+            conflict(format!("cannot store the etcd setting in the state directory: {error}"))
+        })?;
+        Ok(StatusCode::ACCEPTED)
+    })
+    .await?;
+
+    let consequences = consequences.iter().map(ToString::to_string).collect();
+    Ok(good(code, Accepted { command: None, consequences }))
+}
+
+fn conflict(why: impl ToString) -> Problem {
+    Problem::new(ErrorKind::Conflict, why)
 }

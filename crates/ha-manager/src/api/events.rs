@@ -13,13 +13,13 @@ use crate::handle::EventFilter;
 /// The query parameters that filter events.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Wanted {
+pub(super) struct EventsQuery {
     object: Option<String>,
     since: Option<i64>,
     limit: Option<usize>,
 }
 
-impl Wanted {
+impl EventsQuery {
     fn filter(self) -> EventFilter {
         EventFilter {
             since: self.since,
@@ -31,26 +31,35 @@ impl Wanted {
 }
 
 /// `GET /api/v1/ha/events?object=&since=&limit=`: oldest first; `since` in nanoseconds since the epoch.
-pub async fn list(State(context): State<Context>, Query(wanted): Query<Wanted>) -> Result<Response, Problem> {
-    Ok(good(StatusCode::OK, context.manager.events(wanted.filter()).await?.0))
+pub(super) async fn list(
+    State(context): State<Context>,
+    Query(query): Query<EventsQuery>,
+) -> Result<Response, Problem> {
+    Ok(good(StatusCode::OK, context.manager.events(query.filter()).await?.0))
 }
 
 /// `GET /api/v1/ha/events/stream`: sends the matching events as server-sent events, followed by new events as
 /// they occur.
-pub async fn stream(State(context): State<Context>, Query(wanted): Query<Wanted>) -> Response {
-    let mut filter = wanted.filter();
+pub(super) async fn stream(State(context): State<Context>, Query(query): Query<EventsQuery>) -> Response {
+    let mut filter = query.filter();
     let manager = context.manager;
     context.followers.answer(|follower| async move {
         let mut changes = manager.changes();
         loop {
             let Ok((events, recorded)) = manager.events(filter.clone()).await else { return };
-            (filter.after, filter.since, filter.limit) = (Some(recorded), None, usize::MAX);
+
+            // From now on, send every new event. The counter identifies those, because the clock can go back.
+            filter.after = Some(recorded);
+            filter.since = None;
+            filter.limit = usize::MAX;
+
             for event in &events {
                 // Stop when the client has disconnected.
                 if !follower.tell(event).await {
                     return;
                 }
             }
+
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 () = follower.gone() => return,

@@ -6,7 +6,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{ConnectInfo, Path, State};
 use axum::http::StatusCode;
-use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_model::command::{Accepted, Command, Progress};
+use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::{GroupStatus, HostState, ResourceStatus, SeenState, Status};
 use coordinatool_http::envelope;
@@ -15,7 +16,7 @@ use serde_json::json;
 
 use super::refusals::error_kind;
 use super::{Context, Operator};
-use crate::handle::{EventFilter, Order};
+use crate::handle::{EventFilter, Manager, OperatorCommand};
 
 /// These messages are HALO's and must not change.
 const NO_GROUP: &str = "Resource group not found.";
@@ -23,42 +24,47 @@ const NOT_MANAGED: &str = "The specified command can only be used when running i
 const NO_COMMAND: &str = "Unsupported command.";
 
 /// A response in HALO's format: empty on success, or else a status code and a message.
-type Answer = Result<(), (StatusCode, String)>;
+type HaloResult<T = ()> = Result<T, (StatusCode, String)>;
 
 /// The response to `GET /status` in HALO's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct HaloStatus {
+pub(super) struct HaloStatus {
     resources: Vec<serde_json::Value>,
     hosts: Vec<serde_json::Value>,
     events: Vec<serde_json::Value>,
 }
 
 /// `GET /status`
-pub async fn status(State(context): State<Context>) -> Result<Json<HaloStatus>, (StatusCode, String)> {
+pub(super) async fn status(State(context): State<Context>) -> HaloResult<Json<HaloStatus>> {
     // HALO returns all events. The client skips those before the last `clear`.
     let filter = EventFilter { since: Some(i64::MIN), limit: usize::MAX, ..EventFilter::default() };
     let snapshot = context.manager.status().await.map_err(internal)?;
     let (events, _) = context.manager.events(filter).await.map_err(internal)?;
-    Ok(Json(project(&snapshot.status, &events)))
+    Ok(Json(to_halo_status(&snapshot.status, &events)))
 }
 
 /// Converts the status and the events to HALO's format.
-pub fn project(status: &Status, events: &[Event]) -> HaloStatus {
+pub(super) fn to_halo_status(status: &Status, events: &[Event]) -> HaloStatus {
     let resources =
-        status.groups.iter().flat_map(|group| group.resources.iter().map(|one| projected(group, one)));
+        status.groups.iter().flat_map(|group| group.resources.iter().map(|one| to_halo_resource(group, one)));
     let hosts = status.hosts.iter().map(|host| {
         let connected = host.state == HostState::Connected;
         json!({"id": host.id, "active": host.active, "connected": connected, "fenced": host.fenced})
     });
     let events = events.iter().map(|event| {
-        json!({"timestamp": timestamp(event.at), "event": event.event, "obj_id": event.object, "comment": event.comment})
+        json!({
+            "timestamp": timestamp(event.at),
+            "event": event.event,
+            "obj_id": event.object,
+            "comment": event.comment,
+        })
     });
     HaloStatus { resources: resources.collect(), hosts: hosts.collect(), events: events.collect() }
 }
 
-fn projected(group: &GroupStatus, resource: &ResourceStatus) -> serde_json::Value {
+fn to_halo_resource(group: &GroupStatus, resource: &ResourceStatus) -> serde_json::Value {
     let children = group.resources.iter().filter(|other| other.parent.as_ref() == Some(&resource.id));
-    let seen = resource.on.iter().map(|(host, seen)| {
+    let by_host = resource.on.iter().map(|(host, seen)| {
         let status = match seen.state {
             SeenState::Running | SeenState::Degraded | SeenState::Stopping => "Running",
             SeenState::Stopped | SeenState::Starting => "Stopped",
@@ -71,7 +77,7 @@ fn projected(group: &GroupStatus, resource: &ResourceStatus) -> serde_json::Valu
         "id": resource.id,
         "kind": resource.kind,
         "parameters": resource.parameters,
-        "status": seen.collect::<serde_json::Map<_, _>>(),
+        "status": by_host.collect::<serde_json::Map<_, _>>(),
         "managed": group.managed,
         "home_host": group.home,
         "failover_host": group.failover.first(),
@@ -92,13 +98,17 @@ fn timestamp_in(nanos: i64, zone: jiff::tz::TimeZone) -> String {
 
 /// The body of `PATCH /resources/{root}`.
 #[derive(Debug, Clone, Deserialize)]
-pub struct Managed {
+pub(super) struct Managed {
     managed: bool,
     comment: Option<String>,
 }
 
 /// `PATCH /resources/{root}`
-pub async fn resource(operator: Operator, Path(root): Path<String>, Json(body): Json<Managed>) -> Answer {
+pub(super) async fn resource(
+    operator: Operator,
+    Path(root): Path<String>,
+    Json(body): Json<Managed>,
+) -> HaloResult {
     let (context, _) = &operator;
     let snapshot = context.manager.status().await.map_err(internal)?;
     let status = &snapshot.status;
@@ -111,66 +121,77 @@ pub async fn resource(operator: Operator, Path(root): Path<String>, Json(body): 
     if !status.managed {
         return Err((StatusCode::CONFLICT, NOT_MANAGED.to_owned()));
     }
+
     let group = root.as_str().into();
     let command = if body.managed { Command::Manage { group } } else { Command::Unmanage { group } };
-    order(&operator, command, body.comment, false).await
+    submit(&operator, command, body.comment).await.map(drop)
 }
 
 /// The body of `POST /hosts/{id}`.
 #[derive(Debug, Clone, Deserialize)]
-pub struct HostCommand {
+pub(super) struct HostCommand {
     command: String,
     force: Option<bool>,
     comment: Option<String>,
 }
 
 /// `POST /hosts/{id}`
-pub async fn host(operator: Operator, Path(id): Path<String>, Json(body): Json<HostCommand>) -> Answer {
+pub(super) async fn host(
+    operator: Operator,
+    Path(id): Path<String>,
+    Json(body): Json<HostCommand>,
+) -> HaloResult {
     let (context, _) = &operator;
     let snapshot = context.manager.status().await.map_err(internal)?;
-    let status = &snapshot.status;
-    if !status.hosts.iter().any(|host| host.id.as_str() == id) {
+    if !snapshot.status.hosts.iter().any(|host| host.id.as_str() == id) {
         return Err((StatusCode::NOT_FOUND, "Host not found.".to_owned()));
     }
+
     let host = id.as_str().into();
     let force = body.force.unwrap_or(false);
-    let (command, wait) = match body.command.as_str() {
-        "failback" => (Command::Failback { host }, false),
-        // HALO responds only after the host is powered off.
-        "fence" => (Command::Fence { host, force }, true),
-        "activate" => (Command::Activate { host }, false),
-        "deactivate" => (Command::Deactivate { host, force }, false),
-        "reset" => (Command::Reset { host }, false),
+    let command = match body.command.as_str() {
+        "failback" => Command::Failback { host },
+        "fence" => Command::Fence { host, force },
+        "activate" => Command::Activate { host },
+        "deactivate" => Command::Deactivate { host, force },
+        "reset" => Command::Reset { host },
         _ => return Err((StatusCode::BAD_REQUEST, NO_COMMAND.to_owned())),
     };
-    if !status.managed {
+    if !snapshot.status.managed {
         return Err((StatusCode::CONFLICT, NOT_MANAGED.to_owned()));
     }
-    order(&operator, command, body.comment, wait).await
+
+    // HALO responds to `fence` only after the host is powered off.
+    let is_fence = matches!(command, Command::Fence { .. });
+    match submit(&operator, command, body.comment).await?.command {
+        Some(id) if is_fence => wait_for_command(&context.manager, id).await,
+        _ => Ok(()),
+    }
 }
 
 /// `POST /clear_events`
-pub async fn clear_events(operator: Operator) -> Answer {
-    order(&operator, Command::ClearEvents, None, false).await
+pub(super) async fn clear_events(operator: Operator) -> HaloResult {
+    submit(&operator, Command::ClearEvents, None).await.map(drop)
 }
 
 fn internal(error: impl ToString) -> (StatusCode, String) {
     (StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
 }
 
-async fn order(
+async fn submit(
     (context, ConnectInfo(caller)): &Operator,
     command: Command,
     reason: Option<String>,
-    wait: bool,
-) -> Answer {
-    let order = Order { command, by: caller.to_string(), reason, dry_run: false };
-    let answer = context.manager.order(order).await.map_err(internal)?;
-    let accepted = answer.map_err(|denied| (envelope::status(error_kind(denied.kind)), denied.message))?;
-    let Some(id) = accepted.command.filter(|_| wait) else { return Ok(()) };
-    let mut changes = context.manager.changes();
+) -> HaloResult<Accepted> {
+    let command = OperatorCommand { command, by: caller.to_string(), reason, dry_run: false };
+    let decision = context.manager.submit(command).await.map_err(internal)?;
+    decision.map_err(|denied| (envelope::status(error_kind(denied.kind)), denied.message))
+}
+
+async fn wait_for_command(manager: &Manager, id: CommandId) -> HaloResult {
+    let mut changes = manager.changes();
     loop {
-        let Some(command) = context.manager.command(id).await.map_err(internal)? else { return Ok(()) };
+        let Some(command) = manager.command(id).await.map_err(internal)? else { return Ok(()) };
         match command.progress {
             Progress::Running { .. } => {}
             Progress::Done { .. } => return Ok(()),

@@ -3,7 +3,6 @@
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::ids::CommandId;
@@ -13,26 +12,26 @@ use coordinatool_ha_model::jobs::task::Query;
 use coordinatool_http::envelope::{Problem, good, no_such_verb};
 use serde_json::json;
 
-use super::commands::{Body, order};
+use super::ApiResult;
+use super::commands::{Body, no_such_command, submit};
 use super::{Context, Operator, refusals};
-
-type Answer = Result<Response, Problem>;
 
 async fn find(context: &Context, id: u64) -> Result<JobsStatus, Problem> {
     let found = context.manager.read(move |engine| engine.jobs_status(CommandId(id))).await?;
-    found.ok_or_else(|| {
-        Problem::new(ErrorKind::NotFound, format!("there is no command {id}, or it ended long ago"))
-    })
+    found.ok_or_else(|| no_such_command(id))
 }
 
 /// `GET /api/v1/ha/commands/{id}/jobs`
-pub async fn list(State(context): State<Context>, Path(id): Path<u64>) -> Answer {
+pub(super) async fn list(State(context): State<Context>, Path(id): Path<u64>) -> ApiResult {
     Ok(good(StatusCode::OK, find(&context, id).await?))
 }
 
 /// `GET /api/v1/ha/commands/{id}/steps/{number}/output`. Fetches the output from the server that ran the
 /// step.
-pub async fn output(State(context): State<Context>, Path((id, number)): Path<(u64, u32)>) -> Answer {
+pub(super) async fn output(
+    State(context): State<Context>,
+    Path((id, number)): Path<(u64, u32)>,
+) -> ApiResult {
     let jobs = find(&context, id).await?.jobs;
     let step = jobs.into_iter().flat_map(|job| job.steps).find(|step| step.number == number);
     let step =
@@ -43,7 +42,11 @@ pub async fn output(State(context): State<Context>, Path((id, number)): Path<(u6
 }
 
 /// `POST /api/v1/ha/commands/{id}/{verb}`
-pub async fn steer(operator: Operator, Path((id, verb)): Path<(u64, String)>, bytes: Bytes) -> Answer {
+pub(super) async fn steer(
+    operator: Operator,
+    Path((id, verb)): Path<(u64, String)>,
+    bytes: Bytes,
+) -> ApiResult {
     let steering = match verb.as_str() {
         "pause" => Steering::Pause,
         "resume" => Steering::Resume,
@@ -51,5 +54,5 @@ pub async fn steer(operator: Operator, Path((id, verb)): Path<(u64, String)>, by
         "retry" => Steering::Retry,
         other => return Err(no_such_verb(other, "pause, resume, cancel, retry")),
     };
-    order(&operator, Body::parse(&bytes)?, Command::Steer { command: CommandId(id), steering }).await
+    submit(&operator, Body::parse(&bytes)?, Command::Steer { command: CommandId(id), steering }).await
 }

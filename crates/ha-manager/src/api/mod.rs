@@ -7,7 +7,7 @@ mod etcd;
 mod events;
 mod halo;
 mod inventory;
-mod job_orders;
+mod job_commands;
 mod jobs;
 mod metrics;
 mod new_file_system;
@@ -22,6 +22,7 @@ mod storage;
 use std::path::PathBuf;
 
 use axum::Router;
+use axum::response::Response;
 use axum::routing::{MethodRouter, get, patch, post};
 use coordinatool_http::serve::with_whole_bodies;
 use coordinatool_http::{caller, envelope, remote, serve, stream};
@@ -47,43 +48,60 @@ impl Context {
 }
 
 type Operator = caller::Operator<Context>;
+type ApiResult = Result<Response, envelope::Problem>;
 
 /// Returns the router with all routes of the API.
 pub fn router(context: Context) -> Router {
-    let ours = Router::new()
+    let native = cluster_routes().merge(command_routes()).merge(file_system_routes());
+    Router::new()
+        .nest("/api/v1", native.route("/openapi.json", get(openapi::document)))
+        .merge(halo_routes())
+        .route("/metrics", get(metrics::metrics))
+        .fallback(envelope::no_such_path)
+        .with_state(context)
+}
+
+fn cluster_routes() -> Router<Context> {
+    Router::new()
         .route("/ha/status", get(commands::status))
         .route("/ha/config", get(config::show))
         .route("/ha/config/diff", get(config::diff))
         .route("/ha/config/history", get(config::history))
         .route("/ha/events", get(events::list))
         .route("/ha/events/stream", get(events::stream))
+        .route("/ha/groups/{id}/{verb}", post(commands::group))
+        .route("/ha/hosts/{id}/storage", post(storage::change))
+        .route("/ha/hosts/{id}/{verb}", post(commands::host))
+        .route("/ha/site/{verb}", post(job_commands::site))
+        .route("/ha/{verb}", post(commands::cluster))
+}
+
+fn command_routes() -> Router<Context> {
+    Router::new()
         .route("/ha/commands/{id}", get(commands::command))
         .route("/ha/commands/{id}/jobs", get(jobs::list))
         .route("/ha/commands/{id}/steps/{number}/output", get(jobs::output))
         .route("/ha/commands/{id}/{verb}", post(jobs::steer))
-        .route("/ha/file-systems/{name}/{verb}", post(job_orders::file_system))
-        .route("/ha/targets/{name}/{verb}", post(job_orders::target))
-        .route("/ha/site/{verb}", post(job_orders::site))
+}
+
+fn file_system_routes() -> Router<Context> {
+    Router::new()
         .route("/ha/devices", get(inventory::devices))
         .route("/ha/service-nodes", get(inventory::service_nodes))
         .route("/ha/file-systems", get(inventory::list))
         .route("/ha/file-systems/{name}", get(inventory::one))
         .route("/ha/file-systems/{name}/draft", get(inventory::draft))
         .route("/ha/file-systems/{name}/parameters", get(parameters::list).post(parameters::change))
-        .route("/ha/groups/{id}/{verb}", post(commands::group))
-        .route("/ha/hosts/{id}/storage", post(storage::change))
-        .route("/ha/hosts/{id}/{verb}", post(commands::host))
-        .route("/ha/{verb}", post(commands::cluster))
-        .route("/openapi.json", get(openapi::document));
+        .route("/ha/file-systems/{name}/{verb}", post(job_commands::file_system))
+        .route("/ha/targets/{name}/{verb}", post(job_commands::target))
+}
+
+fn halo_routes() -> Router<Context> {
     Router::new()
-        .nest("/api/v1", ours)
         .route("/status", get(halo::status))
         .route("/resources/{root}", patch(halo::resource))
         .route("/hosts/{id}", post(halo::host))
         .route("/clear_events", post(halo::clear_events))
-        .route("/metrics", get(metrics::metrics))
-        .fallback(envelope::no_such_path)
-        .with_state(context)
 }
 
 /// Serves the API on a Unix socket for as long as the manager runs.
@@ -103,14 +121,16 @@ pub(crate) struct Sockets {
 impl Sockets {
     /// Starts the tasks that serve the leader's API. `switch` is set if the configuration uses etcd.
     pub(crate) fn serve_leader(self, context: Context, switch: Option<EtcdSwitch>) {
+        let remote = router(context.clone());
+
+        // Only the Unix socket has the routes that change this manager's own files and its use of etcd.
+        let mut local = remote.clone().merge(etcd::router(switch));
+        if let Ok(versions) = context.manager.versions() {
+            local = local.merge(config::local_router(versions.files.clone()));
+        }
+
         let rules = context.manager.clone();
-        let all = router(context.clone());
-        let pull = context.manager.keeper().map(|keeper| config::local_router(keeper.files.clone()));
-        self.serve(
-            all.clone().merge(etcd::router(switch)).merge(pull.unwrap_or_default()),
-            (all, rules),
-            get(metrics::metrics).with_state(context),
-        );
+        self.serve(local, (remote, rules), get(metrics::metrics).with_state(context));
     }
 
     fn serve(self, local: Router, (remote, rules): (Router, impl remote::Rules), metrics: MethodRouter) {

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use axum::response::Response;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
@@ -13,29 +12,32 @@ use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::task::QUERY_TIME;
 use coordinatool_http::envelope::Problem;
 
+use super::ApiResult;
 use super::commands::{Notes, respond};
-use super::sent_files::Sent;
+use super::sent_files::StandbyFiles;
 use super::{Context, inventory};
 use crate::configuration::new_file_system::{self, DiskChoice};
-use crate::configuration::{Change, NewFile, Proposal, blocking, invalid};
+use crate::configuration::{ChangeRequest, NewFile, Proposal, blocking, invalid};
 use crate::handle::Manager;
 
 pub(super) async fn create(
     context: &Context,
     name: &str,
     disks: Vec<DiskChoice>,
-    change: Change,
-) -> Result<Response, Problem> {
+    change: ChangeRequest,
+) -> ApiResult {
     let manager = &context.manager;
     let Draft { text, warnings, .. } = draft(context, name.to_owned(), disks).await?;
     let file = NewFile { file_system: name.to_owned(), text };
+
     // A request that the engine would refuse must leave no file behind.
     let proposal = propose(manager, file.clone(), true).await?;
     let preview =
-        submit(manager, name, proposal, &warnings, Change { dry_run: true, ..change.clone() }).await?;
+        submit(manager, name, proposal, &warnings, ChangeRequest { dry_run: true, ..change.clone() }).await?;
     if change.dry_run {
         return Ok(preview);
     }
+
     // The file comes first. Without etcd, a manager that restarts needs it to continue the command.
     let proposal = propose(manager, file, false).await?;
     submit(manager, name, proposal, &warnings, change).await.map_err(|mut problem| {
@@ -46,7 +48,7 @@ pub(super) async fn create(
 
 async fn draft(context: &Context, name: String, disks: Vec<DiskChoice>) -> Result<Draft, Problem> {
     let active = context.manager.config().await?;
-    let config = inventory::with_drafts(context, Sent(None), &active).await.map_err(invalid)?;
+    let config = inventory::with_drafts(context, StandbyFiles(None), &active).await.map_err(invalid)?;
     let surveys = inventory::surveys(&context.manager, &active, true, QUERY_TIME).await;
     blocking(move || {
         new_file_system::draft(Site { config: &config, surveys: &surveys }, &name, &disks)
@@ -56,7 +58,7 @@ async fn draft(context: &Context, name: String, disks: Vec<DiskChoice>) -> Resul
 }
 
 async fn propose(manager: &Manager, file: NewFile, dry_run: bool) -> Result<Proposal, Problem> {
-    let files = Arc::clone(&manager.keeper()?.files);
+    let files = Arc::clone(&manager.versions()?.files);
     blocking(move || Proposal::with_new_file(&files, file, dry_run).map_err(invalid)).await
 }
 
@@ -65,16 +67,17 @@ async fn submit(
     name: &str,
     proposal: Proposal,
     warnings: &[String],
-    change: Change,
-) -> Result<Response, Problem> {
+    change: ChangeRequest,
+) -> ApiResult {
     let warnings = warnings.iter().chain(&proposal.warnings).map(|warning| format!("warning: {warning}"));
     let difference = config::difference(&manager.config().await?, &proposal.config);
     let mut before: Vec<_> = warnings.collect();
     before.push(format!("write ha.d/{name}.yaml on {}", proposal.host));
     before.extend(difference.iter().map(|line| format!("configuration: {line}")));
+
     let order = Box::new(JobOrder::Create(name.to_owned()));
     let command = |config| Command::Jobs { order, config: Some(config) };
     let dry_run = change.dry_run;
-    let answer = manager.keeper()?.apply(manager.clone(), proposal, change, command).await?;
+    let answer = manager.versions()?.apply(manager.clone(), proposal, change, command).await?;
     respond(answer, dry_run, Notes { before, ..Notes::default() })
 }

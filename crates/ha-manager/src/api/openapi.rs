@@ -242,7 +242,7 @@ const OPERATIONS: &[Operation] = &[
 ];
 
 /// `GET /api/v1/openapi.json`
-pub async fn document() -> Json<Value> {
+pub(super) async fn document() -> Json<Value> {
     let mut document = build("coordinatool, high availability", OPERATIONS);
     document.0["components"]["schemas"]["Alert"] = alert_schema();
     document

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::config::suggest::did_you_mean;
 use coordinatool_ha_core::engine::Engine;
@@ -23,7 +22,8 @@ use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
 
-use super::commands::{Notes, check_reason, order_with_notes};
+use super::ApiResult;
+use super::commands::{Notes, check_reason, submit_with_notes};
 use super::{Context, Operator, refusals};
 use crate::handle::Manager;
 
@@ -32,21 +32,43 @@ const MAX_CONCURRENT_LOG_READS: usize = 8;
 /// The exit code of `lctl` if a log or a parameter does not exist.
 const ENOENT: i32 = rustix::io::Errno::NOENT.raw_os_error();
 
+/// The reason why `lctl` on a server has no usable output.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LctlError {
+    #[error("{}", .0.message)]
+    Query(Denied),
+    #[error("{host}: lctl failed with exit code {code}: {last_line}")]
+    Failed { host: HostId, code: i32, last_line: String },
+}
+
+/// The reason why the configuration logs of the MGS are unavailable.
+#[derive(Debug, thiserror::Error)]
+enum MgsError {
+    #[error("it is not known to be mounted")]
+    NotMounted,
+    #[error("cannot read the Lustre version of {0}")]
+    UnknownVersion(HostId),
+    #[error(transparent)]
+    Lctl(#[from] LctlError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
 /// The query that selects one parameter by name. Without a name, all parameters are listed.
 #[derive(Debug, Deserialize)]
-pub struct Selection {
+pub(super) struct Selection {
     name: Option<String>,
 }
 
 /// `GET /api/v1/ha/file-systems/{name}/parameters`
-pub async fn list(
+pub(super) async fn list(
     State(context): State<Context>,
     Path(system): Path<String>,
     Query(only): Query<Selection>,
-) -> Result<Response, Problem> {
-    let site = Site::of(&context.manager, system).await?;
-    let only = only.name.map(|name| site.resolve(&name)).transpose()?;
-    let (parameters, names) = site.read(&context.manager, only.as_deref()).await;
+) -> ApiResult {
+    let scope = ParameterScope::of(&context.manager, system).await?;
+    let only = only.name.map(|name| scope.resolve(&name)).transpose()?;
+    let (parameters, names) = scope.read(&context.manager, only.as_deref()).await;
     if let Some(name) = &only {
         parameters.knows(name).map_err(|errors| Problem { kind: ErrorKind::NotFound, errors })?;
     }
@@ -69,27 +91,25 @@ struct Body {
 }
 
 /// `POST /api/v1/ha/file-systems/{name}/parameters`
-pub async fn change(
-    operator: Operator,
-    Path(system): Path<String>,
-    bytes: Bytes,
-) -> Result<Response, Problem> {
+pub(super) async fn change(operator: Operator, Path(system): Path<String>, bytes: Bytes) -> ApiResult {
     let Body { name, value, force, reason, dry_run } = body::parse(&bytes)?;
     check_reason(reason.as_deref())?;
+
     let manager = &operator.0.manager;
-    let site = Site::of(manager, system).await?;
-    let name = site.resolve(&name)?;
-    let (parameters, _) = site.read(manager, Some(&name)).await;
+    let scope = ParameterScope::of(manager, system).await?;
+    let name = scope.resolve(&name)?;
+    let (parameters, _) = scope.read(manager, Some(&name)).await;
+
     let Plan { order, notes } = match value {
-        Some(value) => parameters.set(&name, &value, force, &site.neighbors).map_err(refusals::problem)?,
-        None => parameters.unset(&name, &site.neighbors).map_err(refusals::problem)?,
+        Some(value) => parameters.set(&name, &value, force, &scope.neighbors).map_err(refusals::problem)?,
+        None => parameters.unset(&name, &scope.neighbors).map_err(refusals::problem)?,
     };
     let command = Command::Jobs { order: Box::new(JobOrder::Parameter(order)), config: None };
-    order_with_notes(&operator, command, reason, dry_run, Notes { after: notes, ..Notes::default() }).await
+    submit_with_notes(&operator, command, reason, dry_run, Notes { after: notes, ..Notes::default() }).await
 }
 
 /// The engine's data about a file system that is needed to read or change its parameters.
-struct Site {
+struct ParameterScope {
     system: String,
     /// The other file systems that share its MGS.
     neighbors: Vec<String>,
@@ -108,7 +128,7 @@ struct Site {
     changes: Vec<ParameterChange>,
 }
 
-impl Site {
+impl ParameterScope {
     async fn of(manager: &Manager, system: String) -> Result<Self, Problem> {
         manager.read(|engine| Self::from_engine(engine, system)).await?
     }
@@ -117,35 +137,42 @@ impl Site {
         let all = &engine.config().file_systems;
         let Some(own) = all.get(&system) else {
             let hint = did_you_mean(&system, all.keys().map(String::as_str));
-            return Err(Problem::new(
-                ErrorKind::NotFound,
-                format!("there is no file system {system} in the configuration{hint}"),
-            ));
+            let message = format!("there is no file system {system} in the configuration{hint}");
+            return Err(Problem::new(ErrorKind::NotFound, message));
         };
-        let sharing = || all.values().filter(|other| other.mgs.name == own.mgs.name).map(|other| &other.name);
-        let mut changes: Vec<_> =
-            sharing().filter_map(|name| engine.state().parameters.get(name)).flatten().cloned().collect();
+        let (same_mgs, other_mgs): (Vec<_>, Vec<_>) =
+            all.values().partition(|other| other.mgs.name == own.mgs.name);
+
+        let histories = same_mgs.iter().filter_map(|other| engine.state().parameters.get(&other.name));
+        let mut changes: Vec<_> = histories.flatten().cloned().collect();
         changes.sort_by_key(|change| change.at);
+
+        // Only MDTs and OSTs that are in service have parameters to compare.
         let mut targets = engine.file_system_status(own).targets;
         targets.retain(|target| {
             target.role != Role::Mgt && !matches!(target.state, TargetState::New | TargetState::Retired)
         });
-        let unmounted = || targets.iter().filter(|target| target.location.is_none());
         let servers: BTreeSet<HostId> = targets.iter().filter_map(|target| target.location.clone()).collect();
+        let unmounted: Vec<_> = targets.iter().filter(|target| target.location.is_none()).collect();
+
         // A host that runs a target of another MGS gets its node-wide values from that MGS.
-        let foreign =
-            all.values().filter(|other| other.mgs.name != own.mgs.name).flat_map(|other| &other.targets);
+        let foreign_targets = other_mgs.iter().flat_map(|other| &other.targets);
         let foreign_servers: BTreeSet<&HostId> =
-            foreign.filter_map(|target| engine.target_location(target)).collect();
+            foreign_targets.filter_map(|target| engine.target_location(target)).collect();
         let hosts = targets.iter().flat_map(|target| &target.hosts);
         let standbys = hosts.filter(|host| !servers.contains(*host) && !foreign_servers.contains(host));
+
         Ok(Self {
             standbys: standbys.cloned().collect(),
-            neighbors: sharing().filter(|name| **name != system).cloned().collect(),
+            neighbors: same_mgs
+                .iter()
+                .map(|other| other.name.clone())
+                .filter(|name| *name != system)
+                .collect(),
             mgs: engine.target_location(&own.mgs).cloned(),
             servers,
-            unmounted: unmounted().map(|target| target.name.clone()).collect(),
-            hosts_of_unmounted: unmounted().flat_map(|target| target.hosts.clone()).collect(),
+            unmounted: unmounted.iter().map(|target| target.name.clone()).collect(),
+            hosts_of_unmounted: unmounted.iter().flat_map(|target| target.hosts.clone()).collect(),
             retired: engine.state().retired.iter().cloned().collect(),
             changes,
             system,
@@ -160,63 +187,92 @@ impl Site {
     /// Hosts that do not respond are listed in the warnings.
     async fn read(&self, manager: &Manager, only: Option<&str>) -> (Parameters, Vec<String>) {
         let mut warnings = Vec::new();
-        let logs = self.read_logs(manager, &mut warnings).await;
-        let logs = logs.map_err(|why| warnings.push(format!("cannot query the MGS: {why}"))).ok();
+        let logs = match self.read_logs(manager, &mut warnings).await {
+            Ok(logs) => Some(logs),
+            Err(error) => {
+                warnings.push(format!("cannot query the MGS: {error}"));
+                None
+            }
+        };
         if !self.unmounted.is_empty() {
-            warnings
-                .push(format!("these targets are not known to be mounted: {}", self.unmounted.join(", ")));
+            let targets = self.unmounted.join(", ");
+            warnings.push(format!("these targets are not known to be mounted: {targets}"));
         }
+
         let mut parameters = Parameters::new(&self.system, logs, self.changes.clone());
         parameters.set_standbys(self.standbys.clone());
-        let compared = &self.servers | &self.standbys;
         let names = only.map_or_else(|| parameters.names(), |name| vec![name.to_owned()]);
-        if let Some(question) = Parameters::question(&names) {
-            for (host, answer) in manager
-                .query_all::<Printed>(&compared | &self.hosts_of_unmounted, &task::Query::Lctl(question))
-                .await
-            {
-                if answer.is_ok() && !compared.contains(&host) {
-                    continue;
-                }
-                match values(&host, answer) {
-                    Ok(printed) => parameters.answered(&host, &names, &printed),
-                    Err(why) => warnings.push(why),
-                }
-            }
+        warnings.extend(self.read_server_values(manager, &names, &mut parameters).await);
+
+        for warning in warnings {
+            parameters.warn(warning);
         }
-        warnings.into_iter().for_each(|warning| parameters.warn(warning));
         (parameters, names)
     }
 
-    async fn read_logs(&self, manager: &Manager, warnings: &mut Vec<String>) -> Result<Logs, String> {
-        let host = self.mgs.as_ref().ok_or("it is not known to be mounted")?;
-        let ask = |arguments| lctl(manager.clone(), host.clone(), arguments);
-        let (version, listed) =
-            tokio::try_join!(ask(vec!["get_param".to_owned(), "version".to_owned()]), ask(llog::list()))?;
-        let version =
-            logs::version(&version).ok_or_else(|| format!("cannot read the Lustre version of {host}"))?;
+    /// Adds the servers' current values to `parameters`. Returns a warning for each host that has failed.
+    async fn read_server_values(
+        &self,
+        manager: &Manager,
+        names: &[String],
+        parameters: &mut Parameters,
+    ) -> Vec<String> {
+        let Some(arguments) = Parameters::question(names) else { return Vec::new() };
+        let compared = &self.servers | &self.standbys;
+        let hosts = &compared | &self.hosts_of_unmounted;
+
+        let mut warnings = Vec::new();
+        for (host, result) in manager.query_all::<Printed>(hosts, &task::Query::Lctl(arguments)).await {
+            // The other hosts are queried only to find out whether they respond.
+            if result.is_ok() && !compared.contains(&host) {
+                continue;
+            }
+            match values(&host, result) {
+                Ok(printed) => parameters.answered(&host, names, &printed),
+                Err(error) => warnings.push(error.to_string()),
+            }
+        }
+        warnings
+    }
+
+    /// Reads the configuration logs from the MGS. Only the `params` log is essential; another log that cannot
+    /// be read adds to `warnings`.
+    async fn read_logs(&self, manager: &Manager, warnings: &mut Vec<String>) -> Result<Logs, MgsError> {
+        let host = self.mgs.as_ref().ok_or(MgsError::NotMounted)?;
+        let (version, listed) = tokio::try_join!(
+            lctl(manager.clone(), host.clone(), vec!["get_param".to_owned(), "version".to_owned()]),
+            lctl(manager.clone(), host.clone(), llog::list()),
+        )?;
+        let version = logs::version(&version).ok_or_else(|| MgsError::UnknownVersion(host.clone()))?;
+
         let mut texts = Vec::new();
-        for some in logs::wanted(&self.system, version, &listed).chunks(MAX_CONCURRENT_LOG_READS) {
-            let asked: Vec<_> = some.iter().map(|log| (log, tokio::spawn(ask(llog::print(log))))).collect();
-            for (log, answer) in asked {
-                match answer.await.map_err(|error| error.to_string())? {
+        for batch in logs::wanted(&self.system, version, &listed).chunks(MAX_CONCURRENT_LOG_READS) {
+            let mut reads = Vec::new();
+            for log in batch {
+                reads.push((log, tokio::spawn(lctl(manager.clone(), host.clone(), llog::print(log)))));
+            }
+            for (log, read) in reads {
+                match read.await? {
                     Ok(text) => texts.push((log.clone(), text)),
-                    Err(why) if log == llog::PARAMS => return Err(why),
-                    Err(why) => warnings.push(format!("cannot read the configuration log {log}: {why}")),
+                    Err(error) if log == llog::PARAMS => return Err(error.into()),
+                    Err(error) => warnings.push(format!("cannot read the configuration log {log}: {error}")),
                 }
             }
         }
+
         let mut logs = Logs::read(&self.system, version, &texts);
-        self.retired.iter().for_each(|target| logs.pass_over_retired(target));
+        for target in &self.retired {
+            logs.pass_over_retired(target);
+        }
         Ok(logs)
     }
 }
 
-async fn lctl(manager: Manager, host: HostId, arguments: Vec<String>) -> Result<String, String> {
+async fn lctl(manager: Manager, host: HostId, arguments: Vec<String>) -> Result<String, LctlError> {
     // The `params` log does not appear in the list of logs, and may not exist.
     let may_be_missing = arguments == llog::print(llog::PARAMS);
     let printed: Printed =
-        manager.query(&host, task::Query::Lctl(arguments)).await.map_err(|denied| denied.message)?;
+        manager.query(&host, task::Query::Lctl(arguments)).await.map_err(LctlError::Query)?;
     match printed.code {
         0 => Ok(printed.output),
         ENOENT if may_be_missing => Ok(printed.output),
@@ -226,13 +282,14 @@ async fn lctl(manager: Manager, host: HostId, arguments: Vec<String>) -> Result<
 
 /// Returns the output of `lctl get_param`. Partial output counts as success, because no server has all
 /// parameters and one unreadable parameter does not invalidate the others.
-pub(super) fn values(host: &HostId, answer: Result<Printed, Denied>) -> Result<String, String> {
-    match answer.map_err(|denied| denied.message)? {
+pub(super) fn values(host: &HostId, answer: Result<Printed, Denied>) -> Result<String, LctlError> {
+    match answer.map_err(LctlError::Query)? {
         printed if [0, ENOENT].contains(&printed.code) || !printed.output.is_empty() => Ok(printed.output),
         printed => Err(failure(host, &printed)),
     }
 }
 
-fn failure(host: &HostId, Printed { code, errors, .. }: &Printed) -> String {
-    format!("{host}: lctl failed with exit code {code}: {}", errors.lines().next_back().unwrap_or_default())
+fn failure(host: &HostId, Printed { code, errors, .. }: &Printed) -> LctlError {
+    let last_line = errors.lines().next_back().unwrap_or_default().to_owned();
+    LctlError::Failed { host: host.clone(), code: *code, last_line }
 }

@@ -13,7 +13,7 @@ impl From<Stopping> for Problem {
 }
 
 /// Returns the kind of API error for a command that the engine has denied.
-pub fn error_kind(kind: DeniedKind) -> ErrorKind {
+pub(super) fn error_kind(kind: DeniedKind) -> ErrorKind {
     match kind {
         DeniedKind::NotFound => ErrorKind::NotFound,
         DeniedKind::Conflict => ErrorKind::Conflict,
@@ -22,6 +22,6 @@ pub fn error_kind(kind: DeniedKind) -> ErrorKind {
 }
 
 /// Returns the HTTP error for a command that the engine has denied.
-pub fn problem(denied: Denied) -> Problem {
+pub(super) fn problem(denied: Denied) -> Problem {
     Problem::new(error_kind(denied.kind), denied.message)
 }

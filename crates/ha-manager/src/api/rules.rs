@@ -1,6 +1,7 @@
 //! Maps client certificates to permissions on the HA manager's API.
 
 use coordinatool_base::config::Permission;
+use coordinatool_base::error::Result;
 use coordinatool_ha_model::config::Settings;
 use coordinatool_http::grant::{Grant, no_role};
 use coordinatool_http::remote::{Decision, Rules};
@@ -11,13 +12,14 @@ use crate::handle::Manager;
 impl Rules for Manager {
     async fn decide(&self, peer: &Peer) -> Decision {
         match self.config().await {
-            Ok(config) => grant(peer, &config.settings).into(),
+            Ok(config) => grant(peer, &config.settings).map_err(|error| error.to_string()).into(),
             Err(stopping) => Decision::Unavailable(stopping.into()),
         }
     }
 }
 
-/// The rules of a standby. Over TLS it only reports the leader's address, to the holder of any valid certificate.
+/// The rules of a standby. Over TLS it only reports the leader's address, to the holder of any valid
+/// certificate.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StandbyRules;
 
@@ -27,10 +29,11 @@ impl Rules for StandbyRules {
     }
 }
 
-fn grant(peer: &Peer, settings: &Settings) -> Result<Grant, String> {
+fn grant(peer: &Peer, settings: &Settings) -> Result<Grant> {
     if let Some(name) = settings.barred.iter().find(|name| peer.names.contains(*name)) {
-        return Err(format!("{name} is barred (listed in `cluster.barred`)"));
+        return Err(format!("{name} is barred (listed in `cluster.barred`)").into());
     }
+
     let permission = match peer.role {
         Some(Role::Admin) => Permission::Administer,
         // A standby forwards the commands of its local administrator. This grants no new power, because its
@@ -38,7 +41,7 @@ fn grant(peer: &Peer, settings: &Settings) -> Result<Grant, String> {
         Some(Role::Manager) if settings.etcd.is_some() => Permission::Administer,
         Some(Role::ReadOnly) => Permission::Read,
         Some(Role::Web) => settings.web,
-        _ => return Err(no_role(peer)),
+        _ => return Err(no_role(peer).into()),
     };
     Ok(Grant::new(permission, &settings.cluster))
 }

@@ -17,6 +17,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use coordinatool_base::api_error::ErrorKind;
+use coordinatool_base::error::Result;
 use coordinatool_ha_model::config::replication::VersionNumber;
 use coordinatool_http::envelope::Problem;
 use coordinatool_http_client::Connection;
@@ -34,9 +35,9 @@ const MAX_BODY_BYTES: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Extracts the files that a standby has sent with the request, if any.
-pub struct Sent(pub(super) Option<Arc<SentFiles>>);
+pub(super) struct StandbyFiles(pub(super) Option<Arc<SentFiles>>);
 
-impl<S: Sync> FromRequestParts<S> for Sent {
+impl<S: Sync> FromRequestParts<S> for StandbyFiles {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
@@ -68,6 +69,7 @@ async fn send(
     if !reads_files(request.method(), request.uri().path()) {
         return Ok(next.run(request).await);
     }
+
     let (mut head, body) = request.into_parts();
     let body = read(body).await?;
     let reader = Arc::clone(&copy);
@@ -76,16 +78,18 @@ async fn send(
         Ok((serde_json::to_vec(&sent).map_err(|error| Problem::new(ErrorKind::Internal, error))?, files))
     })
     .await?;
+
     head.headers.insert(FILES_LENGTH, bytes.len().into());
     bytes.extend_from_slice(&body);
     head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
     head.headers.remove(header::TRANSFER_ENCODING);
-
     let mut response = next.run(Request::from_parts(head, Body::from(bytes))).await;
-    let is_rejected =
+
+    // A leader of an earlier release takes the files for a part of the body, and rejects that.
+    let is_body_rejected =
         matches!(response.status(), StatusCode::UNPROCESSABLE_ENTITY | StatusCode::PAYLOAD_TOO_LARGE);
     match response.headers_mut().remove(FILES_VERSION).as_ref().and_then(number) {
-        None if is_rejected => {
+        None if is_body_rejected => {
             let why = "cannot use the configuration files on this host: the leader runs an earlier release, \
                        which reads only its own files; run the command on the leader's host";
             return Err(Problem::new(ErrorKind::Conflict, why));
@@ -127,21 +131,24 @@ async fn receive(request: Request, next: Next) -> Result<Response, Problem> {
     let Some(length) = head.headers.remove(FILES_LENGTH) else {
         return Ok(next.run(Request::from_parts(head, body)).await);
     };
-    let unreadable = |why: String| {
-        Problem::new(ErrorKind::InvalidRequest, format!("cannot read the files that the standby sent: {why}"))
-    };
+
     let mut body = read(body).await?;
-    let length = number(&length).and_then(|length| usize::try_from(length).ok());
-    let length = length.filter(|length| *length <= body.len());
-    let files = body.split_to(length.ok_or_else(|| unreadable("their length is invalid".to_owned()))?);
+    let files = match number(&length).and_then(|length| usize::try_from(length).ok()) {
+        Some(length) if length <= body.len() => body.split_to(length),
+        _ => return Err(unreadable_files("their length is invalid")),
+    };
     let sent: Arc<SentFiles> =
-        blocking(move || serde_json::from_slice(&files).map_err(|error| unreadable(error.to_string())))
-            .await?;
+        blocking(move || serde_json::from_slice(&files).map_err(unreadable_files)).await?;
+
     head.extensions.insert(Arc::clone(&sent));
     head.headers.insert(header::CONTENT_LENGTH, body.len().into());
     let mut response = next.run(Request::from_parts(head, Body::from(body))).await;
     response.headers_mut().insert(FILES_VERSION, sent.loaded_as.get().map_or(0, |version| version.0).into());
     Ok(response)
+}
+
+fn unreadable_files(why: impl std::fmt::Display) -> Problem {
+    Problem::new(ErrorKind::InvalidRequest, format!("cannot read the files that the standby sent: {why}"))
 }
 
 async fn read(body: Body) -> Result<Bytes, Problem> {
@@ -159,21 +166,19 @@ fn number(value: &HeaderValue) -> Option<u64> {
 ///
 /// # Errors
 /// Returns the reasons why the configuration was not changed.
-pub(crate) async fn reload_through(socket: &Path, reason: &str) -> Result<(), String> {
+pub(crate) async fn reload_through(socket: &Path, reason: &str) -> Result {
     #[derive(serde::Deserialize)]
     struct Envelope {
         errors: Vec<String>,
     }
-    let exchange = async {
-        let body = Bytes::from(serde_json::json!({"reason": reason}).to_string());
-        let request =
-            hyper::Request::post("/api/v1/ha/reload").header(header::HOST, "localhost").body(body)?;
-        let mut connection = Connection::start(UnixStream::connect(socket).await?).await?;
-        let (_, response) = connection.fetch(request, MAX_BODY_BYTES).await?;
-        Ok::<Envelope, Box<dyn std::error::Error>>(serde_json::from_slice(&response)?)
-    };
-    let Envelope { errors } = exchange.await.map_err(|error| error.to_string())?;
-    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
+
+    let body = Bytes::from(serde_json::json!({"reason": reason}).to_string());
+    let request = hyper::Request::post("/api/v1/ha/reload").header(header::HOST, "localhost").body(body)?;
+    let mut connection = Connection::start(UnixStream::connect(socket).await?).await?;
+    let (_, response) = connection.fetch(request, MAX_BODY_BYTES).await?;
+
+    let Envelope { errors } = serde_json::from_slice(&response)?;
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ").into()) }
 }
 
 #[cfg(test)]
@@ -197,7 +202,7 @@ mod tests {
             spawn_local(serve(UnixListener::bind(&socket).unwrap(), standby, Groups::default()));
             reload_through(&socket, "test").await
         };
-        LocalSet::new().run_until(request).await
+        LocalSet::new().run_until(request).await.map_err(|error| error.to_string())
     }
 
     fn mock_leader() -> Router {

@@ -72,6 +72,10 @@ impl Context {
         ([(header::RETRY_AFTER, "1")], Problem::new(ErrorKind::NoLeader, text)).into_response()
     }
 
+    fn unresponsive(&self, address: &str, error: &io::Error) -> Response {
+        self.unavailable(&format!("the leader at {address} does not respond ({error})"))
+    }
+
     async fn connect(&self, address: &str) -> io::Result<Connection> {
         let Some(endpoint) = &self.endpoint else {
             return Ok(Connection::start(UnixStream::connect(address).await?).await?);
@@ -104,40 +108,42 @@ async fn redirect(State(context): State<Context>, uri: Uri) -> Response {
 async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut request: Request) -> Response {
     let Some(leader) = context.leader() else { return context.unavailable(NO_LEADER) };
     let Some(address) = &leader.address else { return unreachable(&leader, NO_ADDRESS) };
-    let unresponsive = |error: io::Error| {
-        context.unavailable(&format!("the leader at {address} does not respond ({error})"))
-    };
-    let connection = match tokio::time::timeout(CONNECT_TIMEOUT, context.connect(address))
-        .await
-        .unwrap_or_else(|late| Err(late.into()))
-    {
+
+    let connection = tokio::time::timeout(CONNECT_TIMEOUT, context.connect(address)).await;
+    let connection = match connection.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(connection) => connection,
         Err(error) if is_distrust(&error) => {
             return unreachable(&leader, format!("TLS authentication with it failed: {error}"));
         }
-        Err(error) => return unresponsive(error),
+        Err(error) => return context.unresponsive(address, &error),
     };
+
     // Never forward a request twice: two standbys may each consider the other to be the leader.
     let user = HeaderValue::try_from(caller.to_string()).unwrap_or(HeaderValue::from_static("unknown"));
-    if request.headers_mut().insert(grant::USER, user).is_some() {
+    let was_forwarded = request.headers_mut().insert(grant::USER, user).is_some();
+    if was_forwarded {
         return context.unavailable(NO_LEADER);
     }
-    let reads = request.method() == Method::GET;
+
+    // A leader that hangs may never close the connection, so also stop waiting when it is replaced.
+    let is_read = request.method() == Method::GET;
     let mut leadership = context.leadership.clone();
-    let answer = tokio::select! {
-        answer = connection.send(request) => answer.map_err(io::Error::from),
-        _ = leadership.wait_for(|seen| seen.leader.as_ref() != Some(&leader)) => Err(io::Error::other("it lost the leadership")),
+    let response = tokio::select! {
+        response = connection.send(request) => response.map_err(io::Error::from),
+        _ = leadership.wait_for(|current| current.leader.as_ref() != Some(&leader)) => {
+            Err(io::Error::other("it lost the leadership"))
+        }
     };
-    match answer {
-        Ok(answer) if answer.status() == StatusCode::TEMPORARY_REDIRECT => context.unavailable(NO_LEADER),
-        Ok(answer) => answer.map(Body::new),
-        Err(error) if reads => unresponsive(error),
-        Err(error) => unreachable(
-            &leader,
-            format!(
-                "it did not respond ({error}); run `ctool ha status -v` to see whether it received the \
-                 command"
-            ),
-        ),
+
+    match response {
+        // The supposed leader has become a standby.
+        Ok(response) if response.status() == StatusCode::TEMPORARY_REDIRECT => context.unavailable(NO_LEADER),
+        Ok(response) => response.map(Body::new),
+        // The client may retry a read. A command may have been executed, so it gets no `Retry-After`.
+        Err(error) if is_read => context.unresponsive(address, &error),
+        Err(error) => {
+            let advice = "run `ctool ha status -v` to see whether it received the command";
+            unreachable(&leader, format!("it did not respond ({error}); {advice}"))
+        }
     }
 }

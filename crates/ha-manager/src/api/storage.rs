@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use axum::body::Bytes;
 use axum::extract::Path;
-use axum::response::Response;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Secret;
@@ -16,7 +15,8 @@ use coordinatool_http::envelope::Problem;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::commands::{Notes, check_reason, order_with_notes};
+use super::ApiResult;
+use super::commands::{Notes, check_reason, submit_with_notes};
 use super::{Operator, refusals};
 
 /// The size limit of the request body, which must fit into one operation sent to the agent.
@@ -70,12 +70,12 @@ fn secrets(given: Option<Value>) -> Result<Secrets, Problem> {
 }
 
 /// `POST /api/v1/ha/hosts/{id}/storage`. The action is refused unless the plugin returns a plan for it.
-pub async fn change(operator: Operator, Path(host): Path<HostId>, bytes: Bytes) -> Result<Response, Problem> {
+pub(super) async fn change(operator: Operator, Path(host): Path<HostId>, bytes: Bytes) -> ApiResult {
     let Body { plugin, action, component, arguments, secrets: given, reason, dry_run } = Body::parse(&bytes)?;
     let action = PluginAction { plugin, action, component, arguments };
     let secrets = secrets(given)?;
     let plan =
         operator.0.manager.query(&host, Query::Plugin(action.clone())).await.map_err(refusals::problem)?;
     let command = Command::Jobs { order: Box::new(JobOrder::Plugin { host, action, secrets }), config: None };
-    order_with_notes(&operator, command, reason, dry_run, Notes { after: plan, ..Notes::default() }).await
+    submit_with_notes(&operator, command, reason, dry_run, Notes { after: plan, ..Notes::default() }).await
 }

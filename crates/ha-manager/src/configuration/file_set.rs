@@ -12,7 +12,7 @@ use coordinatool_ha_model::config::Loaded;
 use coordinatool_ha_model::config::replication::{FileId, LocalFile, Stamp};
 use coordinatool_system::files::{read_whole, remove_if_there};
 
-use crate::journal::at;
+use crate::journal::with_path;
 
 const MAX_CONFIG_BYTES: u64 = 16 << 20;
 
@@ -31,19 +31,16 @@ pub(crate) struct FileSet {
 
 impl FileSet {
     /// Reads the main file `path` and the `ha.d` directory next to it.
-    pub fn read(path: &Path) -> Result<Self, Vec<String>> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Vec<String>> {
         // Take the stamps first, so that an edit during the read makes them outdated.
         let stamps = stamps(path);
-        let read = read_whole(path, MAX_CONFIG_BYTES).and_then(|bytes| {
-            let text = String::from_utf8(bytes)
-                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-            Ok((text, path.metadata()?))
-        });
+
         let (main, metadata) =
-            read.map_err(|error| vec![format!("cannot read {}: {error}", path.display())])?;
-        let further = config_files::further(path).map_err(|problem| vec![problem.to_string()])?;
-        let further = further.into_iter().map(|file| (id_in_directory(Path::new(&file.name)), file.text));
-        let texts = further.chain([(FileId::Main, main)]).collect();
+            read_main(path).map_err(|error| vec![format!("cannot read {}: {error}", path.display())])?;
+        let mut texts = BTreeMap::from([(FileId::Main, main)]);
+        for file in config_files::further(path).map_err(|problem| vec![problem.to_string()])? {
+            texts.insert(id_in_directory(Path::new(&file.name)), file.text);
+        }
         Ok(Self { path: path.to_owned(), metadata, texts, stamps })
     }
 
@@ -62,7 +59,7 @@ impl FileSet {
     }
 
     /// Validates the files and returns the configuration.
-    pub fn load(&self) -> Result<Loaded, Vec<String>> {
+    pub(crate) fn load(&self) -> Result<Loaded, Vec<String>> {
         self.load_after(&Writes::new())
     }
 
@@ -72,12 +69,13 @@ impl FileSet {
         let written = writes.iter().filter_map(|(id, text)| Some((id, text.as_ref()?)));
         let mut texts: BTreeMap<_, _> = kept.chain(written).collect();
         let main = texts.remove(&FileId::Main).map_or("", String::as_str);
-        let file = |(id, text): (&FileId, &String)| config::File {
-            name: self.path_of(id).display().to_string(),
-            text: text.clone(),
-        };
-        let mut further: Vec<_> = texts.into_iter().map(file).collect();
+
+        let mut further = Vec::new();
+        for (id, text) in texts {
+            further.push(config::File { name: self.path_of(id).display().to_string(), text: text.clone() });
+        }
         further.sort_by(|one, other| one.name.cmp(&other.name));
+
         let mut loaded = config_files::load_with(main, &self.path, &further)
             .map_err(|problems| problems.iter().map(ToString::to_string).collect::<Vec<_>>())?;
         loaded.warnings.extend(config::check_mode(&loaded, self.metadata.permissions().mode()));
@@ -86,12 +84,14 @@ impl FileSet {
 
     /// Parses each file, without validating the configuration.
     pub(super) fn parse(&self) -> Result<BTreeMap<FileId, LocalFile>, Vec<String>> {
-        let parse = |(id, text): (&FileId, &String)| {
+        let mut files = BTreeMap::new();
+        for (id, text) in &self.texts {
             let stamp = self.stamps.get(id).copied().unwrap_or(Stamp(0));
-            let file = LocalFile::parse(id, text.clone(), stamp);
-            Ok((id.clone(), file.map_err(|error| vec![format!("{}: {error}", self.path_of(id).display())])?))
-        };
-        self.texts.iter().map(parse).collect()
+            let file = LocalFile::parse(id, text.clone(), stamp)
+                .map_err(|error| vec![format!("{}: {error}", self.path_of(id).display())])?;
+            files.insert(id.clone(), file);
+        }
+        Ok(files)
     }
 
     pub(super) fn path_of(&self, id: &FileId) -> PathBuf {
@@ -101,33 +101,39 @@ impl FileSet {
         }
     }
 
-    /// Replaces, creates and removes files. The old text of a file is kept under its name plus `backup_suffix`.
+    /// Replaces, creates and removes files. The old text of a file is kept under its name plus
+    /// `backup_suffix`.
     ///
     /// All new texts are on disk before the first file is replaced, so that a full disk changes nothing.
     pub(super) fn write(&self, writes: &Writes, backup_suffix: &str) -> io::Result<()> {
         let mut steps = Vec::new();
         for (id, text) in writes {
             let path = self.path_of(id);
-            let step = self.prepare(id, text.as_deref(), backup_suffix).map_err(|error| at(&path, error))?;
+            let step =
+                self.prepare(id, text.as_deref(), backup_suffix).map_err(|error| with_path(&path, error))?;
             steps.push(step);
         }
+
+        // Check as late as possible that no edit would be overwritten.
         if stamps(&self.path) != self.stamps {
             return Err(io::Error::other("a file was edited during the update"));
         }
+
         for step in &steps {
             let done = match &step.temporary {
                 Some(temporary) => fs::rename(temporary, &step.path),
                 None => fs::remove_file(&step.path),
             };
-            done.map_err(|error| at(&step.path, error))?;
+            done.map_err(|error| with_path(&step.path, error))?;
         }
-        steps
-            .iter()
-            .filter_map(|step| step.path.parent())
-            .try_for_each(|parent| File::open(parent)?.sync_all())
+
+        for directory in steps.iter().filter_map(|step| step.path.parent()) {
+            File::open(directory)?.sync_all()?;
+        }
+        Ok(())
     }
 
-    fn prepare(&self, id: &FileId, text: Option<&str>, backup_suffix: &str) -> io::Result<Step> {
+    fn prepare(&self, id: &FileId, text: Option<&str>, backup_suffix: &str) -> io::Result<PreparedWrite> {
         let mut path = std::path::absolute(self.path_of(id))?;
         let mut metadata = self.metadata.clone();
         match self.texts.get(id) {
@@ -141,7 +147,8 @@ impl FileSet {
             }
             None => fs::create_dir_all(config_files::directory(&self.path))?,
         }
-        let step = Step { temporary: text.map(|_| with_suffix(&path, ".updating")), path };
+
+        let step = PreparedWrite { temporary: text.map(|_| with_suffix(&path, ".updating")), path };
         if let Some((temporary, text)) = step.temporary.as_ref().zip(text) {
             create(temporary, text, &metadata)?;
         }
@@ -150,18 +157,24 @@ impl FileSet {
 }
 
 /// A prepared change of one file.
-struct Step {
+struct PreparedWrite {
     path: PathBuf,
     /// The file with the new text. `None` if `path` is to be removed.
     temporary: Option<PathBuf>,
 }
 
-impl Drop for Step {
+impl Drop for PreparedWrite {
     fn drop(&mut self) {
         if let Some(temporary) = &self.temporary {
             let _ = remove_if_there(temporary);
         }
     }
+}
+
+fn read_main(path: &Path) -> io::Result<(String, Metadata)> {
+    let bytes = read_whole(path, MAX_CONFIG_BYTES)?;
+    let text = String::from_utf8(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    Ok((text, path.metadata()?))
 }
 
 /// Creates a file with the owner and mode of `like`.

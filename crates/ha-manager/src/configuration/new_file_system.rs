@@ -23,6 +23,41 @@ pub(crate) struct DiskChoice {
     home: HostId,
 }
 
+/// The reason why a choice of disks cannot become a file system.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChoiceError {
+    #[error("{rule}")]
+    InvalidName { rule: &'static str },
+    #[error("a file system or a draft with this name already exists")]
+    NameInUse,
+    #[error("choose at most {MAX_DISKS} disks")]
+    TooManyDisks,
+    #[error("choose at least one MDT, at least one OST and at most one MGT")]
+    InvalidRoles,
+    #[error("the disk {serial:?} is chosen twice")]
+    RepeatedDisk { serial: String },
+    #[error("the disk {serial:?} cannot be used: {source}")]
+    UnusableDisk { serial: String, source: DiskError },
+    #[error("the MGT's hosts already run the MGS of {owner}, and a server can run only one; choose no MGT")]
+    SecondMgt { owner: String },
+    #[error("it must share the MGS of {owner}, which is not running; create or start {owner} first")]
+    MgsNotRunning { owner: String },
+    #[error("{host} already runs an MGS, and a server can run only one; import its file system first")]
+    UnconfiguredMgs { host: HostId },
+    #[error("{host} reports no NIDs; start LNet on it")]
+    NoNids { host: HostId },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DiskError {
+    #[error("it belongs to the target {target}")]
+    Configured { target: String },
+    #[error("{reason}")]
+    NotFree { reason: String },
+    #[error("the host {:?} does not report it", home.as_str())]
+    NotOnHomeHost { home: HostId },
+}
+
 struct NewTarget<'a> {
     name: String,
     choice: &'a DiskChoice,
@@ -31,22 +66,32 @@ struct NewTarget<'a> {
     hosts: Vec<&'a HostId>,
 }
 
+impl NewTarget<'_> {
+    fn can_run_on_any(&self, hosts: &[HostId]) -> bool {
+        hosts.iter().any(|host| self.hosts.contains(&host))
+    }
+}
+
 /// The targets of each role are numbered in the order of `choices`. The surveys must include signatures.
-pub(crate) fn draft(site: Site<'_>, name: &str, choices: &[DiskChoice]) -> Result<Draft, String> {
-    check_fsname(name)?;
+pub(crate) fn draft(site: Site<'_>, name: &str, choices: &[DiskChoice]) -> Result<Draft, ChoiceError> {
+    check_fsname(name).map_err(|rule| ChoiceError::InvalidName { rule })?;
     if site.config.file_systems.contains_key(name) || site.mounts().any(|mount| mount.system == Some(name)) {
-        return Err("a file system or a draft with this name already exists".to_owned());
+        return Err(ChoiceError::NameInUse);
     }
     check_choices(choices)?;
+
     let mut targets = Vec::new();
     for role in [Role::Mgt, Role::Mdt, Role::Ost] {
         for (choice, index) in choices.iter().filter(|choice| choice.role == role).zip(0..) {
             let target = new_target(site, choice, short_name(role, index));
-            targets
-                .push(target.map_err(|why| format!("the disk {:?} cannot be used: {why}", choice.serial))?);
+            targets.push(
+                target
+                    .map_err(|source| ChoiceError::UnusableDisk { serial: choice.serial.clone(), source })?,
+            );
         }
     }
     let mgs_owner = shared_mgs(site, &targets[0])?;
+
     let mut warnings = site.silences();
     for target in targets.iter().filter(|target| target.hosts.len() == 1) {
         warnings.push(format!("{} cannot fail over: no other host has {}", target.name, target.device.path));
@@ -55,34 +100,36 @@ pub(crate) fn draft(site: Site<'_>, name: &str, choices: &[DiskChoice]) -> Resul
     Ok(Draft { text: yaml(site, name, &targets, mgs_owner)?, warnings, extends: false })
 }
 
-fn check_choices(choices: &[DiskChoice]) -> Result<(), String> {
+fn check_choices(choices: &[DiskChoice]) -> Result<(), ChoiceError> {
     if choices.len() > MAX_DISKS {
-        return Err(format!("choose at most {MAX_DISKS} disks"));
+        return Err(ChoiceError::TooManyDisks);
     }
     let count = |role| choices.iter().filter(|choice| choice.role == role).count();
     if count(Role::Mdt) == 0 || count(Role::Ost) == 0 || count(Role::Mgt) > 1 {
-        return Err("choose at least one MDT, at least one OST and at most one MGT".to_owned());
+        return Err(ChoiceError::InvalidRoles);
     }
     let mut serials = BTreeSet::new();
     match choices.iter().find(|choice| !serials.insert(&choice.serial)) {
-        Some(repeated) => Err(format!("the disk {:?} is chosen twice", repeated.serial)),
+        Some(repeated) => Err(ChoiceError::RepeatedDisk { serial: repeated.serial.clone() }),
         None => Ok(()),
     }
 }
 
-fn new_target<'a>(site: Site<'a>, choice: &'a DiskChoice, name: String) -> Result<NewTarget<'a>, String> {
+fn new_target<'a>(site: Site<'a>, choice: &'a DiskChoice, name: String) -> Result<NewTarget<'a>, DiskError> {
     let serial = Some(&choice.serial);
     let mut configured = site.config.file_systems.values().flat_map(|system| &system.targets);
     if let Some(owner) = configured.find(|target| target.serial.as_ref() == serial) {
-        return Err(format!("it belongs to the target {}", owner.name));
+        return Err(DiskError::Configured { target: owner.name.clone() });
     }
+
     let devices = site.answers().flat_map(|(host, survey)| survey.devices.iter().map(move |one| (host, one)));
     let views: Vec<_> = devices.filter(|(_, device)| device.serial.as_ref() == serial).collect();
-    if let Some(why) = why_not(&views) {
-        return Err(why);
+    if let Some(reason) = why_not(&views) {
+        return Err(DiskError::NotFree { reason });
     }
+
     let Some(&(home, device)) = views.iter().find(|(host, _)| **host == choice.home) else {
-        return Err(format!("the host {:?} does not report it", choice.home.as_str()));
+        return Err(DiskError::NotOnHomeHost { home: choice.home.clone() });
     };
     let partners = views.iter().filter(|(host, other)| *host != home && other.path == device.path);
     let hosts = [home].into_iter().chain(partners.map(|(host, _)| *host)).collect();
@@ -91,30 +138,26 @@ fn new_target<'a>(site: Site<'a>, choice: &'a DiskChoice, name: String) -> Resul
 
 /// Returns the file system whose MGS already runs on the hosts of `first`, the target that would otherwise
 /// hold the new MGS. A server can run only one (`server_start_mgs` in `lustre/target/tgt_mount.c`).
-fn shared_mgs<'a>(site: Site<'a>, first: &NewTarget<'_>) -> Result<Option<&'a FileSystem>, String> {
-    let overlaps = |hosts: &[HostId]| hosts.iter().any(|host| first.hosts.contains(&host));
-    let mut owners = site.config.file_systems.values().filter(|system| system.targets.contains(&system.mgs));
-    match owners.find(|system| overlaps(&system.mgs.hosts)) {
-        Some(owner) if first.choice.role == Role::Mgt => Err(format!(
-            "the MGT's hosts already run the MGS of {}, and a server can run only one; choose no MGT",
-            owner.name
-        )),
-        // The disks would be formatted, but the targets could not register.
-        Some(owner) if !site.mounts().any(|mount| mount.is_mgs() && owner.mgs.hosts.contains(mount.host)) => {
-            Err(format!(
-                "it must share the MGS of {0}, which is not running; create or start {0} first",
-                owner.name
-            ))
-        }
-        Some(owner) => Ok(Some(owner)),
-        None => match site.mounts().find(|mount| mount.is_mgs() && overlaps(&site.hosts(mount))) {
-            Some(mount) => Err(format!(
-                "{} already runs an MGS, and a server can run only one; import its file system first",
-                mount.host
-            )),
+fn shared_mgs<'a>(site: Site<'a>, first: &NewTarget<'_>) -> Result<Option<&'a FileSystem>, ChoiceError> {
+    let mut with_own_mgs =
+        site.config.file_systems.values().filter(|system| system.targets.contains(&system.mgs));
+    let mut mounted_mgses = site.mounts().filter(|mount| mount.is_mgs());
+
+    let Some(owner) = with_own_mgs.find(|system| first.can_run_on_any(&system.mgs.hosts)) else {
+        return match mounted_mgses.find(|mount| first.can_run_on_any(&site.hosts(mount))) {
+            Some(mount) => Err(ChoiceError::UnconfiguredMgs { host: mount.host.clone() }),
             None => Ok(None),
-        },
+        };
+    };
+    if first.choice.role == Role::Mgt {
+        return Err(ChoiceError::SecondMgt { owner: owner.name.clone() });
     }
+
+    // Without a running MGS, the disks would be formatted, but the targets could not register.
+    if !mounted_mgses.any(|mount| owner.mgs.hosts.contains(mount.host)) {
+        return Err(ChoiceError::MgsNotRunning { owner: owner.name.clone() });
+    }
+    Ok(Some(owner))
 }
 
 fn yaml(
@@ -122,23 +165,21 @@ fn yaml(
     name: &str,
     targets: &[NewTarget<'_>],
     mgs_owner: Option<&FileSystem>,
-) -> Result<String, String> {
+) -> Result<String, ChoiceError> {
     let mut lines = vec![format!("name: {}", scalar(name))];
     lines.extend(mgs_owner.map(|owner| format!("mgs: {}", scalar(&owner.name))));
+
     lines.push("nids:".to_owned());
     let mut hosts: BTreeSet<_> = targets.iter().flat_map(|target| target.hosts.iter().copied()).collect();
     hosts.extend(mgs_owner.iter().flat_map(|owner| &owner.mgs.hosts));
     for host in hosts {
-        let configured = site.config.file_systems.values().find_map(|system| system.nids.get(host));
-        let nids = configured.map_or(site.nids(host), Vec::as_slice);
-        if nids.is_empty() {
-            return Err(format!("{host} reports no NIDs; start LNet on it"));
-        }
-        lines.push(format!("  {}: {}", scalar(host.as_str()), list(nids.iter().map(String::as_str))));
+        lines.push(nids_line(site, host)?);
     }
+
     lines.push("targets:".to_owned());
     for (position, target) in targets.iter().enumerate() {
         lines.push(format!("- name: {}", target.name));
+        // Without an MGT or a shared MGS, the first MDT holds the MGS.
         if position == 0 && target.choice.role == Role::Mdt && mgs_owner.is_none() {
             lines.push("  mgs: true".to_owned());
         }
@@ -148,6 +189,16 @@ fn yaml(
         lines.push("  format: true".to_owned());
     }
     Ok(lines.join("\n") + "\n")
+}
+
+/// Formats the NIDs of a host: those that another file system has configured, or else those that it reports.
+fn nids_line(site: Site<'_>, host: &HostId) -> Result<String, ChoiceError> {
+    let configured = site.config.file_systems.values().find_map(|system| system.nids.get(host));
+    let nids = configured.map_or(site.nids(host), Vec::as_slice);
+    if nids.is_empty() {
+        return Err(ChoiceError::NoNids { host: host.clone() });
+    }
+    Ok(format!("  {}: {}", scalar(host.as_str()), list(nids.iter().map(String::as_str))))
 }
 
 fn list<'a>(items: impl Iterator<Item = &'a str>) -> String {

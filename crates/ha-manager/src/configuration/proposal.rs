@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use coordinatool_ha_model::config;
-use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::config::replication::{Document, VersionNumber};
+use coordinatool_ha_model::config::{Config, Loaded};
 use serde::{Deserialize, Serialize};
 
 use super::working_copy::{Files, NewFile, Reading, WorkingCopy};
@@ -29,26 +29,27 @@ struct Content {
     warnings: Vec<String>,
 }
 
+impl Content {
+    fn new(loaded: Loaded, origin: Document, path: &str) -> Result<Self, Vec<String>> {
+        // Files without `cluster.etcd` may contain passwords, and are not sent.
+        let Some(source) = loaded.config.source else {
+            return Err(vec![format!(
+                "{path}: `cluster.etcd` is missing; removing it requires a restart of the manager"
+            )]);
+        };
+        Ok(Self { source, origin, warnings: loaded.warnings.iter().map(ToString::to_string).collect() })
+    }
+}
+
 impl SentFiles {
     /// Reads a standby's files. Also returns them in the form for [`WorkingCopy::record_loaded`].
-    pub fn read(copy: &WorkingCopy) -> (Self, Files) {
+    pub(crate) fn read(copy: &WorkingCopy) -> (Self, Files) {
         let path = copy.path.display().to_string();
-        let mut own = Files::new();
-        let content = copy.read().and_then(|Reading { loaded, files, origin }| {
-            own = files;
-            // Files without `cluster.etcd` may contain passwords, and are not sent.
-            let source = loaded.config.source.ok_or_else(|| {
-                vec![format!(
-                    "{path}: `cluster.etcd` is missing; removing it requires a restart of the manager"
-                )]
-            })?;
-            Ok(Content {
-                source,
-                origin,
-                warnings: loaded.warnings.iter().map(ToString::to_string).collect(),
-            })
-        });
-        (Self { host: copy.host.clone(), path, content, loaded_as: OnceLock::new() }, own)
+        let (content, files) = match copy.read() {
+            Ok(Reading { loaded, files, origin }) => (Content::new(loaded, origin, &path), files),
+            Err(problems) => (Err(problems), Files::new()),
+        };
+        (Self { host: copy.host.clone(), path, content, loaded_as: OnceLock::new() }, files)
     }
 
     fn content(&self) -> Result<&Content, Vec<String>> {
@@ -56,7 +57,7 @@ impl SentFiles {
     }
 
     /// Validates the files again, because the leader may be of another release than the standby.
-    pub fn config(&self) -> Result<Config, Vec<String>> {
+    pub(crate) fn config(&self) -> Result<Config, Vec<String>> {
         let loaded = config::load(&self.content()?.source, &self.path);
         Ok(loaded.map_err(|problems| problems.iter().map(ToString::to_string).collect::<Vec<_>>())?.config)
     }
@@ -92,7 +93,11 @@ impl Proposal {
     }
 
     /// Proposes the leader's files and a new one, which is written unless this is a dry run.
-    pub fn with_new_file(copy: &WorkingCopy, file: NewFile, dry_run: bool) -> Result<Self, Vec<String>> {
+    pub(crate) fn with_new_file(
+        copy: &WorkingCopy,
+        file: NewFile,
+        dry_run: bool,
+    ) -> Result<Self, Vec<String>> {
         Ok(Self::of_reading(copy, copy.add(file, dry_run)?))
     }
 

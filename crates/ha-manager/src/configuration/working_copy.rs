@@ -69,6 +69,14 @@ pub(super) struct Reading {
     pub origin: Document,
 }
 
+/// The result of an update of the files.
+struct UpdateReport {
+    /// A line for each changed file.
+    changes: Vec<String>,
+    /// The paths of the files that remain outdated.
+    outdated: Vec<String>,
+}
+
 /// A file to add to `ha.d`.
 #[derive(Clone)]
 pub(crate) struct NewFile {
@@ -77,7 +85,7 @@ pub(crate) struct NewFile {
 }
 
 impl WorkingCopy {
-    pub fn new(path: PathBuf, state_directory: &Path, host: String) -> Self {
+    pub(crate) fn new(path: PathBuf, state_directory: &Path, host: String) -> Self {
         Self {
             path,
             host,
@@ -89,7 +97,7 @@ impl WorkingCopy {
     }
 
     /// Validates the files and returns their configuration.
-    pub fn load(&self) -> Result<Loaded, Vec<String>> {
+    pub(crate) fn load(&self) -> Result<Loaded, Vec<String>> {
         self.read_files()?.load()
     }
 
@@ -151,7 +159,7 @@ impl WorkingCopy {
     }
 
     /// Starts the task that keeps the files up to date. Call this with the state directory locked.
-    pub fn follow(self: &Arc<Self>) {
+    pub(crate) fn follow(self: &Arc<Self>) {
         // Record the files before the API is served, so that a later edit is recognized as one.
         if !self.base_path().exists()
             && let Ok(files) = self.read_files().and_then(|set| set.parse())
@@ -175,49 +183,61 @@ impl WorkingCopy {
             memory.polled = None;
             memory.compared = None;
         }
-        let stamps = file_set::stamps(&self.path);
-        let polled = Some((file_set::stamp(&self.state_directory.join(journal::FILE)), stamps.clone()));
-        if std::mem::replace(&mut memory.polled, polled.clone()) == polled {
-            return;
-        }
-        let Some(line) = self.stored_line() else { return };
-        let compared = Some((crc32fast::hash(&line), stamps));
-        if memory.compared == compared {
-            return;
-        }
-        let Some(stored) = Stored::from_line(&line) else { return };
-        let version = stored.history.number();
-        if memory.loaded.is_some_and(|(loaded, at)| version < loaded && at.elapsed() < COPY_DELAY) {
-            return;
-        }
-        memory.compared = compared;
+
+        let Some(stored) = self.take_configuration_to_compare(&mut memory) else { return };
         *self.rejected_key.lock() = first_rejected_key(&stored);
 
         let warning = match self.update(&stored, UpdateMode::Automatic, false) {
-            Ok((done, outdated)) => {
-                done.iter().for_each(|line| tracing::info!(target: NOTICE, "{line}"));
-                (!outdated.is_empty()).then(|| {
-                    format!(
-                        "not updating {} to configuration version {version}, to preserve possible local \
-                         edits; run `ctool ha config diff` on this host",
-                        outdated.join(", ")
-                    )
-                })
+            Ok(report) => {
+                report.changes.iter().for_each(|line| tracing::info!(target: NOTICE, "{line}"));
+                outdated_warning(&report.outdated, stored.history.number())
             }
             Err(errors) => {
                 memory.failed_at = Some(Instant::now());
                 Some(errors.join("; "))
             }
         };
-        if let Some(warning) = warning.as_ref().filter(|_| warning != memory.warning) {
+
+        if warning != memory.warning
+            && let Some(warning) = &warning
+        {
             tracing::warn!("{warning}");
         }
         memory.warning = warning;
     }
 
-    /// Returns a key in the configuration in force that this manager could not load after an election. A leader
-    /// of a newer release may have accepted it.
-    pub fn rejected_key(&self) -> Option<String> {
+    /// Returns the stored configuration unless it was already compared with the current files, and records
+    /// that it now is.
+    fn take_configuration_to_compare(&self, memory: &mut Memory) -> Option<Stored> {
+        // Modification times are enough to skip most polls without reading the state.
+        let stamps = file_set::stamps(&self.path);
+        let polled = Some((file_set::stamp(&self.state_directory.join(journal::FILE)), stamps.clone()));
+        if memory.polled == polled {
+            return None;
+        }
+        memory.polled = polled;
+
+        // Most changes of the state do not concern the configuration.
+        let line = self.stored_line()?;
+        let compared = Some((crc32fast::hash(&line), stamps));
+        if memory.compared == compared {
+            return None;
+        }
+
+        // The copy of the state can lag behind a version that these files have just become. Following it
+        // would undo the operator's edit.
+        let stored = Stored::from_line(&line)?;
+        let version = stored.history.number();
+        if memory.loaded.is_some_and(|(loaded, at)| version < loaded && at.elapsed() < COPY_DELAY) {
+            return None;
+        }
+        memory.compared = compared;
+        Some(stored)
+    }
+
+    /// Returns a key in the configuration in force that this manager could not load after an election. A
+    /// leader of a newer release may have accepted it.
+    pub(crate) fn rejected_key(&self) -> Option<String> {
         self.rejected_key.lock().clone()
     }
 
@@ -227,67 +247,88 @@ impl WorkingCopy {
     }
 
     /// Returns the configuration in the local copy of the state. A manager without etcd has none.
-    pub fn stored(&self) -> Option<Stored> {
+    pub(crate) fn stored(&self) -> Option<Stored> {
         Stored::from_line(&self.stored_line()?)
     }
 
     /// Makes the files match `stored`, even if they were edited. Returns a line for each file.
-    pub fn pull(&self, stored: &Stored, dry_run: bool) -> Result<Vec<String>, Vec<String>> {
+    pub(crate) fn pull(&self, stored: &Stored, dry_run: bool) -> Result<Vec<String>, Vec<String>> {
         let _lock = self.memory.lock();
-        self.update(stored, UpdateMode::DiscardEdits, dry_run).map(|(done, _)| done)
+        self.update(stored, UpdateMode::DiscardEdits, dry_run).map(|report| report.changes)
     }
 
-    /// Returns a line for each changed file, and the paths of the files that remain outdated.
-    fn update(
+    /// Brings the files to the version of `stored`, as far as `mode` allows.
+    fn update(&self, stored: &Stored, mode: UpdateMode, dry_run: bool) -> Result<UpdateReport, Vec<String>> {
+        self.try_update(stored, mode, dry_run).map_err(|mut causes| {
+            let version = stored.history.number();
+            causes.insert(
+                0,
+                format!("cannot update the configuration files on {} to version {version}", self.host),
+            );
+            causes
+        })
+    }
+
+    fn try_update(
         &self,
         stored: &Stored,
         mode: UpdateMode,
         dry_run: bool,
-    ) -> Result<(Vec<String>, Vec<String>), Vec<String>> {
+    ) -> Result<UpdateReport, Vec<String>> {
         let version = stored.history.number();
-        let failed = |causes: Vec<String>| {
-            let first =
-                format!("cannot update the configuration files on {} to version {version}", self.host);
-            [vec![first], causes].concat()
-        };
-        let plan = |base: Option<&Base>, mode| -> Result<(FileSet, Files, Update), Vec<String>> {
-            let set = self.read_files()?;
-            let files = set.parse()?;
-            let base = base.cloned().unwrap_or_else(|| self.base(&files));
-            let update = plan_update(&files, &base, (version, &stored.document), mode);
-            Ok((set, files, update.map_err(|error| vec![error.to_string()])?))
-        };
-        let (set, files, Update { writes, outdated, mut base }) = plan(None, mode).map_err(failed)?;
-        let suffix = if mode == UpdateMode::Automatic { AUTOMATIC_BACKUP_SUFFIX } else { PULL_BACKUP_SUFFIX };
+        let set = self.read_files()?;
+        let files = set.parse()?;
+        let Update { writes, outdated, mut base } =
+            plan_update(&files, &self.base(&files), (version, &stored.document), mode)
+                .map_err(|error| vec![error.to_string()])?;
+
+        // The manager could not start again with files that are invalid in combination.
         if !writes.is_empty() {
-            // The manager could not start again with files that are invalid in combination.
-            set.load_after(&writes).map_err(failed)?;
+            set.load_after(&writes)?;
         }
+
+        let suffix = if mode == UpdateMode::Automatic { AUTOMATIC_BACKUP_SUFFIX } else { PULL_BACKUP_SUFFIX };
         if !dry_run {
             if !writes.is_empty() {
-                set.write(&writes, suffix).map_err(|error| failed(vec![error.to_string()]))?;
-                if let Ok((.., written)) = plan(Some(&base), UpdateMode::Automatic) {
-                    base = written.base;
-                }
+                set.write(&writes, suffix).map_err(|error| vec![error.to_string()])?;
+                base = self.base_after_write(&base, stored).unwrap_or(base);
             }
             if saved::read(&self.base_path()).as_ref() != Some(&base) {
                 saved::write(&self.base_path(), &base);
             }
         }
-        let shown = |id: &FileId| set.path_of(id).display().to_string();
-        let line = |(id, text): (&FileId, &Option<String>)| {
-            let path = shown(id);
-            let verb = if text.is_some() { "update" } else { "remove" };
-            if files.contains_key(id) {
-                format!(
-                    "configuration version {version}: {verb} {path}, and keep the old text in {path}{suffix}"
-                )
-            } else {
-                format!("configuration version {version}: create {path}")
-            }
-        };
-        Ok((writes.iter().map(line).collect(), outdated.iter().map(shown).collect()))
+
+        let mut changes = Vec::new();
+        for (id, text) in &writes {
+            let path = set.path_of(id).display().to_string();
+            let change = match (files.contains_key(id), text) {
+                (false, _) => format!("create {path}"),
+                (true, Some(_)) => format!("update {path}, and keep the old text in {path}{suffix}"),
+                (true, None) => format!("remove {path}, and keep the old text in {path}{suffix}"),
+            };
+            changes.push(format!("configuration version {version}: {change}"));
+        }
+        let outdated = outdated.iter().map(|id| set.path_of(id).display().to_string()).collect();
+        Ok(UpdateReport { changes, outdated })
     }
+
+    /// Reads the files again, so that the base has the stamps of those that were just written.
+    fn base_after_write(&self, base: &Base, stored: &Stored) -> Option<Base> {
+        let files = self.read_files().ok()?.parse().ok()?;
+        let in_force = (stored.history.number(), &stored.document);
+        Some(plan_update(&files, base, in_force, UpdateMode::Automatic).ok()?.base)
+    }
+}
+
+fn outdated_warning(paths: &[String], version: VersionNumber) -> Option<String> {
+    if paths.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "not updating {} to configuration version {version}, to preserve possible local edits; run `ctool ha \
+         config diff` on this host",
+        paths.join(", ")
+    ))
 }
 
 /// Returns only the key, because the message can quote a value that is a secret.

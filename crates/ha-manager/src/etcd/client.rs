@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::error;
 use coordinatool_ha_core::election::etcd::{Answer, Error, Request, patience};
 use coordinatool_ha_core::election::{authentication, gateway};
 use coordinatool_ha_model::config::{Etcd, EtcdUser};
@@ -26,11 +27,11 @@ const MIN_LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 const CLOSED_WITHOUT_RESPONSE: io::ErrorKind = io::ErrorKind::ConnectionAborted;
 
 #[derive(Debug)]
-pub struct Client {
+pub(crate) struct Client {
     /// Host and port of each member. Requests go to the first one.
     members: Vec<(String, u16)>,
     prefix: String,
-    patience: Duration,
+    request_timeout: Duration,
     tls: Option<Endpoint>,
     login: Option<Arc<Login>>,
     connection: Option<Connection>,
@@ -38,19 +39,19 @@ pub struct Client {
 
 impl Client {
     /// Creates a client without connecting. Fails if the configured certificate cannot be loaded.
-    pub fn new(cluster: &str, etcd: &Etcd) -> Result<Self, String> {
-        let open =
-            |file: &String| Endpoint::open(Role::Manager, Paths::beside(Path::new(file)), Trust::default());
+    pub(crate) fn new(cluster: &str, etcd: &Etcd) -> error::Result<Self> {
+        let tls = match &etcd.certificate {
+            Some(file) => Some(
+                Endpoint::open(Role::Manager, Paths::beside(Path::new(file)), Trust::default())
+                    .map_err(|error| format!("{error} (cluster.etcd_certificate)"))?,
+            ),
+            None => None,
+        };
         Ok(Self {
             members: etcd.members.clone(),
             prefix: format!("/coordinatool/{}/", cluster.replace('%', "%25").replace('/', "%2F")),
-            patience: patience(etcd.lease),
-            tls: etcd
-                .certificate
-                .as_ref()
-                .map(open)
-                .transpose()
-                .map_err(|error| format!("{error} (cluster.etcd_certificate)"))?,
+            request_timeout: patience(etcd.lease),
+            tls,
             login: None,
             connection: None,
         })
@@ -58,12 +59,12 @@ impl Client {
 
     /// Sets the user as which the client authenticates when etcd requires it. Fails if the password file is
     /// unusable.
-    pub fn with_user(self, user: Option<EtcdUser>) -> Result<Self, String> {
+    pub(crate) fn with_user(self, user: Option<EtcdUser>) -> error::Result<Self> {
         Ok(Self { login: user.map(Login::new).transpose()?.map(Arc::new), ..self })
     }
 
     /// Returns a client with the same settings and a separate connection.
-    pub fn with_new_connection(&self) -> Self {
+    pub(crate) fn with_new_connection(&self) -> Self {
         Self {
             members: self.members.clone(),
             prefix: self.prefix.clone(),
@@ -74,8 +75,8 @@ impl Client {
         }
     }
 
-    pub async fn ask(&mut self, request: &Request) -> Result<Answer, Error> {
-        match self.ask_authenticated(request).await {
+    pub(crate) async fn send(&mut self, request: &Request) -> Result<Answer, Error> {
+        match self.send_authenticated(request).await {
             Err(Error::Unavailable(why)) => {
                 let why = authentication::with_advice(&why, &self.prefix);
                 Err(Error::Unavailable(format!("{}: {why}", self.next_member())))
@@ -86,15 +87,15 @@ impl Client {
 
     /// Sends a request, and repeats it once with a new token if etcd requires one. Authenticating only on
     /// demand lets an operator enable and disable authentication while the managers are running.
-    async fn ask_authenticated(&mut self, request: &Request) -> Result<Answer, Error> {
+    async fn send_authenticated(&mut self, request: &Request) -> Result<Answer, Error> {
         let response = self.post(request).await;
         let was_closed = response.as_ref().is_err_and(|error| error.kind() == CLOSED_WITHOUT_RESPONSE);
         let answer = self.decode(response);
         let Some(login) = self.login.clone() else { return answer };
 
-        // Some releases close the connection instead of asking for a token (etcd issues 15256 and 20332). The member
-        // may also have executed the request and then died. So the request is not repeated, and the token is kept
-        // unless a new one arrives.
+        // Some releases close the connection instead of asking for a token (etcd issues 15256 and 20332). The
+        // member may also have executed the request and then died. So the request is not repeated, and the
+        // token is kept unless a new one arrives.
         if was_closed {
             return self.log_in(&login).await.and(answer);
         }
@@ -109,7 +110,7 @@ impl Client {
     }
 
     async fn log_in(&mut self, login: &Login) -> Result<(), Error> {
-        let timeout = self.patience.max(MIN_LOGIN_TIMEOUT);
+        let timeout = self.request_timeout.max(MIN_LOGIN_TIMEOUT);
         let unreadable = |_| Error::Unavailable("reading `cluster.etcd_password_file` timed out".to_owned());
         let (path, body) = tokio::time::timeout(timeout, login.request()).await.map_err(unreadable)??;
 
@@ -123,7 +124,7 @@ impl Client {
         if let Some(token) = self.login.as_ref().and_then(|login| login.token()) {
             post = post.header(hyper::header::AUTHORIZATION, token);
         }
-        self.exchange(post, body.into(), self.patience).await
+        self.exchange(post, body.into(), self.request_timeout).await
     }
 
     fn decode(&self, response: io::Result<Bytes>) -> Result<Answer, Error> {
@@ -131,9 +132,9 @@ impl Client {
     }
 
     /// Sends the request that revokes the lease, trying each member until one responds.
-    pub async fn resign(&mut self, request: &Request) {
+    pub(crate) async fn resign(&mut self, request: &Request) {
         for _ in 0..self.members.len() {
-            if self.ask(request).await.is_ok() {
+            if self.send(request).await.is_ok() {
                 return;
             }
         }
@@ -141,12 +142,13 @@ impl Client {
 
     /// Returns warnings about unreachable members, members that are filling their quota, and expiring
     /// certificates.
-    pub async fn warnings(&mut self) -> Vec<String> {
+    pub(crate) async fn warnings(&mut self) -> Vec<String> {
         let certificates = self.tls.iter().flat_map(Endpoint::warnings);
         let mut warnings: Vec<String> =
             certificates.map(|warning| format!("certificate for etcd: {warning}")).collect();
         for _ in 0..self.members.len() {
-            let metrics = self.exchange(hyper::Request::get("/metrics"), Bytes::new(), self.patience).await;
+            let metrics =
+                self.exchange(hyper::Request::get("/metrics"), Bytes::new(), self.request_timeout).await;
             let member = self.next_member();
             match metrics.map(|text| gateway::quota_used(&String::from_utf8_lossy(&text))) {
                 Ok(Some(used)) if used >= QUOTA_WARNING_FRACTION => warnings.push(format!(
@@ -170,7 +172,7 @@ impl Client {
     }
 
     async fn exchange(&mut self, request: Builder, body: Bytes, timeout: Duration) -> io::Result<Bytes> {
-        let exchange = async {
+        let round_trip = async {
             let (host, port) = self.members.first().ok_or(io::ErrorKind::NotFound)?;
             let mut connection = match self.connection.take() {
                 Some(connection) => connection,
@@ -182,7 +184,7 @@ impl Client {
             self.connection = Some(connection);
             Ok(bytes)
         };
-        tokio::time::timeout(timeout, exchange).await?
+        tokio::time::timeout(timeout, round_trip).await?
     }
 }
 
@@ -247,7 +249,7 @@ mod tests {
         let etcd = Etcd { members, certificate: None, lease: Duration::from_secs(600) };
         let mut client = Client::new("site", &etcd).unwrap().with_user(Some(user)).unwrap();
         for _ in 0..2 {
-            assert!(client.ask(&election::resign(ManagerRun(1))).await.is_err());
+            assert!(client.send(&election::resign(ManagerRun(1))).await.is_err());
         }
 
         let [first, login, second] = member.join().unwrap();

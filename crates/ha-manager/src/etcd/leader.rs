@@ -16,22 +16,23 @@ use crate::journal::Report;
 
 /// Work for the etcd task, which executes it in order.
 enum Job {
-    Ask(Request),
+    Request(Request),
     Deliver(Output),
 }
 
 /// The store of the leader when etcd is used.
-pub struct EtcdStore {
+pub(crate) struct EtcdStore {
     pub leader: Leader,
     pub standbys: Standbys,
     jobs: UnboundedSender<Job>,
-    /// The current warnings, and the wall-clock time in nanoseconds at which the first one appeared.
-    warnings: (Vec<String>, i64),
+    warnings: Vec<String>,
+    /// The wall-clock time in nanoseconds at which the first of the warnings appeared.
+    warnings_since: i64,
 }
 
 impl EtcdStore {
     /// Starts the store's tasks. The health of the etcd members is checked every `interval`.
-    pub fn start(
+    pub(crate) fn start(
         leader: Leader,
         client: Client,
         copy: CopyFile,
@@ -39,6 +40,7 @@ impl EtcdStore {
         reports: UnboundedSender<Report>,
     ) -> Self {
         let (jobs, received) = unbounded_channel();
+
         let mut checker = client.with_new_connection();
         let health = reports.clone();
         tokio::task::spawn_local(async move {
@@ -46,22 +48,23 @@ impl EtcdStore {
                 tokio::time::sleep(interval).await;
             }
         });
+
         let standbys = Standbys::start(&leader, client.with_new_connection(), reports.clone());
-        tokio::task::spawn_local(work(received, client, copy, reports));
-        Self { leader, standbys, jobs, warnings: Default::default() }
+        tokio::task::spawn_local(run_jobs(received, client, copy, reports));
+        Self { leader, standbys, jobs, warnings: Vec::new(), warnings_since: 0 }
     }
 
     /// Sends the next request to etcd if one is due. Returns the time at which to call this again.
-    pub fn drive(&mut self, now: Mono, state: &State) -> Mono {
+    pub(crate) fn drive(&mut self, now: Mono, state: &State) -> Mono {
         if let Some(request) = self.leader.request(now, state) {
             // Sending cannot fail, because the task outlives the shell.
-            let _ = self.jobs.send(Job::Ask(request));
+            let _ = self.jobs.send(Job::Request(request));
         }
         self.leader.next_deadline()
     }
 
     /// Handles [`Report::Answered`]. Returns the effects that were waiting for this confirmation from etcd.
-    pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Effect> {
+    pub(crate) fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Effect> {
         let mut confirmed = Vec::new();
         for output in self.leader.answered(now, answer) {
             match output {
@@ -73,21 +76,23 @@ impl EtcdStore {
     }
 
     /// Handles [`Report::Warnings`].
-    pub fn warned(&mut self, now: Now, warnings: Vec<String>) {
-        let was_healthy = self.warnings.0.is_empty() && !self.is_alone();
-        self.warnings =
-            (warnings, if was_healthy || self.warnings.1 == 0 { now.wall.0 } else { self.warnings.1 });
+    pub(crate) fn set_warnings(&mut self, now: Now, warnings: Vec<String>) {
+        let was_healthy = self.warnings.is_empty() && !self.is_alone();
+        if was_healthy || self.warnings_since == 0 {
+            self.warnings_since = now.wall.0;
+        }
+        self.warnings = warnings;
     }
 
     /// Returns true if this manager reaches no agent, and a standby would do better.
-    pub fn should_hand_over(&mut self, now: Now, engine: &Engine) -> bool {
+    pub(crate) fn should_hand_over(&mut self, now: Now, engine: &Engine) -> bool {
         let detection_time = engine.config().settings.detection_time;
         let standbys = self.leader.standbys();
         self.standbys.monitor.should_hand_over(now.mono, standbys, detection_time, || engine.is_cut_off(now))
     }
 
     /// Returns an alert for each standby that is not ready to lead.
-    pub fn standby_alerts(&self, now: Mono, engine: &Engine) -> Vec<Alert> {
+    pub(crate) fn standby_alerts(&self, now: Mono, engine: &Engine) -> Vec<Alert> {
         let alert = |standby| self.standbys.monitor.alert(standby, |host| engine.connected_for(host, now));
         self.leader.standbys().filter_map(alert).collect()
     }
@@ -97,10 +102,10 @@ impl EtcdStore {
     }
 
     /// Adds the list of managers to `status`, and the alerts about etcd and about a missing standby.
-    pub fn add_to(&self, status: &mut Status) {
+    pub(crate) fn add_to(&self, status: &mut Status) {
         status.managers = self.leader.managers();
-        let (warnings, since) = self.warnings.clone();
-        for warning in warnings {
+        let since = self.warnings_since;
+        for warning in &self.warnings {
             status.alerts.push(Alert::new(AlertKind::EtcdWarning, "cluster", warning, since));
         }
         if self.is_alone() {
@@ -114,7 +119,7 @@ impl EtcdStore {
     }
 }
 
-async fn work(
+async fn run_jobs(
     mut jobs: UnboundedReceiver<Job>,
     mut client: Client,
     mut copy: CopyFile,
@@ -122,7 +127,7 @@ async fn work(
 ) {
     while let Some(job) = jobs.recv().await {
         let report = match job {
-            Job::Ask(request) => Report::Answered(client.ask(&request).await),
+            Job::Request(request) => Report::Answered(client.send(&request).await),
             Job::Deliver(Output::Stored(commit)) => Report::Durable(commit),
             Job::Deliver(Output::Failing(why)) => Report::Failing(why),
             Job::Deliver(Output::Deposed(why)) => Report::Deposed(why.to_owned()),

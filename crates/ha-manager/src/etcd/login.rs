@@ -5,13 +5,20 @@ use std::time::{Duration, Instant};
 
 use coordinatool_ha_core::election::authentication;
 use coordinatool_ha_core::election::etcd::Error;
-use coordinatool_ha_io::secret_file::read_secret;
+use coordinatool_ha_io::secret_file::{SecretFileError, read_secret};
 use coordinatool_ha_model::config::EtcdUser;
 use hyper::http::HeaderValue;
 use parking_lot::Mutex;
 
 /// The time after a failed authentication before the next attempt. Each attempt costs etcd a bcrypt hash.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read {file}: {source} (cluster.etcd_password_file)")]
+pub(super) struct PasswordFileError {
+    file: String,
+    source: SecretFileError,
+}
 
 /// Shared by all connections of a manager, so that a standby that becomes the leader already has a token.
 #[derive(Debug)]
@@ -24,41 +31,42 @@ pub(super) struct Login {
 
 impl Login {
     /// Fails if the password file is unusable.
-    pub fn new(user: EtcdUser) -> Result<Self, String> {
+    pub(crate) fn new(user: EtcdUser) -> Result<Self, PasswordFileError> {
         password(&user)?;
         Ok(Self { user, token: Mutex::default(), last_failure: Mutex::default() })
     }
 
-    pub fn token(&self) -> Option<HeaderValue> {
+    pub(crate) fn token(&self) -> Option<HeaderValue> {
         self.token.lock().clone()
     }
 
-    pub fn discard_token(&self) {
+    pub(crate) fn discard_token(&self) {
         *self.token.lock() = None;
     }
 
-    /// Returns the URL path and the body of the request for a new token. The password file is read each time, so
-    /// that a changed password needs no restart.
-    pub async fn request(&self) -> Result<(&'static str, String), Error> {
+    /// Returns the URL path and the body of the request for a new token. The password file is read each time,
+    /// so that a changed password needs no restart.
+    pub(crate) async fn request(&self) -> Result<(&'static str, String), Error> {
         let recent_failure = self.last_failure.lock().clone().filter(|(at, _)| at.elapsed() < RETRY_DELAY);
         if let Some((_, error)) = recent_failure {
             return Err(error);
         }
+
         let user = self.user.clone();
         let read = tokio::task::spawn_blocking(move || password(&user)).await;
-        let password = read.unwrap_or_else(|error| Err(error.to_string())).map_err(Error::Unavailable)?;
+        let password = read.map_err(unavailable)?.map_err(unavailable)?;
         Ok(authentication::encode(&self.user.name, &password))
     }
 
     /// Handles etcd's response to [`Self::request`].
-    pub fn answered(&self, response: &[u8]) -> Result<(), Error> {
+    pub(crate) fn answered(&self, response: &[u8]) -> Result<(), Error> {
         if authentication::is_disabled(response) {
             self.discard_token();
             return Ok(());
         }
-        let token = authentication::decode(response).and_then(|token| {
-            HeaderValue::try_from(token).map_err(|error| Error::Unavailable(error.to_string()))
-        });
+
+        let token = authentication::decode(response)
+            .and_then(|token| HeaderValue::try_from(token).map_err(unavailable));
         let mut token =
             token.inspect_err(|error| *self.last_failure.lock() = Some((Instant::now(), error.clone())))?;
         token.set_sensitive(true);
@@ -67,8 +75,11 @@ impl Login {
     }
 }
 
-fn password(user: &EtcdUser) -> Result<String, String> {
+fn password(user: &EtcdUser) -> Result<String, PasswordFileError> {
     let file = &user.password_file;
-    read_secret(Path::new(file))
-        .map_err(|why| format!("cannot read {file}: {why} (cluster.etcd_password_file)"))
+    read_secret(Path::new(file)).map_err(|source| PasswordFileError { file: file.clone(), source })
+}
+
+fn unavailable(error: impl ToString) -> Error {
+    Error::Unavailable(error.to_string())
 }

@@ -30,11 +30,11 @@ pub(super) struct CopyFile {
 }
 
 impl CopyFile {
-    pub fn open(directory: &Path) -> io::Result<Self> {
+    pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         Ok(Self { path: directory.join(journal::FILE), file: None, _lock: journal::lock(directory)? })
     }
 
-    pub fn read(&self) -> io::Result<State> {
+    pub(crate) fn read(&self) -> io::Result<State> {
         journal::read(&self.path).map(|found| found.state)
     }
 
@@ -48,7 +48,7 @@ impl CopyFile {
             (Output::ExtendCopy(lines), Some(mut file)) => file.append(&lines).map(|()| file),
             _ => Err(io::Error::other("cannot append to the local state copy before a snapshot is written")),
         });
-        self.file = Some(written.await?.map_err(|error| journal::at(&self.path, error))?);
+        self.file = Some(written.await?.map_err(|error| journal::with_path(&self.path, error))?);
         Ok(())
     }
 }

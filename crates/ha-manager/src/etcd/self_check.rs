@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Client;
 use crate::configuration::WorkingCopy;
-use crate::links::{Call, Link};
+use crate::links::{ConnectRequest, Link};
 
 /// The timeout for connecting to an agent, and again for its response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,12 +27,59 @@ const MAX_CONCURRENT_PROBES: usize = 16;
 /// Lengthens the pause between checks in a large cluster, which limits the rate of TLS handshakes.
 const PAUSE_PER_HOST: Duration = Duration::from_millis(50);
 const FILES_TIMEOUT: Duration = Duration::from_secs(5);
-/// The length to which errors are truncated, so that the result for thousands of hosts fits in one etcd value.
+/// The length to which errors are truncated, so that the result for thousands of hosts fits in one etcd
+/// value.
 const MAX_ERROR_CHARS: usize = 200;
 const MAX_PROBLEMS: usize = 100;
 
+/// The reason why a standby cannot complete a handshake with an agent.
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error("the agent does not respond")]
+    NoResponse,
+    #[error("the connection timed out")]
+    ConnectTimeout,
+    #[error("{cause}")]
+    Connect { cause: String },
+    #[error("the connection was closed")]
+    Closed,
+    #[error("the agent belongs to the cluster {0:?}")]
+    OtherCluster(String),
+    #[error("the agent at this address belongs to the host {0}")]
+    OtherHost(HostId),
+    #[error("the agent uses protocol version {0}")]
+    OtherVersion(u32),
+    #[error("the agent rejects this manager")]
+    Rejected,
+    #[error(transparent)]
+    Encode(#[from] frame::FrameError),
+}
+
+impl From<Rejected> for ProbeError {
+    fn from(rejected: Rejected) -> Self {
+        match rejected {
+            Rejected::Cluster { cluster } => Self::OtherCluster(cluster),
+            Rejected::Host { host } => Self::OtherHost(host),
+            Rejected::Version { agent } => Self::OtherVersion(agent),
+            _ => Self::Rejected,
+        }
+    }
+}
+
+impl From<ConnectError> for ProbeError {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::TimedOut => Self::ConnectTimeout,
+            ConnectError::Refused(cause)
+            | ConnectError::Unreachable(cause)
+            | ConnectError::Untrusted(cause)
+            | ConnectError::Local(cause) => Self::Connect { cause },
+        }
+    }
+}
+
 /// The context of the checks.
-pub struct SelfCheck {
+pub(crate) struct SelfCheck {
     pub client: Client,
     pub cluster: String,
     pub run: ManagerRun,
@@ -45,7 +92,7 @@ pub struct SelfCheck {
 impl SelfCheck {
     /// Starts the task that checks and publishes the result. The returned value is true while another standby
     /// would be a better leader.
-    pub fn start(self) -> watch::Receiver<bool> {
+    pub(crate) fn start(self) -> watch::Receiver<bool> {
         let (outranked, is_outranked) = watch::channel(false);
         tokio::task::spawn_local(self.repeat(outranked));
         is_outranked
@@ -53,36 +100,47 @@ impl SelfCheck {
 
     async fn repeat(mut self, outranked: watch::Sender<bool>) {
         let mut file_check = None;
-        let mut logged = Readiness::default();
+        let mut previous = Readiness::default();
         loop {
             // The election's own requests report an etcd that is unavailable.
-            let published = self.client.ask(&Published::read()).await;
+            let published = self.client.send(&Published::read()).await;
             let published = published.map(|answer| Published::decode(&answer)).unwrap_or_default();
             let Some(checklist) = &published.checklist else {
                 tokio::time::sleep(self.pause / 2).await;
                 continue;
             };
-            let began = Instant::now();
-            let mut problems = Vec::from_iter(self.configuration_problem());
-            problems.extend(check_files(checklist, &mut file_check).await);
-            let unreached = self.probe_all(checklist).await;
-            let hosts = u32::try_from(checklist.hosts.len()).unwrap_or(u32::MAX);
-            let pause = self.pause.max(PAUSE_PER_HOST * hosts);
-            let result = Readiness {
-                problems,
-                reached: checklist.hosts.len() - unreached.len(),
-                unreached,
-                // Whole seconds, so that an unchanged result is not written again.
-                period: Duration::from_secs((pause + began.elapsed()).as_secs() + 1),
-            };
-            log_changes(&logged, &result);
+
+            let result = self.check(checklist, &mut file_check).await;
+            log_changes(&previous, &result);
             let mut others = published.standbys.iter().filter(|(run, _)| **run != self.run);
             outranked.send_replace(others.any(|(_, other)| other.outranks(&result)));
+
             let is_published = published.standbys.get(&self.run) == Some(&result)
-                || self.client.ask(&publish_readiness(self.run, &result)).await.is_ok();
-            logged = result;
-            tokio::time::sleep(if is_published { pause } else { self.pause / 2 }).await;
+                || self.client.send(&publish_readiness(self.run, &result)).await.is_ok();
+            previous = result;
+            tokio::time::sleep(if is_published { self.pause_after(checklist) } else { self.pause / 2 }).await;
         }
+    }
+
+    /// Checks everything once. See [`check_files`] for `file_check`.
+    async fn check(
+        &self,
+        checklist: &Checklist,
+        file_check: &mut Option<JoinHandle<Vec<String>>>,
+    ) -> Readiness {
+        let began = Instant::now();
+        let mut problems = Vec::from_iter(self.configuration_problem());
+        problems.extend(check_files(checklist, file_check).await);
+        let unreached = self.probe_all(checklist).await;
+
+        // Whole seconds, so that an unchanged result is not written again.
+        let period = Duration::from_secs((self.pause_after(checklist) + began.elapsed()).as_secs() + 1);
+        Readiness { problems, reached: checklist.hosts.len() - unreached.len(), unreached, period }
+    }
+
+    fn pause_after(&self, checklist: &Checklist) -> Duration {
+        let hosts = u32::try_from(checklist.hosts.len()).unwrap_or(u32::MAX);
+        self.pause.max(PAUSE_PER_HOST * hosts)
     }
 
     fn configuration_problem(&self) -> Option<String> {
@@ -95,29 +153,27 @@ impl SelfCheck {
         let mut waiting = checklist.hosts.iter();
         let mut probes = JoinSet::new();
         let mut unreached = BTreeMap::new();
+
         loop {
+            // Keep the maximum number of probes running.
             for (host, (address, port)) in waiting.by_ref().take(MAX_CONCURRENT_PROBES - probes.len()) {
-                let address = address.clone();
-                let call = Call {
+                let request = ConnectRequest {
                     link: LinkId(0),
                     host: host.clone(),
-                    address,
+                    address: address.clone(),
                     port: *port,
                     timeout: PROBE_TIMEOUT,
                 };
-                let probe = probe(call, self.hello(host), self.endpoint.clone());
+                let probe = probe(request, self.hello(host), self.endpoint.clone());
                 let host = host.clone();
                 probes.spawn_local(async move {
-                    let result = timeout(PROBE_TIMEOUT * 2, probe).await;
-                    (host, result.unwrap_or_else(|_| Err("the agent does not respond".to_owned())))
+                    (host, timeout(PROBE_TIMEOUT * 2, probe).await.unwrap_or(Err(ProbeError::NoResponse)))
                 });
             }
-            match probes.join_next().await {
-                Some(Ok((host, Err(why)))) => {
-                    unreached.insert(host, why.chars().take(MAX_ERROR_CHARS).collect());
-                }
-                Some(_) => {}
-                None => return unreached,
+
+            let Some(finished) = probes.join_next().await else { return unreached };
+            if let Ok((host, Err(error))) = finished {
+                unreached.insert(host, error.to_string().chars().take(MAX_ERROR_CHARS).collect());
             }
         }
     }
@@ -140,30 +196,22 @@ impl SelfCheck {
 
 /// Connects to an agent and waits for its response to `hello`. With TLS 1.3, only the response shows that the
 /// agent has accepted this manager's certificate.
-async fn probe(call: Call, hello: Hello, endpoint: Option<Endpoint>) -> Result<(), String> {
+async fn probe(request: ConnectRequest, hello: Hello, endpoint: Option<Endpoint>) -> Result<(), ProbeError> {
     let (events, mut received) = mpsc::channel(1);
-    let link = Link::open(call, endpoint, events);
-    link.send(frame::encode(&ToAgent::Hello(hello)).map_err(|error| error.to_string())?);
+    let link = Link::open(request, endpoint, events);
+    link.send(frame::encode(&ToAgent::Hello(hello))?);
+
     while let Some(event) = received.recv().await {
-        return match event {
-            Event::Received { message: FromAgent::Welcome(_), .. } => Ok(()),
-            Event::Received { message: FromAgent::Rejected(why), .. } => Err(match why {
-                Rejected::Cluster { cluster } => format!("the agent belongs to the cluster {cluster:?}"),
-                Rejected::Host { host } => format!("the agent at this address belongs to the host {host}"),
-                Rejected::Version { agent } => format!("the agent uses protocol version {agent}"),
-                _ => "the agent rejects this manager".to_owned(),
-            }),
-            Event::ConnectFailed { error, .. } | Event::Disconnected { error, .. } => Err(match error {
-                ConnectError::TimedOut => "the connection timed out".to_owned(),
-                ConnectError::Refused(why)
-                | ConnectError::Unreachable(why)
-                | ConnectError::Untrusted(why)
-                | ConnectError::Local(why) => why,
-            }),
-            _ => continue,
-        };
+        match event {
+            Event::Received { message: FromAgent::Welcome(_), .. } => return Ok(()),
+            Event::Received { message: FromAgent::Rejected(why), .. } => return Err(why.into()),
+            Event::ConnectFailed { error, .. } | Event::Disconnected { error, .. } => {
+                return Err(error.into());
+            }
+            _ => {}
+        }
     }
-    Err("the connection was closed".to_owned())
+    Err(ProbeError::Closed)
 }
 
 /// Describes the unusable fence agents and secret files. `running` keeps a check that hangs, so that a hung

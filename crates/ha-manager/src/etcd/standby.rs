@@ -12,34 +12,42 @@ use crate::handle::Leadership;
 
 /// Runs as a standby until this manager is elected, and then returns the state stored in etcd. Fails if the
 /// local copy cannot be written.
-pub async fn wait(
+pub(crate) async fn wait(
     standby: &mut Standby,
     clock: Clock,
     client: &mut Client,
     copy: &mut CopyFile,
-    seen: watch::Sender<Leadership>,
+    leadership: watch::Sender<Leadership>,
     is_outranked: watch::Receiver<bool>,
 ) -> io::Result<Vec<u8>> {
     loop {
         clock.sleep_until(standby.next_deadline()).await;
         let Some(request) = standby.request(clock.now().mono) else { continue };
-        let answer = client.ask(&request).await;
+        let answer = client.send(&request).await;
+
         standby.set_outranked(*is_outranked.borrow());
         match standby.answered(clock.now().mono, answer) {
             Some(Output::Elected(stored)) => return Ok(stored),
             Some(output) => copy.write(output).await?,
             None => {}
         }
-        let now =
+
+        let current =
             Leadership { leader: standby.leader().cloned(), trouble: standby.trouble().map(str::to_owned) };
-        let before = seen.send_replace(now.clone());
-        if let Some(leader) = now.leader.as_ref().filter(|_| now.leader != before.leader) {
-            tracing::info!(target: NOTICE, "standing by: the leader is the manager on {}", leader.host);
-        }
-        match (before.trouble, now.trouble) {
-            (None, Some(why)) => tracing::warn!("this manager cannot take over: {why}"),
-            (Some(_), None) => tracing::warn!("this manager can take over again"),
-            _ => {}
-        }
+        let previous = leadership.send_replace(current.clone());
+        log_changes(&previous, &current);
+    }
+}
+
+fn log_changes(previous: &Leadership, current: &Leadership) {
+    if current.leader != previous.leader
+        && let Some(leader) = &current.leader
+    {
+        tracing::info!(target: NOTICE, "standing by: the leader is the manager on {}", leader.host);
+    }
+    match (&previous.trouble, &current.trouble) {
+        (None, Some(why)) => tracing::warn!("this manager cannot take over: {why}"),
+        (Some(_), None) => tracing::warn!("this manager can take over again"),
+        _ => {}
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::Client;
 use crate::journal::Report;
 
-pub struct Standbys {
+pub(crate) struct Standbys {
     pub monitor: StandbyMonitor,
     /// `None` until the event loop has provided the first checklist.
     checklist: watch::Sender<Option<Checklist>>,
@@ -26,7 +26,7 @@ pub struct Standbys {
 
 impl Standbys {
     /// Starts the task that exchanges the checklist and the results with etcd, twice per lease.
-    pub fn start(leader: &Leader, client: Client, reports: UnboundedSender<Report>) -> Self {
+    pub(crate) fn start(leader: &Leader, client: Client, reports: UnboundedSender<Report>) -> Self {
         let (checklist, wanted) = watch::channel(None);
         let interval = leader.lease_length() / 2;
         tokio::task::spawn_local(exchange(
@@ -40,7 +40,7 @@ impl Standbys {
     }
 
     /// Handles [`Report::Standbys`], and updates the checklist if the configuration has changed.
-    pub fn reported(&mut self, now: Now, results: BTreeMap<ManagerRun, Readiness>, engine: &Engine) {
+    pub(crate) fn reported(&mut self, now: Now, results: BTreeMap<ManagerRun, Readiness>, engine: &Engine) {
         self.monitor.update(now, results);
         let config = engine.config();
         if self.source != config.source {
@@ -59,12 +59,12 @@ async fn exchange(
 ) {
     loop {
         // A failed request is repeated in the next round. The election reports an etcd that is unavailable.
-        if let Ok(answer) = client.ask(&Published::read()).await {
+        if let Ok(answer) = client.send(&Published::read()).await {
             let published = Published::decode(&answer);
             let update =
                 wanted.borrow().as_ref().and_then(|checklist| publisher.update(&published, checklist));
             if let Some(request) = update {
-                let _ = client.ask(&request).await;
+                let _ = client.send(&request).await;
             }
             let _ = reports.send(Report::Standbys(published.standbys));
         }

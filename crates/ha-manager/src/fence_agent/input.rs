@@ -3,42 +3,54 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use coordinatool_ha_io::secret_file::read_secret;
+use coordinatool_ha_io::secret_file::{SecretFileError, read_secret};
 use coordinatool_ha_model::config::{FenceDevice, Parameter};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_system::program::Output;
 
 /// The parameters of a fence device, including the secrets from files. It does not implement `Debug`, so that
 /// it cannot be logged.
-pub struct Values(BTreeMap<String, Value>);
+pub(crate) struct DeviceParameters(BTreeMap<String, Value>);
 
 struct Value {
     text: String,
     secret: bool,
 }
 
-impl Values {
+/// An unusable parameter of a fence device. No variant contains the parameter's value.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ParameterError {
+    #[error("{name}: {file}: {source}")]
+    SecretFile { name: String, file: String, source: SecretFileError },
+    #[error("{0:?} is not a valid parameter name: it is empty or contains `=`, a line break or a null byte")]
+    InvalidName(String),
+    #[error("the value of {0} contains a line break or a null byte")]
+    InvalidValue(String),
+}
+
+impl DeviceParameters {
     /// Collects the parameters of a device, and reads its secrets from their files. Error messages never
     /// contain a secret.
-    pub fn read(device: &FenceDevice) -> Result<Self, String> {
+    pub(crate) fn read(device: &FenceDevice) -> Result<Self, ParameterError> {
         let mut values = BTreeMap::new();
         for (name, parameter) in &device.parameters {
             let (text, secret) = match parameter {
                 Parameter::Plain(text) => (text.clone(), false),
                 Parameter::Secret(secret) => (secret.0.clone(), true),
                 Parameter::File(file) => {
-                    let secret =
-                        read_secret(Path::new(file)).map_err(|reason| format!("{name}: {file}: {reason}"))?;
+                    let secret = read_secret(Path::new(file)).map_err(|source| {
+                        ParameterError::SecretFile { name: name.clone(), file: file.clone(), source }
+                    })?;
                     (secret, true)
                 }
             };
+
+            // The input has one `NAME=VALUE` per line, so a line break could add an `action` of its own.
             if name.is_empty() || name.contains(['=', '\n', '\r', '\0']) {
-                return Err(format!(
-                    "{name:?} is not a valid parameter name: it is empty or contains `=`, a line break or a null byte"
-                ));
+                return Err(ParameterError::InvalidName(name.clone()));
             }
             if text.contains(['\n', '\r', '\0']) {
-                return Err(format!("the value of {name} contains a line break or a null byte"));
+                return Err(ParameterError::InvalidValue(name.clone()));
             }
             values.insert(name.clone(), Value { text, secret });
         }
@@ -48,13 +60,15 @@ impl Values {
     /// Returns the standard input for the fence agent. `overrides` replaces or adds to the configured values.
     ///
     /// `nodename` and `action` come last, because a fence agent uses the last value of a repeated key.
-    pub fn lines(&self, host: &HostId, action: &str, overrides: &BTreeMap<String, String>) -> Vec<u8> {
+    pub(crate) fn lines(&self, host: &HostId, action: &str, overrides: &BTreeMap<String, String>) -> Vec<u8> {
         let mut lines = String::new();
         let mut all: BTreeMap<&str, &str> =
             self.0.iter().map(|(name, value)| (&**name, &*value.text)).collect();
         all.extend(overrides.iter().map(|(name, text)| (&**name, &**text)));
+
         for (name, text) in all {
-            // The library of fence-agents strips white space around a line, then one pair of quotes around the value.
+            // The library of fence-agents strips white space around a line, then one pair of quotes around
+            // the value.
             let quote = text.trim() != text || text.len() > 1 && text.starts_with('"') && text.ends_with('"');
             let quote = if quote { "\"" } else { "" };
             lines += &format!("{name}={quote}{text}{quote}\n");
@@ -65,7 +79,7 @@ impl Values {
 
     /// Returns the value of the first of `names` that is set, and whether it is a secret. `-` and `_` are
     /// equivalent in names.
-    pub fn get(&self, names: &[&str]) -> Option<(&str, bool)> {
+    pub(crate) fn get(&self, names: &[&str]) -> Option<(&str, bool)> {
         let same = |name: &str, other: &str| name.replace('-', "_") == other;
         names.iter().find_map(|wanted| {
             let (_, value) = self.0.iter().find(|(name, _)| same(name, wanted))?;
@@ -74,18 +88,19 @@ impl Values {
     }
 
     /// Returns the configured spellings of those `names` that are set.
-    pub fn names<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn names<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = &'a str> {
         let wanted = move |name: &&str| names.contains(&name.replace('-', "_").as_str());
         self.0.keys().map(String::as_str).filter(wanted)
     }
 
     /// Returns a fence agent's output with each secret replaced by `***`.
-    pub fn without_secrets(&self, output: &Output) -> String {
+    pub(crate) fn without_secrets(&self, output: &Output) -> String {
         let mut secrets: Vec<&str> =
             self.0.values().filter(|value| value.secret).map(|value| &*value.text).collect();
         secrets.retain(|secret| !secret.is_empty());
         // Replace longer secrets first, because one secret may contain another.
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+
         let mut text = output.text();
         if output.is_cut() {
             // Truncation may have split a secret, and the remainder would not be matched below. Drop enough
@@ -96,6 +111,7 @@ impl Values {
                 .find(|(at, _)| *at >= longest)
                 .map_or(String::new(), |(at, _)| text[at..].to_owned());
         }
+
         for secret in secrets {
             text = text.replace(secret, "***");
         }
@@ -109,7 +125,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::time::Duration;
 
-    use coordinatool_ha_io::secret_file::{MAX_SECRET_BYTES, SecretFileError};
+    use coordinatool_ha_io::secret_file::MAX_SECRET_BYTES;
     use coordinatool_ha_model::config::Secret;
     use coordinatool_system::program::Keep;
 
@@ -136,7 +152,7 @@ mod tests {
 
     #[test]
     fn input_has_the_format_of_the_fence_agents_library() {
-        let values = Values::read(&device(&[
+        let values = DeviceParameters::read(&device(&[
             ("action", plain("reboot")),
             ("ip", plain("bmc1")),
             ("a", plain("")),
@@ -150,7 +166,8 @@ mod tests {
         .unwrap();
         assert_eq!(
             String::from_utf8(values.lines(&"h1".into(), "off", &BTreeMap::new())).unwrap(),
-            "a=\naction=reboot\nb=\" x \"\nc=\"\"x\"\"\nd=\"\ne=a=b\nip=bmc1\npassword=p w\nnodename=h1\naction=off\n"
+            "a=\naction=reboot\nb=\" x \"\nc=\"\"x\"\"\nd=\"\ne=a=b\nip=bmc1\npassword=p w\n\
+             nodename=h1\naction=off\n"
         );
         let overrides =
             BTreeMap::from([("password".to_owned(), "x".to_owned()), ("z".to_owned(), "y".to_owned())]);
@@ -172,13 +189,13 @@ mod tests {
             ("", "x"),
             ("a\nb", "x"),
         ] {
-            assert!(Values::read(&device(&[(name, plain(value))])).is_err(), "{name:?} {value:?}");
+            assert!(DeviceParameters::read(&device(&[(name, plain(value))])).is_err(), "{name:?} {value:?}");
         }
     }
 
     #[test]
     fn secrets_are_redacted_from_output() {
-        let values = Values::read(&device(&[
+        let values = DeviceParameters::read(&device(&[
             ("password", secret("hunter")),
             ("snmp", secret("hunter123")),
             ("none", secret("")),
@@ -224,8 +241,9 @@ mod tests {
             let _ = fs::remove_file(&path);
             fs::write(&path, content).unwrap();
             fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
-            let read = Values::read(&device(&[("password", Parameter::File(path.display().to_string()))]));
-            match (read, expected) {
+            let read =
+                DeviceParameters::read(&device(&[("password", Parameter::File(path.display().to_string()))]));
+            match (read.map_err(|error| error.to_string()), expected) {
                 (Ok(values), Ok(secret)) => assert_eq!(values.get(&["password"]), Some((secret, true))),
                 (Err(reason), Err(part)) => {
                     assert!(reason.contains(part) && reason.starts_with("password: /"), "{reason}");

@@ -20,18 +20,22 @@ use coordinatool_system::fence_path::AgentPath;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::identify::IPMI_AGENTS;
-use super::input::Values;
+use super::input::DeviceParameters;
 
 /// The environment variable with the path of the real ipmitool.
 const IPMITOOL_VARIABLE: &str = "COORDINATOOL_IPMITOOL";
 /// The environment variable with the path of the password file.
 const PASSWORD_FILE_VARIABLE: &str = "COORDINATOOL_IPMITOOL_PASSWORD";
+const PASSWORD_PARAMETERS: &[&str] = &["password", "passwd"];
+/// With any of these, a site has its own way of running ipmitool or of supplying the password.
+const SITE_SPECIFIC_PARAMETERS: &[&str] =
+    &["ipmitool_path", "password_script", "passwd_script", "use_sudo", "sudo"];
 /// The options of ipmitool 1.8 that take a value.
 const OPTIONS_WITH_VALUE: &[u8] = b"IoHdPfUpCLAtTmzSlbBekyORND";
 
 /// The parameters and environment variables that a fence agent gets instead of the password. The password
 /// file exists until this is dropped.
-pub struct IpmitoolWrapper {
+pub(crate) struct IpmitoolWrapper {
     pub overrides: BTreeMap<String, String>,
     pub environment: Vec<(&'static str, OsString)>,
     _password: File,
@@ -39,32 +43,38 @@ pub struct IpmitoolWrapper {
 
 /// Sets up the wrapper. Returns `None` if the device does not need it, or if this program cannot act as the
 /// wrapper.
-pub fn prepare(
+pub(crate) fn prepare(
     path: &AgentPath,
     device: &FenceDevice,
-    values: &Values,
+    parameters: &DeviceParameters,
 ) -> io::Result<Option<IpmitoolWrapper>> {
     let is_ipmi = IPMI_AGENTS.iter().any(|(name, _)| *name == device.agent);
-    // Do not override a site's own way of running ipmitool or supplying the password.
-    let own_way = values.get(&["ipmitool_path", "password_script", "passwd_script", "use_sudo", "sudo"]);
-    let (Some(program), Some((password, _))) = (path.stand_in(), values.get(&["password", "passwd"])) else {
-        return Ok(None);
-    };
-    let (Some(program), Ok(ipmitool)) = (program.to_str(), path.find("ipmitool")) else { return Ok(None) };
-    // The fence agent splits the command line like a shell, so the path must not contain special characters.
-    let is_plain = program.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+".contains(&byte));
-    if !is_ipmi || own_way.is_some() || !is_plain {
+    if !is_ipmi || parameters.get(SITE_SPECIFIC_PARAMETERS).is_some() {
         return Ok(None);
     }
+    let Some((password, _)) = parameters.get(PASSWORD_PARAMETERS) else { return Ok(None) };
+    let Some(wrapper) = wrapper_program(path) else { return Ok(None) };
+    let Ok(ipmitool) = path.find("ipmitool") else { return Ok(None) };
+
+    // ipmitool opens the in-memory file through this process's entry in `/proc`.
     let mut file = File::from(memfd_create("password", MemfdFlags::CLOEXEC)?);
     writeln!(file, "{password}")?;
-    let mut overrides: BTreeMap<String, String> =
-        values.names(&["password", "passwd"]).map(|name| (name.to_owned(), "-".to_owned())).collect();
-    overrides.insert("ipmitool_path".to_owned(), program.to_owned());
     let file_name = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
     let environment =
         vec![(IPMITOOL_VARIABLE, ipmitool.into_os_string()), (PASSWORD_FILE_VARIABLE, file_name.into())];
+
+    let mut overrides: BTreeMap<String, String> =
+        parameters.names(PASSWORD_PARAMETERS).map(|name| (name.to_owned(), "-".to_owned())).collect();
+    overrides.insert("ipmitool_path".to_owned(), wrapper.to_owned());
     Ok(Some(IpmitoolWrapper { overrides, environment, _password: file }))
+}
+
+/// Returns the path of this program, if a fence agent can call it as the wrapper.
+fn wrapper_program(path: &AgentPath) -> Option<&str> {
+    // The fence agent splits the command line like a shell, so the path must not contain special characters.
+    let program = path.stand_in()?.to_str()?;
+    let is_plain = program.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+".contains(&byte));
+    if is_plain { Some(program) } else { None }
 }
 
 /// Executes the real ipmitool if a fence agent called this program as the wrapper. Call this first in the

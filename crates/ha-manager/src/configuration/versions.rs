@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::proposal::{Owner, Proposal, SentFiles};
 use super::{WorkingCopy, blocking, invalid, saved};
-use crate::handle::{Manager, Order};
+use crate::handle::{Manager, OperatorCommand};
 
 /// Without etcd, the state holds no configuration, so the history needs its own file.
 const HISTORY_FILE: &str = "configuration-history";
@@ -26,7 +26,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_LISTED_CHANGES: usize = 30;
 
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct ConfigVersions {
     pub files: Arc<WorkingCopy>,
     current: Mutex<Arc<Current>>,
     /// Held from the check of a change until it is stored, so that no other change comes in between.
@@ -50,7 +50,7 @@ impl Current {
 
 /// The details of an operator's request to load files.
 #[derive(Clone)]
-pub(crate) struct Change {
+pub(crate) struct ChangeRequest {
     pub by: String,
     pub reason: Option<String>,
     pub dry_run: bool,
@@ -58,16 +58,21 @@ pub(crate) struct Change {
     pub force: bool,
 }
 
-impl Keeper {
+impl ConfigVersions {
     /// Continues the history with the configuration that a new leader starts with, and adds it to `config`.
-    pub fn start(files: Arc<WorkingCopy>, config: &mut Config, state: &State) -> Result<Self, Vec<String>> {
-        let unreadable = |error| vec![format!("cannot read the stored configuration: {error}")];
+    pub(crate) fn start(
+        files: Arc<WorkingCopy>,
+        config: &mut Config,
+        state: &State,
+    ) -> Result<Self, Vec<String>> {
         let stored = state.configuration.as_deref().map(Stored::parse).transpose().map_err(unreadable)?;
         let (document, by) = match (&config.source, &stored) {
             (Some(_), Some(stored)) => (stored.document.clone(), "unknown (stored by an earlier release)"),
             (Some(source), None) => (Document::parse(source).map_err(unreadable)?, "manager start"),
             (None, _) => (Proposal::of_leader(&files)?.document, "manager start"),
         };
+
+        // Add a version if the configuration differs from the last one in the history.
         let path = files.state_directory.join(HISTORY_FILE);
         let Stored { document: previous, mut history } =
             stored.or_else(|| saved::read(&path)).unwrap_or_default();
@@ -78,6 +83,7 @@ impl Keeper {
             let host = files.host.clone();
             history.add(Version { at: now(), by: by.to_owned(), host, changes, ..Version::default() });
         }
+
         saved::write(&path, &Stored { document: masked, history: history.clone() });
         config.source = config.source.as_ref().map(|source| history.add_to_source(source).into());
         let current = Current { document: document.into(), history, is_shared: config.source.is_some() };
@@ -88,11 +94,11 @@ impl Keeper {
         Arc::clone(&self.current.lock())
     }
 
-    pub fn history(&self) -> History {
+    pub(crate) fn history(&self) -> History {
         self.current().history.clone()
     }
 
-    pub async fn in_force(&self) -> Result<InForce, Problem> {
+    pub(crate) async fn in_force(&self) -> Result<InForce, Problem> {
         let current = self.current();
         let version = current.history.versions().last().cloned().unwrap_or_default();
         blocking(move || Ok(InForce { version, text: current.document()?.masked().to_yaml() })).await
@@ -100,19 +106,23 @@ impl Keeper {
 
     /// With etcd, returns a line that names the files which a request has used. The operator may have edited
     /// the files of another manager.
-    pub fn source_note(&self, sent: Option<&SentFiles>) -> Option<String> {
+    pub(crate) fn source_note(&self, sent: Option<&SentFiles>) -> Option<String> {
+        if !self.current().is_shared {
+            return None;
+        }
+
         let own = self.files.path.display().to_string();
         let (host, path) = sent.map_or((self.files.host.as_str(), own.as_str()), SentFiles::place);
-        self.current().is_shared.then(|| {
-            format!(
-                "the leader, {}, used {path} on {host} and the ha.d directory next to it",
-                self.files.host
-            )
-        })
+        let leader = &self.files.host;
+        Some(format!("the leader, {leader}, used {path} on {host} and the ha.d directory next to it"))
     }
 
     /// Reads the files that a standby has sent, or else the leader's own.
-    pub async fn propose(&self, sent: Option<Arc<SentFiles>>, active: Config) -> Result<Proposal, Problem> {
+    pub(crate) async fn propose(
+        &self,
+        sent: Option<Arc<SentFiles>>,
+        active: Config,
+    ) -> Result<Proposal, Problem> {
         let files = Arc::clone(&self.files);
         blocking(move || match sent {
             Some(sent) => Proposal::of_standby(sent, &active).map_err(invalid),
@@ -121,17 +131,18 @@ impl Keeper {
         .await
     }
 
-    pub async fn compare(&self, proposal: Proposal) -> Result<(Proposal, FilesDifference), Problem> {
+    pub(crate) async fn compare(&self, proposal: Proposal) -> Result<(Proposal, FilesDifference), Problem> {
         let current = self.current();
         blocking(move || compare(&current, &proposal).map(|difference| (proposal, difference))).await
     }
 
     /// Fails if the files are not based on the configuration in force.
-    pub fn check(&self, difference: &FilesDifference) -> Result<(), Problem> {
+    pub(crate) fn check(&self, difference: &FilesDifference) -> Result<(), Problem> {
         let FilesDifference { host, version, undone, .. } = difference;
         if undone.is_empty() {
             return Ok(());
         }
+
         let mut errors = vec![format!(
             "cannot load the configuration files on {host}: they are not based on the configuration in force \
              (version {version}), and these changes would undo newer ones:"
@@ -149,51 +160,64 @@ impl Keeper {
     }
 
     /// Submits the command that `command` builds around the proposed configuration.
-    pub async fn apply(
+    pub(crate) async fn apply(
         self: Arc<Self>,
         manager: Manager,
         proposal: Proposal,
-        change: Change,
+        change: ChangeRequest,
         command: impl FnOnce(Box<Config>) -> Command + Send + 'static,
     ) -> Result<Result<Accepted, Denied>, Problem> {
         // A task of its own keeps this record and the engine in step if the caller disconnects.
-        let task = tokio::spawn(async move {
-            let _turn = if change.dry_run { None } else { Some(self.wait_for_turn().await?) };
-            let (proposal, difference) = self.compare(proposal).await?;
-            if !change.force {
-                self.check(&difference)?;
-            }
-            let Change { by, reason, dry_run, .. } = change;
-            let mut history = self.history();
-            if !difference.changes.is_empty() {
-                let FilesDifference { host, changes, .. } = difference;
-                let version = Version {
-                    at: now(),
-                    by: by.clone(),
-                    reason: reason.clone(),
-                    host,
-                    changes,
-                    ..Version::default()
-                };
-                history.add(version);
-            }
-            let Proposal { config, document, owner, .. } = proposal;
-            let added = history.clone();
-            let config = blocking(move || with_history(config, &added)).await?;
-            let is_shared = config.source.is_some();
-            let answer =
-                manager.order(Order { command: command(Box::new(config)), by, reason, dry_run }).await?;
-            if answer.is_ok() && !dry_run {
-                let keeper = Arc::clone(&self);
-                blocking(move || {
-                    keeper.record(Stored { document, history }, is_shared, &owner);
-                    Ok(())
-                })
-                .await?;
-            }
-            Ok(answer)
-        });
+        let task =
+            tokio::spawn(async move { self.check_and_submit(&manager, proposal, change, command).await });
         task.await.map_err(|error| Problem::new(ErrorKind::Internal, error))?
+    }
+
+    async fn check_and_submit(
+        self: Arc<Self>,
+        manager: &Manager,
+        proposal: Proposal,
+        change: ChangeRequest,
+        command: impl FnOnce(Box<Config>) -> Command,
+    ) -> Result<Result<Accepted, Denied>, Problem> {
+        let ChangeRequest { by, reason, dry_run, force } = change;
+        let _turn = if dry_run { None } else { Some(self.wait_for_turn().await?) };
+
+        // Compare only now, because the configuration in force may have changed during the wait.
+        let (Proposal { config, document, owner, .. }, difference) = self.compare(proposal).await?;
+        if !force {
+            self.check(&difference)?;
+        }
+
+        let mut history = self.history();
+        let FilesDifference { host, changes, .. } = difference;
+        if !changes.is_empty() {
+            history.add(Version {
+                at: now(),
+                by: by.clone(),
+                reason: reason.clone(),
+                host,
+                changes,
+                ..Version::default()
+            });
+        }
+
+        // With etcd, the history is stored in the same commit as the configuration.
+        let new_history = history.clone();
+        let config = blocking(move || with_history(config, &new_history)).await?;
+        let is_shared = config.source.is_some();
+        let command = OperatorCommand { command: command(Box::new(config)), by, reason, dry_run };
+        let decision = manager.submit(command).await?;
+
+        if decision.is_ok() && !dry_run {
+            let versions = Arc::clone(&self);
+            blocking(move || {
+                versions.record(Stored { document, history }, is_shared, &owner);
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(decision)
     }
 
     async fn wait_for_turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Problem> {
@@ -240,6 +264,10 @@ fn with_history(mut config: Config, history: &History) -> Result<Config, Problem
         })?;
     }
     Ok(config)
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Vec<String> {
+    vec![format!("cannot read the stored configuration: {error}")]
 }
 
 fn now() -> i64 {

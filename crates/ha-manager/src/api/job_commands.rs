@@ -2,8 +2,7 @@
 //! the operator should see, such as connected clients.
 
 use axum::body::Bytes;
-use axum::extract::Path;
-use axum::response::Response;
+use axum::extract::{ConnectInfo, Path};
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::host_name::short_name;
 use coordinatool_ha_model::command::Command;
@@ -19,15 +18,15 @@ use coordinatool_ha_model::jobs::task::{Printed, Query};
 use coordinatool_http::envelope::{Problem, no_such_verb};
 use serde::Deserialize;
 
+use super::ApiResult;
 use super::Operator;
-use super::commands::{Notes, check_reason, order_with_notes, respond};
-use super::sent_files::Sent;
+use super::commands::{Notes, check_reason, respond, submit_with_notes};
+use super::parameters::LctlError;
+use super::sent_files::StandbyFiles;
 use crate::api::{new_file_system, parameters};
 use crate::configuration::new_file_system::DiskChoice;
-use crate::configuration::{Change, Proposal};
+use crate::configuration::{ChangeRequest, Proposal};
 use crate::handle::Manager;
-
-type Answer = Result<Response, Problem>;
 
 /// The maximum number of clients that a message lists.
 const MAX_LISTED_CLIENTS: usize = 50;
@@ -55,8 +54,10 @@ struct PendingCommand<'a> {
     operator: &'a Operator,
     manager: &'a Manager,
     body: Body,
-    /// The configuration that the command is based on, and its proposal if it differs from the active one.
-    config: (Config, Option<Proposal>),
+    /// The configuration that the command is based on.
+    config: Config,
+    /// Set if `config` comes from files that differ from the active configuration.
+    proposal: Option<Proposal>,
     notes: Notes,
     /// Names the files that the command has read, in case it is refused.
     source_note: Option<String>,
@@ -67,28 +68,38 @@ impl<'a> PendingCommand<'a> {
         let manager = &operator.0.manager;
         let body: Body = coordinatool_http::body::parse(bytes)?;
         check_reason(body.reason.as_deref())?;
-        let config = (manager.config().await?, None);
-        Ok(Self { operator, manager, body, config, notes: Notes::default(), source_note: None })
+        let config = manager.config().await?;
+        Ok(Self {
+            operator,
+            manager,
+            body,
+            config,
+            proposal: None,
+            notes: Notes::default(),
+            source_note: None,
+        })
     }
 
     /// Reads the configuration files again, and adds their changes to the notes that the operator sees.
-    async fn reload(&mut self, Sent(sent): Sent) -> Result<(), Problem> {
-        let keeper = self.manager.keeper()?;
-        self.source_note = keeper.source_note(sent.as_deref());
-        let proposal = keeper.propose(sent, self.config.0.clone()).await?;
-        let (proposal, compared) = keeper.compare(proposal).await?;
-        keeper.check(&compared)?;
+    async fn reload(&mut self, StandbyFiles(sent): StandbyFiles) -> Result<(), Problem> {
+        let versions = self.manager.versions()?;
+        self.source_note = versions.source_note(sent.as_deref());
+        let proposal = versions.propose(sent, self.config.clone()).await?;
+        let (proposal, compared) = versions.compare(proposal).await?;
+        versions.check(&compared)?;
+
         if !compared.changes.is_empty() {
-            let difference = config::difference(&self.config.0, &proposal.config);
+            let difference = config::difference(&self.config, &proposal.config);
             self.notes.before.extend(difference.into_iter().map(|line| format!("configuration: {line}")));
             self.notes.before.extend(proposal.warnings.iter().map(|warning| format!("warning: {warning}")));
-            self.config = (proposal.config.clone(), Some(proposal));
+            self.config = proposal.config.clone();
+            self.proposal = Some(proposal);
         }
         Ok(())
     }
 
     /// Runs `lctl get_param` on the host where `target` is mounted. Returns `None` if it is not mounted.
-    async fn get_param(&self, target: &Target, arguments: &[&str]) -> Option<Result<String, String>> {
+    async fn get_param(&self, target: &Target, arguments: &[&str]) -> Option<Result<String, LctlError>> {
         let host = self.location(target).await?;
         let arguments = ["get_param"].iter().chain(arguments).map(ToString::to_string).collect();
         Some(parameters::values(&host, self.manager.query(&host, Query::Lctl(arguments)).await))
@@ -104,10 +115,11 @@ impl<'a> PendingCommand<'a> {
     async fn check_clients(&mut self, name: Option<&str>) -> Result<(), Problem> {
         let mut lines = Vec::new();
         for system in
-            self.config.0.file_systems.values().filter(|system| name.is_none_or(|name| name == system.name))
+            self.config.file_systems.values().filter(|system| name.is_none_or(|name| name == system.name))
         {
             lines.extend(self.clients(system).await);
         }
+
         if !lines.is_empty() && !self.body.force {
             lines.push(
                 "Unmount the clients first, or use --force; their I/O then blocks until the file \
@@ -129,38 +141,44 @@ impl<'a> PendingCommand<'a> {
             Ok(printed) => printed,
             Err(why) => return Some(format!("cannot list the clients of {name}: {why}")),
         };
+
         let mut nids = clients::nids(&printed);
         let count = nids.len();
+        if count == 0 {
+            return None;
+        }
         if count > MAX_LISTED_CLIENTS {
             nids.splice(MAX_LISTED_CLIENTS.., ["..."]);
         }
         let hosts = if count == 1 { "1 client".to_owned() } else { format!("{count} clients") };
-        (count > 0).then(|| format!("{name} is mounted by {hosts}: {}", nids.join(", ")))
+        Some(format!("{name} is mounted by {hosts}: {}", nids.join(", ")))
     }
 
-    /// Refuses `fs nids` before anything is stopped if `lctl replace_nids` would fail. That step runs on the first host of the
-    /// MGS that is available, so other mounts on its remaining hosts are only a warning.
+    /// Refuses `fs nids` before anything is stopped if `lctl replace_nids` would fail. That step runs on the
+    /// first host of the MGS that is available, so other mounts on its remaining hosts are only a warning.
     async fn check_mgs_is_alone(&mut self, name: &str) -> Result<(), Problem> {
-        let Some(system) = self.config.0.file_systems.get(name).cloned() else { return Ok(()) };
+        let Some(system) = self.config.file_systems.get(name).cloned() else { return Ok(()) };
         let mgs_host = self.location(&system.mgs).await;
         let query = Query::Lctl(vec!["dl".to_owned()]);
-        let answers = self.manager.query_all::<Printed>(system.mgs.hosts.clone(), &query).await;
-        let answered = answers.into_iter().filter_map(|(host, answer)| Some((host, answer.ok()?)));
-        for (position, (host, devices)) in answered.enumerate() {
-            // Every separate MGT has the same label.
-            let own = system
-                .targets
-                .iter()
-                .filter(|target| target.role != Role::Mgt || mgs_host.as_ref() == Some(&host));
-            let others = nids::other_mounts(&devices.output, &own.map(format::label).collect::<Vec<_>>());
+        let results = self.manager.query_all::<Printed>(system.mgs.hosts.clone(), &query).await;
+        let device_lists = results.into_iter().filter_map(|(host, result)| Some((host, result.ok()?)));
+
+        for (position, (host, devices)) in device_lists.enumerate() {
+            // Every separate MGT has the same label, so an MGT on another host belongs to another file
+            // system.
+            let runs_own_mgs = mgs_host.as_ref() == Some(&host);
+            let own_targets = system.targets.iter().filter(|target| target.role != Role::Mgt || runs_own_mgs);
+            let others =
+                nids::other_mounts(&devices.output, &own_targets.map(format::label).collect::<Vec<_>>());
             if others.is_empty() {
                 continue;
             }
-            let problem = format!(
-                "lctl replace_nids fails on {host} while it has other Lustre mounts: {}",
-                others.join(", ")
-            );
-            if position == 0 {
+
+            let others = others.join(", ");
+            let problem =
+                format!("lctl replace_nids fails on {host} while it has other Lustre mounts: {others}");
+            let will_run_the_step = position == 0;
+            if will_run_the_step {
                 let fix = "Move or unmount them first, or use --writeconf.".to_owned();
                 return Err(Problem { kind: ErrorKind::Conflict, errors: vec![problem, fix] });
             }
@@ -171,32 +189,44 @@ impl<'a> PendingCommand<'a> {
 
     /// Determines the retirement stage for an OST, and adds notes on the data that remains on it.
     async fn retirement(&mut self, name: &str) -> Retirement {
-        let mut systems = self.config.0.file_systems.values().cloned();
-        let found = systems
-            .find_map(|system| Some((system.targets.iter().find(|ost| ost.name == name)?.clone(), system)));
-        let Some((ost, system)) = found else { return Retirement::NoNewObjects };
+        let Some((ost, mgs)) = self.target_and_mgs(name) else { return Retirement::NoNewObjects };
         self.notes.after.extend(self.usage(&ost).await);
+
         if !self.body.remove {
-            let (line, old) = migration(name);
+            let (command, ending_for_old_lustre) = migration(name);
             self.notes.after.extend([
-                format!("to migrate its files, run this on a client: {line}"),
-                format!("with Lustre older than 2.17, end that command with: {old}"),
+                format!("to migrate its files, run this on a client: {command}"),
+                format!("with Lustre older than 2.17, end that command with: {ending_for_old_lustre}"),
                 format!("then run: ctool fs retire-ost {name} --remove --mount MOUNT"),
             ]);
             return Retirement::NoNewObjects;
         }
-        let survey = match self.location(&system.mgs).await {
-            Some(host) => self.manager.query::<Survey>(&host, Query::Survey { signatures: false }).await.ok(),
-            None => None,
-        };
-        let version = survey.and_then(|survey| logs::version(&survey.version?));
-        if version.is_none() {
-            self.notes.after.push(format!(
-                "warning: cannot read the Lustre version of the MGS, so {name} stays in its \
+
+        match self.lustre_version_at(&mgs).await {
+            Some(version) if version >= FIRST_VERSION_WITH_DEL_OST => Retirement::Delete,
+            Some(_) => Retirement::Deactivate,
+            None => {
+                self.notes.after.push(format!(
+                    "warning: cannot read the Lustre version of the MGS, so {name} stays in its \
                      configuration logs; repeat this command when the MGS responds"
-            ));
+                ));
+                Retirement::Deactivate
+            }
         }
-        if version >= Some(FIRST_VERSION_WITH_DEL_OST) { Retirement::Delete } else { Retirement::Deactivate }
+    }
+
+    fn target_and_mgs(&self, name: &str) -> Option<(Target, Target)> {
+        self.config.file_systems.values().find_map(|system| {
+            let target = system.targets.iter().find(|target| target.name == name)?;
+            Some((target.clone(), system.mgs.clone()))
+        })
+    }
+
+    /// Returns the Lustre version of the host where `target` is mounted.
+    async fn lustre_version_at(&self, target: &Target) -> Option<Version> {
+        let host = self.location(target).await?;
+        let survey: Survey = self.manager.query(&host, Query::Survey { signatures: false }).await.ok()?;
+        logs::version(&survey.version?)
     }
 
     async fn usage(&self, ost: &Target) -> Option<String> {
@@ -204,6 +234,7 @@ impl<'a> PendingCommand<'a> {
             .map(|name| format!("osd-*.{}.{name}", ost.name));
         let arguments: Vec<&str> = ["-n"].into_iter().chain(names.iter().map(String::as_str)).collect();
         let printed = self.get_param(ost, &arguments).await?.ok()?;
+
         let numbers: Vec<u64> = printed.split_whitespace().map_while(|word| word.parse().ok()).collect();
         let [total, free, objects, unused] = numbers[..] else { return None };
         let mebibytes = total.saturating_sub(free) >> 10;
@@ -219,46 +250,68 @@ impl<'a> PendingCommand<'a> {
     fn spared_hosts(&self) -> Vec<HostId> {
         let own = coordinatool_system::hostname();
         let is_own = |host: &HostId| short_name(host.as_str()).eq_ignore_ascii_case(short_name(&own));
-        let hosts = self.config.0.hosts.keys();
+        let hosts = self.config.hosts.keys();
         let own = hosts.filter(|host| is_own(host) && !self.body.except.contains(host));
         self.body.except.iter().chain(own).cloned().collect()
     }
 
-    async fn submit(self, order: JobOrder) -> Answer {
-        let Self { operator, manager, body: Body { reason, dry_run, .. }, config, notes, source_note } = self;
-        let command = |config| Command::Jobs { order: Box::new(order), config };
-        let answer = match config.1 {
-            None => order_with_notes(operator, command(None), reason, dry_run, notes).await,
+    /// Submits the command, together with the configuration if that has changed.
+    async fn submit(self, order: JobOrder) -> ApiResult {
+        let Self {
+            operator, manager, body: Body { reason, dry_run, .. }, proposal, notes, source_note, ..
+        } = self;
+        let order = Box::new(order);
+
+        let result = match proposal {
+            None => {
+                submit_with_notes(operator, Command::Jobs { order, config: None }, reason, dry_run, notes)
+                    .await
+            }
             Some(proposal) => {
-                let change = Change { by: operator.1.0.to_string(), reason, dry_run, force: false };
-                let applied =
-                    manager.keeper()?.apply(manager.clone(), proposal, change, |new| command(Some(new)));
+                let change = change_request(operator, reason, dry_run);
+                let versions = manager.versions()?;
+                let applied = versions.apply(manager.clone(), proposal, change, |config| Command::Jobs {
+                    order,
+                    config: Some(config),
+                });
                 respond(applied.await?, dry_run, notes)
             }
         };
-        answer.map_err(|mut problem| {
+
+        result.map_err(|mut problem| {
             problem.errors.extend(source_note);
             problem
         })
     }
 }
 
+fn change_request(
+    (_, ConnectInfo(caller)): &Operator,
+    reason: Option<String>,
+    dry_run: bool,
+) -> ChangeRequest {
+    ChangeRequest { by: caller.to_string(), reason, dry_run, force: false }
+}
+
 /// `POST /api/v1/ha/file-systems/{name}/{verb}`
-pub async fn file_system(
+pub(super) async fn file_system(
     operator: Operator,
     Path((name, verb)): Path<(String, String)>,
-    sent: Sent,
+    sent: StandbyFiles,
     bytes: Bytes,
-) -> Answer {
+) -> ApiResult {
     let mut pending = PendingCommand::new(&operator, &bytes).await?;
+
+    // With `disks`, the file system has no file yet, so the manager writes one.
     if let Some(disks) = pending.body.disks.take() {
         if verb != "create" {
             return Err(Problem::new(ErrorKind::InvalidBody, "the body: `disks` is only valid for `create`"));
         }
         let Body { reason, dry_run, .. } = pending.body;
-        let change = Change { by: operator.1.0.to_string(), reason, dry_run, force: false };
+        let change = change_request(&operator, reason, dry_run);
         return new_file_system::create(&operator.0, &name, disks, change).await;
     }
+
     let order = match verb.as_str() {
         "create" => JobOrder::Create(name.clone()),
         "extend" => JobOrder::Extend(name.clone()),
@@ -268,13 +321,17 @@ pub async fn file_system(
         "skip_drain" => {
             let Body { reason, dry_run, .. } = pending.body;
             let command = Command::SkipDrain { file_system: name };
-            return order_with_notes(&operator, command, reason, dry_run, Notes::default()).await;
+            return submit_with_notes(&operator, command, reason, dry_run, Notes::default()).await;
         }
         other => return Err(no_such_verb(other, "create, extend, start, stop, nids, skip_drain")),
     };
+
+    // These commands apply what the operator has written into the files.
     if matches!(order, JobOrder::Create(_) | JobOrder::Extend(_) | JobOrder::Nids { .. }) {
         pending.reload(sent).await?;
     }
+
+    // These commands stop the file system, so check beforehand what would make them harmful or fail.
     if matches!(order, JobOrder::Stop(_) | JobOrder::Nids { .. }) {
         pending.check_clients(Some(&name)).await?;
     }
@@ -285,11 +342,11 @@ pub async fn file_system(
 }
 
 /// `POST /api/v1/ha/targets/{name}/{verb}`
-pub async fn target(
+pub(super) async fn target(
     operator: Operator,
     Path((target, verb)): Path<(String, String)>,
     bytes: Bytes,
-) -> Answer {
+) -> ApiResult {
     let mut pending = PendingCommand::new(&operator, &bytes).await?;
     let order = match verb.as_str() {
         "retire" => JobOrder::Retire { how: pending.retirement(&target).await, target },
@@ -300,7 +357,7 @@ pub async fn target(
 }
 
 /// `POST /api/v1/ha/site/{verb}`
-pub async fn site(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> Answer {
+pub(super) async fn site(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> ApiResult {
     let mut pending = PendingCommand::new(&operator, &bytes).await?;
     let order = match verb.as_str() {
         "shutdown" => {

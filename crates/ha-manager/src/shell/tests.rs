@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_ha_core::engine::LostState;
+use coordinatool_ha_core::engine::{Effect, LostState};
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::ids::{AgentRun, CallId, Epoch, ManagerId, ManagerRun, OrderId};
-use coordinatool_ha_model::protocol::{self, Action, ResourceSpec};
+use coordinatool_ha_model::protocol::{self, Action, ResourceSpec, ToAgent};
 use coordinatool_ha_model::state::State;
 
 use super::*;
@@ -95,8 +95,13 @@ async fn effects_delayed_by_a_slow_store_are_dropped() {
                 effects: vec![connect(number), call(number, 60), order(number)],
             });
         }
-        assert!(shell.status().alerts.iter().any(|alert| alert.text.contains("the write has been pending")));
-        shell.handle_report(Report::Durable(2));
+        assert!(
+            shell
+                .gate
+                .alert(shell.clock.now())
+                .is_some_and(|stalled| shell.status().alerts[0].kind == stalled.kind)
+        );
+        shell.handle_report(Report::Durable(2)).unwrap();
         let mut answers = BTreeMap::new();
         while answers.len() < 2 {
             match engine_events.recv().await.unwrap() {

@@ -1,0 +1,140 @@
+//! Executes the engine's effects.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_ha_core::engine::{ConnectError, Effect, Event, Released};
+use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_ha_model::fencing::DeviceAction;
+use coordinatool_ha_model::hsm::{HsmAddress, HsmRequest};
+use coordinatool_ha_model::ids::{CallId, HostId, LinkId};
+use coordinatool_ha_model::protocol::{ToAgent, frame};
+
+use super::{Shell, Store};
+use crate::links::{ConnectRequest, Link};
+use crate::{fence_agent, hsm};
+
+impl Shell {
+    pub(super) fn execute(&mut self, effect: Effect) {
+        match effect {
+            Effect::Connect { link, host, address, port, timeout } => {
+                let request = ConnectRequest { link, host, address, port, timeout };
+                self.links.insert(link, Link::open(request, self.endpoint.clone(), self.events.clone()));
+            }
+            Effect::Send { link, message } => self.send(link, &message),
+            Effect::Close { link } => _ = self.links.remove(&link),
+
+            Effect::CallDevice { call, host, device, action, timeout } => {
+                self.call_fence_device(call, host, device, action, timeout)
+            }
+            Effect::CancelCall { call } => {
+                if let Some(task) = self.calls.remove(&call) {
+                    task.abort();
+                }
+            }
+            Effect::CallHsm { file_system, daemons, request } => self.call_hsm(file_system, daemons, request),
+
+            // The API client may have disconnected. The decision remains valid.
+            Effect::Reply { token, answer } => {
+                if let Some(reply) = self.command_replies.remove(&token) {
+                    let _ = reply.send(answer);
+                }
+            }
+            Effect::Answer { token, answer } => {
+                if let Some(reply) = self.query_replies.remove(&token) {
+                    let _ = reply.send(answer);
+                }
+            }
+        }
+    }
+
+    fn call_fence_device(
+        &mut self,
+        call: CallId,
+        host: HostId,
+        device: Arc<FenceDevice>,
+        action: DeviceAction,
+        timeout: Duration,
+    ) {
+        // With etcd, the power may be switched only while this manager's lease is valid.
+        let deadline = match &self.store {
+            Store::Etcd(etcd) => self.clock.instant(etcd.leader.leads_until()),
+            Store::File(_) => None,
+        };
+
+        let agents = Rc::clone(&self.agents);
+        let checks = Rc::clone(&self.checks);
+        let events = self.events.clone();
+        let task = tokio::task::spawn_local(async move {
+            // Only checks wait for their turn. Fencing never does.
+            let is_check = matches!(action, DeviceAction::Monitor | DeviceAction::Identify);
+            let _permit = if is_check { checks.acquire().await.ok() } else { None };
+            let answer = fence_agent::call_before(deadline, &agents, &device, &host, action, timeout).await;
+            let _ = events.send(Event::Fenced { call, answer }).await;
+        });
+        self.calls.insert(call, task.abort_handle());
+    }
+
+    fn call_hsm(&self, file_system: String, daemons: Vec<HsmAddress>, request: HsmRequest) {
+        let events = self.events.clone();
+        let tls = self.endpoint.clone();
+        tokio::task::spawn_local(async move {
+            let answer = hsm::call(&file_system, daemons, request, tls).await;
+            let _ = events.send(Event::HsmAnswered { file_system, request, answer }).await;
+        });
+    }
+
+    /// Executes an effect that the commit gate has released, unless it comes too late or etcd must confirm
+    /// it.
+    pub(super) fn release(&mut self, released: Released) {
+        let released = match (released, &mut self.store) {
+            (Released::InTime(effect), Store::Etcd(etcd)) => etcd.leader.admit(self.clock.now().mono, effect),
+            (released, _) => Some(released),
+        };
+        match released {
+            Some(Released::InTime(effect)) => self.execute(effect),
+            Some(Released::TooLate(effect, instead)) => self.drop_late_effect(&effect, instead),
+            None => {}
+        }
+    }
+
+    fn drop_late_effect(&mut self, effect: &Effect, instead: Event) {
+        let undone = match effect {
+            Effect::CallDevice { host, device, .. } => {
+                format!("not calling fence device {} for {host}", device.name)
+            }
+            _ => "not sending an operation to an agent".to_owned(),
+        };
+        tracing::warn!("{undone}: the state was stored too late, so the decision may be outdated");
+        if let Event::Disconnected { link, .. } = &instead
+            && self.links.remove(link).is_none()
+        {
+            return;
+        }
+        self.queue_event(instead);
+    }
+
+    fn send(&mut self, link: LinkId, message: &ToAgent) {
+        let Some(connection) = self.links.get(&link) else { return };
+        let sent = match frame::encode(message) {
+            Ok(frame) => connection.send(frame),
+            Err(error) => {
+                tracing::error!("cannot encode a message to an agent: {error}");
+                false
+            }
+        };
+        if !sent {
+            self.links.remove(&link);
+            self.queue_event(Event::Disconnected { link, error: ConnectError::TimedOut });
+        }
+    }
+
+    /// Queues an event for the engine, to be handled after the current step.
+    fn queue_event(&self, event: Event) {
+        let events = self.events.clone();
+        tokio::task::spawn_local(async move {
+            let _ = events.send(event).await;
+        });
+    }
+}

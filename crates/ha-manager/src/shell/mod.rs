@@ -1,0 +1,297 @@
+//! The event loop around [`coordinatool_ha_core::engine::Engine`]. It feeds events to the engine, stores the
+//! resulting records, and executes the effects once the records are durable.
+
+mod effects;
+mod requests;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::mpsc as threads;
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_core::election::etcd;
+use coordinatool_ha_core::engine::{CommitGate, Effects, Engine, Event, Released, Start};
+use coordinatool_ha_model::command::{Accepted, Denied};
+use coordinatool_ha_model::ids::{CallId, LinkId, ReplyToken};
+use coordinatool_ha_model::state;
+use coordinatool_ha_model::state::{Event as HistoryEvent, Record};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_tls::pki::Endpoint;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::task::AbortHandle;
+
+use crate::batching::Batching;
+use crate::etcd::leader::EtcdStore;
+use crate::handle::{LoopRequest, Manager};
+use crate::journal::{Job, Report};
+use crate::links::Link;
+
+/// The maximum number of concurrent fence device checks. Each check runs at least one process, and checks
+/// must not delay real fencing.
+const MAX_CONCURRENT_CHECKS: usize = 8;
+/// The capacity of the request queue. Queued requests are handled as a batch, so that many clients cost
+/// little more than one.
+const REQUEST_QUEUE_LEN: usize = 256;
+/// The maximum number of decisions that may wait for the store. Beyond it, the manager stops, and restarts
+/// from the durable state.
+const MAX_HELD_DECISIONS: usize = 200_000;
+
+/// Owns the engine and executes its effects.
+pub(crate) struct Shell {
+    engine: Engine,
+    clock: Clock,
+    links: HashMap<LinkId, Link>,
+    endpoint: Option<Endpoint>,
+    agents: Rc<AgentPath>,
+    /// Limits the calls that only check whether a fence device works. All devices are checked at startup.
+    checks: Rc<Semaphore>,
+    /// Fence agents that are running. Aborting a task kills all its processes.
+    calls: BTreeMap<CallId, AbortHandle>,
+    events: mpsc::Sender<Event>,
+    store: Store,
+    gate: CommitGate,
+    batching: Batching,
+    command_replies: BTreeMap<ReplyToken, oneshot::Sender<Result<Accepted, Denied>>>,
+    query_replies: BTreeMap<ReplyToken, oneshot::Sender<Result<String, Denied>>>,
+    last_token: u64,
+    /// The number of events recorded since the manager started.
+    recorded: u64,
+    /// The number of recorded events of each kind.
+    event_counts: BTreeMap<String, u64>,
+    changes: watch::Sender<u64>,
+}
+
+/// The store that makes records durable.
+pub(crate) enum Store {
+    File(threads::Sender<Job>),
+    Etcd(Box<EtcdStore>),
+}
+
+/// The reason why the event loop has ended.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StopReason {
+    #[error("cannot store the state, and too many decisions are waiting to be stored")]
+    StoreStalled,
+    #[error("it cannot reach any host, so a standby takes over")]
+    HandedOver,
+    /// See [`Report::Deposed`].
+    #[error("{0}")]
+    Deposed(String),
+}
+
+/// The inputs for starting a shell.
+pub(crate) struct Parts {
+    /// The engine's initial configuration and state.
+    pub start: Start,
+    /// The TLS endpoint for connections to agents. Without it, connections are unencrypted and limited to
+    /// loopback addresses.
+    pub endpoint: Option<Endpoint>,
+    /// The search path for fence agents.
+    pub agents: AgentPath,
+    pub store: Store,
+    /// The clock of the engine, which also times the etcd lease.
+    pub clock: Clock,
+    /// Reports from the store.
+    pub reports: mpsc::UnboundedReceiver<Report>,
+}
+
+/// Starts the engine. Returns the event loop and a handle to it. The loop resolves to the reason why it had
+/// to stop.
+pub(crate) fn start(parts: Parts) -> (impl Future<Output = StopReason>, Manager) {
+    let (events, received) = mpsc::channel(1024);
+    let (requests, pending) = mpsc::channel(REQUEST_QUEUE_LEN);
+    let (mut shell, effects, reports) = Shell::new(parts, events);
+    let changed = shell.changes.subscribe();
+    let run = async move {
+        shell.commit_effects(effects);
+        shell.run(received, pending, reports).await
+    };
+    (run, Manager::new(requests, changed))
+}
+
+impl Shell {
+    fn new(parts: Parts, events: mpsc::Sender<Event>) -> (Self, Effects, mpsc::UnboundedReceiver<Report>) {
+        let clock = parts.clock;
+        let mut effects = Effects::default();
+        let engine = Engine::new(clock.now(), parts.start, &mut effects);
+
+        let shell = Self {
+            engine,
+            clock,
+            links: HashMap::new(),
+            endpoint: parts.endpoint,
+            agents: Rc::new(parts.agents),
+            checks: Rc::new(Semaphore::new(MAX_CONCURRENT_CHECKS)),
+            calls: BTreeMap::new(),
+            events,
+            store: parts.store,
+            gate: CommitGate::default(),
+            batching: Batching::default(),
+            command_replies: BTreeMap::new(),
+            query_replies: BTreeMap::new(),
+            last_token: 0,
+            recorded: 0,
+            event_counts: BTreeMap::new(),
+            changes: watch::channel(0).0,
+        };
+        (shell, effects, parts.reports)
+    }
+
+    async fn run(
+        &mut self,
+        mut events: mpsc::Receiver<Event>,
+        mut requests: mpsc::Receiver<LoopRequest>,
+        mut reports: mpsc::UnboundedReceiver<Report>,
+    ) -> StopReason {
+        let mut pending = Vec::new();
+        loop {
+            // While new connections wait for the store, silence must not count against the hosts.
+            let tick = if self.gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
+            let wake = match &mut self.store {
+                Store::Etcd(etcd) => tick.min(etcd.drive(self.clock.now().mono, self.engine.state())),
+                Store::File(_) => tick,
+            };
+
+            if self.gate.held() > MAX_HELD_DECISIONS {
+                return StopReason::StoreStalled;
+            }
+
+            tokio::select! {
+                biased;
+                Some(report) = reports.recv() => {
+                    if let Err(reason) = self.handle_report(report) {
+                        return reason;
+                    }
+                }
+                // Process agent messages before timers, because a queued message may have arrived before a
+                // timer expired.
+                Some(event) = events.recv() => self.handle(event),
+                () = self.clock.sleep_until(wake) => {
+                    if wake == tick {
+                        self.handle(Event::Tick);
+                    }
+                }
+                1.. = requests.recv_many(&mut pending, REQUEST_QUEUE_LEN) => {
+                    self.handle_requests(&mut pending);
+                }
+            }
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        self.track(&event);
+        let mut effects = Effects::default();
+        self.engine.handle(self.clock.now(), event, &mut effects);
+        self.commit_effects(effects);
+    }
+
+    /// Updates the shell's own state for an event: its connections, its fence calls and the last contact.
+    fn track(&mut self, event: &Event) {
+        match event {
+            Event::Disconnected { link, .. } | Event::ConnectFailed { link, .. } => {
+                self.links.remove(link);
+                if let Store::Etcd(etcd) = &mut self.store {
+                    etcd.leader.disconnected(*link);
+                }
+            }
+            Event::Received { .. } => {
+                if let Store::Etcd(etcd) = &mut self.store {
+                    etcd.standbys.monitor.postpone_handover(self.clock.now().mono);
+                }
+            }
+            Event::Fenced { call, .. } => _ = self.calls.remove(call),
+            _ => {}
+        }
+    }
+
+    /// Sends the records of one step of the engine to the store, and executes the effects that need not wait.
+    fn commit_effects(&mut self, effects: Effects) {
+        let now = self.clock.now();
+        let commit = self.gate.begin_step(now, &effects, matches!(self.store, Store::Etcd(_)));
+        let Effects { records, effects } = effects;
+
+        for record in &records {
+            if let Record::Event(event) = record {
+                self.recorded += 1;
+                *self.event_counts.entry(event.event.clone()).or_default() += 1;
+                log(event);
+            }
+        }
+
+        self.batching.stepped(now.mono, self.links.len(), self.engine.config().settings.heartbeat_interval);
+        if let Some(commit) = commit {
+            self.batching.interrupt(now.mono);
+            match &mut self.store {
+                // Sending cannot fail, because the journal thread runs until the process exits.
+                Store::File(journal) => drop(journal.send(Job::Append(commit, records))),
+                Store::Etcd(etcd) => etcd.leader.append(commit, &records),
+            }
+            self.changes.send_modify(|count| *count += 1);
+        }
+
+        // The gate keeps the effects that depend on records which are not durable yet.
+        for effect in self.gate.submit(now, effects) {
+            self.release(Released::InTime(effect));
+        }
+    }
+
+    /// Handles a report from the store. Fails if this manager must stop.
+    fn handle_report(&mut self, report: Report) -> Result<(), StopReason> {
+        let now = self.clock.now();
+        match (report, &mut self.store) {
+            (Report::Durable(commit), _) => self.gate.stored(now, commit),
+            (Report::Failing(why), _) => self.gate.failed(now, why),
+            (Report::Deposed(why), _) => return Err(StopReason::Deposed(why)),
+            (Report::Answered(response), _) => self.handle_etcd_response(now, response)?,
+            (Report::Standbys(results), Store::Etcd(etcd)) => {
+                etcd.standbys.reported(now, results, &self.engine)
+            }
+            (Report::Warnings(warnings), Store::Etcd(etcd)) => etcd.set_warnings(now, warnings),
+            (Report::NeedsCompaction, Store::File(journal)) => {
+                if let Ok(whole) = state::log::file(self.engine.state()) {
+                    let _ = journal.send(Job::Compact(whole));
+                }
+            }
+            // Only the other kind of store sends these.
+            (Report::Warnings(_) | Report::Standbys(_) | Report::NeedsCompaction, _) => {}
+        }
+
+        // Execute the effects whose records are now durable.
+        while let Some(step) = self.gate.release(self.clock.now()) {
+            for released in step {
+                self.release(released);
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_etcd_response(
+        &mut self,
+        now: Now,
+        response: Result<etcd::Answer, etcd::Error>,
+    ) -> Result<(), StopReason> {
+        let Store::Etcd(store) = &mut self.store else { return Ok(()) };
+
+        // A handover helps only if this manager is trying to reach the agents, and etcd can elect a standby.
+        if self.gate.holds_connections() {
+            store.standbys.monitor.postpone_handover(now.mono);
+        } else if response.is_ok() && store.should_hand_over(now, &self.engine) {
+            return Err(StopReason::HandedOver);
+        }
+
+        for effect in store.answered(now.mono, response) {
+            self.execute(effect);
+        }
+        Ok(())
+    }
+}
+
+fn log(event: &HistoryEvent) {
+    let HistoryEvent { event, object, host, by, comment, .. } = event;
+    let host = host.as_ref().map(tracing::field::display);
+    let comment = comment.as_deref().unwrap_or_default();
+    tracing::info!(target: coordinatool_system::logging::NOTICE, event, object, host, by, "{comment}");
+}
