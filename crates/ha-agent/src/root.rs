@@ -110,6 +110,25 @@ impl Root {
 }
 
 #[cfg(test)]
+impl Root {
+    /// Creates a simulated machine with an imported pool, no block device, and a `zpool` that runs `script`.
+    pub(crate) fn with_mock_zpool(directory: &Path, script: &str) -> Self {
+        let root = Self(directory.to_owned());
+        for path in ["/bin", "/proc/self", "/proc/spl/kstat/zfs/tank"] {
+            fs::create_dir_all(root.path(path)).unwrap();
+        }
+        fs::write(root.path("/proc/self/mountinfo"), "").unwrap();
+
+        // A child writes the program. If this process did, another test's child could inherit the open file,
+        // which then could not be executed.
+        let mut install = std::process::Command::new("sh");
+        install.args(["-c", r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod +x "$0""#]);
+        assert!(install.arg(root.path("/bin/zpool")).arg(script).status().unwrap().success());
+        root
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coordinatool_base::error::Result;
+use coordinatool_base::error::{Error, Result};
 use coordinatool_ha_model::file_system::format;
 use coordinatool_ha_model::file_system::format::{
     Condition, Content, Format, FormatIntent, INDEX_IN_USE, Stage,
@@ -24,31 +24,41 @@ const TUNEFS_TIMEOUT: Duration = Duration::from_secs(15);
 /// `lustre/utils/mkfs_lustre.c`).
 const NOT_FORMATTED: i32 = libc::ENODEV;
 
-/// Determines how far the creation of a target has progressed.
-pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Result<Condition> {
-    // `zpool` does not respond during a failover. That says nothing about the device, so the manager must ask
-    // again.
-    if !wanted.device.is_dataset() {
-        zfs::disks_in_pools(&paths.root).await?;
-    }
+/// The reason why the content of a target's device is unknown.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InspectError {
+    /// ZFS does not respond during a failover, and a dataset's pool may just be moving to another host. Neither
+    /// shows anything about the device.
+    #[error(transparent)]
+    ZfsUnavailable(Error),
+    /// The block device is missing, read-only or unreadable, or this host cannot format it.
+    #[error(transparent)]
+    Unusable(Error),
+}
 
+/// Determines how far the creation of a target has progressed. After an error, the manager repeats the query,
+/// whereas [`Condition::Refused`] fails the job.
+pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Result<Condition, InspectError> {
     match inspect(paths, wanted).await {
         Ok((content, intent)) => Ok(format::examine(wanted, &content, intent.as_ref())),
-        // The pool may just be moving to another host, so the manager must ask again.
-        Err(why) if wanted.device.is_dataset() => Err(why),
-        Err(why) => Ok(Condition::Refused(why.to_string())),
+        Err(InspectError::Unusable(error)) => Ok(Condition::Refused(error.to_string())),
+        Err(error @ InspectError::ZfsUnavailable(_)) => Err(error),
     }
 }
 
-async fn inspect(paths: &TaskPaths, wanted: &Format) -> Result<(Content, Option<FormatIntent>)> {
+async fn inspect(
+    paths: &TaskPaths,
+    wanted: &Format,
+) -> Result<(Content, Option<FormatIntent>), InspectError> {
     let root = &paths.root;
     if wanted.device.is_dataset() {
-        return zfs::dataset::inspect(root, wanted).await;
+        return zfs::dataset::inspect(root, wanted).await.map_err(InspectError::ZfsUnavailable);
     }
 
     root.await_device(&wanted.device.path, Duration::MAX);
-    let in_pools = zfs::disks_in_pools(root).await?;
-    inspect_block_device(paths, wanted, &in_pools).await
+    let in_pools =
+        zfs::disks_in_pools(root).await.map_err(|error| InspectError::ZfsUnavailable(error.into()))?;
+    inspect_block_device(paths, wanted, &in_pools).await.map_err(InspectError::Unusable)
 }
 
 /// Reads the content, the use and the intent of a block device. Fails if any of them is uncertain.
@@ -192,4 +202,32 @@ async fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result {
         return Ok(zfs::dataset::store(step, format, stage).await?);
     }
     Ok(format_intents::store(&step.paths.state, FormatIntent { format: format.clone(), stage })?)
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_ha_model::file_system::device::DeviceName;
+
+    use super::*;
+    use crate::task::devices::WrongDevice;
+
+    #[tokio::test]
+    async fn a_failure_of_zpool_never_refuses_a_device() {
+        let directory = tempfile::tempdir().unwrap();
+        let succeeds_only_once = r#"[ ! -e "$0.called" ] && : > "$0.called""#;
+        let root = Root::with_mock_zpool(directory.path(), succeeds_only_once);
+        let paths = TaskPaths { state: root.path("/state"), plugins: root.path("/plugins"), root };
+        let path = "/dev/sdz".to_owned();
+        let wanted = Format {
+            device: DeviceName { serial: "1".to_owned(), path: path.clone() },
+            label: "fs-OST0000".to_owned(),
+            arguments: Vec::new(),
+            mountpoint: "/mnt/ost0".to_owned(),
+            mount_options: Vec::new(),
+        };
+
+        let missing = Condition::Refused(WrongDevice::Missing { path }.to_string());
+        assert_eq!(examine(&paths, &wanted).await.unwrap(), missing);
+        assert!(matches!(examine(&paths, &wanted).await, Err(InspectError::ZfsUnavailable(_))));
+    }
 }
