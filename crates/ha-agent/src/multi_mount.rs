@@ -12,6 +12,7 @@ use coordinatool_ha_model::protocol::{Action, Operation};
 use coordinatool_system::program;
 
 use crate::in_use::path_of;
+use crate::pools;
 use crate::root::Root;
 use crate::runner::environment;
 
@@ -69,8 +70,7 @@ pub(crate) async fn report(root: &Root, disks: Vec<Disk>) -> ProtectionReport {
         }
     }
 
-    let hostid = fs::read_to_string(root.path("/proc/sys/kernel/spl/hostid")).ok();
-    ProtectionReport { hostid: hostid.as_deref().and_then(zfs::hostid), disks }
+    ProtectionReport { hostid: pools::hostid(root).unwrap_or(None), disks }
 }
 
 async fn protection(root: &Root, disk: &Disk) -> Option<Protection> {

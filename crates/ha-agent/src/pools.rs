@@ -7,12 +7,15 @@
 use std::time::Duration;
 use std::{fs, io};
 
-use coordinatool_ha_model::multi_mount::zfs::ImportAwareTimeout;
+use coordinatool_ha_model::multi_mount::zfs::{self, ImportAwareTimeout};
+use coordinatool_system::block::entries;
 use tokio::time::{Instant, sleep};
 
 use crate::root::Root;
 
+/// Has a subdirectory for each imported pool.
 const STATISTICS: &str = "/proc/spl/kstat/zfs";
+const HOSTID: &str = "/proc/sys/kernel/spl/hostid";
 /// How often `import_progress` is read. Its countdown changes once per second.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -41,6 +44,19 @@ pub(crate) fn state(root: &Root, pool: &str) -> Option<PoolState> {
         }
         Err(_) => None,
     }
+}
+
+/// Returns the names of the imported pools.
+pub(crate) fn imported(root: &Root) -> Vec<String> {
+    let statistics = root.path(STATISTICS);
+    let mut names = entries(&statistics);
+    names.retain(|name| statistics.join(name).is_dir());
+    names
+}
+
+/// Returns the hostid that ZFS uses, or `None` if it cannot be parsed. Fails if ZFS is not loaded.
+pub(crate) fn hostid(root: &Root) -> io::Result<Option<u32>> {
+    Ok(zfs::hostid(&fs::read_to_string(root.path(HOSTID))?))
 }
 
 /// Waits until an operation on a pool or dataset has timed out.
@@ -94,5 +110,19 @@ mod tests {
 
         fs::remove_dir_all(statistics).unwrap();
         assert_eq!(state(&root, "other"), None);
+    }
+
+    #[test]
+    fn pools_and_the_hostid_exist_only_while_zfs_is_loaded() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root(directory.path().to_owned());
+        assert!(imported(&root).is_empty() && hostid(&root).is_err());
+
+        fs::create_dir_all(root.path(STATISTICS).join("tank")).unwrap();
+        fs::write(root.path(STATISTICS).join("arcstats"), "").unwrap();
+        fs::create_dir_all(root.path(HOSTID).parent().unwrap()).unwrap();
+        fs::write(root.path(HOSTID), "7f0101\n").unwrap();
+        assert_eq!(imported(&root), ["tank"]);
+        assert_eq!(hostid(&root).unwrap(), Some(0x7f0101));
     }
 }

@@ -4,20 +4,16 @@ pub(super) mod dataset;
 pub(super) mod members;
 pub(super) mod pool;
 
-use std::fs;
 use std::time::Duration;
 
 use coordinatool_ha_model::file_system::zfs::imports::{self, Imports};
-use coordinatool_ha_model::multi_mount::zfs::hostid;
-use coordinatool_system::block::entries;
 
 use super::{CaptureError, capture};
+use crate::pools;
 use crate::root::Root;
 
 /// `zpool` and `zfs` wait while any pool is being imported.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
-/// Has a subdirectory for each imported pool.
-const POOL_STATISTICS: &str = "/proc/spl/kstat/zfs";
 
 /// The failure of a read-only `zpool` or `zfs` command.
 #[derive(Debug, thiserror::Error)]
@@ -32,21 +28,19 @@ pub(super) enum ZfsError {
 
 /// Returns the hostid and the imported pools.
 pub(super) async fn imports(root: &Root) -> Result<Imports, ZfsError> {
-    let Ok(content) = fs::read_to_string(root.path("/proc/sys/kernel/spl/hostid")) else {
+    let Ok(hostid) = pools::hostid(root) else {
         return Ok(Imports::default());
     };
 
     let output = read(root, "zpool", &imports::LIST_POOLS).await?;
     let pools = imports::parse_pools(&output).ok_or(ZfsError::UnexpectedOutput)?;
-    Ok(Imports { hostid: hostid(&content), pools })
+    Ok(Imports { hostid, pools })
 }
 
 /// Returns pairs of an imported pool and the path of one of its disks. The kernel shows neither a mount nor a
 /// holder for such a disk, and `blkid` may not recognize a cache or spare disk.
 pub(super) async fn disks_in_pools(root: &Root) -> Result<Vec<(String, String)>, ZfsError> {
-    let directory = root.path(POOL_STATISTICS);
-    let mut pools = entries(&directory);
-    pools.retain(|name| directory.join(name).is_dir());
+    let pools = pools::imported(root);
     if pools.is_empty() {
         return Ok(Vec::new());
     }
