@@ -9,7 +9,7 @@ use coordinatool_ha_core::engine::Engine;
 use coordinatool_ha_model::command::{Accepted, Command, Denied, DeniedKind};
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::ids::{CommandId, HostId};
-use coordinatool_ha_model::jobs::task::Query;
+use coordinatool_ha_model::jobs::task::{ListingQuery, Query};
 use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::{CommandStatus, Status};
 use serde::de::DeserializeOwned;
@@ -80,8 +80,21 @@ pub(super) enum LoopRequest {
     Status(oneshot::Sender<Arc<Snapshot>>),
     Events(EventFilter, oneshot::Sender<(Vec<Event>, u64)>),
     Read(Box<dyn FnOnce(&Engine) + Send>),
-    Query(HostId, Box<Query>, oneshot::Sender<Result<String, Denied>>),
+    Query(HostId, AgentQuery, oneshot::Sender<Result<String, Denied>>),
     Command(OperatorCommand, oneshot::Sender<Result<Accepted, Denied>>),
+}
+
+/// A read-only request to an agent.
+#[derive(Debug, Clone)]
+pub(crate) enum AgentQuery {
+    General(Box<Query>),
+    Listing(ListingQuery),
+}
+
+impl From<Query> for AgentQuery {
+    fn from(query: Query) -> Self {
+        Self::General(Box::new(query))
+    }
 }
 
 /// A command from an operator, with the details that the history records.
@@ -161,7 +174,11 @@ impl Manager {
     /// Fails if the host is unknown or not connected, its agent is too old, or the query fails. The message
     /// names the host.
     pub async fn query<T: DeserializeOwned>(&self, host: &HostId, query: Query) -> Result<T, Denied> {
-        let response = self.request(|reply| LoopRequest::Query(host.clone(), Box::new(query), reply)).await;
+        self.query_agent(host, query.into()).await
+    }
+
+    async fn query_agent<T: DeserializeOwned>(&self, host: &HostId, query: AgentQuery) -> Result<T, Denied> {
+        let response = self.request(|reply| LoopRequest::Query(host.clone(), query, reply)).await;
         let json = response.map_err(|stopping| conflict(stopping.to_string()))??;
         serde_json::from_str(&json)
             .map_err(|error| conflict(format!("cannot parse the response of the agent on {host}: {error}")))
@@ -174,14 +191,14 @@ impl Manager {
         hosts: impl IntoIterator<Item = HostId>,
         query: &Query,
     ) -> Vec<(HostId, Result<T, Denied>)> {
-        self.query_all_within(hosts, query, Duration::MAX).await
+        self.query_all_within(hosts, &query.clone().into(), Duration::MAX).await
     }
 
     /// Like [`Self::query_all`], with a timeout for callers that cannot wait as long as a query may take.
-    pub async fn query_all_within<T: DeserializeOwned + Send + 'static>(
+    pub(crate) async fn query_all_within<T: DeserializeOwned + Send + 'static>(
         &self,
         hosts: impl IntoIterator<Item = HostId>,
-        query: &Query,
+        query: &AgentQuery,
         timeout: Duration,
     ) -> Vec<(HostId, Result<T, Denied>)> {
         let mut tasks = Vec::new();
@@ -189,7 +206,7 @@ impl Manager {
             let manager = self.clone();
             let query = query.clone();
             tasks.push(tokio::spawn(async move {
-                let result = tokio::time::timeout(timeout, manager.query(&host, query))
+                let result = tokio::time::timeout(timeout, manager.query_agent(&host, query))
                     .await
                     .unwrap_or_else(|_| Err(conflict(format!("no response within {} s", timeout.as_secs()))));
                 (host, result)

@@ -28,7 +28,7 @@ use std::time::Duration;
 use coordinatool_base::error::{Context, Result};
 use coordinatool_ha_model::file_system::zfs::creation::{PoolChange, PoolQuery};
 use coordinatool_ha_model::ids::OrderId;
-use coordinatool_ha_model::jobs::task::{Change, MAX_ANSWER, Printed, Query, SECRETS, TASK};
+use coordinatool_ha_model::jobs::task::{Change, ListingQuery, MAX_ANSWER, Printed, Query, SECRETS, TASK};
 use coordinatool_ha_model::multi_mount::DiskQuery;
 use coordinatool_ha_model::protocol::{Action, Operation};
 use coordinatool_system::program;
@@ -151,6 +151,11 @@ async fn run_query(paths: &TaskPaths, task: &str) -> Result<serde_json::Value> {
         Err(_) => {}
     }
 
+    // This query would also parse as a `Query::Survey`, so it must be tried first.
+    if let Ok(ListingQuery::Survey { signatures, skip_pools: true }) = serde_json::from_str(task) {
+        return Ok(json!(survey::survey_without_pools(&paths.root, signatures).await?));
+    }
+
     Ok(match parse(task)? {
         Query::Survey { signatures } => json!(survey::survey(&paths.root, signatures).await?),
         Query::Examine(wanted) => json!(format::examine(paths, &wanted).await?),
@@ -229,4 +234,27 @@ async fn capture_up_to(
 fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().or_else(|| Some(128 + status.signal()?));
     code.and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_survey_for_a_listing_does_without_zpool() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root::with_mock_zpool(directory.path(), r#": > "$0.called"; exit 1"#);
+        let mount = "41 28 0:62 / /mnt/ost1 ro - lustre tank/ost1 ro,svname=fs-OST0001\n";
+        std::fs::write(root.path("/proc/self/mountinfo"), mount).unwrap();
+        let paths = TaskPaths { state: root.path("/state"), plugins: root.path("/plugins"), root };
+
+        let listing = json!(ListingQuery::Survey { signatures: false, skip_pools: true }).to_string();
+        assert_eq!(run_query(&paths, &listing).await.unwrap()["targets"][0]["label"], "fs-OST0001");
+        assert!(!paths.root.path("/bin/zpool.called").exists());
+
+        // The guards for formatting use this query. An older agent also runs it for a listing.
+        let complete = Query::Survey { signatures: false };
+        assert!(run_query(&paths, &json!(complete).to_string()).await.is_err());
+        assert_eq!(parse::<Query>(&listing).unwrap(), complete);
+    }
 }

@@ -18,7 +18,16 @@ const LCTL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Surveys this server. Devices are opened only if `signatures` is set.
 pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey> {
     let in_pools = zfs::disks_in_pools(root).await?;
-    let all = Devices::read(root)?.with_pools(&in_pools);
+    describe(root, Devices::read(root)?.with_pools(&in_pools), signatures).await
+}
+
+/// Like [`survey`], but does not run `zpool`, which waits while any pool is being imported. The disks of pools
+/// then appear unused, so no guard may rely on the result.
+pub(super) async fn survey_without_pools(root: &Root, signatures: bool) -> Result<Survey> {
+    describe(root, Devices::read(root)?, signatures).await
+}
+
+async fn describe(root: &Root, all: Devices<'_>, signatures: bool) -> Result<Survey> {
     let mut devices = all.listed();
     if signatures {
         root.program("blkid")?;

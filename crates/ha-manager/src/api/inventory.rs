@@ -21,7 +21,7 @@ use coordinatool_ha_model::file_system::status::{FileSystemStatus, Listing, Targ
 use coordinatool_ha_model::file_system::{draft, llog, nids};
 use coordinatool_ha_model::ids::{CommandId, HostId};
 use coordinatool_ha_model::jobs::plan;
-use coordinatool_ha_model::jobs::task::{Printed, QUERY_TIME, Query};
+use coordinatool_ha_model::jobs::task::{ListingQuery, Printed, QUERY_TIME, Query};
 use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
 
@@ -29,7 +29,7 @@ use super::ApiResult;
 use super::Context;
 use super::sent_files::StandbyFiles;
 use crate::configuration::{blocking, invalid};
-use crate::handle::Manager;
+use crate::handle::{AgentQuery, Manager};
 use crate::reload;
 
 /// The time that a listing waits for each host. It is short, because administrators request listings when a
@@ -207,8 +207,13 @@ async fn registered_targets(manager: &Manager, site: Site<'_>, name: &str) -> Re
 async fn listing(context: &Context, sent: StandbyFiles) -> Result<Listing, Problem> {
     let manager = &context.manager;
     let active = manager.config().await?;
-    let (with_drafts, surveys) =
-        tokio::join!(with_drafts(context, sent, &active), surveys(manager, &active, false, LISTING_TIMEOUT));
+
+    // A listing is most needed during a failover, when `zpool` waits for imports. It shows no use of devices.
+    let query = AgentQuery::Listing(ListingQuery::Survey { signatures: false, skip_pools: true });
+    let (with_drafts, surveys) = tokio::join!(
+        with_drafts(context, sent, &active),
+        run_surveys(manager, &active, &query, LISTING_TIMEOUT)
+    );
 
     // Invalid files must not prevent the listing of the active configuration.
     let (config, mut warnings) = match with_drafts {
@@ -299,10 +304,19 @@ pub(super) async fn surveys(
     signatures: bool,
     timeout: Duration,
 ) -> Vec<HostSurvey> {
+    run_surveys(manager, config, &Query::Survey { signatures }.into(), timeout).await
+}
+
+async fn run_surveys(
+    manager: &Manager,
+    config: &Config,
+    query: &AgentQuery,
+    timeout: Duration,
+) -> Vec<HostSurvey> {
     let mut hosts: Vec<_> = config.hosts.values().collect();
     hosts.sort_by_key(|host| host.position);
     let hosts = hosts.into_iter().map(|host| host.id.clone());
-    let results = manager.query_all_within::<Survey>(hosts, &Query::Survey { signatures }, timeout).await;
+    let results = manager.query_all_within::<Survey>(hosts, query, timeout).await;
 
     results
         .into_iter()

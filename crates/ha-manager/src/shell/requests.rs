@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use coordinatool_ha_core::engine::Event;
+use coordinatool_ha_core::engine::{Effects, Event};
 use coordinatool_ha_model::command::{Accepted, Denied, DeniedKind, Request};
-use coordinatool_ha_model::ids::ReplyToken;
+use coordinatool_ha_model::ids::{HostId, ReplyToken};
 use coordinatool_ha_model::state::Event as HistoryEvent;
 use coordinatool_ha_model::status::{Alert, AlertKind, Status};
 use coordinatool_tls::pki::Endpoint;
 use tokio::sync::oneshot;
 
 use super::{Shell, Store};
-use crate::handle::{EventFilter, LoopRequest, OperatorCommand, Snapshot};
+use crate::handle::{AgentQuery, EventFilter, LoopRequest, OperatorCommand, Snapshot};
 use crate::text::one_line;
 
 /// The length to which an operator's reason is truncated.
@@ -34,11 +34,7 @@ impl Shell {
                     let _ = reply.send((self.select_events(&filter), self.recorded));
                 }
                 LoopRequest::Read(read) => read(&self.engine),
-                LoopRequest::Query(host, query, reply) => {
-                    let token = self.next_token();
-                    self.query_replies.insert(token, reply);
-                    self.handle(Event::Query { token, host, query });
-                }
+                LoopRequest::Query(host, query, reply) => self.handle_query(host, query, reply),
                 LoopRequest::Command(command, reply) => {
                     snapshot = None;
                     self.handle_command(command, reply);
@@ -46,6 +42,25 @@ impl Shell {
             }
         }
         self.batching.interrupt(self.clock.now().mono);
+    }
+
+    fn handle_query(
+        &mut self,
+        host: HostId,
+        query: AgentQuery,
+        reply: oneshot::Sender<Result<String, Denied>>,
+    ) {
+        let token = self.next_token();
+        self.query_replies.insert(token, reply);
+
+        match query {
+            AgentQuery::General(query) => self.handle(Event::Query { token, host, query }),
+            AgentQuery::Listing(query) => {
+                let mut effects = Effects::default();
+                self.engine.handle_listing_query(self.clock.now(), token, &host, &query, &mut effects);
+                self.commit_effects(effects);
+            }
+        }
     }
 
     fn handle_command(&mut self, command: OperatorCommand, reply: oneshot::Sender<Result<Accepted, Denied>>) {
