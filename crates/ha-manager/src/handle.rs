@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use coordinatool_ha_core::election::Member;
 use coordinatool_ha_core::engine::Engine;
-use coordinatool_ha_model::command::{Accepted, Command, Denied, DeniedKind};
+use coordinatool_ha_model::command::{Accepted, Command, Denied, DeniedKind, DeniedOperation};
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_model::events::DetailedEvent;
 use coordinatool_ha_model::ids::{CommandId, HostId};
 use coordinatool_ha_model::jobs::task::{ListingQuery, Query};
 use coordinatool_ha_model::state::Event;
@@ -49,39 +51,39 @@ pub struct EventFilter {
 /// The cluster status at one moment. It caches its serialized form, so that concurrent requests share the
 /// work.
 #[derive(Debug)]
-pub struct Snapshot {
-    pub status: Status,
+pub struct Snapshot<S = Status> {
+    pub status: S,
     /// The number of events of each kind since the manager started.
     pub happened: BTreeMap<String, u64>,
     written: OnceLock<Vec<u8>>,
     revision: OnceLock<u32>,
 }
 
-impl Snapshot {
-    pub(super) fn new(status: Status, happened: BTreeMap<String, u64>) -> Self {
+impl<S> Snapshot<S> {
+    pub(super) fn new(status: S, happened: BTreeMap<String, u64>) -> Self {
         Self { status, happened, written: OnceLock::new(), revision: OnceLock::new() }
     }
 
     /// Returns the revision number, computing it with `of` on the first call. All callers must pass the same
     /// function.
-    pub fn revision(&self, of: impl FnOnce(&Status) -> u32) -> u32 {
+    pub fn revision(&self, of: impl FnOnce(&S) -> u32) -> u32 {
         *self.revision.get_or_init(|| of(&self.status))
     }
 
     /// Returns the serialized status, computing it with `write` on the first call. All callers must pass the
     /// same function.
-    pub fn written(&self, write: impl FnOnce(&Status) -> Vec<u8>) -> &[u8] {
+    pub fn written(&self, write: impl FnOnce(&S) -> Vec<u8>) -> &[u8] {
         self.written.get_or_init(|| write(&self.status))
     }
 }
 
 /// A request to the manager's event loop.
 pub(super) enum LoopRequest {
-    Status(oneshot::Sender<Arc<Snapshot>>),
-    Events(EventFilter, oneshot::Sender<(Vec<Event>, u64)>),
+    Status(oneshot::Sender<Arc<Snapshot<DetailedStatus>>>),
+    Events(EventFilter, oneshot::Sender<(Vec<DetailedEvent>, u64)>),
     Read(Box<dyn FnOnce(&Engine) + Send>),
     Query(HostId, AgentQuery, oneshot::Sender<Result<String, Denied>>),
-    Command(OperatorCommand, oneshot::Sender<Result<Accepted, Denied>>),
+    Command(OperatorCommand, oneshot::Sender<Result<Accepted, CommandDenied>>),
 }
 
 /// A read-only request to an agent.
@@ -107,6 +109,14 @@ pub struct OperatorCommand {
     pub reason: Option<String>,
     /// Only report the consequences, without executing the command.
     pub dry_run: bool,
+}
+
+/// The engine's refusal of an [`OperatorCommand`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommandDenied {
+    pub denied: Denied,
+    /// Set if the message already names the refused operation.
+    pub operation: Option<DeniedOperation>,
 }
 
 /// A handle to the running manager. Clones refer to the same manager.
@@ -140,13 +150,19 @@ impl Manager {
     }
 
     /// Returns the current status of the cluster.
-    pub async fn status(&self) -> Result<Arc<Snapshot>, Stopping> {
+    pub async fn detailed_status(&self) -> Result<Arc<Snapshot<DetailedStatus>>, Stopping> {
         self.request(LoopRequest::Status).await
     }
 
     /// Returns the matching events, oldest first, and the current value of the event counter.
-    pub async fn events(&self, filter: EventFilter) -> Result<(Vec<Event>, u64), Stopping> {
+    pub async fn detailed_events(&self, filter: EventFilter) -> Result<(Vec<DetailedEvent>, u64), Stopping> {
         self.request(|reply| LoopRequest::Events(filter, reply)).await
+    }
+
+    /// Like [`Self::detailed_events`], with only the stored fields of each event.
+    pub async fn events(&self, filter: EventFilter) -> Result<(Vec<Event>, u64), Stopping> {
+        let (events, counter) = self.detailed_events(filter).await?;
+        Ok((events.into_iter().map(|event| event.stored).collect(), counter))
     }
 
     /// Returns the progress of a command, or `None` if the id is unknown.
@@ -222,7 +238,10 @@ impl Manager {
 
     /// Submits a command, and returns once the engine's decision is durable. The command continues even if
     /// the caller stops waiting.
-    pub async fn submit(&self, command: OperatorCommand) -> Result<Result<Accepted, Denied>, Stopping> {
+    pub async fn submit(
+        &self,
+        command: OperatorCommand,
+    ) -> Result<Result<Accepted, CommandDenied>, Stopping> {
         self.request(|reply| LoopRequest::Command(command, reply)).await
     }
 

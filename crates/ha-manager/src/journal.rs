@@ -16,6 +16,8 @@ use coordinatool_ha_model::state::{Record, State, log};
 use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
 
+use crate::etcd::EtcdWarning;
+
 /// The file is compacted when it exceeds both this size and twice its size after the last compaction.
 const MIN_COMPACT_BYTES: u64 = 1 << 20;
 /// The manager never writes a state file this large, so no more than this is read.
@@ -41,7 +43,7 @@ pub(crate) enum Job {
 }
 
 /// A message to the event loop from the journal thread or from the etcd tasks.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Report {
     /// All commits up to and including this one are durable.
     Durable(u64),
@@ -52,7 +54,7 @@ pub(crate) enum Report {
     /// The result of a request to etcd.
     Answered(Result<etcd::Answer, etcd::Error>),
     /// The current warnings about etcd members.
-    Warnings(Vec<String>),
+    Warnings(Vec<EtcdWarning>),
     /// The results of the standbys' checks.
     Standbys(std::collections::BTreeMap<ManagerRun, Readiness>),
     /// This manager has lost the leadership, for this reason.

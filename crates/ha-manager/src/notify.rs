@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::events::EventKind;
 use coordinatool_notify::{Origin, Receiver};
 use coordinatool_system::clock::Clock;
 
@@ -27,7 +28,7 @@ async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallib
     loop {
         let (events, recorded) = manager.events(events_after(after)).await?;
         after = recorded;
-        if events.iter().any(|event| event.event == "reload") {
+        if events.iter().any(|event| event.kind() == EventKind::Reload) {
             receivers = self::receivers(&manager, receivers).await?;
         }
 
@@ -38,9 +39,11 @@ async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallib
             continue;
         }
 
-        let snapshot = manager.status().await?;
+        let snapshot = manager.detailed_status().await?;
         for receiver in &mut receivers {
-            receiver.poll(clock.now(), |notices, now| notices.look(now, &snapshot.status, &events)).await;
+            receiver
+                .poll(clock.now(), |notices, now| notices.poll_cluster(now, &snapshot.status, &events))
+                .await;
         }
 
         // Poll again after a change or after the timeout, whichever comes first.

@@ -77,7 +77,7 @@ pub(crate) async fn reload_files(
 
     let answer =
         versions.apply(manager.clone(), proposal, change, |config| Command::Reload { config }).await?;
-    let mut accepted = answer.map_err(|denied| invalid(vec![denied.message]))?;
+    let mut accepted = answer.map_err(|refusal| invalid(vec![refusal.denied.message]))?;
 
     // `reload -y` prints only the consequences.
     let notes = if accepted.command.is_some() { &mut accepted.consequences } else { &mut warnings };

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coordinatool_ha_model::config::Topic;
 use coordinatool_ha_model::notices::{Happening, Message};
-use coordinatool_ha_model::status::{Alert, Severity};
+use coordinatool_ha_model::status::{Alert, AlertKind, Severity};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
@@ -150,6 +150,8 @@ pub(crate) fn webhook(message: &Message, origin: &Origin) -> String {
 /// An element of `alerts` in a webhook payload.
 struct WebhookAlert<'a> {
     name: &'a str,
+    /// [`AlertKind::Unknown`] for an event, and for an alert that is not the HA manager's.
+    kind: AlertKind,
     severity: Severity,
     object: &'a str,
     text: &'a str,
@@ -162,6 +164,7 @@ impl<'a> WebhookAlert<'a> {
     fn of_alert(alert: &'a Alert, origin: &Origin) -> Self {
         Self {
             name: origin.alert_name,
+            kind: alert.kind,
             severity: alert.severity,
             object: &alert.object,
             text: &alert.text,
@@ -173,6 +176,7 @@ impl<'a> WebhookAlert<'a> {
     fn of_event(event: &'a Happening) -> Self {
         Self {
             name: if event.topic == Topic::Fencing { "Fencing" } else { "Failover" },
+            kind: AlertKind::Unknown,
             severity: Severity::Warning,
             object: &event.object,
             text: &event.text,
@@ -191,8 +195,14 @@ impl<'a> WebhookAlert<'a> {
             annotations["command"] = command.into();
         }
 
+        let mut labels =
+            json!({"alertname": name, "severity": severity, "object": object, "cluster": cluster});
+        if self.kind != AlertKind::Unknown {
+            labels["kind"] = self.kind.as_str().into();
+        }
+
         json!({
-            "labels": {"alertname": name, "severity": severity, "object": object, "cluster": cluster},
+            "labels": labels,
             "annotations": annotations,
             "generatorURL": "",
             "fingerprint": format!("{fingerprint:016x}"),
@@ -230,8 +240,6 @@ pub(crate) fn curl_configuration(
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_ha_model::status::AlertKind;
-
     use super::*;
 
     fn message(text: &str) -> Message {
@@ -293,6 +301,7 @@ mod tests {
         let first = &value["alerts"][0];
         assert_eq!(first["startsAt"], "1970-01-01T00:00:01Z");
         assert_eq!(first["labels"]["object"], "oss1");
+        assert_eq!(first["labels"]["kind"], AlertKind::FenceDeviceDistrusted.as_str());
         let states: Vec<&Value> =
             value["alerts"].as_array().expect("alerts").iter().map(|alert| &alert["status"]).collect();
         assert_eq!(states, ["firing", "firing", "resolved"]);

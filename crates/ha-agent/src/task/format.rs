@@ -27,8 +27,8 @@ const NOT_FORMATTED: i32 = libc::ENODEV;
 /// The reason why the content of a target's device is unknown.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InspectError {
-    /// ZFS does not respond during a failover, and a dataset's pool may just be moving to another host. Neither
-    /// shows anything about the device.
+    /// ZFS does not respond during a failover, and a dataset's pool may just be moving to another host.
+    /// Neither shows anything about the device.
     #[error(transparent)]
     ZfsUnavailable(Error),
     /// The block device is missing, read-only or unreadable, or this host cannot format it.

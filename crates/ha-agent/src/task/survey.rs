@@ -21,8 +21,8 @@ pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey> {
     describe(root, Devices::read(root)?.with_pools(&in_pools), signatures).await
 }
 
-/// Like [`survey`], but does not run `zpool`, which waits while any pool is being imported. The disks of pools
-/// then appear unused, so no guard may rely on the result.
+/// Like [`survey`], but does not run `zpool`, which waits while any pool is being imported. The disks of
+/// pools then appear unused, so no guard may rely on the result.
 pub(super) async fn survey_without_pools(root: &Root, signatures: bool) -> Result<Survey> {
     describe(root, Devices::read(root)?, signatures).await
 }

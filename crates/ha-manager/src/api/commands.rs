@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
-use coordinatool_ha_model::command::{Accepted, Command, Denied, PowerCommand, Progress};
+use coordinatool_ha_model::command::{Accepted, Command, PowerCommand, Progress};
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_http::envelope::{Problem, envelope, good, no_such_verb, written};
 use coordinatool_http::revision;
@@ -18,7 +18,7 @@ use super::ApiResult;
 use super::sent_files::StandbyFiles;
 use super::{Context, Operator, refusals};
 use crate::configuration::ChangeRequest;
-use crate::handle::OperatorCommand;
+use crate::handle::{CommandDenied, OperatorCommand};
 use crate::reload;
 
 /// The request body of a command. All members are optional.
@@ -112,11 +112,17 @@ pub(super) async fn submit_with_notes(
 }
 
 pub(super) fn respond(
-    answer: Result<Accepted, Denied>,
+    answer: Result<Accepted, CommandDenied>,
     dry_run: bool,
     Notes { before, after }: Notes,
 ) -> ApiResult {
-    let mut accepted = answer.map_err(refusals::problem)?;
+    let mut accepted = match answer {
+        Ok(accepted) => accepted,
+        Err(CommandDenied { denied, operation: None }) => return Err(refusals::problem(denied)),
+        Err(CommandDenied { denied, operation: Some(operation) }) => {
+            return Ok(refusals::with_operation(denied, &operation));
+        }
+    };
     accepted.consequences = [before, accepted.consequences, after].concat();
     Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
 }
@@ -124,7 +130,7 @@ pub(super) fn respond(
 /// `GET /api/v1/ha/status`
 pub(super) async fn status(State(context): State<Context>, asked: revision::Asked) -> ApiResult {
     let fetch = || async {
-        let snapshot = context.manager.status().await?;
+        let snapshot = context.manager.detailed_status().await?;
         Ok(Revised { revision: snapshot.revision(revision::of), status: snapshot })
     };
     let Revised { status: snapshot, revision } = revision::next(asked, fetch).await?;

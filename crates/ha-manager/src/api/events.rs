@@ -35,7 +35,7 @@ pub(super) async fn list(
     State(context): State<Context>,
     Query(query): Query<EventsQuery>,
 ) -> Result<Response, Problem> {
-    Ok(good(StatusCode::OK, context.manager.events(query.filter()).await?.0))
+    Ok(good(StatusCode::OK, context.manager.detailed_events(query.filter()).await?.0))
 }
 
 /// `GET /api/v1/ha/events/stream`: sends the matching events as server-sent events, followed by new events as
@@ -46,7 +46,7 @@ pub(super) async fn stream(State(context): State<Context>, Query(query): Query<E
     context.followers.answer(|follower| async move {
         let mut changes = manager.changes();
         loop {
-            let Ok((events, recorded)) = manager.events(filter.clone()).await else { return };
+            let Ok((events, recorded)) = manager.detailed_events(filter.clone()).await else { return };
 
             // From now on, send every new event. The counter identifies those, because the clock can go back.
             filter.after = Some(recorded);

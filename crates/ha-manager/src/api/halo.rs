@@ -7,16 +7,17 @@ use axum::Json;
 use axum::extract::{ConnectInfo, Path, State};
 use axum::http::StatusCode;
 use coordinatool_ha_model::command::{Accepted, Command, Progress};
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::state::Event;
-use coordinatool_ha_model::status::{GroupStatus, HostState, ResourceStatus, SeenState, Status};
+use coordinatool_ha_model::status::{GroupStatus, HostState, ResourceStatus, SeenState};
 use coordinatool_http::envelope;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::refusals::error_kind;
 use super::{Context, Operator};
-use crate::handle::{EventFilter, Manager, OperatorCommand};
+use crate::handle::{CommandDenied, EventFilter, Manager, OperatorCommand};
 
 /// These messages are HALO's and must not change.
 const NO_GROUP: &str = "Resource group not found.";
@@ -38,13 +39,13 @@ pub(super) struct HaloStatus {
 pub(super) async fn status(State(context): State<Context>) -> HaloResult<Json<HaloStatus>> {
     // HALO returns all events. The client skips those before the last `clear`.
     let filter = EventFilter { since: Some(i64::MIN), limit: usize::MAX, ..EventFilter::default() };
-    let snapshot = context.manager.status().await.map_err(internal)?;
+    let snapshot = context.manager.detailed_status().await.map_err(internal)?;
     let (events, _) = context.manager.events(filter).await.map_err(internal)?;
     Ok(Json(to_halo_status(&snapshot.status, &events)))
 }
 
 /// Converts the status and the events to HALO's format.
-pub(super) fn to_halo_status(status: &Status, events: &[Event]) -> HaloStatus {
+pub(super) fn to_halo_status(status: &DetailedStatus, events: &[Event]) -> HaloStatus {
     let resources =
         status.groups.iter().flat_map(|group| group.resources.iter().map(|one| to_halo_resource(group, one)));
     let hosts = status.hosts.iter().map(|host| {
@@ -110,7 +111,7 @@ pub(super) async fn resource(
     Json(body): Json<Managed>,
 ) -> HaloResult {
     let (context, _) = &operator;
-    let snapshot = context.manager.status().await.map_err(internal)?;
+    let snapshot = context.manager.detailed_status().await.map_err(internal)?;
     let status = &snapshot.status;
     let groups = &status.groups;
     if !groups.iter().any(|group| group.id.as_str() == root) {
@@ -142,7 +143,7 @@ pub(super) async fn host(
     Json(body): Json<HostCommand>,
 ) -> HaloResult {
     let (context, _) = &operator;
-    let snapshot = context.manager.status().await.map_err(internal)?;
+    let snapshot = context.manager.detailed_status().await.map_err(internal)?;
     if !snapshot.status.hosts.iter().any(|host| host.id.as_str() == id) {
         return Err((StatusCode::NOT_FOUND, "Host not found.".to_owned()));
     }
@@ -185,7 +186,8 @@ async fn submit(
 ) -> HaloResult<Accepted> {
     let command = OperatorCommand { command, by: caller.to_string(), reason, dry_run: false };
     let decision = context.manager.submit(command).await.map_err(internal)?;
-    decision.map_err(|denied| (envelope::status(error_kind(denied.kind)), denied.message))
+    decision
+        .map_err(|CommandDenied { denied, .. }| (envelope::status(error_kind(denied.kind)), denied.message))
 }
 
 async fn wait_for_command(manager: &Manager, id: CommandId) -> HaloResult {

@@ -6,7 +6,8 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use coordinatool_base::prometheus::{self, Kind, Page};
-use coordinatool_ha_model::status::{HostState, Phase, Severity, Status};
+use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_model::status::{Alert, HostState, Phase, Severity};
 use coordinatool_http::envelope::Problem;
 
 use super::Context;
@@ -14,7 +15,7 @@ use crate::handle::Snapshot;
 
 /// `GET /metrics`
 pub(super) async fn metrics(State(context): State<Context>) -> Result<Response, Problem> {
-    let snapshot = context.manager.status().await?;
+    let snapshot = context.manager.detailed_status().await?;
     Ok(([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], render(&snapshot)).into_response())
 }
 
@@ -34,7 +35,7 @@ fn add_leader(page: &mut Page, is_leader: bool) {
     );
 }
 
-fn render(snapshot: &Snapshot) -> String {
+fn render(snapshot: &Snapshot<DetailedStatus>) -> String {
     let status = &snapshot.status;
     let mut page = Page::default();
     add_manager(&mut page, status);
@@ -47,7 +48,7 @@ fn render(snapshot: &Snapshot) -> String {
     page.finish()
 }
 
-fn add_manager(page: &mut Page, status: &Status) {
+fn add_manager(page: &mut Page, status: &DetailedStatus) {
     let help = "Always 1. The labels give the cluster name and the manager's version.";
     page.family("lustre_ha_manager_info", Kind::Gauge, help);
     page.value(&[("cluster", &status.cluster), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
@@ -56,20 +57,41 @@ fn add_manager(page: &mut Page, status: &Status) {
     page.single("lustre_ha_managed", Kind::Gauge, help, f64::from(status.managed && !status.superseded));
 }
 
-fn add_alerts(page: &mut Page, status: &Status) {
+fn add_alerts(page: &mut Page, status: &DetailedStatus) {
     page.family("lustre_ha_alerts", Kind::Gauge, "Number of active alerts, by severity.");
-    for (name, severity) in [("critical", Severity::Critical), ("warning", Severity::Warning)] {
+    for severity in [Severity::Critical, Severity::Warning] {
         let count = status.alerts.iter().filter(|alert| alert.severity == severity).count();
-        page.value(&[("severity", name)], count as f64);
+        page.value(&[("severity", severity_label(severity))], count as f64);
+    }
+
+    let mut counts: BTreeMap<_, u32> = BTreeMap::new();
+    for alert in &status.alerts {
+        *counts.entry((alert.kind.as_str(), alert.subject.as_str(), alert.severity)).or_default() += 1;
+    }
+    let help = "Number of active alerts of one kind about one subject. An empty subject is the cluster.";
+    page.family("lustre_ha_active_alerts", Kind::Gauge, help);
+    for ((kind, subject, severity), count) in counts {
+        page.value(
+            &[("kind", kind), ("subject", subject), ("severity", severity_label(severity))],
+            count.into(),
+        );
     }
 }
 
-fn add_standbys(page: &mut Page, status: &Status) {
+fn severity_label(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Critical => "critical",
+        Severity::Warning => "warning",
+    }
+}
+
+fn add_standbys(page: &mut Page, status: &DetailedStatus) {
     let standbys = status.managers.iter().filter(|manager| !manager.leads).count();
     let help = "Number of standby managers that can take over.";
     page.single("lustre_ha_standbys", Kind::Gauge, help, standbys as f64);
 
-    let unready = status.managers.iter().filter(|manager| manager.is_unready_standby(&status.alerts)).count();
+    let alerts: Vec<Alert> = status.alerts.iter().cloned().map(Alert::from).collect();
+    let unready = status.managers.iter().filter(|manager| manager.is_unready_standby(&alerts)).count();
     let help =
         "Number of standby managers that lack a fence agent or a secret, or cannot reach a connected host.";
     page.single("lustre_ha_standbys_not_ready", Kind::Gauge, help, unready as f64);
@@ -83,7 +105,7 @@ fn add_events(page: &mut Page, counts: &BTreeMap<String, u64>) {
     }
 }
 
-fn add_hosts(page: &mut Page, status: &Status) {
+fn add_hosts(page: &mut Page, status: &DetailedStatus) {
     let help = "1 if the manager is connected to the host's agent and receives its heartbeats.";
     page.family("lustre_ha_host_connected", Kind::Gauge, help);
     for host in &status.hosts {
@@ -103,7 +125,7 @@ fn add_hosts(page: &mut Page, status: &Status) {
     }
 }
 
-fn add_groups(page: &mut Page, status: &Status) {
+fn add_groups(page: &mut Page, status: &DetailedStatus) {
     let help = "1 if all resources of the group are running. The host label gives the group's location.";
     page.family("lustre_ha_group_running", Kind::Gauge, help);
     for group in &status.groups {

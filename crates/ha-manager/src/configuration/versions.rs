@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::api_error::ErrorKind;
-use coordinatool_ha_model::command::{Accepted, Command, Denied};
+use coordinatool_ha_model::command::{Accepted, Command};
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::config::replication::{
     Document, FilesDifference, History, InForce, Stored, Version, changes, undone_changes,
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::proposal::{Owner, Proposal, SentFiles};
 use super::{WorkingCopy, blocking, invalid, saved};
-use crate::handle::{Manager, OperatorCommand};
+use crate::handle::{CommandDenied, Manager, OperatorCommand};
 
 /// Without etcd, the state holds no configuration, so the history needs its own file.
 const HISTORY_FILE: &str = "configuration-history";
@@ -166,7 +166,7 @@ impl ConfigVersions {
         proposal: Proposal,
         change: ChangeRequest,
         command: impl FnOnce(Box<Config>) -> Command + Send + 'static,
-    ) -> Result<Result<Accepted, Denied>, Problem> {
+    ) -> Result<Result<Accepted, CommandDenied>, Problem> {
         // A task of its own keeps this record and the engine in step if the caller disconnects.
         let task =
             tokio::spawn(async move { self.check_and_submit(&manager, proposal, change, command).await });
@@ -179,7 +179,7 @@ impl ConfigVersions {
         proposal: Proposal,
         change: ChangeRequest,
         command: impl FnOnce(Box<Config>) -> Command,
-    ) -> Result<Result<Accepted, Denied>, Problem> {
+    ) -> Result<Result<Accepted, CommandDenied>, Problem> {
         let ChangeRequest { by, reason, dry_run, force } = change;
         let _turn = if dry_run { None } else { Some(self.wait_for_turn().await?) };
 

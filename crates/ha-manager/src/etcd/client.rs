@@ -26,6 +26,31 @@ const MIN_LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The kind of error that [`fetch_error`] gives to a request whose connection ended before any response.
 const CLOSED_WITHOUT_RESPONSE: io::ErrorKind = io::ErrorKind::ConnectionAborted;
 
+/// A problem with etcd that does not stop the manager yet.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub(crate) enum EtcdWarning {
+    #[error("certificate for etcd: {warning}")]
+    Certificate { warning: String },
+    #[error(
+        "etcd at {member} uses {percent:.0} % of its quota, and failover stops working when it is full; \
+         compact and defragment it"
+    )]
+    Quota { member: String, percent: f64 },
+    #[error("etcd at {member} does not respond: {cause}")]
+    Unreachable { member: String, cause: String },
+}
+
+impl EtcdWarning {
+    /// Tells the alert of this warning from those of the others, for as long as it lasts.
+    pub(crate) fn identity(&self) -> String {
+        match self {
+            Self::Certificate { .. } => "certificate".to_owned(),
+            Self::Quota { member, .. } => format!("quota/{member}"),
+            Self::Unreachable { member, .. } => format!("unreachable/{member}"),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Client {
     /// Host and port of each member. Requests go to the first one.
@@ -142,22 +167,20 @@ impl Client {
 
     /// Returns warnings about unreachable members, members that are filling their quota, and expiring
     /// certificates.
-    pub(crate) async fn warnings(&mut self) -> Vec<String> {
+    pub(crate) async fn warnings(&mut self) -> Vec<EtcdWarning> {
         let certificates = self.tls.iter().flat_map(Endpoint::warnings);
-        let mut warnings: Vec<String> =
-            certificates.map(|warning| format!("certificate for etcd: {warning}")).collect();
+        let mut warnings: Vec<_> = certificates.map(|warning| EtcdWarning::Certificate { warning }).collect();
+
         for _ in 0..self.members.len() {
             let metrics =
                 self.exchange(hyper::Request::get("/metrics"), Bytes::new(), self.request_timeout).await;
             let member = self.next_member();
             match metrics.map(|text| gateway::quota_used(&String::from_utf8_lossy(&text))) {
-                Ok(Some(used)) if used >= QUOTA_WARNING_FRACTION => warnings.push(format!(
-                    "etcd at {member} uses {:.0} % of its quota, and failover stops working when \
-                         it is full; compact and defragment it",
-                    used * 100.0
-                )),
+                Ok(Some(used)) if used >= QUOTA_WARNING_FRACTION => {
+                    warnings.push(EtcdWarning::Quota { member, percent: used * 100.0 })
+                }
                 Ok(_) => {}
-                Err(error) => warnings.push(format!("etcd at {member} does not respond: {error}")),
+                Err(error) => warnings.push(EtcdWarning::Unreachable { member, cause: error.to_string() }),
             }
         }
         warnings

@@ -6,12 +6,14 @@ use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_core::election::etcd::{Answer, Error, Request};
 use coordinatool_ha_core::election::{Leader, Output};
 use coordinatool_ha_core::engine::{Effect, Engine};
+use coordinatool_ha_model::alert::DetailedAlert;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::state::State;
-use coordinatool_ha_model::status::{Alert, AlertKind, Status};
+use coordinatool_ha_model::status::{Alert, AlertKind};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::standbys::Standbys;
-use super::{Client, CopyFile};
+use super::{Client, CopyFile, EtcdWarning};
 use crate::journal::Report;
 
 /// Work for the etcd task, which executes it in order.
@@ -25,7 +27,7 @@ pub(crate) struct EtcdStore {
     pub leader: Leader,
     pub standbys: Standbys,
     jobs: UnboundedSender<Job>,
-    warnings: Vec<String>,
+    warnings: Vec<EtcdWarning>,
     /// The wall-clock time in nanoseconds at which the first of the warnings appeared.
     warnings_since: i64,
 }
@@ -76,7 +78,7 @@ impl EtcdStore {
     }
 
     /// Handles [`Report::Warnings`].
-    pub(crate) fn set_warnings(&mut self, now: Now, warnings: Vec<String>) {
+    pub(crate) fn set_warnings(&mut self, now: Now, warnings: Vec<EtcdWarning>) {
         let was_healthy = self.warnings.is_empty() && !self.is_alone();
         if was_healthy || self.warnings_since == 0 {
             self.warnings_since = now.wall.0;
@@ -102,19 +104,22 @@ impl EtcdStore {
     }
 
     /// Adds the list of managers to `status`, and the alerts about etcd and about a missing standby.
-    pub(crate) fn add_to(&self, status: &mut Status) {
+    pub(crate) fn add_to(&self, status: &mut DetailedStatus) {
         status.managers = self.leader.managers();
+
         let since = self.warnings_since;
         for warning in &self.warnings {
-            status.alerts.push(Alert::new(AlertKind::EtcdWarning, "cluster", warning, since));
+            let alert = DetailedAlert::new(
+                AlertKind::EtcdWarning,
+                DetailedAlert::CLUSTER,
+                warning.to_string(),
+                since,
+            );
+            status.alerts.push(alert.with_detail(&warning.identity()));
         }
         if self.is_alone() {
-            status.alerts.push(Alert::new(
-                AlertKind::NoStandby,
-                "cluster",
-                "no standby manager is available to take over",
-                since,
-            ));
+            let text = "no standby manager is available to take over";
+            status.alerts.push(DetailedAlert::new(AlertKind::NoStandby, DetailedAlert::CLUSTER, text, since));
         }
     }
 }

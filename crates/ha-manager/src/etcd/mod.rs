@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub(super) use client::Client;
+pub(super) use client::{Client, EtcdWarning};
 use coordinatool_ha_core::election::Output;
 use coordinatool_ha_model::state::State;
 use coordinatool_system::records_file::RecordsFile;

@@ -11,7 +11,8 @@ use coordinatool_ha_model::hsm::{HsmAddress, HsmRequest};
 use coordinatool_ha_model::ids::{CallId, HostId, LinkId};
 use coordinatool_ha_model::protocol::{ToAgent, frame};
 
-use super::{Shell, Store};
+use super::{PendingReply, Shell, Store};
+use crate::handle::CommandDenied;
 use crate::links::{ConnectRequest, Link};
 use crate::{fence_agent, hsm};
 
@@ -37,8 +38,10 @@ impl Shell {
 
             // The API client may have disconnected. The decision remains valid.
             Effect::Reply { token, answer } => {
-                if let Some(reply) = self.command_replies.remove(&token) {
-                    let _ = reply.send(answer);
+                if let Some(PendingReply { sender, denied_operation: operation }) =
+                    self.command_replies.remove(&token)
+                {
+                    let _ = sender.send(answer.map_err(|denied| CommandDenied { denied, operation }));
                 }
             }
             Effect::Answer { token, answer } => {

@@ -13,7 +13,7 @@ use std::sync::mpsc as threads;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_core::election::etcd;
 use coordinatool_ha_core::engine::{CommitGate, Effects, Engine, Event, Released, Start};
-use coordinatool_ha_model::command::{Accepted, Denied};
+use coordinatool_ha_model::command::{Accepted, Denied, DeniedOperation};
 use coordinatool_ha_model::ids::{CallId, LinkId, ReplyToken};
 use coordinatool_ha_model::state;
 use coordinatool_ha_model::state::{Event as HistoryEvent, Record};
@@ -25,7 +25,7 @@ use tokio::task::AbortHandle;
 
 use crate::batching::Batching;
 use crate::etcd::leader::EtcdStore;
-use crate::handle::{LoopRequest, Manager};
+use crate::handle::{CommandDenied, LoopRequest, Manager};
 use crate::journal::{Job, Report};
 use crate::links::Link;
 
@@ -54,7 +54,7 @@ pub(crate) struct Shell {
     store: Store,
     gate: CommitGate,
     batching: Batching,
-    command_replies: BTreeMap<ReplyToken, oneshot::Sender<Result<Accepted, Denied>>>,
+    command_replies: BTreeMap<ReplyToken, PendingReply>,
     query_replies: BTreeMap<ReplyToken, oneshot::Sender<Result<String, Denied>>>,
     last_token: u64,
     /// The number of events recorded since the manager started.
@@ -62,6 +62,13 @@ pub(crate) struct Shell {
     /// The number of recorded events of each kind.
     event_counts: BTreeMap<String, u64>,
     changes: watch::Sender<u64>,
+}
+
+/// The reply to a command whose decision may not be durable yet.
+struct PendingReply {
+    sender: oneshot::Sender<Result<Accepted, CommandDenied>>,
+    /// See [`CommandDenied::operation`].
+    denied_operation: Option<DeniedOperation>,
 }
 
 /// The store that makes records durable.

@@ -5,15 +5,19 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use coordinatool_ha_core::engine::{Effects, Event};
+use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::command::{Accepted, Denied, DeniedKind, Request};
+use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_model::events::DetailedEvent;
 use coordinatool_ha_model::ids::{HostId, ReplyToken};
 use coordinatool_ha_model::state::Event as HistoryEvent;
-use coordinatool_ha_model::status::{Alert, AlertKind, Status};
+use coordinatool_ha_model::status::AlertKind;
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 use coordinatool_tls::pki::Endpoint;
 use tokio::sync::oneshot;
 
-use super::{Shell, Store};
-use crate::handle::{AgentQuery, EventFilter, LoopRequest, OperatorCommand, Snapshot};
+use super::{PendingReply, Shell, Store};
+use crate::handle::{AgentQuery, CommandDenied, EventFilter, LoopRequest, OperatorCommand, Snapshot};
 use crate::text::one_line;
 
 /// The length to which an operator's reason is truncated.
@@ -22,7 +26,7 @@ const MAX_REASON_CHARS: usize = 1000;
 impl Shell {
     pub(super) fn handle_requests(&mut self, requests: &mut Vec<LoopRequest>) {
         // All status requests share one snapshot, until a command changes the state.
-        let mut snapshot: Option<Arc<Snapshot>> = None;
+        let mut snapshot: Option<Arc<Snapshot<DetailedStatus>>> = None;
 
         for request in requests.drain(..) {
             match request {
@@ -63,19 +67,30 @@ impl Shell {
         }
     }
 
-    fn handle_command(&mut self, command: OperatorCommand, reply: oneshot::Sender<Result<Accepted, Denied>>) {
+    fn handle_command(
+        &mut self,
+        command: OperatorCommand,
+        reply: oneshot::Sender<Result<Accepted, CommandDenied>>,
+    ) {
         // The reply waits until the decision is durable. With a stalled store, the operator would wait
         // forever.
-        if let Some(Alert { text: message, .. }) = self.gate.alert(self.clock.now()) {
-            let _ = reply.send(Err(Denied { kind: DeniedKind::Conflict, message }));
+        if let Some(stalled) = self.gate.alert(self.clock.now()) {
+            let denied = Denied { kind: DeniedKind::Conflict, message: stalled.text };
+            let _ = reply.send(Err(CommandDenied { denied, operation: None }));
             return;
         }
 
         let token = self.next_token();
-        self.command_replies.insert(token, reply);
         let OperatorCommand { command, by, reason, dry_run } = command;
         let reason = reason.map(|reason| one_line(&reason, MAX_REASON_CHARS));
-        self.handle(Event::Request(Request { token, command, by, reason, dry_run }));
+        let request = Request { token, command, by, reason, dry_run };
+        let mut effects = Effects::default();
+        self.engine.handle(self.clock.now(), Event::Request(request), &mut effects);
+
+        // The engine has the denial only until the next request, and the effects may include the reply.
+        let denied_operation = self.engine.last_denial().and_then(|denial| denial.operation.clone());
+        self.command_replies.insert(token, PendingReply { sender: reply, denied_operation });
+        self.commit_effects(effects);
     }
 
     fn next_token(&mut self) -> ReplyToken {
@@ -83,44 +98,48 @@ impl Shell {
         ReplyToken(self.last_token)
     }
 
-    fn snapshot(&self) -> Arc<Snapshot> {
+    fn snapshot(&self) -> Arc<Snapshot<DetailedStatus>> {
         Arc::new(Snapshot::new(self.status(), self.event_counts.clone()))
     }
 
-    pub(super) fn status(&self) -> Status {
-        let mut status = self.engine.status(self.clock.now());
-        let mut stalled = self.gate.alert(self.clock.now());
+    /// Returns the engine's status, with the alerts about the store, the standbys and the certificates.
+    pub(super) fn status(&self) -> DetailedStatus {
+        let now = self.clock.now();
+        let mut status = self.engine.detailed_status(now);
+        let mut stalled = self.gate.alert(now).map(DetailedAlert::from);
         if let Store::Etcd(etcd) = &self.store {
             etcd.add_to(&mut status);
-            status.alerts.extend(etcd.standby_alerts(self.clock.now().mono, &self.engine));
-            stalled =
-                stalled.map(|alert| Alert { command: Some("ctool ha etcd detach".to_owned()), ..alert });
+            status
+                .alerts
+                .extend(etcd.standby_alerts(now.mono, &self.engine).into_iter().map(DetailedAlert::from));
+            stalled = stalled.map(|alert| alert.with_suggestion(SuggestedCommand::DetachEtcd));
         }
+
+        // A stalled store stops all other actions, so its alert comes first.
         status.alerts.splice(..0, stalled);
-        status.alerts.extend(self.certificate_alerts());
+        status.alerts.extend(self.certificate_alerts(now.wall.0));
+        DetailedAlert::make_ids_unique(&mut status.alerts);
         status
     }
 
-    fn certificate_alerts(&self) -> Vec<Alert> {
-        let since = self.clock.now().wall.0;
-        let alert = |object: &str, warning| {
-            Alert::new(AlertKind::Certificate, object, format!("certificate: {warning}"), since)
-        };
-        let own = self.endpoint.iter().flat_map(Endpoint::warnings);
-        let mut alerts: Vec<Alert> = own.map(|warning| alert("cluster", warning)).collect();
+    fn certificate_alerts(&self, since: i64) -> Vec<DetailedAlert> {
+        let mut alerts = Vec::new();
+        for warning in self.endpoint.iter().flat_map(Endpoint::warnings) {
+            alerts.push(certificate_alert(DetailedAlert::CLUSTER, &warning, since));
+        }
 
         let now = SystemTime::now();
         let agents: BTreeMap<_, _> =
             self.links.values().filter_map(|link| link.certificate_warning(now)).collect();
         for (host, warning) in agents {
-            let command = Some(format!("ctool cert issue --renew {host}"));
-            alerts.push(Alert { command, ..alert(host.as_str(), warning) });
+            let renewal = SuggestedCommand::RenewCertificate { host: host.clone() };
+            alerts.push(certificate_alert(host.as_str(), &warning, since).with_suggestion(renewal));
         }
         alerts
     }
 
     /// Returns the newest events that match, oldest first.
-    fn select_events(&self, filter: &EventFilter) -> Vec<HistoryEvent> {
+    fn select_events(&self, filter: &EventFilter) -> Vec<DetailedEvent> {
         let state = self.engine.state();
         let since = match (filter.since, filter.after) {
             (Some(since), _) => since,
@@ -134,7 +153,7 @@ impl Shell {
             None => usize::MAX,
         };
 
-        let mut events: Vec<HistoryEvent> = state
+        let mut events: Vec<DetailedEvent> = state
             .events
             .iter()
             .rev()
@@ -143,7 +162,7 @@ impl Shell {
                 event.at > since && filter.object.as_ref().is_none_or(|object| concerns(event, object))
             })
             .take(filter.limit)
-            .cloned()
+            .map(|event| self.engine.detailed_event(event))
             .collect();
         events.reverse();
         events
@@ -152,4 +171,8 @@ impl Shell {
 
 fn concerns(event: &HistoryEvent, object: &str) -> bool {
     event.object == object || event.host.as_ref().is_some_and(|host| host.as_str() == object)
+}
+
+fn certificate_alert(object: &str, warning: &str, since: i64) -> DetailedAlert {
+    DetailedAlert::new(AlertKind::Certificate, object, format!("certificate: {warning}"), since)
 }

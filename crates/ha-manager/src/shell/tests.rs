@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_ha_core::engine::{Effect, LostState};
+use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
@@ -12,6 +13,7 @@ use coordinatool_ha_model::protocol::{self, Action, ResourceSpec, ToAgent};
 use coordinatool_ha_model::state::State;
 
 use super::*;
+use crate::handle::OperatorCommand;
 
 const CONFIG: &str = "\
 hosts:
@@ -116,4 +118,23 @@ async fn effects_delayed_by_a_slow_store_are_dropped() {
         assert_eq!(shell.gate.alert(shell.clock.now()), None);
     };
     local.run_until(work).await;
+}
+
+#[tokio::test(flavor = "current_thread")]
+async fn a_denied_command_names_its_operation() {
+    let (mut shell, _engine_events) = shell();
+    let (reply, mut decision) = oneshot::channel();
+    let command = Command::Fence { host: "h".into(), force: false };
+    let command = OperatorCommand { command, by: "test".to_owned(), reason: None, dry_run: true };
+
+    // The host has no fence device.
+    let submit = async {
+        shell.handle_requests(&mut vec![LoopRequest::Command(command, reply)]);
+        let commits = *shell.changes.borrow();
+        shell.handle_report(Report::Durable(commits)).unwrap();
+    };
+    tokio::task::LocalSet::new().run_until(submit).await;
+
+    let operation = decision.try_recv().unwrap().unwrap_err().operation;
+    assert_eq!(operation, Some(DeniedOperation::Fence { host: "h".into() }));
 }
