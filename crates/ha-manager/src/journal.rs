@@ -188,7 +188,7 @@ pub(super) fn lock(directory: &Path) -> io::Result<File> {
 /// Reads the state file. If it is damaged, saves a copy as `state.damaged.N`.
 pub(super) fn read(path: &Path) -> io::Result<log::Recovered> {
     let read = File::open(path).and_then(|file| read_up_to(file, MAX_FILE_BYTES)).and_then(|bytes| {
-        let found = log::recover(&bytes).map_err(io::Error::other)?;
+        let found = log::read(&bytes).map_err(io::Error::other)?;
         if found.damage.is_some() {
             save_damaged_copy(path, &bytes)?;
         }

@@ -45,22 +45,28 @@ impl Listeners {
     /// Returns this manager's election entry, with the address at which other managers reach its API.
     pub(crate) fn member(&self, run: ManagerRun, options: &HaOptions) -> Member {
         let host = options.advertise.clone().unwrap_or_else(coordinatool_system::hostname);
-        let address = match self.remote.as_ref().and_then(coordinatool_http::remote::Listener::address) {
-            _ if options.insecure_loopback => {
-                std::path::absolute(&options.socket).ok().map(|path| path.display().to_string())
-            }
-            Some(bound) => Some(host.parse().map_or_else(
-                |_| format!("{host}:{}", bound.port()),
-                |ip| SocketAddr::new(ip, bound.port()).to_string(),
-            )),
-            None => {
-                tracing::warn!(
-                    "--api-listen is not set, so standby managers cannot forward commands to this manager"
-                );
-                None
-            }
-        };
+        let address = self.api_address(&host, options);
         Member { run, host, address }
+    }
+
+    fn api_address(&self, host: &str, options: &HaOptions) -> Option<String> {
+        // Without certificates there is no TLS port, so the managers of a test use each other's Unix sockets.
+        if options.insecure_loopback {
+            return std::path::absolute(&options.socket).ok().map(|path| path.display().to_string());
+        }
+
+        let Some(bound) = self.remote.as_ref().and_then(coordinatool_http::remote::Listener::address) else {
+            tracing::warn!(
+                "--api-listen is not set, so standby managers cannot forward commands to this manager"
+            );
+            return None;
+        };
+
+        // `SocketAddr` adds the brackets that an IPv6 address needs.
+        Some(match host.parse() {
+            Ok(ip) => SocketAddr::new(ip, bound.port()).to_string(),
+            Err(_) => format!("{host}:{}", bound.port()),
+        })
     }
 }
 
@@ -89,7 +95,7 @@ fn bind_remote(address: &str, options: &HaOptions) -> Result<coordinatool_http::
         |error| {
             Failure::from(format!(
                 "--api-listen {address}: {error} (to create the API's certificate, run `ctool cert issue \
-             api --role server --also HOST`)"
+                 api --role server --also HOST`)"
             ))
         },
     )

@@ -36,20 +36,28 @@ async fn addresses_by(
     port: u16,
     resolve: impl FnOnce(&str) -> io::Result<Vec<IpAddr>> + Send + 'static,
 ) -> io::Result<Vec<SocketAddr>> {
-    let with_port = |found: Vec<IpAddr>| found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect();
-    if let Ok(address) = name.trim_start_matches('[').trim_end_matches(']').parse() {
-        return Ok(with_port(vec![address]));
-    }
-    let known = CACHE.lock().get(name).cloned();
+    let ips = match name.trim_start_matches('[').trim_end_matches(']').parse() {
+        Ok(literal) => vec![literal],
+        Err(_) => look_up_or_use_cache(name, resolve).await?,
+    };
+    Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+}
+
+async fn look_up_or_use_cache(
+    name: &str,
+    resolve: impl FnOnce(&str) -> io::Result<Vec<IpAddr>> + Send + 'static,
+) -> io::Result<Vec<IpAddr>> {
+    let cached = CACHE.lock().get(name).cloned();
     let lookup = look_up(name.to_owned(), resolve);
-    let Some(known) = known else { return lookup.await.map(with_port) };
+    let Some(cached) = cached else { return lookup.await };
+
     match tokio::time::timeout(CACHED_LOOKUP_TIMEOUT, lookup).await {
-        Ok(Ok(found)) => Ok(with_port(found)),
+        Ok(Ok(found)) => Ok(found),
         Ok(Err(error)) => {
             tracing::debug!("cannot resolve {name}: {error}; using its cached addresses");
-            Ok(with_port(known))
+            Ok(cached)
         }
-        Err(_) => Ok(with_port(known)),
+        Err(_elapsed) => Ok(cached),
     }
 }
 

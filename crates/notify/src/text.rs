@@ -87,8 +87,11 @@ fn header(text: &str) -> String {
         return text.to_owned();
     }
     let letters: Vec<char> = text.chars().collect();
-    let part = |part: &[char]| format!("=?utf-8?B?{}?=", STANDARD.encode(part.iter().collect::<String>()));
-    letters.chunks(10).map(part).collect::<Vec<_>>().join("\n ")
+    letters.chunks(10).map(encoded_word).collect::<Vec<_>>().join("\n ")
+}
+
+fn encoded_word(letters: &[char]) -> String {
+    format!("=?utf-8?B?{}?=", STANDARD.encode(letters.iter().collect::<String>()))
 }
 
 /// Formats an email for `sendmail -t`. The body is base64-encoded if it has overlong lines or non-ASCII
@@ -224,7 +227,6 @@ pub(crate) fn curl_configuration(
     json: &str,
     timeout: Duration,
 ) -> String {
-    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let mut lines = format!(
         "url = {}\nheader = \"Content-Type: application/json\"\ndata-raw = {}\nmax-time = {}\n\
          fail\nsilent\nshow-error\ngloboff\noutput = \"/dev/null\"\n",
@@ -236,6 +238,11 @@ pub(crate) fn curl_configuration(
         lines += &format!("header = {}\n", quoted(&format!("Authorization: {authorization}")));
     }
     lines
+}
+
+/// Quotes a value for a curl configuration.
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
 #[cfg(test)]

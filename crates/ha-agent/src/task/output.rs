@@ -68,8 +68,14 @@ fn create(path: &Path) -> io::Result<File> {
 }
 
 fn remove_oldest(directory: &Path) -> io::Result<()> {
-    let dated = |entry: fs::DirEntry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()));
-    let mut files: Vec<_> = fs::read_dir(directory)?.flatten().filter_map(dated).collect();
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)?.flatten() {
+        if let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified()) {
+            files.push((modified, entry.path()));
+        }
+    }
+
+    // Leave room for the file that is about to be created.
     files.sort();
     for (_, path) in files.iter().rev().skip(MAX_FILES - 1) {
         // Ignore the error: a concurrent step may have removed the file.

@@ -74,7 +74,6 @@ impl Agent {
         // out.
         let hello = self.sessions.get(&link).and_then(|session| session.hello.as_ref());
         if hello.is_some_and(|hello| hello.version < RUNS_TASKS) {
-            let is_task = |action| matches!(action, Action::Query | Action::Change);
             match &mut message {
                 FromAgent::Finished(finished) if is_task(finished.action) => return,
                 FromAgent::Sealed { unfinished, .. } => unfinished.retain(|left| !is_task(left.action)),
@@ -305,4 +304,8 @@ impl Agent {
             self.out.push(Effect::Send { link: *link, message: FromAgent::Heartbeat { number } });
         }
     }
+}
+
+fn is_task(action: Action) -> bool {
+    matches!(action, Action::Query | Action::Change)
 }

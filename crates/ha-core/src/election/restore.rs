@@ -12,7 +12,7 @@ use super::LocalCopy;
 pub fn restore(stored: &[u8], copy: State, host: &str) -> Result<State, String> {
     let mut shared = State::default();
     if !stored.is_empty() {
-        let recovered = log::recover(stored)?;
+        let recovered = log::read(stored).map_err(|error| error.to_string())?;
         shared = recovered.state;
         if let Some(damage) = recovered.damage {
             let why = format!("the state in etcd is damaged ({damage})");

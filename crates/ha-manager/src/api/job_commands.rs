@@ -248,11 +248,15 @@ impl<'a> PendingCommand<'a> {
     /// Returns the hosts that a site shutdown leaves on: those in `except`, and the manager's own host, which
     /// has to report the result.
     fn spared_hosts(&self) -> Vec<HostId> {
-        let own = coordinatool_system::hostname();
-        let is_own = |host: &HostId| short_name(host.as_str()).eq_ignore_ascii_case(short_name(&own));
-        let hosts = self.config.hosts.keys();
-        let own = hosts.filter(|host| is_own(host) && !self.body.except.contains(host));
-        self.body.except.iter().chain(own).cloned().collect()
+        let own_name = coordinatool_system::hostname();
+        let mut spared = self.body.except.clone();
+        for host in self.config.hosts.keys() {
+            let is_own = short_name(host.as_str()).eq_ignore_ascii_case(short_name(&own_name));
+            if is_own && !spared.contains(host) {
+                spared.push(host.clone());
+            }
+        }
+        spared
     }
 
     /// Submits the command, together with the configuration if that has changed.

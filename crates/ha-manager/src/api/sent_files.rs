@@ -152,10 +152,16 @@ fn unreadable_files(why: impl std::fmt::Display) -> Problem {
 }
 
 async fn read(body: Body) -> Result<Bytes, Problem> {
-    let late = |_| Problem::new(ErrorKind::RequestTimeout, "the configuration files did not arrive in time");
-    tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, MAX_BODY_BYTES)).await.map_err(late)?.map_err(|error| {
-        Problem::new(ErrorKind::InvalidRequest, format!("cannot receive the configuration files: {error}"))
-    })
+    match tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, MAX_BODY_BYTES)).await {
+        Ok(Ok(bytes)) => Ok(bytes),
+        Ok(Err(error)) => Err(Problem::new(
+            ErrorKind::InvalidRequest,
+            format!("cannot receive the configuration files: {error}"),
+        )),
+        Err(_) => {
+            Err(Problem::new(ErrorKind::RequestTimeout, "the configuration files did not arrive in time"))
+        }
+    }
 }
 
 fn number(value: &HeaderValue) -> Option<u64> {

@@ -66,6 +66,8 @@ impl ConfigVersions {
         state: &State,
     ) -> Result<Self, Vec<String>> {
         let stored = state.configuration.as_deref().map(Stored::parse).transpose().map_err(unreadable)?;
+
+        // With etcd, the configuration has a source text. Without it, only the files have the configuration.
         let (document, by) = match (&config.source, &stored) {
             (Some(_), Some(stored)) => (stored.document.clone(), "unknown (stored by an earlier release)"),
             (Some(source), None) => (Document::parse(source).map_err(unreadable)?, "manager start"),
@@ -84,6 +86,7 @@ impl ConfigVersions {
             history.add(Version { at: now(), by: by.to_owned(), host, changes, ..Version::default() });
         }
 
+        // The history file has no secrets. With etcd, the history also travels with the source text.
         saved::write(&path, &Stored { document: masked, history: history.clone() });
         config.source = config.source.as_ref().map(|source| history.add_to_source(source).into());
         let current = Current { document: document.into(), history, is_shared: config.source.is_some() };

@@ -136,8 +136,9 @@ impl Client {
 
     async fn log_in(&mut self, login: &Login) -> Result<(), Error> {
         let timeout = self.request_timeout.max(MIN_LOGIN_TIMEOUT);
-        let unreadable = |_| Error::Unavailable("reading `cluster.etcd_password_file` timed out".to_owned());
-        let (path, body) = tokio::time::timeout(timeout, login.request()).await.map_err(unreadable)??;
+        let (path, body) = tokio::time::timeout(timeout, login.request())
+            .await
+            .map_err(|_| Error::Unavailable("reading `cluster.etcd_password_file` timed out".to_owned()))??;
 
         let response = self.exchange(hyper::Request::post(path), body.into(), timeout).await;
         login.answered(&response.map_err(|error| Error::Unavailable(error.to_string()))?)

@@ -80,17 +80,15 @@ impl DeviceParameters {
     /// Returns the value of the first of `names` that is set, and whether it is a secret. `-` and `_` are
     /// equivalent in names.
     pub(crate) fn get(&self, names: &[&str]) -> Option<(&str, bool)> {
-        let same = |name: &str, other: &str| name.replace('-', "_") == other;
         names.iter().find_map(|wanted| {
-            let (_, value) = self.0.iter().find(|(name, _)| same(name, wanted))?;
+            let (_, value) = self.0.iter().find(|(name, _)| name.replace('-', "_") == *wanted)?;
             Some((value.text.as_str(), value.secret))
         })
     }
 
     /// Returns the configured spellings of those `names` that are set.
     pub(crate) fn names<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = &'a str> {
-        let wanted = move |name: &&str| names.contains(&name.replace('-', "_").as_str());
-        self.0.keys().map(String::as_str).filter(wanted)
+        self.0.keys().map(String::as_str).filter(move |name| names.contains(&name.replace('-', "_").as_str()))
     }
 
     /// Returns a fence agent's output with each secret replaced by `***`.
