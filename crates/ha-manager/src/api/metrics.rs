@@ -73,7 +73,7 @@ fn add_alerts(page: &mut Page, status: &DetailedStatus) {
     for ((kind, subject, severity), count) in counts {
         page.value(
             &[("kind", kind), ("subject", subject), ("severity", severity_label(severity))],
-            count.into(),
+            f64::from(count),
         );
     }
 }
