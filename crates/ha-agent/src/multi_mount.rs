@@ -12,6 +12,7 @@ use coordinatool_ha_model::protocol::{Action, Operation};
 use coordinatool_system::program;
 
 use crate::in_use::path_of;
+use crate::pools;
 use crate::root::Root;
 use crate::runner::environment;
 
@@ -19,14 +20,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The disk of a start, with its state from before the start.
 #[derive(Debug)]
-pub struct DiskBeforeStart {
+pub(crate) struct DiskBeforeStart {
     disk: Disk,
     block: Option<MmpBlock>,
 }
 
 impl DiskBeforeStart {
     /// Returns `None` unless the operation starts a resource that has a disk.
-    pub async fn read(root: &Root, operation: &Operation) -> Option<Self> {
+    pub(crate) async fn read(root: &Root, operation: &Operation) -> Option<Self> {
         if operation.action != Action::Start {
             return None;
         }
@@ -40,7 +41,7 @@ impl DiskBeforeStart {
     }
 
     /// Describes who else is using the disk, after the start has failed with the standard error `errors`.
-    pub async fn describe_other_user(&self, root: &Root, errors: &str) -> Option<String> {
+    pub(crate) async fn describe_other_user(&self, root: &Root, errors: &str) -> Option<String> {
         let user = match &self.disk {
             Disk::Device(device) => {
                 let after = mmp_block(root, device).await?;
@@ -54,7 +55,7 @@ impl DiskBeforeStart {
 }
 
 /// Reads the hostid, and the protection of disks that are in use on this host.
-pub async fn report(root: &Root, disks: Vec<Disk>) -> ProtectionReport {
+pub(crate) async fn report(root: &Root, disks: Vec<Disk>) -> ProtectionReport {
     // Read the disks concurrently, so that those that hang do not use up the time of the others.
     let mut readings = Vec::new();
     for disk in disks {
@@ -69,8 +70,7 @@ pub async fn report(root: &Root, disks: Vec<Disk>) -> ProtectionReport {
         }
     }
 
-    let hostid = fs::read_to_string(root.path("/proc/sys/kernel/spl/hostid")).ok();
-    ProtectionReport { hostid: hostid.as_deref().and_then(zfs::hostid), disks }
+    ProtectionReport { hostid: pools::hostid(root).unwrap_or(None), disks }
 }
 
 async fn protection(root: &Root, disk: &Disk) -> Option<Protection> {
@@ -92,8 +92,9 @@ async fn dumpe2fs(root: &Root, device: &str) -> Option<String> {
     output(root, "dumpe2fs", &[OsStr::new("-h"), path_of(device).as_os_str()]).await
 }
 
-/// Returns the standard output of a program, or `None` if it is not installed or hangs. The exit code is ignored,
-/// because `dumpe2fs` also fails after complete output if a checksum of a mounted file system is outdated.
+/// Returns the standard output of a program, or `None` if it is not installed or hangs. The exit code is
+/// ignored, because `dumpe2fs` also fails after complete output if a checksum of a mounted file system is
+/// outdated.
 async fn output(root: &Root, name: &str, arguments: &[&OsStr]) -> Option<String> {
     let mut command = program::command(root.program(name).ok()?);
     command.args(arguments).env_clear().envs(environment());

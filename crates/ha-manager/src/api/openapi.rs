@@ -242,7 +242,7 @@ const OPERATIONS: &[Operation] = &[
 ];
 
 /// `GET /api/v1/openapi.json`
-pub async fn document() -> Json<Value> {
+pub(super) async fn document() -> Json<Value> {
     let mut document = build("coordinatool, high availability", OPERATIONS);
     document.0["components"]["schemas"]["Alert"] = alert_schema();
     document
@@ -260,9 +260,17 @@ fn alert_schema() -> Value {
                 "enum": kinds,
                 "description": "The cause. Older managers omit it, and newer ones may add values",
             },
+            "id": {"type": "string", "description": "Identifies the alert for as long as it lasts"},
+            "level": {"type": "string", "enum": ["critical", "warning", "info"]},
+            "subject": {"type": "string", "description": "Like `object`, but empty for the cluster"},
+            "started_ms": {"type": "integer", "description": "Milliseconds since the Unix epoch"},
+            "suggested_action": {"type": ["object", "null"], "description": "The fields of `command`"},
             "severity": {"type": "string", "enum": ["critical", "warning"]},
             "object": {"type": "string"},
-            "text": {"type": "string", "description": "A human-readable description; it can change in any version"},
+            "text": {
+                "type": "string",
+                "description": "A human-readable description; it can change in any version",
+            },
             "command": {"type": ["string", "null"]},
             "since": {"type": "integer", "description": "Nanoseconds since the Unix epoch"},
         },
