@@ -1,8 +1,8 @@
 //! Keeps the failure of a needless ARCHIVE from damaging its file.
 //!
-//! Since LU-19829, the MDT marks an archived file dirty when an ARCHIVE of it fails, unless the error is EALREADY
-//! (`hsm_cdt_request_completed`). Another request may have archived the file in the meantime. If the file is also
-//! released, Lustre then refuses to restore it.
+//! Since LU-19829, the MDT marks an archived file dirty when an ARCHIVE of it fails, unless the error is
+//! EALREADY (`hsm_cdt_request_completed`). Another request may have archived the file in the meantime. If the
+//! file is also released, Lustre then refuses to restore it.
 
 use std::ffi::c_int;
 use std::os::fd::AsRawFd;
@@ -13,11 +13,12 @@ use lustreapi_sys::ioctl;
 use crate::attempts::{self, Attempt};
 
 /// Returns the error to report to the MDT for an attempt that its copytool has ended with `errval`.
-pub fn for_mdt(attempt: &Attempt, errval: c_int) -> c_int {
+pub(crate) fn for_mdt(attempt: &Attempt, errval: c_int) -> c_int {
     if errval != 0 && may_end_archive(attempt) && has_current_copy(attempt) { libc::EALREADY } else { errval }
 }
 
-/// The MDT applies the completion of a cancel to the cancelled request, whose action is known only if it has begun.
+/// The MDT applies the completion of a cancel to the cancelled request, whose action is known only if it has
+/// begun.
 fn may_end_archive(attempt: &Attempt) -> bool {
     if attempt.action != abi::HSMA_CANCEL {
         return attempt.action == abi::HSMA_ARCHIVE;

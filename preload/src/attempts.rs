@@ -13,7 +13,7 @@ use crate::handle::Handle;
 
 /// One attempt at a request, from begin to end.
 #[derive(Debug, Clone, Copy)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     pub key: RequestKey,
     /// The data FID that the copytool received.
     pub dfid: Fid,
@@ -103,17 +103,23 @@ fn nodes(bucket: &'static AtomicPtr<Node>) -> impl Iterator<Item = &'static Node
 
 /// Stores an attempt. An existing entry for this address is replaced, because its handle must have been freed
 /// without our end wrapper.
-pub fn insert(hcp: usize, attempt: &Attempt) {
+pub(crate) fn insert(hcp: usize, attempt: &Attempt) {
     take(hcp);
+
     let bucket = bucket(hcp);
-    for node in nodes(bucket) {
-        let free = node.hcp.compare_exchange(FREE, CLAIMED, Ordering::Acquire, Ordering::Relaxed);
-        if free.is_ok() {
-            node.fill(attempt);
-            node.hcp.store(hcp, Ordering::Release);
-            return;
-        }
-    }
+    let node = claim_free_node(bucket).unwrap_or_else(|| add_claimed_node(bucket));
+    node.fill(attempt);
+    // Publish the address last, so that a reader never finds a partly filled node.
+    node.hcp.store(hcp, Ordering::Release);
+}
+
+fn claim_free_node(bucket: &'static AtomicPtr<Node>) -> Option<&'static Node> {
+    nodes(bucket)
+        .find(|node| node.hcp.compare_exchange(FREE, CLAIMED, Ordering::Acquire, Ordering::Relaxed).is_ok())
+}
+
+/// Allocates a node, and links it in at the front of the bucket's list.
+fn add_claimed_node(bucket: &'static AtomicPtr<Node>) -> &'static Node {
     let node = Box::into_raw(Box::new(Node {
         hcp: AtomicUsize::new(CLAIMED),
         cookie: AtomicU64::new(0),
@@ -124,28 +130,26 @@ pub fn insert(hcp: usize, attempt: &Attempt) {
         handle: AtomicPtr::new(ptr::null_mut()),
         next: ptr::null_mut(),
     }));
+
     let mut head = bucket.load(Ordering::Acquire);
     loop {
         // SAFETY: the node is not published yet, so no other thread can access it.
         unsafe { (*node).next = head };
         match bucket.compare_exchange_weak(head, node, Ordering::AcqRel, Ordering::Acquire) {
-            Ok(_) => break,
+            // SAFETY: nodes are never freed.
+            Ok(_) => return unsafe { &*node },
             Err(seen) => head = seen,
         }
     }
-    // SAFETY: nodes are never freed.
-    let node = unsafe { &*node };
-    node.fill(attempt);
-    node.hcp.store(hcp, Ordering::Release);
 }
 
 /// Returns the attempt for an action handle.
-pub fn get(hcp: usize) -> Option<Attempt> {
+pub(crate) fn get(hcp: usize) -> Option<Attempt> {
     nodes(bucket(hcp)).find(|node| node.hcp.load(Ordering::Acquire) == hcp)?.attempt()
 }
 
 /// Removes and returns the attempt for an action handle. Call it before the handle is freed.
-pub fn take(hcp: usize) -> Option<Attempt> {
+pub(crate) fn take(hcp: usize) -> Option<Attempt> {
     if hcp <= CLAIMED {
         return None;
     }
@@ -164,7 +168,7 @@ fn all() -> impl Iterator<Item = (&'static Node, Attempt)> {
 }
 
 /// Returns the running attempt for a request, ignoring attempts that only acknowledge a cancel.
-pub fn find_running(handle: &Handle, key: &RequestKey) -> Option<Attempt> {
+pub(crate) fn find_running(handle: &Handle, key: &RequestKey) -> Option<Attempt> {
     all().map(|(_, attempt)| attempt).find(|attempt| {
         attempt.key == *key
             && attempt.action != lustreapi_sys::abi::HSMA_CANCEL
@@ -174,7 +178,7 @@ pub fn find_running(handle: &Handle, key: &RequestKey) -> Option<Attempt> {
 
 /// Removes an attempt that a forked child completed. The child freed its copy of the handle, and the parent's
 /// copy is never freed.
-pub fn remove_ended_in_child(handle: &Handle, key: &RequestKey, cancel: bool) {
+pub(crate) fn remove_ended_in_child(handle: &Handle, key: &RequestKey, cancel: bool) {
     for (node, attempt) in all() {
         let acknowledges = attempt.action == lustreapi_sys::abi::HSMA_CANCEL;
         if attempt.key == *key && acknowledges == cancel && ptr::eq(attempt.handle, handle) {
@@ -184,6 +188,6 @@ pub fn remove_ended_in_child(handle: &Handle, key: &RequestKey, cancel: bool) {
 }
 
 /// Returns whether this copytool has any running attempt in this process.
-pub fn any(handle: &Handle) -> bool {
+pub(crate) fn any(handle: &Handle) -> bool {
     all().any(|(_, attempt)| ptr::eq(attempt.handle, handle))
 }

@@ -4,7 +4,7 @@
 use coordinatool_base::time::Mono;
 
 /// Returns the time since boot.
-pub fn now() -> Mono {
+pub(crate) fn now() -> Mono {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is a valid output buffer, and this clock has existed since Linux 2.6.39.
     unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &mut time) };
@@ -12,7 +12,7 @@ pub fn now() -> Mono {
     Mono(seconds.saturating_mul(1_000_000_000).saturating_add(u64::try_from(time.tv_nsec).unwrap_or(0)))
 }
 
-pub fn pid() -> i32 {
+pub(crate) fn pid() -> i32 {
     // SAFETY: getpid has no preconditions and cannot fail.
     unsafe { libc::getpid() }
 }

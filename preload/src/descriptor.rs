@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 
 /// A descriptor number (-1 if none) and the identity of the file that it was opened for.
 #[derive(Debug)]
-pub struct Descriptor {
+pub(crate) struct Descriptor {
     fd: AtomicI32,
     device: AtomicU64,
     inode: AtomicU64,
@@ -30,12 +30,12 @@ fn identity(fd: i32) -> Option<(u64, u64)> {
 
 impl Descriptor {
     /// Creates an empty descriptor.
-    pub const fn none() -> Self {
+    pub(crate) const fn none() -> Self {
         Self { fd: AtomicI32::new(-1), device: AtomicU64::new(0), inode: AtomicU64::new(0) }
     }
 
     /// Stores a newly opened descriptor. The previous one is not closed.
-    pub fn set(&self, fd: i32) {
+    pub(crate) fn set(&self, fd: i32) {
         self.fd.store(-1, Ordering::Release);
         let (device, inode) = identity(fd).unwrap_or_default();
         self.device.store(device, Ordering::Release);
@@ -44,7 +44,7 @@ impl Descriptor {
     }
 
     /// Stores the descriptor that a system call returned, or returns that call's error.
-    pub fn keep(&self, result: i32) -> io::Result<i32> {
+    pub(crate) fn keep(&self, result: i32) -> io::Result<i32> {
         if result < 0 {
             return Err(io::Error::last_os_error());
         }
@@ -53,37 +53,37 @@ impl Descriptor {
     }
 
     /// Returns the descriptor number, or -1 if there is none.
-    pub fn get(&self) -> i32 {
+    pub(crate) fn get(&self) -> i32 {
         self.fd.load(Ordering::Acquire)
     }
 
     /// Returns the device and inode recorded when the descriptor was opened.
-    pub fn opened_as(&self) -> (u64, u64) {
+    pub(crate) fn opened_as(&self) -> (u64, u64) {
         (self.device.load(Ordering::Acquire), self.inode.load(Ordering::Acquire))
     }
 
     /// Returns whether the number still refers to the file that was opened. It cannot distinguish eventfd,
     /// timerfd and epoll descriptors, because they all share one inode.
-    pub fn is_ours(&self) -> bool {
+    pub(crate) fn is_ours(&self) -> bool {
         let fd = self.get();
         fd >= 0 && identity(fd) == Some(self.opened_as())
     }
 
     /// Returns whether the kernel lists the descriptor as `anon_inode:[kind]`. For anonymous inodes, this is
     /// the best available substitute for [`Self::is_ours`].
-    pub fn is_anon_inode(&self, kind: &str) -> bool {
+    pub(crate) fn is_anon_inode(&self, kind: &str) -> bool {
         let link = std::fs::read_link(format!("/proc/self/fd/{}", self.get()));
         link.is_ok_and(|link| link.as_os_str() == format!("anon_inode:[{kind}]").as_str())
     }
 
     /// Clears the descriptor without closing it, because the number may have been reused.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.fd.store(-1, Ordering::Release);
     }
 
     /// Closes the descriptor at most once, and only if the number has not been reused. It may be called from
     /// a signal handler.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let ours = self.is_ours();
         let fd = self.fd.swap(-1, Ordering::AcqRel);
         if ours && fd >= 0 {

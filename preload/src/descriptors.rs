@@ -2,12 +2,13 @@
 //! closes them.
 
 use std::ffi::CStr;
+use std::fmt;
 use std::io;
 
 use crate::descriptor::Descriptor;
 
 #[derive(Debug)]
-pub struct Descriptors {
+pub(crate) struct Descriptors {
     /// The file system's root directory.
     pub mnt: Descriptor,
     /// `.lustre/fid`.
@@ -30,12 +31,21 @@ pub struct Descriptors {
 /// them without reading.
 const PIPE_BYTES: i32 = 1 << 20;
 
-/// A description of the failed operation, and its error.
-pub type Failure = (String, io::Error);
+/// A system call that has failed.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    operation: String,
+    pub source: io::Error,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.operation, self.source)
+    }
+}
 
 fn with_context(operation: &str) -> impl FnOnce(io::Error) -> Failure {
-    let operation = operation.to_owned();
-    move |error| (operation, error)
+    move |source| Failure { operation: operation.to_owned(), source }
 }
 
 fn check(result: i32) -> io::Result<()> {
@@ -44,7 +54,7 @@ fn check(result: i32) -> io::Result<()> {
 
 impl Descriptors {
     /// Opens all descriptors except the socket.
-    pub fn open(mnt: &CStr, nonblocking: bool) -> Result<Self, Failure> {
+    pub(crate) fn open(mnt: &CStr, nonblocking: bool) -> Result<Self, Failure> {
         let none = Descriptor::none;
         let all = Self {
             mnt: none(),
@@ -56,22 +66,26 @@ impl Descriptors {
             records_writer: none(),
             socket: none(),
         };
-        let opened = (|| {
-            all.open_root(mnt)?;
-            all.open_epoll(nonblocking)?;
-            all.open_timer()?;
-            all.open_wake()?;
-            all.open_pipe()?;
-            [&all.timer, &all.wake, &all.records_reader]
-                .into_iter()
-                .try_for_each(|descriptor| all.watch_for_input(descriptor))
-        })();
-        opened.inspect_err(|_| all.close())?;
+
+        all.open_all(mnt, nonblocking).inspect_err(|_| all.close())?;
         Ok(all)
     }
 
+    fn open_all(&self, mnt: &CStr, nonblocking: bool) -> Result<(), Failure> {
+        self.open_root(mnt)?;
+        self.open_epoll(nonblocking)?;
+        self.open_timer()?;
+        self.open_wake()?;
+        self.open_pipe()?;
+
+        for descriptor in [&self.timer, &self.wake, &self.records_reader] {
+            self.watch_for_input(descriptor)?;
+        }
+        Ok(())
+    }
+
     /// Closes all descriptors. It may be called repeatedly, and from a signal handler.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let Self { mnt, by_fid, epoll, timer, wake, records_reader, records_writer, socket } = self;
         for descriptor in [socket, timer, epoll, wake, records_writer, records_reader, mnt, by_fid] {
             descriptor.close();
@@ -147,24 +161,28 @@ impl Descriptors {
 
     /// Returns whether the epoll and wakeup descriptors are intact. A copytool that closes descriptors in
     /// bulk closes these too.
-    pub fn can_wait(&self) -> bool {
+    pub(crate) fn can_wait(&self) -> bool {
         self.watches(&self.wake)
     }
 
     /// Reopens the descriptors that the copytool has closed, except the socket. Returns whether the epoll
     /// descriptor is new, in which case the caller must add the socket to it again.
-    pub fn repair_descriptors(&self, mnt: &CStr, nonblocking: bool) -> Result<bool, Failure> {
+    pub(crate) fn repair_descriptors(&self, mnt: &CStr, nonblocking: bool) -> Result<bool, Failure> {
         if !self.mnt.is_ours() || !self.by_fid.is_ours() {
             self.mnt.close();
             self.by_fid.close();
             self.open_root(mnt)?;
         }
-        let new_pipe = !self.records_reader.is_ours() || !self.records_writer.is_ours();
-        if new_pipe {
+
+        let needs_new_pipe = !self.records_reader.is_ours() || !self.records_writer.is_ours();
+        if needs_new_pipe {
             self.records_reader.close();
             self.records_writer.close();
             self.open_pipe()?;
         }
+
+        // An epoll descriptor has no identity of its own. It is still ours if it watches one of our
+        // descriptors.
         let same_epoll = [&self.timer, &self.wake, &self.records_reader]
             .into_iter()
             .any(|descriptor| self.watches(descriptor));
@@ -176,6 +194,7 @@ impl Descriptors {
                 }
             }
         }
+
         self.repair_epoll_set(nonblocking, same_epoll).inspect_err(|_| {
             if !same_epoll {
                 // Close the partly configured epoll, so that the next attempt starts from scratch.
@@ -210,7 +229,7 @@ impl Descriptors {
 }
 
 /// Calls `epoll_ctl` to add, modify or remove a watched descriptor.
-pub fn watch(epoll: i32, operation: i32, fd: i32, events: i32) -> io::Result<()> {
+pub(crate) fn watch(epoll: i32, operation: i32, fd: i32, events: i32) -> io::Result<()> {
     let mut event = libc::epoll_event { events: events as u32, u64: 0 };
     // SAFETY: the event is valid for the call.
     check(unsafe { libc::epoll_ctl(epoll, operation, fd, &mut event) })

@@ -19,7 +19,7 @@ use crate::{attempts, clock, log};
 
 /// A task that may block. Recv runs it after releasing the lock.
 #[derive(Debug)]
-pub enum BlockingTask {
+pub(crate) enum BlockingTask {
     /// Check whether the request's file still exists.
     Probe(RequestKey),
     /// Report to the MDT that a request failed with this errno.
@@ -28,7 +28,7 @@ pub enum BlockingTask {
 
 /// The connection state, protected by the handle's lock.
 #[derive(Debug)]
-pub struct Engine {
+pub(crate) struct Engine {
     shim: Shim,
     servers: Servers,
     /// A name lookup is pending until a caller is allowed to block.
@@ -45,7 +45,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    pub fn new(shim: Shim, servers: Servers) -> Self {
+    pub(crate) fn new(shim: Shim, servers: Servers) -> Self {
         Self {
             shim,
             servers,
@@ -61,23 +61,23 @@ impl Engine {
     }
 
     /// Returns whether no server name can be resolved until the configuration is changed.
-    pub fn unresolvable(&self) -> bool {
+    pub(crate) fn unresolvable(&self) -> bool {
         self.servers.unresolvable()
     }
 
     /// Returns whether the handshake with a daemon has succeeded.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.shim.is_ready()
     }
 
     /// Fetches work from now on even while the copytool is not in recv.
-    pub fn set_eager(&mut self) {
+    pub(crate) fn set_eager(&mut self) {
         self.shim.set_eager();
     }
 
     /// Does all pending work that does not block. Name lookups can block, so they run only if `may_resolve`
     /// is set.
-    pub fn run(&mut self, handle: &'static Handle, may_resolve: bool) {
+    pub(crate) fn run(&mut self, handle: &'static Handle, may_resolve: bool) {
         if self.socket.as_ref().is_some_and(Connection::is_inherited) {
             self.disconnect(handle, "this process was forked and cannot reuse its parent's TLS session");
         }
@@ -89,7 +89,7 @@ impl Engine {
         for _ in 0..16 {
             let mut busy = self.read_records(handle);
             busy |= self.read_socket(handle);
-            self.feed(Event::Tick);
+            self.handle_event(Event::Tick);
             busy |= self.apply_effects(handle, may_resolve);
             self.flush(handle);
             if !busy {
@@ -100,7 +100,7 @@ impl Engine {
     }
 
     /// Reopens the descriptors that the copytool has closed.
-    pub fn repair_descriptors(&mut self, handle: &'static Handle) {
+    pub(crate) fn repair_descriptors(&mut self, handle: &'static Handle) {
         if handle.is_unregistered() {
             return;
         }
@@ -121,28 +121,28 @@ impl Engine {
     }
 
     /// Requests work from the daemon, because the copytool is waiting in recv.
-    pub fn want_work(&mut self, handle: &'static Handle, may_resolve: bool) {
-        self.feed(Event::WorkWanted);
+    pub(crate) fn want_work(&mut self, handle: &'static Handle, may_resolve: bool) {
+        self.handle_event(Event::WorkWanted);
         self.apply_effects(handle, may_resolve);
         self.flush(handle);
         self.prepare_to_wait(handle);
     }
 
     /// Removes and returns the pending blocking tasks. Pass the result of each probe to [`Self::probed`].
-    pub fn blocking_tasks(&mut self) -> Vec<BlockingTask> {
+    pub(crate) fn blocking_tasks(&mut self) -> Vec<BlockingTask> {
         std::mem::take(&mut self.blocking_tasks)
     }
 
     /// Feeds the result of a [`BlockingTask::Probe`] to the state machine.
-    pub fn probed(&mut self, handle: &'static Handle, key: RequestKey, gone: bool) {
-        self.feed(Event::Probed { key, gone });
+    pub(crate) fn probed(&mut self, handle: &'static Handle, key: RequestKey, gone: bool) {
+        self.handle_event(Event::Probed { key, gone });
         self.apply_effects(handle, false);
         self.flush(handle);
         self.prepare_to_wait(handle);
     }
 
     /// Returns the next action list and its length. The pointer is valid until the next call.
-    pub fn next_list(&mut self) -> Option<(*mut hsm_action_list, usize)> {
+    pub(crate) fn next_list(&mut self) -> Option<(*mut hsm_action_list, usize)> {
         let bytes = self.shim.take_list(clock::now())?;
         self.list.clear();
         self.list.resize(bytes.len().div_ceil(8), 0);
@@ -155,11 +155,11 @@ impl Engine {
     }
 
     /// Resets the wakeup eventfd. Call it before checking for work, so that no wakeup is lost.
-    pub fn clear_wake(&mut self, handle: &Handle) {
+    pub(crate) fn clear_wake(&mut self, handle: &Handle) {
         drain_counter(handle.fds().wake.get());
     }
 
-    fn feed(&mut self, event: Event<'_>) {
+    fn handle_event(&mut self, event: Event<'_>) {
         self.shim.handle(clock::now(), event, &mut self.effects);
     }
 
@@ -177,13 +177,13 @@ impl Engine {
             }
             any = true;
             match Record::decode(&bytes) {
-                Some(record) if n as usize == record::LEN => self.record(handle, &record),
+                Some(record) if n as usize == record::LEN => self.handle_record(handle, &record),
                 _ => log::line(Level::Error, "skipping invalid data in the library's internal pipe"),
             }
         }
     }
 
-    fn record(&mut self, handle: &'static Handle, record: &Record) {
+    fn handle_record(&mut self, handle: &'static Handle, record: &Record) {
         let Record { key, dfid, status, unheard, cancel, .. } = *record;
         if record.kind != Kind::Begun && record.pid != clock::pid() {
             attempts::remove_ended_in_child(handle, &key, cancel);
@@ -194,7 +194,7 @@ impl Engine {
             Kind::NoCopy => Event::Withheld(End { key, dfid, status, unheard, cancel }),
             Kind::Abandoned => Event::Abandoned { key },
         };
-        self.feed(event);
+        self.handle_event(event);
     }
 
     /// Completes a pending connection attempt, or reads up to 1 MiB from the daemon. Returns whether it made
@@ -215,7 +215,7 @@ impl Engine {
     /// Closes the connection and reports the failure to the state machine.
     fn disconnect(&mut self, handle: &'static Handle, reason: &str) {
         if let Some(conn) = self.close(handle) {
-            self.feed(Event::Disconnected { conn, reason });
+            self.handle_event(Event::Disconnected { conn, reason });
         }
     }
 
@@ -276,7 +276,7 @@ impl Engine {
 
     fn resolve_names(&mut self) {
         let servers = self.servers.resolve();
-        self.feed(Event::Resolved { servers });
+        self.handle_event(Event::Resolved { servers });
     }
 
     fn connect(&mut self, handle: &'static Handle, conn: u64, server: usize) {
@@ -294,7 +294,7 @@ impl Engine {
                 self.watching_writable = true;
                 self.socket = Some(socket);
             }
-            Err(reason) => self.feed(Event::Disconnected { conn, reason: &reason }),
+            Err(reason) => self.handle_event(Event::Disconnected { conn, reason: &reason }),
         }
     }
 
@@ -362,7 +362,7 @@ fn log_bytes(operation: &str, bytes: &[u8]) {
 }
 
 /// Returns whether the file with this FID no longer exists.
-pub fn is_gone(handle: &Handle, fid: &Fid) -> bool {
+pub(crate) fn is_gone(handle: &Handle, fid: &Fid) -> bool {
     let Ok(name) = std::ffi::CString::new(fid.file_name()) else { return false };
     // SAFETY: a zeroed `stat` is a valid output buffer.
     let mut stat: libc::stat = unsafe { std::mem::zeroed() };
@@ -373,7 +373,7 @@ pub fn is_gone(handle: &Handle, fid: &Fid) -> bool {
 }
 
 /// Reports a request as failed to the MDT although the copytool never began it.
-pub fn end_at_lustre(handle: &Handle, item: &ActionItem, errno: i32) {
+pub(crate) fn report_failure_to_mdt(handle: &Handle, item: &ActionItem, errno: i32) {
     let fid = lu_fid::from(item.fid);
     let copy = abi::hsm_copy {
         hc_errval: u16::try_from(errno).unwrap_or(libc::EIO as u16),
@@ -388,6 +388,7 @@ pub fn end_at_lustre(handle: &Handle, item: &ActionItem, errno: i32) {
         },
         ..abi::hsm_copy::default()
     };
+
     // SAFETY: the argument of this request is a struct hsm_copy.
     let rc = unsafe { libc::ioctl(handle.mnt_fd(), ioctl::HSM_COPY_END, &copy) };
     if rc < 0 {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{io, ptr};
 
+use coordinatool_base::error;
 use coordinatool_hsm_protocol::shim::{Level, Shim};
 use coordinatool_mover_link::{Config, Servers, net};
 use lustreapi_sys::abi::{LL_HSM_MAX_ARCHIVES_PER_AGENT, hsm_copytool_private};
@@ -35,7 +36,7 @@ const MAX_RECORD_WAITS: u32 = 600;
 /// The real liblustreapi reads only `head`. The other fields are private to this library.
 #[derive(Debug)]
 #[repr(C)]
-pub struct Handle {
+pub(crate) struct Handle {
     head: UnsafeCell<hsm_copytool_private>,
     unregistered: AtomicBool,
     /// State shared with forked children.
@@ -57,7 +58,7 @@ static LAST_REGISTERED: AtomicPtr<Handle> = AtomicPtr::new(ptr::null_mut());
 
 /// Guard for a call in progress. The last guard dropped after unregistering closes the descriptors.
 #[derive(Debug)]
-pub struct ActiveCall(&'static Handle);
+pub(crate) struct ActiveCall(&'static Handle);
 
 impl Drop for ActiveCall {
     fn drop(&mut self) {
@@ -84,7 +85,7 @@ impl Handle {
     /// # Safety
     ///
     /// `ct` must be null or come from a register function, either ours or liblustreapi's.
-    pub unsafe fn of(ct: *const hsm_copytool_private) -> Option<&'static Self> {
+    pub(crate) unsafe fn of(ct: *const hsm_copytool_private) -> Option<&'static Self> {
         // SAFETY: every kind of copytool handle starts with its magic number.
         let magic = unsafe { ct.cast::<u32>().as_ref() }?;
         if *magic != MAGIC {
@@ -95,23 +96,39 @@ impl Handle {
     }
 
     /// Returns the pointer that represents this handle in the C API.
-    pub fn as_ct(&'static self) -> *mut hsm_copytool_private {
+    pub(crate) fn as_ct(&'static self) -> *mut hsm_copytool_private {
         self.head.get()
     }
 
     /// Reads the configuration, opens the file system and briefly tries to connect to the daemon.
-    pub fn register(mnt: &CStr, archives: &[c_int], flags: c_int) -> Result<&'static Self, c_int> {
+    pub(crate) fn register(mnt: &CStr, archives: &[c_int], flags: c_int) -> Result<&'static Self, c_int> {
         let archive_ids = archive_ids(archives)?;
-        let (config, servers) = load_config().map_err(|message| {
-            log::line(Level::Error, &message);
+        let (config, servers) = load_config().map_err(|error| {
+            log::line(Level::Error, &error.to_string());
             -libc::EINVAL
         })?;
         let fsname = fsname(mnt)?;
+
         let nonblocking = flags & libc::O_NONBLOCK != 0;
-        let fds = Descriptors::open(mnt, nonblocking).map_err(|(operation, error)| {
-            log::line(Level::Error, &format!("{operation}: {error}"));
-            errno(&error)
+        let fds = Self::open_descriptors(mnt, nonblocking)?;
+        let engine = Engine::new(Shim::new(config.shim(fsname, archive_ids, nonblocking)), servers);
+        let handle = Self::allocate(mnt, fds, engine, nonblocking)?;
+
+        if let Err(error) = handle.first_connection() {
+            handle.unregister();
+            return Err(error);
+        }
+        handle.add_to_registered();
+        Ok(handle)
+    }
+
+    /// Opens the descriptors for a file system, unless this process already has a copytool for it.
+    fn open_descriptors(mnt: &CStr, nonblocking: bool) -> Result<Descriptors, c_int> {
+        let fds = Descriptors::open(mnt, nonblocking).map_err(|failure| {
+            log::line(Level::Error, &failure.to_string());
+            errno(&failure.source)
         })?;
+
         if Self::is_registered(fds.mnt.opened_as()) {
             fds.close();
             let mnt = mnt.to_string_lossy();
@@ -121,11 +138,22 @@ impl Handle {
             );
             return Err(-libc::EEXIST);
         }
+        Ok(fds)
+    }
+
+    /// Creates the handle and its shared memory. Neither is ever freed.
+    fn allocate(
+        mnt: &CStr,
+        fds: Descriptors,
+        engine: Engine,
+        nonblocking: bool,
+    ) -> Result<&'static Self, c_int> {
         let shared = Shared::new().map_err(|error| {
             fds.close();
             errno(&error)
         })?;
         shared.set_owner(clock::pid());
+
         let head = hsm_copytool_private {
             magic: MAGIC as c_int,
             mnt: CString::from(mnt).into_raw(),
@@ -134,9 +162,7 @@ impl Handle {
             open_by_fid_fd: fds.by_fid.get(),
             kuc: ptr::null_mut(),
         };
-        let shim = Shim::new(config.shim(fsname, archive_ids, nonblocking));
-        let engine = Engine::new(shim, servers);
-        let handle: &'static Self = Box::leak(Box::new(Self {
+        Ok(Box::leak(Box::new(Self {
             head: UnsafeCell::new(head),
             unregistered: AtomicBool::new(false),
             shared,
@@ -146,17 +172,7 @@ impl Handle {
             active_calls: AtomicUsize::new(0),
             nonblocking: AtomicBool::new(nonblocking),
             previous: AtomicPtr::new(ptr::null_mut()),
-        }));
-        match handle.first_connection() {
-            Ok(()) => {
-                handle.add_to_registered();
-                Ok(handle)
-            }
-            Err(error) => {
-                handle.unregister();
-                Err(error)
-            }
-        }
+        })))
     }
 
     /// Returns whether this process already has a copytool for the file system with this root (device and
@@ -187,7 +203,7 @@ impl Handle {
     }
 
     /// Returns a guard that the caller must hold for the duration of a C API call.
-    pub fn enter(&'static self) -> ActiveCall {
+    pub(crate) fn enter(&'static self) -> ActiveCall {
         self.active_calls.fetch_add(1, Ordering::SeqCst);
         ActiveCall(self)
     }
@@ -218,7 +234,7 @@ impl Handle {
     }
 
     /// Runs `action` on the engine, waiting for the lock if necessary.
-    pub fn with_engine<T>(&'static self, action: impl FnOnce(&mut Engine) -> T) -> T {
+    pub(crate) fn with_engine<T>(&'static self, action: impl FnOnce(&mut Engine) -> T) -> T {
         let guard = self.lock.lock();
         self.locked(guard, action)
     }
@@ -233,7 +249,7 @@ impl Handle {
     }
 
     /// Drives the connection if this process owns it and no other thread holds the lock.
-    pub fn pump(&'static self, may_resolve: bool) {
+    pub(crate) fn pump(&'static self, may_resolve: bool) {
         if self.is_unregistered() || self.shared.owner() != clock::pid() {
             return;
         }
@@ -243,13 +259,13 @@ impl Handle {
     }
 
     /// Waits for an epoll event, but no longer than `timeout`.
-    pub fn wait(&self, timeout: Duration) {
+    pub(crate) fn wait(&self, timeout: Duration) {
         let millis = c_int::try_from(timeout.as_millis()).unwrap_or(c_int::MAX).max(1);
         self.wait_millis(millis);
     }
 
     /// Waits for an epoll event.
-    pub fn wait_forever(&self) {
+    pub(crate) fn wait_forever(&self) {
         self.wait_millis(-1);
     }
 
@@ -267,7 +283,7 @@ impl Handle {
 
     /// Returns whether recv is non-blocking. It reads the descriptor's flag, because the copytool may change
     /// it.
-    pub fn nonblocking(&self) -> bool {
+    pub(crate) fn nonblocking(&self) -> bool {
         if self.fds.can_wait() {
             // SAFETY: F_GETFL takes no argument and changes nothing.
             let flags = unsafe { libc::fcntl(self.fds.epoll.get(), libc::F_GETFL) };
@@ -278,7 +294,7 @@ impl Handle {
 
     /// Reopens the descriptors that the copytool has closed. Returns whether the epoll descriptor is new. The
     /// caller must hold the lock.
-    pub fn repair_descriptors(&self) -> bool {
+    pub(crate) fn repair_descriptors(&self) -> bool {
         log::line(Level::Warn, "the copytool closed file descriptors of the mover library; reopening them");
         // SAFETY: `head` lives as long as the process, and its string is never freed.
         let mnt = unsafe { CStr::from_ptr((*self.head.get()).mnt) };
@@ -287,8 +303,8 @@ impl Handle {
                 self.update_head();
                 new
             }
-            Err((operation, error)) => {
-                log::line(Level::Error, &format!("{operation}: {error}"));
+            Err(failure) => {
+                log::line(Level::Error, &failure.to_string());
                 false
             }
         }
@@ -304,27 +320,27 @@ impl Handle {
         }
     }
 
-    pub fn is_unregistered(&self) -> bool {
+    pub(crate) fn is_unregistered(&self) -> bool {
         self.unregistered.load(Ordering::Acquire)
     }
 
-    pub fn fds(&self) -> &Descriptors {
+    pub(crate) fn fds(&self) -> &Descriptors {
         &self.fds
     }
 
     /// Returns the descriptor of the file system's root, or -1 after unregistering.
-    pub fn mnt_fd(&self) -> c_int {
+    pub(crate) fn mnt_fd(&self) -> c_int {
         self.fds.mnt.get()
     }
 
     /// Returns the descriptor of `.lustre/fid`, or -1 after unregistering.
-    pub fn by_fid_fd(&self) -> c_int {
+    pub(crate) fn by_fid_fd(&self) -> c_int {
         self.fds.by_fid.get()
     }
 
-    /// Opens a file to read its attributes. liblustreapi opens a released file in the same way, which does not wait
-    /// for a restore.
-    pub fn open_file(&self, fid: lustreapi_sys::Fid) -> Option<std::fs::File> {
+    /// Opens a file to read its attributes. liblustreapi opens a released file in the same way, which does
+    /// not wait for a restore.
+    pub(crate) fn open_file(&self, fid: lustreapi_sys::Fid) -> Option<std::fs::File> {
         let name = std::ffi::CString::new(fid.file_name()).ok()?;
         let flags = libc::O_RDONLY | libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC;
         // SAFETY: the name is NUL-terminated.
@@ -337,49 +353,48 @@ impl Handle {
     }
 
     /// Sends a record to the process that owns the connection to the daemon.
-    pub fn send_record(&'static self, record: &Record) {
+    pub(crate) fn send_record(&'static self, record: &Record) {
         let bytes = record.encode();
-        let mut waits = 0u32;
+        let mut waits = 0;
         loop {
+            let may_wait_again = waits < MAX_RECORD_WAITS;
+            waits += 1;
+
             // Never write to the descriptor if its number now refers to one of the copytool's files.
             if !self.fds.records_writer.is_ours() {
-                if self.is_unregistered() || self.shared.owner() != clock::pid() || waits >= MAX_RECORD_WAITS
-                {
+                if self.is_unregistered() || self.shared.owner() != clock::pid() || !may_wait_again {
                     return self
                         .log_dropped_record(record, "the copytool closed the library's internal pipe");
                 }
-                waits += 1;
                 self.repair_or_sleep();
                 continue;
             }
-            let pipe = self.fds.records_writer.get();
-            let mut poll = libc::pollfd { fd: pipe, events: libc::POLLOUT, revents: 0 };
-            // SAFETY: the pointer refers to one `pollfd`, and the count is 1.
-            let ready = unsafe { libc::poll(&mut poll, 1, 100) };
-            if ready > 0 {
-                // SAFETY: the pointer and length are those of `bytes`. The pipe write is atomic.
-                let n = unsafe { libc::write(pipe, bytes.as_ptr().cast(), bytes.len()) };
-                let error = io::Error::last_os_error();
-                if n >= 0 {
-                    return;
+
+            match write_when_ready(self.fds.records_writer.get(), &bytes) {
+                PipeWrite::Written => return,
+                PipeWrite::Failed(error) => return self.log_dropped_record(record, &error.to_string()),
+                PipeWrite::Interrupted => {}
+                PipeWrite::Full => {
+                    if let Some(reason) = self.reason_to_stop_waiting(may_wait_again) {
+                        return self.log_dropped_record(record, reason);
+                    }
                 }
-                if error.kind() != io::ErrorKind::Interrupted {
-                    return self.log_dropped_record(record, &error.to_string());
-                }
-            } else if self.is_unregistered() || !self.is_owner_alive() || self.shared.is_closed() {
-                return self
-                    .log_dropped_record(record, "the copytool's main process has exited or unregistered");
-            } else if waits >= MAX_RECORD_WAITS {
-                // Give up to avoid a deadlock with a parent that waits for this child without reading the
-                // pipe.
-                return self.log_dropped_record(
-                    record,
-                    "the copytool's main process is not reading the library's internal pipe",
-                );
             }
-            waits += 1;
-            // The pipe is full. In a single-threaded copytool, only this thread can drain it.
+
+            // In a single-threaded copytool, only this thread can drain a full pipe.
             self.pump(false);
+        }
+    }
+
+    /// Returns why nobody is going to drain the full record pipe, if that is so.
+    fn reason_to_stop_waiting(&self, may_wait_again: bool) -> Option<&'static str> {
+        if self.is_unregistered() || !self.is_owner_alive() || self.shared.is_closed() {
+            Some("the copytool's main process has exited or unregistered")
+        } else if !may_wait_again {
+            // Give up to avoid a deadlock with a parent that waits for this child without reading the pipe.
+            Some("the copytool's main process is not reading the library's internal pipe")
+        } else {
+            None
         }
     }
 
@@ -418,7 +433,7 @@ impl Handle {
     /// If the parent has exited, the child's lease is void regardless of its expiry time. The next process
     /// with the same mover id does not claim the child's request, so the daemon immediately dispatches it
     /// again. If the daemon grants no leases, the child continues, as with the C library.
-    pub fn lease_expired(&self) -> bool {
+    pub(crate) fn lease_expired(&self) -> bool {
         let now = clock::now();
         if self.shared.has_lease() && !self.is_owner_alive() {
             return true;
@@ -432,7 +447,7 @@ impl Handle {
 
     /// Waits up to `timeout` for a valid lease, and drives the connection meanwhile. Returns whether the
     /// lease is valid.
-    pub fn await_lease(&'static self, timeout: Duration) -> bool {
+    pub(crate) fn await_lease(&'static self, timeout: Duration) -> bool {
         let deadline = clock::now() + timeout;
         while self.lease_expired() {
             self.pump(true);
@@ -450,7 +465,7 @@ impl Handle {
     }
 
     /// Unregisters the copytool. It neither allocates nor blocks, so it may be called from a signal handler.
-    pub fn unregister(&'static self) {
+    pub(crate) fn unregister(&'static self) {
         if self.unregistered.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -484,7 +499,7 @@ impl Handle {
     }
 
     /// Wakes the threads that are blocked in recv.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         if !self.fds.wake.is_ours() {
             return;
         }
@@ -495,14 +510,41 @@ impl Handle {
     }
 }
 
+/// The result of one attempt to write to the record pipe.
+enum PipeWrite {
+    Written,
+    Full,
+    Interrupted,
+    Failed(io::Error),
+}
+
+/// Writes to a pipe if it has room within 100 ms.
+fn write_when_ready(pipe: c_int, bytes: &[u8]) -> PipeWrite {
+    let mut poll = libc::pollfd { fd: pipe, events: libc::POLLOUT, revents: 0 };
+    // SAFETY: the pointer refers to one `pollfd`, and the count is 1.
+    if unsafe { libc::poll(&mut poll, 1, 100) } <= 0 {
+        return PipeWrite::Full;
+    }
+
+    // SAFETY: the pointer and length are those of `bytes`. The pipe write is atomic.
+    if unsafe { libc::write(pipe, bytes.as_ptr().cast(), bytes.len()) } >= 0 {
+        return PipeWrite::Written;
+    }
+    match io::Error::last_os_error() {
+        error if error.kind() == io::ErrorKind::Interrupted => PipeWrite::Interrupted,
+        error => PipeWrite::Failed(error),
+    }
+}
+
 /// Loads the configuration and the TLS credentials, and applies the verbosity.
-fn load_config() -> Result<(Config, Servers), String> {
+fn load_config() -> error::Result<(Config, Servers)> {
     let env = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
     // Apply this variable first, so that it covers messages logged while loading.
     if let Some(verbosity) = env("COORDINATOOL_VERBOSE").and_then(|text| text.parse().ok()) {
         log::set_verbosity(verbosity);
     }
-    let config = Config::load(env, log::line).map_err(|problem| problem.to_string())?;
+
+    let config = Config::load(env, log::line)?;
     log::set_verbosity(config.verbosity);
     let servers = Servers::new(&config, log::line)?;
     Ok((config, servers))
@@ -522,18 +564,16 @@ fn archive_ids(archives: &[c_int]) -> Result<Vec<u32>, c_int> {
         );
         return Err(-libc::EINVAL);
     }
-    archives
-        .iter()
-        .map(|id| {
-            u32::try_from(*id).map_err(|_| {
-                log::line(
-                    Level::Error,
-                    &format!("cannot register the copytool: archive id {id} is negative"),
-                );
-                -libc::EINVAL
-            })
-        })
-        .collect()
+
+    let mut ids = Vec::with_capacity(archives.len());
+    for &id in archives {
+        let Ok(id) = u32::try_from(id) else {
+            log::line(Level::Error, &format!("cannot register the copytool: archive id {id} is negative"));
+            return Err(-libc::EINVAL);
+        };
+        ids.push(id);
+    }
+    Ok(ids)
 }
 
 /// Returns the name of the file system mounted at `mnt`, using liblustreapi.
@@ -545,6 +585,7 @@ fn fsname(mnt: &CStr) -> Result<String, c_int> {
         );
         return Err(-libc::EIO);
     };
+
     // File system names have at most 8 characters; the rest of the buffer is a safety margin.
     let mut name = [0u8; 256];
     // SAFETY: `mnt` is NUL-terminated, and the buffer is longer than any name.
@@ -557,6 +598,7 @@ fn fsname(mnt: &CStr) -> Result<String, c_int> {
         );
         return Err(rc);
     }
+
     let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
     Ok(String::from_utf8_lossy(name).into_owned())
 }

@@ -10,6 +10,8 @@
 //! connection. Begin, progress and end also drive it, so that lease renewals and completions do not have to
 //! wait for a single-threaded copytool to call recv again.
 
+#![warn(unreachable_pub)]
+
 mod archive_error;
 mod attempts;
 mod clock;
@@ -35,7 +37,7 @@ use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
 };
-use engine::BlockingTask;
+use engine::{BlockingTask, Engine};
 use handle::Handle;
 use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm_progress, lu_fid};
 use lustreapi_sys::ioctl;
@@ -87,6 +89,7 @@ pub unsafe extern "C" fn llapi_hsm_copytool_register(
             );
             return -libc::EIO;
         }
+
         let archives = match usize::try_from(archive_count) {
             // SAFETY: the caller guarantees `count` elements, and the pointer was checked for null above.
             Ok(count) if count > 0 => unsafe { std::slice::from_raw_parts(archives, count) },
@@ -94,6 +97,7 @@ pub unsafe extern "C" fn llapi_hsm_copytool_register(
         };
         // SAFETY: the caller passes a NUL-terminated string.
         let mnt = unsafe { CStr::from_ptr(mnt) };
+
         match Handle::register(mnt, archives, rfd_flags) {
             Ok(handle) => {
                 // SAFETY: the caller passes a writable pointer.
@@ -193,6 +197,7 @@ pub unsafe extern "C" fn llapi_hsm_copytool_recv(
         if halh.is_null() || msgsize.is_null() {
             return -libc::EINVAL;
         }
+
         match recv(handle) {
             Ok((list, len)) => {
                 // SAFETY: both pointers are non-null, and the caller guarantees that they are writable.
@@ -207,40 +212,25 @@ pub unsafe extern "C" fn llapi_hsm_copytool_recv(
     })
 }
 
-fn recv(handle: &'static Handle) -> Result<(*mut hsm_action_list, usize), c_int> {
+/// An action list and its length in bytes.
+type ActionList = (*mut hsm_action_list, usize);
+
+fn recv(handle: &'static Handle) -> Result<ActionList, c_int> {
     let _call = handle.enter();
     // The copytool may have daemonized since it registered, so the calling process takes over the connection.
     handle.shared.set_owner(clock::pid());
+
     loop {
         if handle.is_unregistered() {
             return Err(-libc::ESHUTDOWN);
         }
-        let (list, blocking_tasks) = handle.with_engine(|engine| {
-            engine.clear_wake(handle);
-            if handle.is_unregistered() {
-                // Pass the wakeup on, because every thread that is blocked in recv must see the shutdown.
-                handle.wake();
-                return (None, Vec::new());
-            }
-            engine.run(handle, true);
-            let list = engine.next_list();
-            if list.is_some() {
-                // Prefetch the next list for a polling copytool, and update the descriptor's readiness.
-                engine.run(handle, false);
-            } else {
-                engine.want_work(handle, true);
-            }
-            (list, engine.blocking_tasks())
-        });
+
+        // The blocking tasks run without the lock, because they can wait for an MDT.
+        let (list, blocking_tasks) = handle.with_engine(|engine| poll_for_list(handle, engine));
         for task in blocking_tasks {
-            match task {
-                BlockingTask::Probe(key) => {
-                    let gone = engine::is_gone(handle, &key.fid);
-                    handle.with_engine(|engine| engine.probed(handle, key, gone));
-                }
-                BlockingTask::End(item, errno) => engine::end_at_lustre(handle, &item, errno),
-            }
+            run_blocking_task(handle, task);
         }
+
         match list {
             Some(list) => return Ok(list),
             None if handle.is_unregistered() => return Err(-libc::ESHUTDOWN),
@@ -248,6 +238,36 @@ fn recv(handle: &'static Handle) -> Result<(*mut hsm_action_list, usize), c_int>
             // A signal only causes another iteration, like `read` with SA_RESTART.
             None => handle.wait_forever(),
         }
+    }
+}
+
+/// Drives the connection. Returns the next list if there is one, and the tasks that the caller must run.
+fn poll_for_list(handle: &'static Handle, engine: &mut Engine) -> (Option<ActionList>, Vec<BlockingTask>) {
+    engine.clear_wake(handle);
+    if handle.is_unregistered() {
+        // Pass the wakeup on, because every thread that is blocked in recv must see the shutdown.
+        handle.wake();
+        return (None, Vec::new());
+    }
+
+    engine.run(handle, true);
+    let list = engine.next_list();
+    if list.is_some() {
+        // Prefetch the next list for a polling copytool, and update the descriptor's readiness.
+        engine.run(handle, false);
+    } else {
+        engine.want_work(handle, true);
+    }
+    (list, engine.blocking_tasks())
+}
+
+fn run_blocking_task(handle: &'static Handle, task: BlockingTask) {
+    match task {
+        BlockingTask::Probe(key) => {
+            let gone = engine::is_gone(handle, &key.fid);
+            handle.with_engine(|engine| engine.probed(handle, key, gone));
+        }
+        BlockingTask::End(item, errno) => engine::report_failure_to_mdt(handle, &item, errno),
     }
 }
 
@@ -272,14 +292,16 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         if phcp.is_null() || ct.is_null() || hai.is_null() {
             return -libc::EINVAL;
         }
+
         // SAFETY: the caller's arguments are forwarded unchanged.
-        let call = || unsafe { real(phcp, ct, hai, restore_mdt_index, restore_open_flags, is_error) };
+        let call_real = || unsafe { real(phcp, ct, hai, restore_mdt_index, restore_open_flags, is_error) };
         // SAFETY: the caller passes a copytool handle.
-        let Some(handle) = (unsafe { Handle::of(ct) }) else { return call() };
+        let Some(handle) = (unsafe { Handle::of(ct) }) else { return call_real() };
         let _call = handle.enter();
         if handle.is_unregistered() {
-            return call();
+            return call_real();
         }
+
         // SAFETY: the caller passes an item, which always includes the fixed-size header.
         let hai = unsafe { hai.read_unaligned() };
         let attempt = Attempt {
@@ -292,12 +314,15 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         if let Err(rc) = admit(&attempt) {
             return rc;
         }
-        let removes = attempt.action == abi::HSMA_REMOVE;
-        if removes && !handle.shared.try_begin_remove(&attempt.key) {
+
+        // From here on, a cancel of this REMOVE is ignored: see `Withhold::RemoveIsRunning`.
+        let is_remove = attempt.action == abi::HSMA_REMOVE;
+        if is_remove && !handle.shared.try_begin_remove(&attempt.key) {
             return -libc::ECANCELED;
         }
-        let rc = call();
-        if removes && rc != 0 {
+
+        let rc = call_real();
+        if is_remove && rc != 0 {
             handle.shared.end_remove(&attempt.key);
         }
         if rc == 0 {
@@ -312,7 +337,8 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
     })
 }
 
-/// Checks whether an attempt may begin. The error is the negative errno for the copytool.
+/// Lets an attempt begin, or returns the negative errno for the copytool. A request that this mover cannot
+/// run any more goes back to the daemon.
 fn admit(attempt: &Attempt) -> Result<(), c_int> {
     let Attempt { key, handle, .. } = attempt;
     if attempt.action == abi::HSMA_CANCEL {
@@ -321,26 +347,33 @@ fn admit(attempt: &Attempt) -> Result<(), c_int> {
     if !handle.shared.may_begin(key) {
         return Err(-libc::ECANCELED);
     }
+
     if let Some(other) = attempts::find_running(handle, key) {
         log::line(Level::Warn, &format!("not starting {key} again: it is already running in this process"));
         if handle.shared.is_stopped(key, other.generation) {
             // The earlier attempt is stopping and will not complete the request, so return the request to the
             // daemon.
-            handle.shared.refuse(key);
-            handle.send_record(&record(attempt, Kind::Abandoned, 0));
+            abandon(attempt);
         }
         return Err(-libc::EALREADY);
     }
+
+    // Without a lease, the daemon may already have given the request to another mover.
     if !handle.await_lease(LEASE_WAIT_TIMEOUT) {
         log::line(
             Level::Warn,
             &format!("not starting {key}: the coordinator is unreachable and this mover's lease has expired"),
         );
-        handle.shared.refuse(key);
-        handle.send_record(&record(attempt, Kind::Abandoned, 0));
+        abandon(attempt);
         return Err(-libc::ECANCELED);
     }
     Ok(())
+}
+
+/// Blocks a request on this mover, and returns it to the daemon.
+fn abandon(attempt: &Attempt) {
+    attempt.handle.shared.refuse(&attempt.key);
+    attempt.handle.send_record(&record(attempt, Kind::Abandoned, 0));
 }
 
 fn record(attempt: &Attempt, kind: Kind, status: c_int) -> Record {
@@ -371,39 +404,47 @@ pub unsafe extern "C" fn llapi_hsm_action_progress(
     let Some(real) = real::progress() else { return -libc::EIO };
     catch_panic(-libc::EIO, || {
         // SAFETY: the caller's arguments are forwarded unchanged.
-        let call = || unsafe { real(hcp, he, total, hp_flags) };
+        let call_real = || unsafe { real(hcp, he, total, hp_flags) };
         let Some(attempt) = attempts::get(hcp as usize).filter(|attempt| !attempt.handle.is_unregistered())
         else {
-            return call();
+            return call_real();
         };
         if he.is_null() {
             return -libc::EINVAL;
         }
-        let Attempt { key, handle, .. } = attempt;
-        let _call = handle.enter();
-        handle.pump(false);
-        if attempt.action != abi::HSMA_CANCEL {
-            if handle.shared.is_stopped(&key, attempt.generation) {
-                return -libc::ECANCELED;
-            }
-            if !handle.await_lease(LEASE_WAIT_TIMEOUT) {
-                let text = format!(
-                    "stopping {key}: the coordinator is unreachable and this mover's lease has expired"
-                );
-                log::line(Level::Warn, &text);
-                handle.shared.refuse(&key);
-                return -libc::ECANCELED;
-            }
-            if handle.shared.is_stopped(&key, attempt.generation) {
-                return -libc::ECANCELED;
-            }
+
+        let _call = attempt.handle.enter();
+        attempt.handle.pump(false);
+        if attempt.action != abi::HSMA_CANCEL && !confirm_assignment(&attempt) {
+            return -libc::ECANCELED;
         }
+
         if attempt.action != abi::HSMA_RESTORE {
-            return call();
+            return call_real();
         }
         // SAFETY: `he` is not null, and the caller guarantees that it points to an extent.
         restore_progress(&attempt, unsafe { he.read_unaligned() }, hp_flags)
     })
+}
+
+/// Waits for a valid lease, and returns whether the attempt may continue. Without a lease it stops the
+/// attempt.
+fn confirm_assignment(attempt: &Attempt) -> bool {
+    let Attempt { key, handle, generation, .. } = *attempt;
+    if handle.shared.is_stopped(&key, generation) {
+        return false;
+    }
+
+    if !handle.await_lease(LEASE_WAIT_TIMEOUT) {
+        let text =
+            format!("stopping {key}: the coordinator is unreachable and this mover's lease has expired");
+        log::line(Level::Warn, &text);
+        handle.shared.refuse(&key);
+        return false;
+    }
+
+    // The reconnect that has renewed the lease may also have refused the request.
+    !handle.shared.is_stopped(&key, generation)
 }
 
 /// Reports the progress of a restore to its MDT. Returns 0 or a negative errno.
@@ -440,17 +481,19 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
     let Some(real) = real::end() else { return -libc::EIO };
     catch_panic(-libc::EIO, || {
         // SAFETY: the caller's first two arguments are forwarded unchanged.
-        let call = |flags, errval| unsafe { real(phcp, he, flags, errval) };
+        let call_real = |flags, errval| unsafe { real(phcp, he, flags, errval) };
         if phcp.is_null() || he.is_null() {
-            return call(hp_flags, errval);
+            return call_real(hp_flags, errval);
         }
+
         // SAFETY: the caller passes a pointer to an action handle.
         let hcp = unsafe { *phcp };
         // Remove the entry before the real end frees the handle, because another begin may immediately reuse
         // its address.
-        let Some(attempt) = attempts::take(hcp as usize) else { return call(hp_flags, errval) };
+        let Some(attempt) = attempts::take(hcp as usize) else { return call_real(hp_flags, errval) };
         let Attempt { key, handle, .. } = attempt;
         let _call = handle.enter();
+
         let is_cancel = attempt.action == abi::HSMA_CANCEL;
         // SAFETY: `hcp` comes from the real begin and has not been freed.
         let is_short = errval == 0 && !handle.is_unregistered() && unsafe { is_short_restore(&attempt, hcp) };
@@ -461,15 +504,17 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
             0 if is_short => libc::EBADMSG,
             errval => errval,
         };
-        let rc = if let Some(reason) = reason_to_withhold(&attempt, errval) {
+
+        let rc = if let Some(reason) = decide_withholding(&attempt, errval) {
             // SAFETY: `hcp` comes from the real begin, and no other thread uses it during end.
             unsafe { withhold(hcp) };
-            let rc = call(0, if errval == 0 { libc::ESTALE } else { errval });
+            let rc = call_real(0, if errval == 0 { libc::ESTALE } else { errval });
             report_withheld(&attempt, reason, errval, rc)
         } else {
-            let rc = call(hp_flags, archive_error::for_mdt(&attempt, errval));
+            let rc = call_real(hp_flags, archive_error::for_mdt(&attempt, errval));
             // SAFETY: `phcp` is valid, as above. The real end sets it to null when it frees the handle.
             if rc == -libc::EINVAL && unsafe { *phcp } == hcp && !hcp.is_null() {
+                // The handle is still alive, so the copytool can call end again.
                 attempts::insert(hcp as usize, &attempt);
                 return rc;
             }
@@ -478,6 +523,7 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
             handle.send_record(&Record { unheard, ..record(&attempt, Kind::Ended, status) });
             rc
         };
+
         if attempt.action == abi::HSMA_REMOVE {
             handle.shared.end_remove(&key);
         }
@@ -501,8 +547,9 @@ unsafe fn is_short_restore(attempt: &Attempt, hcp: *const Hcp) -> bool {
     let shortfall = unsafe { restore_size::shortfall(attempt.handle, fid, hcp) };
     let Some(Shortfall { released_bytes, restored_bytes }) = shortfall else { return false };
     let text = format!(
-        "restore of {fid} failed: the copy has {restored_bytes} bytes, but the file had {released_bytes} bytes at its release. \
-         The file stays released. To accept the incomplete copy, run `truncate -s {restored_bytes}` on the file"
+        "restore of {fid} failed: the copy has {restored_bytes} bytes, but the file had {released_bytes} \
+         bytes at its release. The file stays released. To accept the incomplete copy, run `truncate -s \
+         {restored_bytes}` on the file"
     );
     log::line(Level::Error, &text);
     true
@@ -516,24 +563,32 @@ enum Withhold {
     /// A cancel was acknowledged while its REMOVE is running. The MDT would keep the file marked as archived
     /// although its copy is being deleted, so only the REMOVE's own result may be reported.
     RemoveIsRunning,
-    /// A restore found no usable copy. The error would fail blocked readers, and another mover may find the copy.
+    /// A restore found no usable copy. The error would fail blocked readers, and another mover may find the
+    /// copy.
     NoCopy,
 }
 
-fn reason_to_withhold(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
+/// Decides whether a completion is kept from the MDT. It also blocks a cancelled request from beginning, and
+/// can wait for the lease.
+fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
     let Attempt { key, handle, action, .. } = *attempt;
     let errno = errval.saturating_abs();
     if handle.is_unregistered() {
         return None;
     }
+
     if action == abi::HSMA_CANCEL {
         // ENOSYS means that the copytool declines the cancel, and the request keeps running.
-        return (errno != libc::ENOSYS && !handle.shared.try_cancel(&key))
-            .then_some(Withhold::RemoveIsRunning);
+        if errno == libc::ENOSYS || handle.shared.try_cancel(&key) {
+            return None;
+        }
+        return Some(Withhold::RemoveIsRunning);
     }
-    if must_withhold(attempt, errval) {
+
+    if stop_if_not_assigned(attempt, errval) {
         return Some(Withhold::Stopped);
     }
+
     let no_copy = action == abi::HSMA_RESTORE
         && [libc::ENOENT, libc::EBADMSG].contains(&errno)
         // The C daemon, recognizable by granting no leases, would never complete the request on the MDT.
@@ -564,22 +619,25 @@ fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int
     0
 }
 
-/// Returns whether this completion must not be reported to the MDT.
+/// Waits for the lease, and returns whether the attempt is stopped, so that its completion must not reach the
+/// MDT.
 ///
 /// If the lease cannot be renewed in time, a success is still reported, because the work is done and the MDT
 /// accepts only one completion. A failure is withheld, because it would abort the attempt of the mover that
 /// now has the request.
-fn must_withhold(attempt: &Attempt, errval: c_int) -> bool {
+fn stop_if_not_assigned(attempt: &Attempt, errval: c_int) -> bool {
     let Attempt { key, handle, generation, .. } = *attempt;
     handle.pump(false);
     if handle.shared.is_stopped(&key, generation) {
         return true;
     }
+
     let timeout = if errval == 0 { SUCCESS_LEASE_WAIT_TIMEOUT } else { LEASE_WAIT_TIMEOUT };
     let lease_expired = !handle.await_lease(timeout);
     if handle.shared.is_stopped(&key, generation) {
         return true;
     }
+
     if lease_expired && errval != 0 {
         handle.shared.refuse(&key);
         return true;

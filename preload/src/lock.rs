@@ -8,11 +8,11 @@ use crate::clock;
 /// Stores the pid of the holder. A child that was forked while another thread held the lock sees its parent's
 /// pid. It has its own copy of the memory, so it takes the lock over.
 #[derive(Debug, Default)]
-pub struct PidLock(AtomicI32);
+pub(crate) struct PidLock(AtomicI32);
 
 impl PidLock {
     /// Acquires the lock unless a thread of this process holds it.
-    pub fn try_lock(&self) -> Option<Guard<'_>> {
+    pub(crate) fn try_lock(&self) -> Option<Guard<'_>> {
         let me = clock::pid();
         let mut holder = self.0.load(Ordering::Relaxed);
         loop {
@@ -27,7 +27,7 @@ impl PidLock {
     }
 
     /// Acquires the lock by spinning. Holders normally keep it only for a few non-blocking system calls.
-    pub fn lock(&self) -> Guard<'_> {
+    pub(crate) fn lock(&self) -> Guard<'_> {
         let mut tries = 0u32;
         loop {
             if let Some(guard) = self.try_lock() {
@@ -45,7 +45,7 @@ impl PidLock {
 
 /// Releases the lock when dropped.
 #[derive(Debug)]
-pub struct Guard<'a>(&'a PidLock);
+pub(crate) struct Guard<'a>(&'a PidLock);
 
 impl Drop for Guard<'_> {
     fn drop(&mut self) {

@@ -19,7 +19,7 @@ fn number(level: Level) -> u8 {
     }
 }
 
-pub fn set_verbosity(verbosity: Verbosity) {
+pub(crate) fn set_verbosity(verbosity: Verbosity) {
     let shown = match verbosity {
         Verbosity::Off => 0,
         Verbosity::Fatal => 1,
@@ -32,13 +32,13 @@ pub fn set_verbosity(verbosity: Verbosity) {
     MAX_LEVEL.store(shown, Ordering::Relaxed);
 }
 
-pub fn enabled(level: Level) -> bool {
+pub(crate) fn enabled(level: Level) -> bool {
     number(level) <= MAX_LEVEL.load(Ordering::Relaxed)
 }
 
 /// Logs one line. The line is dropped if standard error is full or has no reader, so that logging neither
 /// blocks the copytool nor kills it with SIGPIPE.
-pub fn line(level: Level, text: &str) {
+pub(crate) fn line(level: Level, text: &str) {
     if !enabled(level) {
         return;
     }

@@ -12,7 +12,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_RETRIES: u32 = 1200;
 
 /// The system allocator with retries.
-pub struct RetryingAllocator;
+pub(crate) struct RetryingAllocator;
 
 #[global_allocator]
 static ALLOCATOR: RetryingAllocator = RetryingAllocator;

@@ -8,27 +8,27 @@ use lustreapi_sys::abi::{
 };
 
 /// The target of a copytool handle.
-pub type Ct = hsm_copytool_private;
+pub(crate) type Ct = hsm_copytool_private;
 /// The target of an action handle.
-pub type Hcp = hsm_copyaction_private;
+pub(crate) type Hcp = hsm_copyaction_private;
 
 /// `llapi_hsm_copytool_unregister`.
-pub type Unregister = unsafe extern "C" fn(*mut *mut Ct) -> c_int;
+pub(crate) type Unregister = unsafe extern "C" fn(*mut *mut Ct) -> c_int;
 /// `llapi_hsm_copytool_get_fd`.
-pub type GetFd = unsafe extern "C" fn(*mut Ct) -> c_int;
+pub(crate) type GetFd = unsafe extern "C" fn(*mut Ct) -> c_int;
 /// `llapi_hsm_copytool_recv`.
-pub type Recv = unsafe extern "C" fn(*mut Ct, *mut *mut hsm_action_list, *mut c_int) -> c_int;
+pub(crate) type Recv = unsafe extern "C" fn(*mut Ct, *mut *mut hsm_action_list, *mut c_int) -> c_int;
 /// `llapi_hsm_action_begin`.
-pub type Begin =
+pub(crate) type Begin =
     unsafe extern "C" fn(*mut *mut Hcp, *const Ct, *const hsm_action_item, c_int, c_int, bool) -> c_int;
 /// `llapi_hsm_action_progress`.
-pub type Progress = unsafe extern "C" fn(*mut Hcp, *const hsm_extent, u64, c_int) -> c_int;
+pub(crate) type Progress = unsafe extern "C" fn(*mut Hcp, *const hsm_extent, u64, c_int) -> c_int;
 /// `llapi_hsm_action_end`.
-pub type End = unsafe extern "C" fn(*mut *mut Hcp, *const hsm_extent, c_int, c_int) -> c_int;
+pub(crate) type End = unsafe extern "C" fn(*mut *mut Hcp, *const hsm_extent, c_int, c_int) -> c_int;
 /// `llapi_hsm_action_get_fd`.
-pub type ActionFd = unsafe extern "C" fn(*const Hcp) -> c_int;
+pub(crate) type ActionFd = unsafe extern "C" fn(*const Hcp) -> c_int;
 /// `llapi_search_fsname`.
-pub type SearchFsname = unsafe extern "C" fn(*const c_char, *mut c_char) -> c_int;
+pub(crate) type SearchFsname = unsafe extern "C" fn(*const c_char, *mut c_char) -> c_int;
 
 /// A symbol from the next library in the search order, cached after the first lookup.
 struct Symbol {
@@ -46,7 +46,8 @@ impl Symbol {
         if !known.is_null() {
             return Some(known);
         }
-        // SAFETY: the name is a NUL-terminated string; dlsym may be called at any time outside of signal handlers.
+        // SAFETY: the name is a NUL-terminated string; dlsym may be called at any time outside of signal
+        // handlers.
         let found = unsafe { libc::dlsym(libc::RTLD_NEXT, self.name.as_ptr()) };
         if found.is_null() {
             return None;
@@ -59,7 +60,7 @@ impl Symbol {
 macro_rules! real {
     ($(#[$doc:meta] $function:ident: $type:ty = $symbol:literal;)+) => {$(
         #[$doc]
-        pub fn $function() -> Option<$type> {
+        pub(crate) fn $function() -> Option<$type> {
             static SYMBOL: Symbol = Symbol::new($symbol);
             // SAFETY: the symbol is liblustreapi's function of this name, whose prototype is unchanged since
             // Lustre 2.10.

@@ -5,15 +5,17 @@ use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
 /// Size of a record in bytes. It must not exceed `PIPE_BUF`, so that writes are atomic.
-pub const LEN: usize = 72;
+pub(crate) const LEN: usize = 72;
 const _: () = assert!(LEN <= libc::PIPE_BUF);
 
 /// The first bytes of every record. They include the layout version.
 const MAGIC: u32 = 0xC0DE_0001;
+const CANCEL_FLAG: u32 = 1;
+const UNHEARD_FLAG: u32 = 2;
 
 /// The event that a record reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// The real begin succeeded.
     Begun,
     /// The real end was called.
@@ -27,7 +29,7 @@ pub enum Kind {
 
 /// A report about one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Record {
+pub(crate) struct Record {
     pub kind: Kind,
     pub key: RequestKey,
     /// The data FID that the copytool received.
@@ -43,19 +45,22 @@ pub struct Record {
 }
 
 impl Record {
-    pub fn encode(&self) -> [u8; LEN] {
+    pub(crate) fn encode(&self) -> [u8; LEN] {
         let kind: u32 = match self.kind {
             Kind::Begun => 1,
             Kind::Ended => 2,
             Kind::Abandoned => 3,
             Kind::NoCopy => 4,
         };
+
+        // Both ends of the pipe are on one host, so the byte order is the native one.
         let mut out = [0; LEN];
         let mut at = 0;
         let mut put = |bytes: &[u8]| {
             out[at..at + bytes.len()].copy_from_slice(bytes);
             at += bytes.len();
         };
+
         put(&MAGIC.to_ne_bytes());
         put(&kind.to_ne_bytes());
         put(&self.key.cookie.to_ne_bytes());
@@ -66,36 +71,42 @@ impl Record {
         }
         put(&self.status.to_ne_bytes());
         put(&self.pid.to_ne_bytes());
-        put(&(u32::from(self.cancel) | u32::from(self.unheard) << 1).to_ne_bytes());
+        put(&self.flags().to_ne_bytes());
         out
     }
 
+    fn flags(&self) -> u32 {
+        let cancel = if self.cancel { CANCEL_FLAG } else { 0 };
+        let unheard = if self.unheard { UNHEARD_FLAG } else { 0 };
+        cancel | unheard
+    }
+
     /// Returns `None` if the bytes are not a valid record.
-    pub fn decode(bytes: &[u8; LEN]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8; LEN]) -> Option<Self> {
         let mut rest = &bytes[..];
-        let u32_next = |rest: &mut &[u8]| take(rest).map(u32::from_ne_bytes);
-        if u32_next(&mut rest)? != MAGIC {
+
+        if take_u32(&mut rest)? != MAGIC {
             return None;
         }
-        let kind = match u32_next(&mut rest)? {
+
+        let kind = match take_u32(&mut rest)? {
             1 => Kind::Begun,
             2 => Kind::Ended,
             3 => Kind::Abandoned,
             4 => Kind::NoCopy,
             _ => return None,
         };
+
         let cookie = take(&mut rest).map(u64::from_ne_bytes)?;
-        let fid_next = |rest: &mut &[u8]| {
-            let seq = take(rest).map(u64::from_ne_bytes)?;
-            Some(Fid::new(seq, u32_next(rest)?, u32_next(rest)?))
-        };
-        let fid = fid_next(&mut rest)?;
-        let dfid = fid_next(&mut rest)?;
+
+        let fid = take_fid(&mut rest)?;
+        let dfid = take_fid(&mut rest)?;
         let status = take(&mut rest).map(i32::from_ne_bytes)?;
         let pid = take(&mut rest).map(i32::from_ne_bytes)?;
-        let flags = take(&mut rest).map(u32::from_ne_bytes)?;
-        let cancel = flags & 1 != 0;
-        let unheard = flags & 2 != 0;
+
+        let flags = take_u32(&mut rest)?;
+        let cancel = flags & CANCEL_FLAG != 0;
+        let unheard = flags & UNHEARD_FLAG != 0;
         Some(Self { kind, key: RequestKey { cookie, fid }, dfid, status, unheard, cancel, pid })
     }
 }
@@ -104,6 +115,15 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (first, tail) = rest.split_first_chunk::<N>()?;
     *rest = tail;
     Some(*first)
+}
+
+fn take_u32(rest: &mut &[u8]) -> Option<u32> {
+    take(rest).map(u32::from_ne_bytes)
+}
+
+fn take_fid(rest: &mut &[u8]) -> Option<Fid> {
+    let seq = take(rest).map(u64::from_ne_bytes)?;
+    Some(Fid::new(seq, take_u32(rest)?, take_u32(rest)?))
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Detects a restore from a truncated copy before Lustre replaces the released file with it.
 //!
-//! Lustre accepts restored data of any size. The size that `stat` shows for a released file is no reference either: `truncate`
-//! changes it at the MDT before it triggers the restore (llite_lib.c `ll_setattr_raw`), and `lhsm import` accepts any size. The
-//! reference is the extended attribute `trusted.som`. A release stores the size there as STRICT (mdt_open.c `mdt_hsm_release`),
-//! and every later change of the size makes it LAZY (mdt_som.c `mdt_lsom_update`; the same in Lustre 2.12.9, 2.15.8 and 2.17).
-//! Without a STRICT size nothing is checked.
+//! Lustre accepts restored data of any size. The size that `stat` shows for a released file is no reference
+//! either: `truncate` changes it at the MDT before it triggers the restore (llite_lib.c `ll_setattr_raw`),
+//! and `lhsm import` accepts any size. The reference is the extended attribute `trusted.som`. A release
+//! stores the size there as STRICT (mdt_open.c `mdt_hsm_release`), and every later change of the size makes
+//! it LAZY (mdt_som.c `mdt_lsom_update`; the same in Lustre 2.12.9, 2.15.8 and 2.17). Without a STRICT size
+//! nothing is checked.
 //!
 //! A longer copy is accepted: a file in a read-write PCC grows while Lustre regards it as released.
 
@@ -19,7 +20,7 @@ use crate::real::{self, Hcp};
 
 /// The sizes of a restore that wrote too little.
 #[derive(Debug, Clone, Copy)]
-pub struct Shortfall {
+pub(crate) struct Shortfall {
     /// The size of the file at its release.
     pub released_bytes: u64,
     /// The size of the restored data.
@@ -32,7 +33,7 @@ pub struct Shortfall {
 /// # Safety
 ///
 /// `hcp` must be a live restore action from the real begin.
-pub unsafe fn shortfall(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Option<Shortfall> {
+pub(crate) unsafe fn shortfall(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Option<Shortfall> {
     let action_fd = real::action_fd()?;
     // SAFETY: the caller passes a live action.
     let fd = unsafe { action_fd(hcp) };

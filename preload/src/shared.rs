@@ -79,7 +79,7 @@ fn first_slot(key: &RequestKey) -> usize {
 /// The shared memory region. All zeros is its valid initial state.
 #[derive(Debug)]
 #[repr(C)]
-pub struct Shared {
+pub(crate) struct Shared {
     /// Pid of the owner, the process that holds the connection to the daemon.
     owner: AtomicI32,
     /// Nonzero once the owner has unregistered.
@@ -96,7 +96,7 @@ pub struct Shared {
 
 impl Shared {
     /// Maps a new shared region, which is never unmapped.
-    pub fn new() -> io::Result<&'static Self> {
+    pub(crate) fn new() -> io::Result<&'static Self> {
         // SAFETY: this is an anonymous mapping of nonzero size at an address that the kernel chooses.
         let address = unsafe {
             libc::mmap(
@@ -119,53 +119,53 @@ impl Shared {
     }
 
     /// Returns the pid of the process that holds the connection to the daemon.
-    pub fn owner(&self) -> i32 {
+    pub(crate) fn owner(&self) -> i32 {
         self.owner.load(Ordering::Acquire)
     }
 
-    pub fn set_owner(&self, pid: i32) {
+    pub(crate) fn set_owner(&self, pid: i32) {
         self.owner.store(pid, Ordering::Release);
     }
 
     /// Records that the owner has unregistered and no longer reads records.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.closed.store(1, Ordering::Release);
     }
 
     /// Returns whether the owner has unregistered.
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire) != 0
     }
 
     /// Returns when the owner last serviced the connection.
-    pub fn pumped_at(&self) -> Mono {
+    pub(crate) fn pumped_at(&self) -> Mono {
         Mono(self.pumped_at.load(Ordering::Acquire))
     }
 
     /// Records that the owner has serviced the connection, and publishes the lease expiry.
-    pub fn pumped(&self, now: Mono, lease: Option<Mono>) {
+    pub(crate) fn pumped(&self, now: Mono, lease: Option<Mono>) {
         self.lease_until.store(lease.map_or(0, |until| until.0.max(1)), Ordering::Release);
         self.pumped_at.store(now.0, Ordering::Release);
     }
 
     /// Returns whether the lease that the owner last published has expired.
-    pub fn lease_expired(&self, now: Mono) -> bool {
+    pub(crate) fn lease_expired(&self, now: Mono) -> bool {
         let until = self.lease_until.load(Ordering::Acquire);
         until != 0 && until <= now.0
     }
 
     /// Returns whether the daemon grants leases, as last published by the owner.
-    pub fn has_lease(&self) -> bool {
+    pub(crate) fn has_lease(&self) -> bool {
         self.lease_until.load(Ordering::Acquire) != 0
     }
 
     /// Returns the refusal counter. A new attempt stores it, so that only later refusals stop that attempt.
-    pub fn generation(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
     /// Stops all attempts at a request and blocks new ones.
-    pub fn refuse(&self, key: &RequestKey) {
+    pub(crate) fn refuse(&self, key: &RequestKey) {
         self.block(key, self.generation.fetch_add(1, Ordering::AcqRel) + 1);
     }
 
@@ -208,7 +208,7 @@ impl Shared {
     }
 
     /// Allows new attempts at a refused request.
-    pub fn revive(&self, key: &RequestKey) {
+    pub(crate) fn revive(&self, key: &RequestKey) {
         for slot in self.matching_slots(key).map(|(slot, ..)| slot) {
             slot.state.store(REVIVED, Ordering::Release);
         }
@@ -223,7 +223,7 @@ impl Shared {
     ///
     /// This method and [`Self::try_cancel`] both write before they read, so at least one of them fails in a
     /// race.
-    pub fn try_begin_remove(&self, key: &RequestKey) -> bool {
+    pub(crate) fn try_begin_remove(&self, key: &RequestKey) -> bool {
         self.running_removes(key).fetch_add(1, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         let may_begin = self.may_begin(key);
@@ -234,7 +234,7 @@ impl Shared {
     }
 
     /// Records that a REMOVE has finished.
-    pub fn end_remove(&self, key: &RequestKey) {
+    pub(crate) fn end_remove(&self, key: &RequestKey) {
         // A parent and its child can both end the same action, so the counter may be zero already.
         let _ =
             self.running_removes(key).fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
@@ -242,7 +242,7 @@ impl Shared {
 
     /// Blocks a request from beginning, so that its cancel can be acknowledged. Returns false if it is a
     /// REMOVE that has already begun.
-    pub fn try_cancel(&self, key: &RequestKey) -> bool {
+    pub(crate) fn try_cancel(&self, key: &RequestKey) -> bool {
         let is_removing = || self.running_removes(key).load(Ordering::SeqCst) > 0;
         if is_removing() {
             return false;
@@ -260,12 +260,12 @@ impl Shared {
     }
 
     /// Returns whether a new attempt at this request may begin.
-    pub fn may_begin(&self, key: &RequestKey) -> bool {
+    pub(crate) fn may_begin(&self, key: &RequestKey) -> bool {
         self.matching_slots(key).all(|(_, state, _)| state != REFUSED)
     }
 
     /// Returns whether an attempt that began in generation `began` must stop.
-    pub fn is_stopped(&self, key: &RequestKey, began: u64) -> bool {
+    pub(crate) fn is_stopped(&self, key: &RequestKey, began: u64) -> bool {
         self.matching_slots(key).any(|(_, _, generation)| generation > began)
     }
 

@@ -7,6 +7,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! exports the stable names.
 
+#![warn(unreachable_pub)]
+
 pub mod action;
 pub mod errno;
 pub mod failover;

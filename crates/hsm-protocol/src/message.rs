@@ -1,4 +1,5 @@
-//! The messages of the mover protocol, independent of their encoding. [`crate::wire`] encodes and decodes them.
+//! The messages of the mover protocol, independent of their encoding. [`crate::wire`] encodes and decodes
+//! them.
 
 use lustreapi_sys::Fid;
 
@@ -18,11 +19,11 @@ pub enum Message {
     /// `done`: the mover completed a request.
     Done(Done),
     /// `done` from our mover library: the copytool succeeded, but reporting the completion to the MDT failed.
-    /// The status is the MDT's error. It is also sent for a restore that seemed to have no copy, if the MDT no longer
-    /// had the request. A copytool reports that with the same ENOENT as a missing copy.
+    /// The status is the MDT's error. It is also sent for a restore that seemed to have no copy, if the MDT
+    /// no longer had the request. A copytool reports that with the same ENOENT as a missing copy.
     Unheard(Done),
-    /// `done` for a restore whose copytool found no usable copy. The mover library has not reported the error to the MDT, so
-    /// the request is still active there and blocked readers keep waiting.
+    /// `done` for a restore whose copytool found no usable copy. The mover library has not reported the error
+    /// to the MDT, so the request is still active there and blocked readers keep waiting.
     Withheld(Done),
     /// `done` from our mover library: the copytool cannot cancel the request and keeps running it.
     GoesOn,

@@ -28,12 +28,18 @@ enum Stage {
     Begun,
 }
 
+/// Whether the mover has passed a completion on to the MDT.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MdtReport {
+    Sent,
+    Withheld,
+}
+
 /// A completion that the daemon has not acknowledged.
 #[derive(Debug)]
-struct Unacked {
+struct PendingCompletion {
     end: End,
-    /// The completion was not reported to the MDT.
-    withheld: bool,
+    report: MdtReport,
     /// The item to claim in the next `ehlo`. `None` if the copytool is still running the request (this
     /// completion acknowledges a cancel) or the daemon never dispatched it.
     item: Option<ActionItem>,
@@ -43,7 +49,7 @@ struct Unacked {
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     requests: BTreeMap<RequestKey, HeldRequest>,
-    unacked: VecDeque<Unacked>,
+    unacked: VecDeque<PendingCompletion>,
     /// Number of entries at the front of `unacked` that were sent on the current connection.
     sent: usize,
     /// Incremented whenever the copytool reads a list, begins a request or completes one.
@@ -53,7 +59,7 @@ pub(super) struct InFlight {
 impl InFlight {
     /// Records an item from the daemon. Returns whether to pass it to the copytool, which is false for a
     /// duplicate.
-    pub(super) fn arrive(&mut self, item: &ActionItem) -> bool {
+    pub(super) fn receive(&mut self, item: &ActionItem) -> bool {
         // If the copytool read the request but never began it, assume that it dropped the request and accept
         // the new dispatch.
         let is_new = !self.holds(&item.key()) || self.dropped(&item.key()).is_some();
@@ -105,10 +111,10 @@ impl InFlight {
     }
 
     /// Queues a completion for sending to the daemon.
-    pub(super) fn ended(&mut self, end: End, withheld: bool) {
+    pub(super) fn queue_completion(&mut self, end: End, report: MdtReport) {
         self.activity_count += 1;
         let item = if end.cancel { None } else { self.requests.remove(&end.key).map(|request| request.item) };
-        self.unacked.push_back(Unacked { end, withheld, item });
+        self.unacked.push_back(PendingCompletion { end, report, item });
     }
 
     /// Removes a request without a completion and returns its item.
@@ -117,17 +123,17 @@ impl InFlight {
     }
 
     /// Discards the queued completions of a request that no longer belongs to this mover.
-    pub(super) fn forget_ends(&mut self, key: &RequestKey) {
+    pub(super) fn forget_completions(&mut self, key: &RequestKey) {
         self.sent -= self.unacked.iter().take(self.sent).filter(|unacked| unacked.end.key == *key).count();
         self.unacked.retain(|unacked| unacked.end.key != *key);
     }
 
-    /// Returns the next unsent completion and whether it was withheld from the MDT, and marks it as sent on
+    /// Returns the next unsent completion and whether the MDT has got it, and marks it as sent on
     /// this connection.
-    pub(super) fn next_unsent(&mut self) -> Option<(End, bool)> {
+    pub(super) fn next_unsent(&mut self) -> Option<(End, MdtReport)> {
         let unacked = self.unacked.get(self.sent)?;
         self.sent += 1;
-        Some((unacked.end, unacked.withheld))
+        Some((unacked.end, unacked.report))
     }
 
     /// Removes and returns the oldest sent completion, which the daemon has just acknowledged.
@@ -147,9 +153,9 @@ impl InFlight {
     /// Returns the requests to claim in the next `ehlo`: those the copytool holds, and those with an
     /// unacknowledged completion.
     pub(super) fn claims(&self) -> impl Iterator<Item = &ActionItem> {
-        let ended = self.unacked.iter().filter_map(|unacked| unacked.item.as_ref());
-        let ended = ended.filter(|item| !self.requests.contains_key(&item.key()));
-        self.requests.values().map(|request| &request.item).chain(ended)
+        let completed = self.unacked.iter().filter_map(|unacked| unacked.item.as_ref());
+        let completed = completed.filter(|item| !self.requests.contains_key(&item.key()));
+        self.requests.values().map(|request| &request.item).chain(completed)
     }
 
     /// Returns whether the copytool holds this request.

@@ -43,7 +43,9 @@ impl Lease {
 
     /// Returns the serial number of a new renewal if one is due.
     pub(super) fn renewal(&mut self, now: Mono) -> Option<u64> {
-        self.renew_at.filter(|at| *at <= now)?;
+        if self.renew_at? > now {
+            return None;
+        }
         self.serial += 1;
         self.pending.push_back((self.serial, now));
         self.renew_at = Some(now + self.renewal_interval());
@@ -74,7 +76,8 @@ impl Lease {
         self.silence_deadline().is_some_and(|at| at <= now)
     }
 
-    /// A third of the failover timeout can pass before a renewal is sent, which leaves two thirds for its reply.
+    /// A third of the failover timeout can pass before a renewal is sent, which leaves two thirds for its
+    /// reply.
     fn silence_deadline(&self) -> Option<Mono> {
         let (_, sent) = self.pending.front()?;
         Some(*sent + self.failover_timeout? / 3 * 2)

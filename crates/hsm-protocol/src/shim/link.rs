@@ -16,8 +16,8 @@ const MAX_ADDRESS_AGE: Duration = Duration::from_secs(30);
 
 /// Delay between two rounds if the servers are failover peers. It bounds the delay after a takeover.
 const FAILOVER_BACKOFF: Duration = Duration::from_millis(200);
-/// The initial timeout of an attempt if there are several servers and none has answered yet. One of them may be
-/// silent while another is active.
+/// The initial timeout of an attempt if there are several servers and none has answered yet. One of them may
+/// be silent while another is active.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A shortened timeout grows by its initial value after this many failed rounds, so that a mover eventually
 /// connects to a slow server.
@@ -106,8 +106,8 @@ impl Link {
         Effect::Connect { conn, server: self.current }
     }
 
-    /// Returns the timeout for connecting and for the handshake. It is shorter than `longest` if another server
-    /// may have taken over.
+    /// Returns the timeout for connecting and for the handshake. It is shorter than `longest` if another
+    /// server may have taken over.
     pub(super) fn timeout(&self, longest: Duration) -> Duration {
         let initial = match self.kind {
             ServerKind::Failover(timeout) => timeout,

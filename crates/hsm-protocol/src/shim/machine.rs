@@ -8,13 +8,13 @@ use lustreapi_sys::hal::{Item, ListBuilder};
 
 use super::config::ShimConfig;
 use super::epochs::{Epochs, StaleEpoch};
-use super::event::{Effect, Event, Level};
-use super::in_flight::InFlight;
+use super::event::{Effect, End, Event, Level};
+use super::in_flight::{InFlight, MdtReport};
 use super::lease::Lease;
 use super::link::{Link, State};
 use crate::action::{Action, ActionItem, RequestKey};
 use crate::errno::{self, EALREADY, EIO, ENOENT, EREMOTE};
-use crate::message::{Ehlo, Features};
+use crate::message::{Ehlo, EhloReply, Features};
 use crate::report::{MoverReport, UsedArchives};
 use crate::wire::client::{Failure, ReceivedList, ReplyError, ServerMessage};
 use crate::wire::{DecodeError, Decoder, Limits, client};
@@ -28,7 +28,7 @@ enum SessionError {
     Reply(ReplyError),
     #[error(transparent)]
     StaleEpoch(StaleEpoch),
-    #[error("{STANDBY}")]
+    #[error("this host is a standby")]
     Standby,
     #[error("the coordinator rejected this mover's handshake: {0}")]
     EhloRefused(Failure),
@@ -71,16 +71,14 @@ pub struct Shim {
     used_archives: Option<UsedArchives>,
 }
 
-/// The cause of a failed attempt that is normal with failover.
-const STANDBY: &str = "this host is a standby";
-
 /// Each server can fail with a different cause in every round.
 const MAX_LOGGED_FAILURES: usize = 8;
 
 /// How long to collect abandoned requests before reconnecting to return them.
 const GIVE_BACK_DELAY: Duration = Duration::from_millis(500);
 
-/// A lower limit for the failover timeout that a daemon announces, so that the mover always has time to connect.
+/// A lower limit for the failover timeout that a daemon announces, so that the mover always has time to
+/// connect.
 const MIN_FAILOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// If the copytool is idle for this many `begin_timeout` periods, it has dropped the requests that it has not
@@ -137,93 +135,107 @@ impl Shim {
                 }
             }
             Event::Received { conn, bytes } => self.received(now, conn, bytes, effects),
+
             Event::WorkWanted => self.work_wanted = true,
             Event::Begun { key } => self.in_flight.begun(&key),
             // The request was refused before this completion was processed, so the daemon does not expect it.
             Event::Ended(end) | Event::Withheld(end) if self.refused.contains(&end.key) => {}
             Event::Ended(end) => {
-                self.in_flight.ended(end, false);
+                self.in_flight.queue_completion(end, MdtReport::Sent);
                 if end.cancel && end.status != CANCEL_UNSUPPORTED {
                     self.cancel_acknowledged(end.key, effects);
                 }
             }
-            Event::Withheld(end) => self.in_flight.ended(end, true),
-            Event::Abandoned { key } => {
-                if self.in_flight.forget(&key).is_some() {
-                    self.refused.insert(key);
-                    // A future `ehlo` omits the request. If the current `ehlo` was already sent, only a
-                    // reconnect can return the request.
-                    if matches!(self.link.state, State::Handshake { .. } | State::Ready { .. }) {
-                        self.give_back_at = self.give_back_at.or(Some(now + GIVE_BACK_DELAY));
-                    }
-                }
-            }
+            Event::Withheld(end) => self.in_flight.queue_completion(end, MdtReport::Withheld),
+            Event::Abandoned { key } => self.abandoned(now, key),
             Event::Probed { key, gone } => {
                 if self.was_dropped(&key, gone) {
-                    self.end_dropped(&key, gone, effects);
+                    self.fail_dropped(&key, gone, effects);
                 }
             }
+
             // Check this only on a tick, which the caller sends after it has read the available replies.
             Event::Tick => {
-                if let Some(conn) = self.link.ready_conn().filter(|_| self.lease.daemon_is_silent(now)) {
-                    effects.push(Effect::Close { conn });
-                    self.drop_connection(now, "no reply within its failover timeout", effects);
+                if self.is_ready() && self.lease.daemon_is_silent(now) {
+                    self.close_connection(now, "no reply within its failover timeout", effects);
                 }
             }
         }
+
         self.advance(now, effects);
+    }
+
+    /// Returns an abandoned request to the daemon, which takes back the requests that an `ehlo` does not
+    /// claim.
+    fn abandoned(&mut self, now: Mono, key: RequestKey) {
+        if self.in_flight.forget(&key).is_none() {
+            return;
+        }
+        self.refused.insert(key);
+
+        // If this connection's `ehlo` was already sent, only a reconnect can return the request.
+        if matches!(self.link.state, State::Handshake { .. } | State::Ready { .. }) {
+            self.give_back_at = self.give_back_at.or(Some(now + GIVE_BACK_DELAY));
+        }
     }
 
     /// Runs after every event: handles timeouts, reconnects and sends pending messages.
     fn advance(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        let is_due = |at: Option<Mono>| at.is_some_and(|at| at <= now);
-        let close_reason = match self.link.state {
-            State::Connecting { deadline, .. } if deadline <= now => Some("connection attempt timed out"),
-            State::Handshake { deadline, .. } if deadline <= now => Some("no reply to the handshake (ehlo)"),
-            State::Ready { .. } if is_due(self.lease.reply_deadline()) => Some("no reply to a lease renewal"),
-            State::Ready { .. } if is_due(self.give_back_at) => {
-                Some("closed the connection to return abandoned requests")
-            }
-            _ => None,
-        };
-        if let Some((conn, reason)) = self.link.conn().zip(close_reason) {
-            effects.push(Effect::Close { conn });
-            self.drop_connection(now, reason, effects);
+        if let Some(reason) = self.reason_to_close(now) {
+            self.close_connection(now, reason, effects);
         }
         effects.extend(self.link.attempt(now, self.config.handshake_timeout));
+
         if let Some(conn) = self.link.ready_conn() {
-            let mut bytes = Vec::new();
-            while let Some((end, withheld)) = self.in_flight.next_unsent() {
-                let write = if withheld {
-                    client::write_withheld
-                } else if end.cancel && end.status == CANCEL_UNSUPPORTED {
-                    client::write_goes_on
-                } else if end.unheard && !end.cancel {
-                    client::write_unheard
-                } else {
-                    client::write_done
-                };
-                write(end.key.cookie, end.dfid, end.status, &mut bytes);
-            }
-            if let Some(serial) = self.lease.renewal(now) {
-                client::write_lease(serial, &mut bytes);
-            }
-            if (self.work_wanted || self.config.eager) && !self.recv_pending && self.lists.is_empty() {
-                let limit = |max: Option<u32>| max.map_or(-1, |max| i32::try_from(max).unwrap_or(i32::MAX));
-                let ShimConfig { max_archive, max_restore, max_remove, max_bytes, .. } = self.config;
-                let archive = limit(max_archive);
-                let restore = limit(max_restore);
-                let remove = limit(max_remove);
-                client::write_recv(archive, restore, remove, max_bytes, &mut bytes);
-                self.recv_pending = true;
-            }
-            if !bytes.is_empty() {
-                effects.push(Effect::Send { conn, bytes });
-            }
+            self.send_pending(now, conn, effects);
         }
+
         if !self.config.begin_timeout.is_zero() {
             let overdue = self.in_flight.overdue(now, self.config.begin_timeout);
             effects.extend(overdue.into_iter().map(|key| Effect::Probe { key }));
+        }
+    }
+
+    /// Returns why the connection must be closed now, if one of its deadlines has passed.
+    fn reason_to_close(&self, now: Mono) -> Option<&'static str> {
+        match self.link.state {
+            State::Connecting { deadline, .. } if deadline <= now => Some("connection attempt timed out"),
+            State::Handshake { deadline, .. } if deadline <= now => Some("no reply to the handshake (ehlo)"),
+            State::Ready { .. } if self.lease.reply_deadline().is_some_and(|at| at <= now) => {
+                Some("no reply to a lease renewal")
+            }
+            State::Ready { .. } if self.give_back_at.is_some_and(|at| at <= now) => {
+                Some("closed the connection to return abandoned requests")
+            }
+            _ => None,
+        }
+    }
+
+    /// Sends the new completions, a lease renewal and a request for work, as far as they are due.
+    fn send_pending(&mut self, now: Mono, conn: u64, effects: &mut Vec<Effect>) {
+        let mut bytes = Vec::new();
+        while let Some((end, report)) = self.in_flight.next_unsent() {
+            write_completion(&end, report, &mut bytes);
+        }
+        if let Some(serial) = self.lease.renewal(now) {
+            client::write_lease(serial, &mut bytes);
+        }
+
+        // Request the next list only when the copytool has read the previous ones.
+        if (self.work_wanted || self.config.eager) && !self.recv_pending && self.lists.is_empty() {
+            let ShimConfig { max_archive, max_restore, max_remove, max_bytes, .. } = self.config;
+            client::write_recv(
+                wire_limit(max_archive),
+                wire_limit(max_restore),
+                wire_limit(max_remove),
+                max_bytes,
+                &mut bytes,
+            );
+            self.recv_pending = true;
+        }
+
+        if !bytes.is_empty() {
+            effects.push(Effect::Send { conn, bytes });
         }
     }
 
@@ -233,8 +245,10 @@ impl Shim {
             return;
         }
         self.decoder = Decoder::new(Self::limits(&self.config));
+
+        // Claim the requests that this mover still has, so that the daemon does not give them to another
+        // mover.
         self.drop_expired_removes(now, effects);
-        let mut bytes = Vec::new();
         let claims: Vec<ActionItem> = self.in_flight.claims().cloned().collect();
         if !claims.is_empty() {
             log(
@@ -243,6 +257,7 @@ impl Shim {
                 format!("claiming {} requests from the previous connection", claims.len()),
             );
         }
+
         let ehlo = Ehlo {
             id: Some(self.config.client_id.clone()),
             fsname: Some(self.config.fsname.clone()),
@@ -255,15 +270,19 @@ impl Shim {
                 highest_epoch: self.epochs.highest(),
             },
         };
+        let mut bytes = Vec::new();
         client::write_ehlo(&ehlo, &mut bytes);
         effects.push(Effect::Send { conn, bytes });
+
+        // This `ehlo` has returned the abandoned requests by not claiming them.
         self.give_back_at = None;
         let deadline = now + self.link.timeout(self.config.handshake_timeout);
         self.link.state = State::Handshake { conn, sent: now, deadline };
     }
 
-    /// Gives up the removes that have not begun, if the lease from a failover daemon has expired. Another mover
-    /// may have received them since, and a daemon whose redis has lost that assignment would accept the claim.
+    /// Gives up the removes that have not begun, if the lease from a failover daemon has expired. Another
+    /// mover may have received them since, and a daemon whose redis has lost that assignment would accept the
+    /// claim.
     fn drop_expired_removes(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         if self.epochs.highest().is_none() || self.lease.until().is_none_or(|until| now < until) {
             return;
@@ -287,16 +306,22 @@ impl Shim {
                 Ok(Some(object)) => client::parse_reply(object).map_err(SessionError::Reply),
                 Err(error) => Err(SessionError::Decode(error)),
             };
-            if let Err(error) = message.and_then(|message| self.message(now, message, effects)) {
-                effects.push(Effect::Close { conn });
-                self.drop_connection(now, &error.to_string(), effects);
-                return;
+
+            match message.and_then(|message| self.handle_message(now, message, effects)) {
+                Ok(()) => {}
+                // This is normal with failover, so it is never a warning.
+                Err(standby @ SessionError::Standby) => {
+                    effects.push(Effect::Close { conn });
+                    log(effects, Level::Debug, connect_failure_text(&standby.to_string()));
+                    return self.reset_connection(now);
+                }
+                Err(error) => return self.close_connection(now, &error.to_string(), effects),
             }
         }
     }
 
     /// Handles one message from the daemon. The caller closes the connection on error.
-    fn message(
+    fn handle_message(
         &mut self,
         now: Mono,
         message: ServerMessage,
@@ -304,15 +329,7 @@ impl Shim {
     ) -> Result<(), SessionError> {
         match (self.link.state, message) {
             (State::Handshake { conn, sent, .. }, ServerMessage::Ehlo(Ok(reply))) => {
-                self.epochs.accept(reply.leadership).map_err(SessionError::StaleEpoch)?;
-                let failover_timeout = reply.leadership.map(|term| term.timeout.max(MIN_FAILOVER_TIMEOUT));
-                log(effects, Level::Info, "the coordinator accepted the handshake".to_owned());
-                self.logged_failures.clear();
-                self.link.ready(now, conn, failover_timeout);
-                self.lease.granted(sent, Duration::from_millis(reply.lease_ms), failover_timeout);
-                for key in reply.refused {
-                    self.refuse(&key, effects);
-                }
+                self.handshake_accepted(now, conn, sent, reply, effects)?;
             }
             (State::Handshake { .. }, ServerMessage::Ehlo(Err(failure)))
                 if failure.status == i64::from(EREMOTE) =>
@@ -327,20 +344,8 @@ impl Shim {
             ) => {
                 return Err(SessionError::EhloRefused(failure));
             }
-            (State::Ready { .. }, ServerMessage::Recv(Ok(list))) => {
-                if !self.recv_pending {
-                    // Accepting unsolicited lists would let the server exhaust this process's memory.
-                    return Err(SessionError::UnrequestedWork);
-                }
-                if *list.fsname != *self.config.fsname {
-                    return Err(SessionError::WrongFileSystem {
-                        received: list.fsname.to_string(),
-                        expected: self.config.fsname.clone(),
-                    });
-                }
-                self.recv_pending = false;
-                self.arrived(list, effects);
-            }
+
+            (State::Ready { .. }, ServerMessage::Recv(Ok(list))) => self.list_received(list, effects)?,
             (State::Ready { .. }, ServerMessage::Recv(Err(failure))) => {
                 return Err(SessionError::RecvRefused(failure));
             }
@@ -352,8 +357,51 @@ impl Shim {
                 return Err(SessionError::LeaseRefused(failure));
             }
             (State::Ready { .. }, ServerMessage::Report(used)) => self.used_archives = used,
+
             (_, message) => return Err(unexpected(&message)),
         }
+        Ok(())
+    }
+
+    /// Starts the session after the reply to an `ehlo` that was sent at `sent`.
+    fn handshake_accepted(
+        &mut self,
+        now: Mono,
+        conn: u64,
+        sent: Mono,
+        reply: EhloReply,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), SessionError> {
+        // A replaced daemon must neither grant a lease nor refuse a request.
+        self.epochs.accept(reply.leadership).map_err(SessionError::StaleEpoch)?;
+        log(effects, Level::Info, "the coordinator accepted the handshake".to_owned());
+        self.logged_failures.clear();
+
+        let failover_timeout = reply.leadership.map(|term| term.timeout.max(MIN_FAILOVER_TIMEOUT));
+        self.link.ready(now, conn, failover_timeout);
+        self.lease.granted(sent, Duration::from_millis(reply.lease_ms), failover_timeout);
+
+        for key in reply.refused {
+            self.refuse(&key, effects);
+        }
+        Ok(())
+    }
+
+    fn list_received(&mut self, list: ReceivedList, effects: &mut Vec<Effect>) -> Result<(), SessionError> {
+        if !self.recv_pending {
+            // Accepting unsolicited lists would let the server exhaust this process's memory.
+            return Err(SessionError::UnrequestedWork);
+        }
+        // The same FID names another file in another file system.
+        if *list.fsname != *self.config.fsname {
+            return Err(SessionError::WrongFileSystem {
+                received: list.fsname.to_string(),
+                expected: self.config.fsname.clone(),
+            });
+        }
+
+        self.recv_pending = false;
+        self.queue_list(list, effects);
         Ok(())
     }
 
@@ -375,13 +423,13 @@ impl Shim {
     }
 
     /// Queues a received list for the copytool, without the requests that the copytool already holds.
-    fn arrived(&mut self, mut work: ReceivedList, effects: &mut Vec<Effect>) {
+    fn queue_list(&mut self, mut work: ReceivedList, effects: &mut Vec<Effect>) {
         work.items.retain(|item| {
             if item.action == Action::Cancel {
                 return true;
             }
             let key = item.key();
-            let is_new = self.in_flight.arrive(item);
+            let is_new = self.in_flight.receive(item);
             if !is_new {
                 let text = format!("ignoring a duplicate request for {}: it is already running", item.fid);
                 log(effects, Level::Warn, text);
@@ -397,7 +445,7 @@ impl Shim {
     }
 
     fn refuse(&mut self, key: &RequestKey, effects: &mut Vec<Effect>) {
-        self.in_flight.forget_ends(key);
+        self.in_flight.forget_completions(key);
         if self.in_flight.forget(key).is_some() {
             log(effects, Level::Warn, format!("{key} is no longer assigned to this mover; stopping it"));
             self.refused.insert(*key);
@@ -427,32 +475,46 @@ impl Shim {
     }
 
     /// Fails a request that the copytool has dropped, because nothing else would complete it.
-    fn end_dropped(&mut self, key: &RequestKey, gone: bool, effects: &mut Vec<Effect>) {
+    fn fail_dropped(&mut self, key: &RequestKey, gone: bool, effects: &mut Vec<Effect>) {
         let Some(item) = self.in_flight.dropped(key) else { return };
         let item = Box::new(item.clone());
         let status = if gone && item.action != Action::Remove { ENOENT } else { EIO };
         // A failed ARCHIVE can mark a file dirty that another request has archived in the meantime. EALREADY
         // avoids that.
         let errno = if status == EIO && item.action == Action::Archive { EALREADY } else { status };
+
         let why = if status == ENOENT { "its file no longer exists" } else { "the copytool is idle" };
         log(
             effects,
             Level::Warn,
             format!("failing request {key}: the copytool received it but never began it, and {why}"),
         );
-        let end = super::End { key: *key, dfid: item.dfid, status, unheard: false, cancel: false };
-        self.in_flight.ended(end, false);
+
+        let end = End { key: *key, dfid: item.dfid, status, unheard: false, cancel: false };
+        self.in_flight.queue_completion(end, MdtReport::Sent);
         self.refused.insert(*key);
         effects.push(Effect::Refused { key: *key });
         effects.push(Effect::EndAtLustre { item, errno });
     }
 
+    fn close_connection(&mut self, now: Mono, reason: &str, effects: &mut Vec<Effect>) {
+        if let Some(conn) = self.link.conn() {
+            effects.push(Effect::Close { conn });
+            self.drop_connection(now, reason, effects);
+        }
+    }
+
+    /// Logs the end of a connection that is already closed, and prepares for the next one.
     fn drop_connection(&mut self, now: Mono, reason: &str, effects: &mut Vec<Effect>) {
         if self.link.ready_conn().is_some() {
             log(effects, Level::Warn, format!("disconnected from the coordinator: {reason}; reconnecting"));
         } else {
             self.log_connect_failure(reason, effects);
         }
+        self.reset_connection(now);
+    }
+
+    fn reset_connection(&mut self, now: Mono) {
         self.link.failed(now);
         self.in_flight.disconnected();
         self.lease.disconnected();
@@ -460,10 +522,10 @@ impl Shim {
     }
 
     fn log_connect_failure(&mut self, reason: &str, effects: &mut Vec<Effect>) {
-        let is_news = reason != STANDBY && !self.logged_failures.iter().any(|logged| logged == reason);
-        let level = if is_news { Level::Warn } else { Level::Debug };
-        log(effects, level, format!("cannot connect to the coordinator: {reason}; retrying"));
-        if is_news {
+        let is_new = !self.logged_failures.iter().any(|logged| logged == reason);
+        let level = if is_new { Level::Warn } else { Level::Debug };
+        log(effects, level, connect_failure_text(reason));
+        if is_new {
             self.logged_failures.truncate(MAX_LOGGED_FAILURES - 1);
             self.logged_failures.push_front(reason.to_owned());
         }
@@ -541,7 +603,9 @@ impl Shim {
 
     /// Returns the effect that sends a report, if the daemon accepts one now. The C daemon never does.
     pub fn report(&self, report: &MoverReport) -> Option<Effect> {
-        let conn = self.link.ready_conn().filter(|_| self.lease.until().is_some())?;
+        let conn = self.link.ready_conn()?;
+        // A daemon that grants no lease may be the C daemon, which would close the connection.
+        self.lease.until()?;
         let mut bytes = Vec::new();
         client::write_report(report, &mut bytes);
         Some(Effect::Send { conn, bytes })
@@ -588,6 +652,28 @@ impl Shim {
     pub fn unacknowledged(&self) -> usize {
         self.in_flight.unacknowledged()
     }
+}
+
+fn write_completion(end: &End, report: MdtReport, out: &mut Vec<u8>) {
+    let write = if report == MdtReport::Withheld {
+        client::write_withheld
+    } else if end.cancel && end.status == CANCEL_UNSUPPORTED {
+        client::write_goes_on
+    } else if end.unheard && !end.cancel {
+        client::write_unheard
+    } else {
+        client::write_done
+    };
+    write(end.key.cookie, end.dfid, end.status, out);
+}
+
+/// Converts a limit to its form in `recv`, where -1 means unlimited.
+fn wire_limit(max: Option<u32>) -> i32 {
+    max.map_or(-1, |max| i32::try_from(max).unwrap_or(i32::MAX))
+}
+
+fn connect_failure_text(reason: &str) -> String {
+    format!("cannot connect to the coordinator: {reason}; retrying")
 }
 
 fn log(effects: &mut Vec<Effect>, level: Level, text: String) {

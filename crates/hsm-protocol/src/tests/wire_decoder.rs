@@ -148,7 +148,8 @@ fn object() -> impl Strategy<Value = String> {
 /// Generates valid and invalid JSON fragments that together span several 64-byte blocks.
 fn pieces() -> impl Strategy<Value = String> {
     let piece = prop_oneof![
-        8 => Just("{\"hai_cookie\": 123456, \"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 1}, \"hai_gid\": "),
+        8 => Just("{\"hai_cookie\": 123456, \"hai_fid\": {\"f_seq\": 8589935617, \"f_oid\": 1}, \
+                   \"hai_gid\": "),
         8 => Just("\"a text with {brackets] in it\", "),
         8 => prop::sample::select(vec!["{", "}", "[", "]", "\"", "{\"", "}}", "1", ", ", ": ", " "]),
         1 => prop::sample::select(vec!["\\", "\\\"", "true", "x", "/", "\n", "\u{e9}", "\u{0}", "{ ", "{,"]),

@@ -29,19 +29,26 @@ pub fn write_ehlo(ehlo: &Ehlo, out: &mut Vec<u8>) {
         push_array(object.key("archive_ids"), &ehlo.archive_ids, |id, out| push_int(out, i64::from(*id)));
     }
     object.string_or_nothing("id", ehlo.id.as_deref().unwrap_or_default().as_bytes());
+
     if ehlo.features != Features::default() {
-        let mut ours = ObjectWriter::new(object.key("coordinatool"), true);
-        ours.int("version", EXTENSION_VERSION);
-        let Features { binary_data, lease, other_hosts, highest_epoch } = ehlo.features;
-        for (name, set) in [("binary_data", binary_data), ("lease", lease), ("other_hosts", other_hosts)] {
-            if set {
-                ours.key(name).extend_from_slice(b"true");
-            }
+        write_features(&ehlo.features, object.key("coordinatool"));
+    }
+    object.end();
+}
+
+/// Appends the object that announces our protocol extensions.
+fn write_features(features: &Features, out: &mut Vec<u8>) {
+    let Features { binary_data, lease, other_hosts, highest_epoch } = *features;
+    let mut object = ObjectWriter::new(out, true);
+    object.int("version", EXTENSION_VERSION);
+
+    for (name, is_set) in [("binary_data", binary_data), ("lease", lease), ("other_hosts", other_hosts)] {
+        if is_set {
+            object.key(name).extend_from_slice(b"true");
         }
-        if let Some(epoch) = highest_epoch {
-            ours.wide("epoch", epoch.0);
-        }
-        ours.end();
+    }
+    if let Some(epoch) = highest_epoch {
+        object.wide("epoch", epoch.0);
     }
     object.end();
 }
@@ -254,6 +261,10 @@ struct Fields {
     used_archives: Option<UsedArchives>,
 }
 
+fn unless_failed<T>(failure: Option<Failure>, value: T) -> Result<T, Failure> {
+    failure.map_or(Ok(value), Err)
+}
+
 fn int(number: Number) -> i64 {
     number.signed().unwrap_or(0)
 }
@@ -283,25 +294,25 @@ impl<'de> Member<'de> for Fields {
 
 impl Fields {
     fn message(self) -> Result<ServerMessage, ReplyError> {
-        let failure = (self.status != 0)
-            .then(|| Failure { status: self.status, error: self.error.unwrap_or_default().into() });
-        fn result<T>(failure: Option<Failure>, value: T) -> Result<T, Failure> {
-            failure.map_or(Ok(value), Err)
-        }
+        let failure = match self.status {
+            0 => None,
+            status => Some(Failure { status, error: self.error.unwrap_or_default().into() }),
+        };
+
         let command = self.command.unwrap_or_default();
         Ok(match &*command {
-            "ehlo" => ServerMessage::Ehlo(result(failure, self.extensions)),
+            "ehlo" => ServerMessage::Ehlo(unless_failed(failure, self.extensions)),
             "recv" => ServerMessage::Recv(match failure {
                 Some(failure) => Err(failure),
                 None => Ok(self.list.ok_or(ReplyError::NoList("hsm_action_list"))?.list()?),
             }),
-            "done" => ServerMessage::Done(result(failure, ())),
+            "done" => ServerMessage::Done(unless_failed(failure, ())),
             "queue" => ServerMessage::Queue { enqueued: self.enqueued, skipped: self.skipped, failure },
-            "lock" => ServerMessage::Lock(result(failure, ())),
-            "status" => ServerMessage::Status(result(failure, ())),
+            "lock" => ServerMessage::Lock(unless_failed(failure, ())),
+            "status" => ServerMessage::Status(unless_failed(failure, ())),
             "lease" => {
                 let lease = LeaseReply { serial: self.serial, lease_ms: self.lease_ms };
-                ServerMessage::Lease(result(failure, lease))
+                ServerMessage::Lease(unless_failed(failure, lease))
             }
             "report" => ServerMessage::Report(self.used_archives),
             unknown => return Err(ReplyError::UnknownCommand(unknown.chars().take(64).collect())),
@@ -320,6 +331,26 @@ struct ListFields {
     items: Option<Result<Vec<ActionItem>, ReplyError>>,
 }
 
+/// Parses the next value as a list of items. Returns `None` if it is not an array.
+fn next_items<'de, A: MapAccess<'de>>(
+    map: &mut A,
+) -> Result<Option<Result<Vec<ActionItem>, ReplyError>>, A::Error> {
+    let mut items = Vec::new();
+    let mut first_error = None;
+    let take = |item| match item {
+        Ok(item) => items.push(item),
+        Err(error) if first_error.is_none() => {
+            first_error = Some(ReplyError::Item { index: items.len(), error })
+        }
+        Err(_) => {}
+    };
+
+    if !next(map, Each(ItemSeed(Accept::Anything), take))? {
+        return Ok(None);
+    }
+    Ok(Some(first_error.map_or(Ok(items), Err)))
+}
+
 impl<'de> Member<'de> for ListFields {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
@@ -327,17 +358,7 @@ impl<'de> Member<'de> for ListFields {
             "hal_archive_id" => self.archive_id = next(map, Integer)?.narrow().unwrap_or(0),
             "hal_flags" => self.flags = next(map, Integer)?.wide().unwrap_or(0),
             "hal_fsname" => self.fsname = next(map, Text)?,
-            "list" => {
-                let mut good = Vec::new();
-                let mut bad = None;
-                let take = |item| match item {
-                    Ok(item) => good.push(item),
-                    Err(error) if bad.is_none() => bad = Some(ReplyError::Item { index: good.len(), error }),
-                    Err(_) => {}
-                };
-                let is_list = next(map, Each(ItemSeed(Accept::Anything), take))?;
-                self.items = is_list.then(|| bad.map_or(Ok(good), Err));
-            }
+            "list" => self.items = next_items(map)?,
             _ => skip(map)?,
         }
         Ok(())

@@ -104,6 +104,13 @@ enum State {
     Escape,
 }
 
+/// How far a step of the scanner has got.
+enum Scanned {
+    /// The top-level object ends just before this offset.
+    ObjectEnd(usize),
+    UpTo(usize),
+}
+
 /// Maximum nesting depth of the messages that the fast path parses.
 const FAST_PATH_DEPTH: usize = 2;
 
@@ -213,89 +220,110 @@ impl Decoder {
 
     /// Finds the end of the current object.
     fn scan(&mut self) -> Result<Option<usize>, DecodeError> {
-        let mut i = self.scanned;
+        let mut offset = self.scanned;
         // A block that the block scanner cannot handle is scanned byte by byte, and block scanning resumes at
         // this offset.
-        let mut blocks_from = i;
-        while i < self.buffer.len() {
-            // Never scan beyond the size limit, so that the reported error does not depend on how the stream
-            // was split.
-            let stop = match self.state {
-                State::Between => self.buffer.len(),
-                _ => self.buffer.len().min(self.consumed.saturating_add(self.limits.message_bytes)),
-            };
-            if i >= stop {
-                let limit = self.limits.message_bytes;
-                return Err(DecodeError::TooLong { limit, at: self.position(stop) });
+        let mut blocks_from = offset;
+
+        while offset < self.buffer.len() {
+            let stop = self.scan_limit();
+            if offset >= stop {
+                return Err(DecodeError::TooLong {
+                    limit: self.limits.message_bytes,
+                    at: self.position(stop),
+                });
             }
-            if i >= blocks_from && matches!(self.state, State::Value | State::Text) {
-                let (at, end) = self.scan_blocks(i, stop)?;
-                if end {
-                    self.scanned = at;
-                    self.state = State::Between;
-                    return Ok(Some(at));
-                }
-                blocks_from = at + BLOCK;
-                if at > i {
-                    i = at;
+
+            if offset >= blocks_from && matches!(self.state, State::Value | State::Text) {
+                let reached = match self.scan_blocks(offset, stop)? {
+                    Scanned::ObjectEnd(end) => return Ok(Some(self.end_object(end))),
+                    Scanned::UpTo(reached) => reached,
+                };
+                blocks_from = reached + BLOCK;
+                if reached > offset {
+                    offset = reached;
                     continue;
                 }
             }
-            let rest = &self.buffer[i..stop];
-            match self.state {
-                State::Between => {
-                    let Some(skip) = rest.iter().position(|b| class(*b) != Class::Whitespace) else {
-                        i = self.buffer.len();
-                        self.consumed = i;
-                        break;
-                    };
-                    i += skip;
-                    self.consumed = i;
-                    if rest[skip] != b'{' {
-                        return Err(DecodeError::NotAnObject {
-                            found: Found(rest[skip]),
-                            at: self.position(i),
-                        });
-                    }
-                    self.state = State::Value;
-                }
-                State::Text => match memchr::memchr2(b'"', b'\\', rest) {
-                    Some(at) => {
-                        self.state = if rest[at] == b'"' { State::Value } else { State::Escape };
-                        i += at + 1;
-                    }
-                    None => i = stop,
-                },
-                State::Escape => {
-                    self.state = State::Text;
-                    i += 1;
-                }
-                State::Value => {
-                    let Some(skip) =
-                        rest.iter().position(|b| class(*b) != Class::Plain || self.after_open_brace)
-                    else {
-                        i = stop;
-                        continue;
-                    };
-                    i += skip;
-                    if self.scan_structural_byte(rest[skip], i)? {
-                        self.scanned = i + 1;
-                        self.state = State::Between;
-                        return Ok(Some(i + 1));
-                    }
-                    i += 1;
-                }
+
+            match self.scan_bytes(offset, stop)? {
+                Scanned::ObjectEnd(end) => return Ok(Some(self.end_object(end))),
+                Scanned::UpTo(reached) => offset = reached,
             }
         }
-        self.scanned = i;
+
+        self.scanned = offset;
         Ok(None)
     }
 
-    /// Scans whole blocks until one needs byte-by-byte handling. Returns the offset reached and whether the
-    /// object ends there.
-    fn scan_blocks(&mut self, from: usize, stop: usize) -> Result<(usize, bool), DecodeError> {
-        let mut i = from;
-        while let Some(bytes) = self.buffer[i..stop].first_chunk::<BLOCK>() {
+    /// Returns the offset at which scanning stops. It is never beyond the size limit, so that the reported
+    /// error does not depend on how the stream was split.
+    fn scan_limit(&self) -> usize {
+        match self.state {
+            State::Between => self.buffer.len(),
+            _ => self.buffer.len().min(self.consumed.saturating_add(self.limits.message_bytes)),
+        }
+    }
+
+    fn end_object(&mut self, end: usize) -> usize {
+        self.scanned = end;
+        self.state = State::Between;
+        end
+    }
+
+    /// Scans up to the next byte that can change the state.
+    #[inline]
+    fn scan_bytes(&mut self, from: usize, stop: usize) -> Result<Scanned, DecodeError> {
+        let rest = &self.buffer[from..stop];
+        match self.state {
+            State::Between => self.find_object_start(from).map(Scanned::UpTo),
+
+            State::Text => {
+                let Some(skip) = memchr::memchr2(b'"', b'\\', rest) else { return Ok(Scanned::UpTo(stop)) };
+                self.state = if rest[skip] == b'"' { State::Value } else { State::Escape };
+                Ok(Scanned::UpTo(from + skip + 1))
+            }
+            State::Escape => {
+                self.state = State::Text;
+                Ok(Scanned::UpTo(from + 1))
+            }
+
+            State::Value => {
+                let structural =
+                    rest.iter().position(|byte| class(*byte) != Class::Plain || self.after_open_brace);
+                let Some(skip) = structural else { return Ok(Scanned::UpTo(stop)) };
+                let at = from + skip;
+                let ends_object = self.scan_structural_byte(rest[skip], at)?;
+                Ok(if ends_object { Scanned::ObjectEnd(at + 1) } else { Scanned::UpTo(at + 1) })
+            }
+        }
+    }
+
+    /// Discards the whitespace between objects. Returns the offset of the next `{`, or the end of the buffer.
+    fn find_object_start(&mut self, from: usize) -> Result<usize, DecodeError> {
+        let Some(skip) = self.buffer[from..].iter().position(|byte| class(*byte) != Class::Whitespace) else {
+            self.consumed = self.buffer.len();
+            return Ok(self.consumed);
+        };
+
+        let start = from + skip;
+        self.consumed = start;
+        if self.buffer[start] != b'{' {
+            return Err(DecodeError::NotAnObject {
+                found: Found(self.buffer[start]),
+                at: self.position(start),
+            });
+        }
+        self.state = State::Value;
+        Ok(start)
+    }
+
+    /// Scans whole blocks until one needs byte-by-byte handling.
+    fn scan_blocks(&mut self, from: usize, stop: usize) -> Result<Scanned, DecodeError> {
+        let mut offset = from;
+        while let Some(bytes) = self.buffer[offset..stop].first_chunk::<BLOCK>() {
+            // Each mask has one bit for each byte of the block. A block is unusual if it has an escape, a
+            // rare byte outside strings, or a `{` that is not followed by a quote.
             let block = Block::of(bytes);
             let strings = block.strings(self.state == State::Text);
             let braces = block.braces & !strings;
@@ -303,22 +331,26 @@ impl Decoder {
             if unusual != 0 || self.after_open_brace {
                 break;
             }
+
+            // In any other block, only the brackets outside strings matter.
             let mut brackets = block.brackets & !strings;
             while brackets != 0 {
-                let at = i + brackets.trailing_zeros() as usize;
+                let at = offset + brackets.trailing_zeros() as usize;
                 brackets &= brackets - 1;
-                let end = self.scan_structural_byte(self.buffer[at], at)?;
+                let ends_object = self.scan_structural_byte(self.buffer[at], at)?;
                 // The check above guarantees a quote after each `{`, unless that byte is in the next block.
                 self.after_open_brace = false;
-                if end {
-                    return Ok((at + 1, true));
+                if ends_object {
+                    return Ok(Scanned::ObjectEnd(at + 1));
                 }
             }
+
+            // The last byte of the block determines the state for the next one.
             self.after_open_brace = braces >> (BLOCK - 1) != 0;
             self.state = if strings >> (BLOCK - 1) != 0 { State::Text } else { State::Value };
-            i += BLOCK;
+            offset += BLOCK;
         }
-        Ok((i, false))
+        Ok(Scanned::UpTo(offset))
     }
 
     /// Handles a byte outside strings that is not `Class::Plain`. Returns whether it closes the top-level
@@ -329,6 +361,7 @@ impl Decoder {
         if self.after_open_brace && !matches!(byte, b'"' | b'}') && kind != Class::Whitespace {
             return Err(unexpected);
         }
+
         match kind {
             // A plain byte gets here only directly after `{`, and that case is rejected above.
             Class::Whitespace | Class::Plain => return Ok(false),
@@ -347,6 +380,7 @@ impl Decoder {
             }
             Class::Invalid => return Err(unexpected),
         }
+
         self.after_open_brace = byte == b'{';
         Ok(self.open.is_empty())
     }

@@ -180,8 +180,21 @@ pub(super) fn next_fid<'de, A: MapAccess<'de>>(map: &mut A) -> Result<Option<Fid
     Ok(next(map, FidFields::default())?.and_then(FidFields::fid))
 }
 
-/// `None` if the field is missing, `Some(None)` if its value is invalid.
-type Field<T> = Option<Option<T>>;
+/// A member of an item.
+#[derive(Debug, Default)]
+enum Field<T> {
+    #[default]
+    Missing,
+    Invalid,
+    Valid(T),
+}
+
+impl<T> Field<T> {
+    /// Wraps a member that is present. `value` is `None` if it is invalid.
+    fn of(value: Option<T>) -> Self {
+        value.map_or(Self::Invalid, Self::Valid)
+    }
+}
 
 /// The members of an item parsed so far. If a member appears twice, the last one wins, as with jansson.
 #[derive(Debug, Default)]
@@ -205,56 +218,67 @@ struct ItemFields {
 impl<'de> Member<'de> for ItemFields {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "hai_action" => self.action = Some(next(map, Integer)?.narrow()),
-            "hai_fid" => self.fid = Some(next_fid(map)?),
-            "hai_dfid" => self.dfid = Some(next_fid(map)?),
-            "hai_extent_offset" => self.extent_offset = Some(next(map, Integer)?.wide()),
-            "hai_extent_length" => self.extent_length = Some(next(map, Integer)?.wide()),
-            "hai_cookie" => self.cookie = Some(next(map, Integer)?.wide()),
-            "hai_gid" => self.gid = Some(next(map, Integer)?.wide()),
-            "hai_data" => self.data = Some(next(map, Text)?.map(Into::into)),
+            "hai_action" => self.action = Field::of(next(map, Integer)?.narrow()),
+            "hai_fid" => self.fid = Field::of(next_fid(map)?),
+            "hai_dfid" => self.dfid = Field::of(next_fid(map)?),
+            "hai_extent_offset" => self.extent_offset = Field::of(next(map, Integer)?.wide()),
+            "hai_extent_length" => self.extent_length = Field::of(next(map, Integer)?.wide()),
+            "hai_cookie" => self.cookie = Field::of(next(map, Integer)?.wide()),
+            "hai_gid" => self.gid = Field::of(next(map, Integer)?.wide()),
+            "hai_data" => self.data = Field::of(next(map, Text)?.map(Into::into)),
             "hai_data_b64" => {
                 let text = next(map, Text)?;
-                self.exact_data = Some(text.and_then(|t| BASE64.decode(t.as_bytes()).ok()).map(Vec::into));
+                self.exact_data =
+                    Field::of(text.and_then(|t| BASE64.decode(t.as_bytes()).ok()).map(Vec::into));
             }
+
             // The C coordinatool treats a non-integer as 0 in these three members.
             "hal_archive_id" => {
                 let number = next(map, Integer)?;
-                let id = number.signed().map(|id| u32::try_from(id).ok());
-                self.archive_id = if number.is_integer() { Some(id.flatten()) } else { Some(Some(0)) };
+                let id = number.signed().and_then(|id| u32::try_from(id).ok());
+                self.archive_id = if number.is_integer() { Field::of(id) } else { Field::Valid(0) };
             }
             "hal_flags" => self.flags = next(map, Integer)?.wide().unwrap_or(0),
             "timestamp" => self.timestamp = next(map, Integer)?.signed().unwrap_or(0).max(0),
-            _ => {
-                let value = map.next_value::<&RawValue>()?;
-                if key.contains('\0') || !layout::readable_by_c(value.get()) {
-                    self.unreadable = Some(key.chars().take(64).collect());
-                    return Ok(());
-                }
-                let mut text = std::mem::take(&mut self.extra).into_bytes();
-                if !text.is_empty() {
-                    text.push(b',');
-                }
-                push_string(&mut text, key.as_bytes());
-                text.push(b':');
-                layout::compact(value.get().as_bytes(), &mut text);
-                // This cannot fail, because every appended part is UTF-8.
-                self.extra = String::from_utf8(text).unwrap_or_default();
-            }
+
+            _ => self.keep_unknown_member(key, map.next_value()?),
         }
         Ok(())
     }
 }
 
 fn required<T>(value: Field<T>, field: &'static str, expected: &'static str) -> Result<T, ItemError> {
-    value.ok_or(ItemError::Missing(field))?.ok_or(ItemError::WrongType { field, expected })
+    match value {
+        Field::Missing => Err(ItemError::Missing(field)),
+        Field::Invalid => Err(ItemError::WrongType { field, expected }),
+        Field::Valid(value) => Ok(value),
+    }
 }
 
 impl ItemFields {
+    /// Appends a member to `extra`. The C server also passes unknown members on to its movers.
+    fn keep_unknown_member(&mut self, key: &str, value: &RawValue) {
+        if key.contains('\0') || !layout::readable_by_c(value.get()) {
+            self.unreadable = Some(key.chars().take(64).collect());
+            return;
+        }
+
+        let mut text = std::mem::take(&mut self.extra).into_bytes();
+        if !text.is_empty() {
+            text.push(b',');
+        }
+        push_string(&mut text, key.as_bytes());
+        text.push(b':');
+        layout::compact(value.get().as_bytes(), &mut text);
+        // This cannot fail, because every appended part is UTF-8.
+        self.extra = String::from_utf8(text).unwrap_or_default();
+    }
+
     fn item(self, accept: Accept) -> Result<ActionItem, ItemError> {
         if let Some(key) = self.unreadable {
             return Err(ItemError::Unreadable(key));
         }
+
         const FID: &str = "an object of f_seq, f_oid and f_ver";
         const INT: &str = "an integer";
         let number = required(self.action, "hai_action", INT)?;
@@ -265,13 +289,17 @@ impl ItemFields {
         let extent_length = required(self.extent_length, "hai_extent_length", INT)?;
         let cookie = required(self.cookie, "hai_cookie", INT)?;
         let gid = required(self.gid, "hai_gid", INT)?;
+
+        // `hai_data` is required even if `hai_data_b64` has the exact bytes, because the C programs read only
+        // it.
         let text = required(self.data, "hai_data", "a string")?;
         let data = match self.exact_data {
-            None => text,
+            Field::Missing => text,
             exact => required(exact, "hai_data_b64", "base64")?,
         };
+
         let archive_id = match self.archive_id {
-            None => None,
+            Field::Missing => None,
             id => Some(required(id, "hal_archive_id", "an archive id")?),
         };
         if accept == Accept::Requests {
@@ -283,6 +311,7 @@ impl ItemFields {
                 return Err(ItemError::NoArchiveId);
             }
         }
+
         Ok(ActionItem {
             action,
             fid,

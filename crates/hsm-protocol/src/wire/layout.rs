@@ -70,31 +70,33 @@ pub fn spaced(json: &[u8], out: &mut Vec<u8>) {
 /// Appends JSON text indented by two spaces per level, without a final newline. This matches jansson's
 /// `JSON_INDENT(2)`, which the C client uses to print replies.
 pub fn indented(json: &[u8], out: &mut Vec<u8>) {
-    let mut depth = 0usize;
-    // An opening bracket is followed by a line break unless the object or array is empty.
-    let mut opened = false;
-    let line = |out: &mut Vec<u8>, depth: usize| {
-        out.push(b'\n');
-        out.resize(out.len() + 2 * depth, b' ');
-    };
+    let mut depth = 0_usize;
+    let mut follows_opening = false;
     for token in tokens(json) {
-        let closing = matches!(token, b"}" | b"]");
-        if std::mem::take(&mut opened) && !closing {
-            line(out, depth);
-        } else if closing {
+        // An opening bracket is followed by a line break unless the object or array is empty.
+        if matches!(token, b"}" | b"]") {
             depth = depth.saturating_sub(1);
             if !matches!(out.last(), Some(b'{' | b'[')) {
-                line(out, depth);
+                start_line(depth, out);
             }
+        } else if follows_opening {
+            start_line(depth, out);
         }
+
         out.extend_from_slice(token);
+        follows_opening = matches!(token, b"{" | b"[");
         match token {
-            b"{" | b"[" => (depth, opened) = (depth + 1, true),
-            b"," => line(out, depth),
+            b"{" | b"[" => depth += 1,
+            b"," => start_line(depth, out),
             b":" => out.push(b' '),
             _ => {}
         }
     }
+}
+
+fn start_line(depth: usize, out: &mut Vec<u8>) {
+    out.push(b'\n');
+    out.resize(out.len() + 2 * depth, b' ');
 }
 
 #[cfg(test)]

@@ -107,7 +107,8 @@ impl Outbox {
             if let Part::Queue(Reply::Queue { status, error, enqueued, skipped }) = part
                 && *status == 0
             {
-                (*enqueued, *skipped) = (0, 0);
+                *enqueued = 0;
+                *skipped = 0;
                 *status = -errno;
                 *error = if errno == libc::ENOSPC { "No space left on device" } else { "Input/output error" };
             }
@@ -116,6 +117,7 @@ impl Outbox {
 
     /// Returns the writer's next step, given that all commits up to `durable` are durable.
     pub fn next(&mut self, durable: u64) -> Next<'_> {
+        // Reuse the send buffer once it is written, unless a large reply has inflated it.
         if self.written == self.ready.len() {
             self.ready.clear();
             self.written = 0;
@@ -123,6 +125,9 @@ impl Outbox {
                 self.ready = Vec::new();
             }
         }
+
+        // Collect entries in order. A `status` reply and a close must wait until all earlier bytes are
+        // written.
         while self.ready.len() - self.written < SLICE {
             match self.parts.front_mut() {
                 Some((commit, _)) if *commit > durable => break,
@@ -141,6 +146,7 @@ impl Outbox {
             }
             self.parts.pop_front();
         }
+
         if self.ready.len() > self.written { Next::Write(&self.ready[self.written..]) } else { Next::Wait }
     }
 

@@ -14,6 +14,7 @@ pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
         // Fast path for the most frequent reply.
         return out.extend_from_slice(b"{\"command\": \"done\"}");
     }
+
     let mut object = ObjectWriter::new(out, true);
     match reply {
         Reply::Ehlo(ehlo) => {
@@ -24,12 +25,8 @@ pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
             object.string("command", b"done");
         }
         Reply::Queue { enqueued, skipped, status, error } => {
-            object
-                .string("command", b"queue")
-                .int_or_nothing("status", i64::from(*status))
-                .string_or_nothing("error", error.as_bytes())
-                .int_or_nothing("enqueued", *enqueued as i64)
-                .int_or_nothing("skipped", *skipped as i64);
+            write_result("queue", *status, error, &mut object);
+            object.int_or_nothing("enqueued", *enqueued as i64).int_or_nothing("skipped", *skipped as i64);
         }
         Reply::Lock => {
             object.string("command", b"lock");
@@ -41,14 +38,17 @@ pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
             // Writing numbers to a vector cannot fail.
             let _ = serde_json::to_writer(object.string("command", b"report").key("used_archive_ids"), used);
         }
-        Reply::Error { command, status, error } => {
-            object
-                .string("command", command.as_bytes())
-                .int_or_nothing("status", i64::from(*status))
-                .string_or_nothing("error", error.as_bytes());
-        }
+        Reply::Error { command, status, error } => write_result(command, *status, error, &mut object),
     }
     object.end();
+}
+
+/// Writes the command, and its errno and error message if it has failed.
+fn write_result(command: &str, status: i32, error: &str, object: &mut ObjectWriter<'_>) {
+    object
+        .string("command", command.as_bytes())
+        .int_or_nothing("status", i64::from(status))
+        .string_or_nothing("error", error.as_bytes());
 }
 
 /// Writes our `ehlo` extensions. A C peer gets no lease and no refusals, so it never receives an unknown
@@ -57,22 +57,24 @@ fn write_extensions(ehlo: &EhloReply, object: &mut ObjectWriter<'_>) {
     if *ehlo == EhloReply::default() {
         return;
     }
-    let mut ours = ObjectWriter::new(object.key("coordinatool"), true);
-    ours.int("version", EXTENSION_VERSION).wide("lease_ms", ehlo.lease_ms);
+
+    let mut extensions = ObjectWriter::new(object.key("coordinatool"), true);
+    extensions.int("version", EXTENSION_VERSION).wide("lease_ms", ehlo.lease_ms);
     if let Some(leadership) = ehlo.leadership {
         let timeout_ms = u64::try_from(leadership.timeout.as_millis()).unwrap_or(u64::MAX);
-        let mut term = ObjectWriter::new(ours.key("failover"), true);
+        let mut term = ObjectWriter::new(extensions.key("failover"), true);
         term.wide("epoch", leadership.epoch.0).wide("timeout_ms", timeout_ms);
         term.end();
     }
+
     if !ehlo.refused.is_empty() {
-        push_array(ours.key("refused"), &ehlo.refused, |key, out| {
+        push_array(extensions.key("refused"), &ehlo.refused, |key, out| {
             let mut refused = ObjectWriter::new(out, true);
             write_fid::<true>(key.fid, refused.wide("hai_cookie", key.cookie).key("hai_fid"));
             refused.end();
         });
     }
-    ours.end();
+    extensions.end();
 }
 
 /// Appends the reply to a `recv`.

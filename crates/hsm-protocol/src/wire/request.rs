@@ -142,30 +142,38 @@ struct Fields<'f> {
 impl<'de> Member<'de> for Fields<'_> {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "max_archive" => self.max_archive = next(map, Integer)?,
-            "max_restore" => self.max_restore = next(map, Integer)?,
-            "max_remove" => self.max_remove = next(map, Integer)?,
-            "max_bytes" => self.max_bytes = next(map, Integer)?,
+            "command" => self.command = Some(next(map, Text)?),
+            "fsname" => self.fsname = next(map, Text)?,
+
+            // The members of `done`.
             "hai_cookie" => self.cookie = next(map, Integer)?,
+            "hai_dfid" => self.dfid = next_fid(map)?,
             "status" => self.status = next(map, Integer)?,
             "goes_on" => self.goes_on = next(map, Integer)?,
             "unheard" => self.unheard = next(map, Integer)?,
             "withheld" => self.withheld = next(map, Integer)?,
-            "locked" => self.locked = next(map, Integer)?,
-            "verbose" => self.verbose = next(map, Integer)?,
-            "serial" => self.serial = next(map, Integer)?,
-            "report" => self.report = Some(map.next_value()?),
-            "command" => self.command = Some(next(map, Text)?),
+
+            // The members of `recv`.
+            "max_archive" => self.max_archive = next(map, Integer)?,
+            "max_restore" => self.max_restore = next(map, Integer)?,
+            "max_remove" => self.max_remove = next(map, Integer)?,
+            "max_bytes" => self.max_bytes = next(map, Integer)?,
+
+            // The members of `ehlo`.
             "id" => self.id = next(map, Text)?,
-            "fsname" => self.fsname = next(map, Text)?,
             "archive_ids" => {
                 self.archive_ids = ArchiveIds::default();
                 next(map, Each(Any(Integer), |number| self.archive_ids.push(number)))?;
             }
             "hai_list" => self.hai_list = Some(self.items(map, "hai_list", Accept::Anything)?.0),
-            "hsm_action_items" => self.items = Some(self.items(map, "hsm_action_items", Accept::Requests)?),
-            "hai_dfid" => self.dfid = next_fid(map)?,
             "coordinatool" => self.features = next(map, Features::default())?.unwrap_or_default(),
+
+            // The members of `queue`, `lock`, `status` and `lease`.
+            "hsm_action_items" => self.items = Some(self.items(map, "hsm_action_items", Accept::Requests)?),
+            "locked" => self.locked = next(map, Integer)?,
+            "verbose" => self.verbose = next(map, Integer)?,
+            "serial" => self.serial = next(map, Integer)?,
+            "report" => self.report = Some(map.next_value()?),
             _ => skip(map)?,
         }
         Ok(())
@@ -199,6 +207,7 @@ impl Fields<'_> {
     fn message(self) -> Result<Message, RequestError> {
         let command = self.command.as_ref().ok_or(RequestError::NoCommand)?;
         let command = command.as_deref().ok_or(RequestError::CommandNotString)?;
+
         match command {
             "ehlo" => self.ehlo(),
             "recv" => Ok(Message::Recv(self.recv())),
@@ -260,6 +269,7 @@ impl Fields<'_> {
         if is_set(self.goes_on) {
             return Message::GoesOn;
         }
+
         // Clamp instead of truncating, so that an error never turns into 0 (success).
         let status = status.clamp(i64::from(i32::MIN), i64::from(i32::MAX)) as i32;
         let done = Done { cookie, dfid, status };

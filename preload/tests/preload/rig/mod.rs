@@ -74,7 +74,7 @@ impl Puppet {
     pub fn start_with_unread_stderr(hosts: &str, env: &[(&str, &str)], keep_reader: bool) -> Self {
         let (reader, writer) = std::io::pipe().unwrap();
         let mut puppet = Self::start_in(tempfile::tempdir().unwrap(), hosts, env, writer.into());
-        puppet.reader = Some(reader).filter(|_| keep_reader);
+        puppet.reader = if keep_reader { Some(reader) } else { None };
         puppet
     }
 

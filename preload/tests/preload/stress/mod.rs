@@ -101,8 +101,8 @@ fn only_other_threads_are_left(process: u32) -> bool {
     ended && threads > 1
 }
 
-/// Despite all faults, every archive and restore must succeed with the correct file content. The MDT must accept
-/// at most one completion per archive, and a fault in a mover must never be reported as a failed copy.
+/// Despite all faults, every archive and restore must succeed with the correct file content. The MDT must
+/// accept at most one completion per archive, and a fault in a mover must never be reported as a failed copy.
 #[test]
 fn all_copytool_behaviors_survive_a_faulty_network() {
     let seed = seed("COORDINATOOL_STRESS_SEED");

@@ -18,28 +18,35 @@ pub(super) fn fid<const SPACED: bool>(text: &mut Text<'_>) -> Option<Fid> {
 /// Parses the mandatory members of an item, without consuming the closing brace.
 pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionItem> {
     let action = Action::from_hsma(text.number(label!(first "hai_action"))?.narrow()?)?;
+
     text.literal(label!("hai_fid"))?;
-    let from = text.rest();
+    let before_fid = text.rest();
     let mut item = ActionItem::new(action, fid::<SPACED>(text)?, 0, 0);
-    let written = &from[..from.len() - text.rest().len()];
+    let fid_text = &before_fid[..before_fid.len() - text.rest().len()];
     text.literal(label!("hai_dfid"))?;
     // The data FID usually equals the FID, and then it need not be parsed again.
-    if text.literal(written).is_none() {
+    if text.literal(fid_text).is_none() {
         item.dfid = fid::<SPACED>(text)?;
     }
+
     item.extent_offset = text.number(label!("hai_extent_offset"))?.wide()?;
     item.extent_length = text.number(label!("hai_extent_length"))?.wide()?;
     item.cookie = text.number(label!("hai_cookie"))?.wide()?;
     item.gid = text.number(label!("hai_gid"))?.wide()?;
+
     // Some writers put `hai_data` before the list-level members `hal_archive_id` and `hal_flags`.
-    let before = match text.literal(label!("hai_data")) {
+    let early_data = match text.literal(label!("hai_data")) {
         Some(()) => Some(text.string()?),
         None => None,
     };
     item.archive_id = u32::try_from(text.number(label!("hal_archive_id"))?.signed()?).ok()?;
     item.flags = text.number(label!("hal_flags"))?.wide()?;
-    item.data =
-        before.or_else(|| text.literal(label!("hai_data")).and_then(|()| text.string()))?.as_bytes().into();
+    item.data = early_data
+        .or_else(|| text.literal(label!("hai_data")).and_then(|()| text.string()))?
+        .as_bytes()
+        .into();
+
+    // Leave cancels and archive id 0 to the general parser, which has the rules for them.
     (action != Action::Cancel && item.archive_id != 0).then_some(item)
 }
 

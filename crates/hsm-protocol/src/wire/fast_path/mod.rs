@@ -120,16 +120,16 @@ mod tests {
 
     fn done_text(cookie: &str, seq: &str, oid: &str, ver: &str, status: &str) -> String {
         format!(
-            "{{\"command\": \"done\", \"hai_cookie\": {cookie}, \"hai_dfid\": {{\"f_seq\": {seq}, \"f_oid\": {oid}, \
-             \"f_ver\": {ver}}}, \"status\": {status}}}"
+            "{{\"command\": \"done\", \"hai_cookie\": {cookie}, \"hai_dfid\": {{\"f_seq\": {seq}, \
+             \"f_oid\": {oid}, \"f_ver\": {ver}}}, \"status\": {status}}}"
         )
     }
 
     fn recv_text(numbers: [&str; 4]) -> String {
         let [archive, restore, remove, bytes] = numbers;
         format!(
-            "{{\"command\": \"recv\", \"max_archive\": {archive}, \"max_restore\": {restore}, \"max_remove\": {remove}, \
-             \"max_bytes\": {bytes}}}"
+            "{{\"command\": \"recv\", \"max_archive\": {archive}, \"max_restore\": {restore}, \
+             \"max_remove\": {remove}, \"max_bytes\": {bytes}}}"
         )
     }
 

@@ -14,9 +14,10 @@ const MIN_ITEM_BYTES: usize = 256;
 /// Parses a `queue` in the standard formatting.
 pub(super) fn message(object: &[u8]) -> Option<Message> {
     let mut text = Text::new(object);
-    let mut command = false;
+    let mut has_command = false;
     let mut fsname = None;
     let mut items = None;
+
     text.literal("{")?;
     loop {
         // Leave duplicate members to the general parser, where the last one wins.
@@ -31,14 +32,15 @@ pub(super) fn message(object: &[u8]) -> Option<Message> {
             }
         } else {
             text.literal("\"command\": \"queue\"")?;
-            command = true;
+            has_command = true;
         }
         if text.literal(", ").is_none() {
             break;
         }
     }
+
     text.last("}")?;
-    command.then_some(Message::Queue(Queue { fsname, items, bad_items: 0 }))
+    has_command.then_some(Message::Queue(Queue { fsname, items, bad_items: 0 }))
 }
 
 /// Parses the items after a list's opening bracket, and the closing bracket.
