@@ -539,15 +539,17 @@ pub mod server {
     pub mod api {
         #[cfg(feature = "daemon")]
         pub use coordinatool_ha_manager::api::{Context, router, serve, serve_metrics};
-        pub use coordinatool_hsm_daemon::api::sockets::{Api, Parts, Wanted};
-        pub use coordinatool_hsm_daemon::handle::{Loop, Stopping};
+        pub use coordinatool_hsm_daemon::api::sockets::{Api, ApiSettings as Wanted, DaemonParts as Parts};
+        pub use coordinatool_hsm_daemon::handle::{CoreHandle as Loop, Stopping};
         pub use coordinatool_base::sockets::DIRECTORY;
         pub use coordinatool_http::local_socket::{Place, usual_socket};
         pub mod caller { pub use coordinatool_http::caller::{Caller, Groups, guard}; }
         pub mod hsm {
             pub use coordinatool_hsm_daemon::api::{Context, run};
             pub mod events {
-                pub use coordinatool_hsm_daemon::api::events::{Follow, Wanted, events, watch_alerts};
+                pub use coordinatool_hsm_daemon::api::events::{
+                    EventParameters as Wanted, EventSubscribers as Follow, events, watch_alerts,
+                };
             }
         }
     }
@@ -558,7 +560,11 @@ pub mod server {
             Limits, Loaded, Lustre, Note, Problems, Redis, RedisServer, Settings, Sources, StoreKind, System,
             instance, load,
         };
-        pub mod work_limits { pub use coordinatool_hsm_daemon::config::work_limits::{hint, mover, user}; }
+        pub mod work_limits {
+            pub use coordinatool_hsm_daemon::released::{
+                limit_hint as hint, limit_mover as mover, limit_user as user,
+            };
+        }
     }
     pub mod connection {
         pub use coordinatool_hsm_daemon::connection::{
@@ -590,7 +596,7 @@ pub mod server {
         pub use coordinatool_hsm_daemon::ha_child::HaChild;
         pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
     }
-    pub mod inputs { pub use coordinatool_hsm_daemon::inputs::{Holding, Inputs}; }
+    pub mod inputs { pub use coordinatool_hsm_daemon::inputs::{BufferShare as Holding, Inputs}; }
     pub mod listener {
         pub use coordinatool_hsm_daemon::listener::{
             Acceptor, Acceptor as Hall, accept, adopt_or_bind, bind, close_others, hosts,
@@ -608,13 +614,15 @@ pub mod server {
         pub mod http { pub use coordinatool_hsm_daemon::locator::http::post; }
         pub mod lines {
             pub use coordinatool_hsm_daemon::locator::lines::{
-                Answers, Question, read, read_json, write, write_json,
+                LocateQuery as Question, Locations as Answers, read, read_json, write, write_json,
             };
         }
         pub mod phobos {
             pub use coordinatool_hsm_daemon::locator::phobos::{COMMAND, NO_LIBRARY, command, main};
         }
-        pub mod settings { pub use coordinatool_hsm_daemon::locator::settings::{LocatorSettings, Means}; }
+        pub mod settings {
+            pub use coordinatool_hsm_daemon::locator::settings::{LocatorKind as Means, LocatorSettings};
+        }
     }
     pub mod names { pub use coordinatool_hsm_daemon::names::Names; }
     pub mod options {
@@ -622,7 +630,7 @@ pub mod server {
     }
     pub use crate::wire::outbox;
     pub mod reconcile {
-        pub use coordinatool_hsm_daemon::reconcile::{Intake, Settings, Whose};
+        pub use coordinatool_hsm_daemon::reconcile::{AdoptionScope as Whose, Reconciler as Intake, Settings};
         pub use coordinatool_lustre::feed::Feed;
         pub mod command { pub use coordinatool_hsm_daemon::reconcile::command::{CommandError, run}; }
         pub mod periodic { pub use coordinatool_hsm_daemon::reconcile::periodic::Periodic; }
@@ -639,7 +647,9 @@ pub mod server {
             pub use coordinatool_hsm_daemon::security::credentials::{Credentials, Sources};
         }
         pub mod door {
-            pub use coordinatool_hsm_daemon::security::tls_listener::{Arrival, MOST, TlsListener as Door};
+            pub use coordinatool_hsm_daemon::security::tls_listener::{
+                Arrival, MAX_HANDSHAKES as MOST, TlsListener as Door,
+            };
         }
         pub mod entrances {
             pub use coordinatool_hsm_daemon::security::listeners::{
@@ -658,11 +668,11 @@ pub mod server {
             pub use coordinatool_hsm_daemon::security::settings::{LocalSocket, SecuritySettings};
         }
         pub mod tls_listener {
-            pub use coordinatool_hsm_daemon::security::tls_listener::{Arrival, MOST, TlsListener};
+            pub use coordinatool_hsm_daemon::security::tls_listener::{Arrival, MAX_HANDSHAKES as MOST, TlsListener};
         }
     }
     pub mod shell {
-        pub use coordinatool_hsm_daemon::shell::{FileCalls, LustreCalls, Said, Shell, StoreState};
+        pub use coordinatool_hsm_daemon::shell::{FileCalls, LustreCalls, PeerMessage as Said, Shell, StoreState};
     }
     pub mod space { pub use coordinatool_hsm_daemon::space::{used, watch}; }
     pub mod stores { pub use coordinatool_hsm_daemon::stores::{OpenError, Opened, open, read}; }
@@ -708,8 +718,9 @@ pub mod store {
     #[allow(deprecated)]
     pub mod redis {
         pub use coordinatool_hsm_store::redis::{
-            C_NAMESPACE, Options, RedisError, RedisStore, Server, check_namespace, nobody_listens,
+            C_NAMESPACE, Options, RedisError, RedisStore, Server, nobody_listens,
         };
+        pub use coordinatool_hsm_store::redis::released::check_namespace;
         pub mod batch { pub use coordinatool_hsm_store::redis::batch::{Batch, Places}; }
         pub mod durability { pub use coordinatool_hsm_store::redis::durability::Durability; }
         pub mod link {
@@ -729,17 +740,18 @@ pub mod store {
         }
         pub mod names {
             pub use coordinatool_hsm_store::redis::names::{
-                CANARY, C_NAMESPACE, FIELD_BYTES, Hash, Names, check_namespace, field, field_bytes, own_field,
-                parse_field,
+                CANARY, C_NAMESPACE, FIELD_BYTES, Hash, Names, field, field_bytes, own_field, parse_field,
             };
+            pub use coordinatool_hsm_store::redis::released::check_namespace;
         }
         pub mod resp { pub use coordinatool_hsm_store::redis::released::read_all; }
         pub mod spill { pub use coordinatool_hsm_store::redis::spill::{Spill, SpillFile, SpillHead}; }
         pub mod transaction { pub use coordinatool_hsm_store::redis::released::Transaction; }
         pub mod values {
             pub use coordinatool_hsm_store::redis::values::{
-                Place, item_text, mover_is_readable, place_of, read_item, read_mover, write_item_text,
+                Place, item_text, mover_is_readable, place_of, write_item_text,
             };
+            pub use coordinatool_hsm_store::redis::released::{read_item, read_mover};
         }
     }
     pub mod segments { pub use coordinatool_hsm_store::segments::{Segments, is_full}; }

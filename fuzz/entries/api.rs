@@ -9,8 +9,8 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use coordinatool_hsm_core::{Coordinator, Event, HsmConfig};
-use coordinatool_hsm_daemon::api::sockets::{Api, Parts, Wanted};
-use coordinatool_hsm_daemon::reconcile::{Intake, Settings};
+use coordinatool_hsm_daemon::api::sockets::{Api, ApiSettings, DaemonParts};
+use coordinatool_hsm_daemon::reconcile::{Reconciler, Settings};
 use coordinatool_hsm_daemon::shell::{FileCalls, LustreCalls, Shell};
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
@@ -63,11 +63,12 @@ fn serve(ready: &Sender<PathBuf>) {
         });
         shell.handle(Event::Lustre { items: items.collect() });
         let place = Place::Path(path.clone());
-        let wanted = Wanted { place: &place, group: None, read_group: None, metrics: None, fsname: FSNAME };
-        let mut api = Api::bind(&wanted).unwrap();
+        let settings =
+            ApiSettings { place: &place, group: None, read_group: None, metrics: None, fsname: FSNAME };
+        let mut api = Api::bind(&settings).unwrap();
         let (_settings, told) = watch::channel(Settings::default());
-        let intake = Intake::new(FSNAME, None, told);
-        api.serve(&shell, Parts { fsname: FSNAME.to_owned(), store: String::new(), intake }).unwrap();
+        let intake = Reconciler::new(FSNAME, None, told);
+        api.serve(&shell, DaemonParts { fsname: FSNAME.to_owned(), store: String::new(), intake }).unwrap();
         ready.send(path).unwrap();
         loop {
             let due = shell.next_deadline().map(|at| tokio::time::sleep_until(at.into()));

@@ -23,7 +23,7 @@ use serde_json::json;
 /// and that locations survive a round trip through the JSON format.
 pub fn locator(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    let mut expected_answers = lines::Answers::new();
+    let mut expected_answers = lines::Locations::new();
     let mut expected_error_count = 0;
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let (answers, errors) = lines::read(line);
@@ -41,7 +41,7 @@ pub fn locator(data: &[u8]) {
     }
 }
 
-fn assert_json_round_trip(answers: &lines::Answers) {
+fn assert_json_round_trip(answers: &lines::Locations) {
     let mut locations = Vec::new();
     for (fid, answer) in answers {
         let Located::At(Location { tape, host, position }) = answer else { panic!("{fid} has no location") };

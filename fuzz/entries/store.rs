@@ -58,7 +58,8 @@ pub fn segment(data: &[u8]) {
 /// An accepted value must survive a round trip. It may be written to the hash shared with the C coordinatool
 /// only if that program can read it.
 pub fn redis_value(data: &[u8]) {
-    use coordinatool_hsm_store::redis::values::{Place, item_text, place_of, read_item, read_mover};
+    use coordinatool_hsm_store::redis::released::{read_item, read_mover};
+    use coordinatool_hsm_store::redis::values::{Place, item_text, place_of};
 
     let cut = data.iter().position(|byte| *byte == b'\n').unwrap_or(data.len());
     let field = &data[..cut];
@@ -106,13 +107,13 @@ pub fn redis_spill(data: &[u8]) {
 /// Fuzzes the commit stamp in redis, which any redis client could have modified.
 pub fn redis_stamp(data: &[u8]) {
     use coordinatool_hsm_store::redis::meta::Stamp;
-    use coordinatool_hsm_store::redis::names::check_namespace;
+    use coordinatool_hsm_store::redis::names::validate_namespace;
 
     let text = String::from_utf8_lossy(data);
     if let Some(stamp) = Stamp::parse(&text) {
         assert_eq!(Stamp::parse(&stamp.to_string()), Some(stamp));
     }
-    if check_namespace(&text).is_ok() {
+    if validate_namespace(&text).is_ok() {
         assert!(!text.contains(['\n', '\r', '\0']));
     }
 }
@@ -129,7 +130,7 @@ pub fn redis_url(data: &[u8]) {
         assert!(!url.tls || !text.starts_with("redis:"));
     }
     let error = Url::parse(&format!("redis://user:{SECRET}@{text}")).expect_err("a password is rejected");
-    assert!(!error.contains(SECRET));
+    assert!(!error.to_string().contains(SECRET));
 }
 
 const KINDS: [Kind; 10] = [

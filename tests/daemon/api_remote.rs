@@ -31,8 +31,8 @@ impl Site {
             "issue m0 --role mover",
         ] {
             let line = format!("ca {arguments} --dir {}", site.file(""));
-            let (succeeded, said) = client(&line.split(' ').collect::<Vec<_>>());
-            assert!(succeeded, "{said}");
+            let (succeeded, printed) = client(&line.split(' ').collect::<Vec<_>>());
+            assert!(succeeded, "{printed}");
         }
         site
     }
@@ -44,8 +44,8 @@ impl Site {
     #[track_caller]
     fn expect(&self, identity: &str, arguments: &str, succeeds: bool, expected: &str) {
         let line = format!("--server {} --certificate {}.crt {arguments}", self.server, self.file(identity));
-        let (succeeded, said) = client(&line.split(' ').collect::<Vec<_>>());
-        assert!(succeeded == succeeds && said.contains(expected), "{identity} {arguments}: {said}");
+        let (succeeded, printed) = client(&line.split(' ').collect::<Vec<_>>());
+        assert!(succeeded == succeeds && printed.contains(expected), "{identity} {arguments}: {printed}");
     }
 
     /// Calls the API with curl, using the web UI's certificate, and returns the JSON response.

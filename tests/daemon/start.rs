@@ -19,9 +19,10 @@ fn on_fresh_host(names: &str) -> bool {
         return true;
     }
     let test = &harness::current_test_name();
-    let script = "ip link set lo up && mount -t tmpfs none /run && cd /run && echo \"hosts: $2\" >nsswitch && : >hosts && \
-        echo 'nameserver 127.0.0.1' >resolv && mount --bind nsswitch /etc/nsswitch.conf && mount --bind hosts /etc/hosts && \
-        { mount --bind resolv /etc/resolv.conf || :; } && exec \"$0\" --exact \"$1\" --nocapture";
+    let script = "ip link set lo up && mount -t tmpfs none /run && cd /run && echo \"hosts: $2\" >nsswitch \
+                  && : >hosts && echo 'nameserver 127.0.0.1' >resolv && mount --bind nsswitch \
+                  /etc/nsswitch.conf && mount --bind hosts /etc/hosts && { mount --bind resolv \
+                  /etc/resolv.conf || :; } && exec \"$0\" --exact \"$1\" --nocapture";
     let status = Command::new("unshare")
         .args(["--net", "--mount", "--map-root-user", "sh", "-c", script])
         .arg(std::env::current_exe().unwrap())
@@ -141,11 +142,12 @@ fn daemon_waits_for_an_unreachable_name_server() {
         std::net::TcpStream::connect("127.0.0.1:5123").is_err(),
         "the daemon must not listen yet: the name may belong to another host"
     );
-    let (code, said) = check(directory.path(), b"store none\n");
-    assert_eq!(code, Some(1), "{said}");
+    let (code, printed) = check(directory.path(), b"store none\n");
+    assert_eq!(code, Some(1), "{printed}");
     assert!(
-        said.contains("the daemon cannot start: no name server is responding") && said.contains("/etc/hosts"),
-        "{said}"
+        printed.contains("the daemon cannot start: no name server is responding")
+            && printed.contains("/etc/hosts"),
+        "{printed}"
     );
     assert_eq!(check(directory.path(), b"store none\nhost 127.0.0.1\n").0, Some(0));
 }
@@ -173,8 +175,8 @@ fn check(directory: &Path, conf: &[u8]) -> (Option<i32>, String) {
     std::fs::write(&path, conf).unwrap();
     let arguments = ["--check-config", "-c", path.to_str().unwrap()];
     let output = program(env!("CARGO_BIN_EXE_coordinatool"), &arguments).output().unwrap();
-    let said = text(&output.stdout) + &text(&output.stderr);
-    (output.status.code(), said.replace(path.to_str().unwrap(), "conf"))
+    let printed = text(&output.stdout) + &text(&output.stderr);
+    (output.status.code(), printed.replace(path.to_str().unwrap(), "conf"))
 }
 
 #[test]
@@ -191,25 +193,28 @@ fn check_config_accepts_only_usable_configurations() {
         "host = hsm0\nport=5200 # not the usual one\n",
         "host: hsm0\r\nport 5200\r\n",
     ] {
-        let (code, said) = check(conf);
-        assert_eq!(code, Some(0), "{conf}{said}");
-        assert!(said.contains(listens) && said.ends_with("The configuration is valid.\n"), "{conf}{said}");
+        let (code, printed) = check(conf);
+        assert_eq!(code, Some(0), "{conf}{printed}");
+        assert!(
+            printed.contains(listens) && printed.ends_with("The configuration is valid.\n"),
+            "{conf}{printed}"
+        );
     }
-    let (code, said) = check("host hsm0\narchive_on_hosts tag=a mover[0-1],tape # both\nblah 1\n");
-    assert!(code == Some(0) && said.contains("with `tag=a` go to mover0 mover1 tape\n"), "{said}");
+    let (code, printed) = check("host hsm0\narchive_on_hosts tag=a mover[0-1],tape # both\nblah 1\n");
+    assert!(code == Some(0) && printed.contains("with `tag=a` go to mover0 mover1 tape\n"), "{printed}");
     assert!(
-        said.contains("conf:3: skipping unknown key `blah`") && said.contains("valid, with 1 warning"),
-        "{said}"
+        printed.contains("conf:3: skipping unknown key `blah`") && printed.contains("valid, with 1 warning"),
+        "{printed}"
     );
-    let (code, said) = check("host elsewhere\n");
-    assert!(code == Some(0) && said.contains("`elsewhere` is not an address of this host"), "{said}");
+    let (code, printed) = check("host elsewhere\n");
+    assert!(code == Some(0) && printed.contains("`elsewhere` is not an address of this host"), "{printed}");
 
     // All errors are reported in one run.
-    let (code, said) = check(
-        "host hsm1\nport no-such-service\nclient_grace_ms x\nprot 1\nredis_host hsm2\narchive_on_hosts a m[0-\n\
-         api_group no-such-group\ntls on\n",
+    let (code, printed) = check(
+        "host hsm1\nport no-such-service\nclient_grace_ms x\nprot 1\nredis_host hsm2\narchive_on_hosts a \
+         m[0-\napi_group no-such-group\ntls on\n",
     );
-    assert_eq!(code, Some(1), "{said}");
+    assert_eq!(code, Some(1), "{printed}");
     for want in [
         "conf:1: host: cannot resolve `hsm1`",
         "conf:2: port: `no-such-service` is not a port",
@@ -220,9 +225,9 @@ fn check_config_accepts_only_usable_configurations() {
         "conf:7: api_group: ",
         "conf:8: tls: `tls on` needs",
     ] {
-        assert!(said.contains(want), "{want}:\n{said}");
+        assert!(printed.contains(want), "{want}:\n{printed}");
     }
-    assert!(!said.contains("The configuration is valid"), "{said}");
+    assert!(!printed.contains("The configuration is valid"), "{printed}");
 }
 
 #[test]

@@ -45,19 +45,19 @@ impl Lookups {
 
     /// Queues lookups without blocking. Every key gets a result within a bounded time.
     pub fn look_up(&self, keys: Vec<RequestKey>, wanted: Wanted) {
-        self.0.ask(keys.into_iter().map(|key| (key, wanted)).collect());
+        self.0.look_up(keys.into_iter().map(|key| (key, wanted)).collect());
     }
 }
 
 struct AttributeResolver(CurrentMount);
 
 impl Resolver for AttributeResolver {
-    type Question = (RequestKey, Wanted);
-    type Answer = Attributes;
+    type Query = (RequestKey, Wanted);
+    type Value = Attributes;
     const TIMEOUT_MESSAGE: &'static str =
         "file owner lookup timed out; treating the owners of these requests as unknown";
 
-    fn key(&(key, _): &Self::Question) -> RequestKey {
+    fn key(&(key, _): &Self::Query) -> RequestKey {
         key
     }
 
@@ -67,7 +67,7 @@ impl Resolver for AttributeResolver {
         false
     }
 
-    fn ask(&self, batch: &[Self::Question]) -> BTreeMap<Fid, Attributes> {
+    fn resolve(&self, batch: &[Self::Query]) -> BTreeMap<Fid, Attributes> {
         let mut found = BTreeMap::new();
         for &(key, wanted) in batch {
             match attributes_of(&self.0, key, wanted) {
@@ -98,5 +98,5 @@ fn job_of(path: &std::path::Path) -> Option<Box<str>> {
     let name = buffer.get(..len)?;
     let end = name.iter().position(|&byte| byte == 0).unwrap_or(len);
     let name = std::str::from_utf8(&name[..end]).ok()?;
-    (!name.is_empty()).then(|| name.into())
+    if name.is_empty() { None } else { Some(name.into()) }
 }

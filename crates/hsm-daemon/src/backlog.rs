@@ -11,7 +11,19 @@ use coordinatool_hsm_store::{Store, key_of};
 pub(super) struct Backlog {
     pub(super) groups: VecDeque<Vec<StoreOp>>,
     ops: usize,
+    /// The number of operations that the last compaction has left.
     compacted: usize,
+}
+
+/// What the backlog's operations do to one request.
+#[derive(PartialEq)]
+enum RequestState {
+    /// The request may already be in the store.
+    Stored,
+    /// The request was first added in this backlog.
+    Added,
+    /// The request was added and removed in this backlog.
+    AddedAndRemoved,
 }
 
 impl Backlog {
@@ -52,24 +64,15 @@ impl Backlog {
 
     /// Drops the operations of requests that were both added and removed within the backlog.
     ///
-    /// Requests for which `held` is true are kept, because their removal must reach the store. The store may
-    /// contain such a request if it was appended before a sync failed, or if it is being stored again with
-    /// different data.
-    pub(super) fn compact(&mut self, held: &dyn Fn(&RequestKey) -> bool) {
-        #[derive(PartialEq)]
-        enum RequestState {
-            /// The request may already be in the store.
-            Stored,
-            /// The request was first added in this backlog.
-            Added,
-            /// The request was added and removed in this backlog.
-            AddedAndRemoved,
-        }
+    /// Requests for which `may_be_stored` is true are kept, because their removal must reach the store. The
+    /// store may contain such a request if it was appended before a sync failed, or if it is being stored
+    /// again with different data.
+    pub(super) fn compact(&mut self, may_be_stored: &dyn Fn(&RequestKey) -> bool) {
         let mut states: BTreeMap<RequestKey, RequestState> = BTreeMap::new();
         for op in self.groups.iter().flatten() {
             let key = key_of(op);
             let state = states.entry(key).or_insert_with(|| {
-                if matches!(op, StoreOp::Put(_)) && !held(&key) {
+                if matches!(op, StoreOp::Put(_)) && !may_be_stored(&key) {
                     RequestState::Added
                 } else {
                     RequestState::Stored
@@ -83,16 +86,17 @@ impl Backlog {
                 _ => {}
             }
         }
+
         self.retain(|key| states.get(key) != Some(&RequestState::AddedAndRemoved));
         self.compacted = self.ops;
     }
 
     /// Returns the requests that the store may contain and whose last operation in the backlog is a removal.
-    pub(super) fn removed_requests(&self, held: &dyn Fn(&RequestKey) -> bool) -> Vec<RequestKey> {
+    pub(super) fn removed_requests(&self, may_be_stored: &dyn Fn(&RequestKey) -> bool) -> Vec<RequestKey> {
         let last: BTreeMap<RequestKey, &StoreOp> =
             self.groups.iter().flatten().map(|op| (key_of(op), op)).collect();
         let removed_requests =
-            last.into_iter().filter(|(key, op)| matches!(op, StoreOp::Remove { .. }) && held(key));
+            last.into_iter().filter(|(key, op)| matches!(op, StoreOp::Remove { .. }) && may_be_stored(key));
         removed_requests.map(|(key, _)| key).collect()
     }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use coordinatool_base::config::Problem;
-use coordinatool_hsm_core::config::{HostChoice, HostMapping};
+use coordinatool_hsm_core::config::{BatchConfig, HostChoice, HostMapping};
 use coordinatool_http::local_socket;
 use coordinatool_tls::mover::FileError;
 
@@ -17,40 +17,50 @@ use super::security::Credentials;
 use crate::{config, host_checks, stores};
 
 /// Runs all checks and prints every problem. The exit code is 1 if there is at least one error.
-pub fn run(options: &Options) -> ExitCode {
+pub(crate) fn run(options: &Options) -> ExitCode {
     let Examined { mut loaded, mut problems, places } = config::examine(options, &config::System);
-    let settings = &mut loaded.settings;
     let mut warnings = Vec::new();
-    for Finding { key, text, is_warning } in host_checks::check(settings) {
-        match places.get(key) {
-            _ if is_warning => warnings.push(text),
-            Some(place) => problems.push(Problem::at(place, format!("{key}: {text}"))),
-            None => problems.push(Problem::at(key, text)),
+
+    for Finding { key, text, is_warning } in host_checks::check(&mut loaded.settings) {
+        if is_warning {
+            warnings.push(text);
+        } else if let Some(place) = places.get(key) {
+            problems.push(Problem::at(place, format!("{key}: {text}")));
+        } else {
+            problems.push(Problem::at(key, text));
         }
     }
-    match files(settings, SystemTime::now()) {
+    match check_credentials(&loaded.settings, SystemTime::now()) {
         Ok(found) => warnings.extend(found),
         Err(error) => problems.push(Problem::at("TLS", error.to_string())),
     }
-    if !problems.is_empty() {
-        problems.iter().for_each(|problem| eprintln!("coordinatool: {problem}"));
-        warnings.iter().for_each(|warning| eprintln!("coordinatool: {warning}"));
-        return ExitCode::FAILURE;
+
+    if problems.is_empty() {
+        print_valid(&loaded, &warnings);
+        return ExitCode::SUCCESS;
     }
-    print!("{}", report(&loaded));
-    warnings.iter().for_each(|warning| println!("warning: {warning}"));
-    let warning_count =
-        warnings.len() + loaded.notes.iter().filter(|note| matches!(note, Note::Warn(_))).count();
-    match warning_count {
+    for line in problems.iter().map(Problem::to_string).chain(warnings) {
+        eprintln!("coordinatool: {line}");
+    }
+    ExitCode::FAILURE
+}
+
+fn print_valid(loaded: &Loaded, host_warnings: &[String]) {
+    print!("{}", report(loaded));
+    for warning in host_warnings {
+        println!("warning: {warning}");
+    }
+
+    let file_warnings = loaded.notes.iter().filter(|note| matches!(note, Note::Warn(_))).count();
+    match host_warnings.len() + file_warnings {
         0 => println!("The configuration is valid."),
         1 => println!("The configuration is valid, with 1 warning (see above)."),
         warning_count => println!("The configuration is valid, with {warning_count} warnings (see above)."),
     }
-    ExitCode::SUCCESS
 }
 
 /// Formats the notes from loading the configuration, followed by a summary table.
-pub fn report(loaded: &Loaded) -> String {
+pub(crate) fn report(loaded: &Loaded) -> String {
     let mut out = String::new();
     for note in &loaded.notes {
         let (kind, text) = match note {
@@ -72,7 +82,7 @@ pub fn report(loaded: &Loaded) -> String {
 ///
 /// # Errors
 /// Fails if a file cannot be used. The error names the file.
-pub fn files(settings: &Settings, now: SystemTime) -> Result<Vec<String>, FileError> {
+pub(crate) fn check_credentials(settings: &Settings, now: SystemTime) -> Result<Vec<String>, FileError> {
     let security = &settings.security;
     Ok(Credentials::open(security.sources(), security.policy.clone())?.warnings(now))
 }
@@ -89,17 +99,13 @@ fn summary(settings: &Settings) -> Vec<(&'static str, String)> {
         ("mover lease", format_seconds(hsm.lease)),
         ("logs", settings.verbose.to_string()),
     ];
+
+    // The other lines appear only for features that are in use.
     summary.extend(hsm.host_mappings.iter().map(|mapping| ("archives", describe_mapping(mapping))));
     if let Some(batch) = &hsm.batch {
-        let time_limit = batch.max.map_or("no time limit".to_owned(), |max| {
-            format!("limited to {} while other batches are waiting", format_seconds(max))
-        });
-        let slots = batch.slots;
-        let idle = format_seconds(batch.idle);
-        let plural = if slots == 1 { "" } else { "s" };
-        let text = format!("{slots} slot{plural} per mover, idle timeout {idle}, {time_limit}");
-        summary.push(("batches", text));
+        summary.push(("batches", describe_batches(batch)));
     }
+
     if let (Some(dir), Some(hint)) = (&settings.reporting_dir, &hsm.reporting_hint) {
         let text = format!(
             "in {dir}, named by the hint `{hint}`, updated every {}",
@@ -110,6 +116,7 @@ fn summary(settings: &Settings) -> Vec<(&'static str, String)> {
     if let Some(address) = &settings.metrics_listen {
         summary.push(("metrics", address.clone()));
     }
+
     if !settings.security.observers().is_empty() {
         let observers: Vec<String> = settings.security.observers().iter().map(ToString::to_string).collect();
         summary.push(("observers", observers.join(" ")));
@@ -123,6 +130,17 @@ fn summary(settings: &Settings) -> Vec<(&'static str, String)> {
         summary.push(("MDT reconciliation", text));
     }
     summary
+}
+
+fn describe_batches(batch: &BatchConfig) -> String {
+    let time_limit = match batch.max {
+        Some(max) => format!("limited to {} while other batches are waiting", format_seconds(max)),
+        None => "no time limit".to_owned(),
+    };
+    let slots = batch.slots;
+    let idle = format_seconds(batch.idle);
+    let plural = if slots == 1 { "" } else { "s" };
+    format!("{slots} slot{plural} per mover, idle timeout {idle}, {time_limit}")
 }
 
 fn file_system(settings: &Settings) -> String {
@@ -229,8 +247,8 @@ mod tests {
     #[test]
     fn report_lists_set_keys_and_summary() {
         let file = File(
-            "host localhost\nredis_host 10.0.0.1\nclient_grace_ms 5000\narchive_on_hosts tag=n0 mover0 mover1\n\
-             archive_on_hosts_ch grouping= 10 mover0\nbatch_archives_slices_sec 300 3600\nblah 1\n",
+            "host localhost\nredis_host 10.0.0.1\nclient_grace_ms 5000\narchive_on_hosts tag=n0 mover0 \
+             mover1\narchive_on_hosts_ch grouping= 10 mover0\nbatch_archives_slices_sec 300 3600\nblah 1\n",
         );
         let options = Options::parse_from(["coordinatool", "-c", "/x", "--archive", "2", "/mnt/lustre"]);
         let text = report(&load(&options, &file).unwrap());
@@ -258,9 +276,9 @@ mod tests {
     fn files_that_cannot_be_read_are_named() {
         let file = File("tls on\ntls_ca /no/ca\ntls_cert /no/cert\ntls_key /no/key\n");
         let loaded = load(&Options::parse_from(["coordinatool", "/mnt"]), &file).unwrap();
-        let error = files(&loaded.settings, SystemTime::UNIX_EPOCH).unwrap_err().to_string();
+        let error = check_credentials(&loaded.settings, SystemTime::UNIX_EPOCH).unwrap_err().to_string();
         assert!(error.contains("/no/"), "{error}");
-        assert!(files(&Settings::default(), SystemTime::UNIX_EPOCH).unwrap().is_empty());
+        assert!(check_credentials(&Settings::default(), SystemTime::UNIX_EPOCH).unwrap().is_empty());
     }
 
     #[test]

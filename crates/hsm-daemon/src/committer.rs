@@ -5,6 +5,7 @@
 //! behind them, so the store never has a gap.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -125,15 +126,23 @@ struct Group {
     written: Vec<(u64, Arc<Vec<StoreOp>>)>,
 }
 
+/// An append that has failed, completely or in part.
+struct NotAppended {
+    /// A positive errno.
+    errno: i32,
+    /// The index of the first operation that was not appended.
+    first: usize,
+}
+
 struct Worker {
     store: Box<dyn Store>,
     report: Box<dyn FnMut(Report) + Send>,
     /// Commits appended since the last sync started.
     open: Group,
     /// Groups whose sync is in flight, oldest first.
-    under_way: VecDeque<Group>,
+    in_flight: VecDeque<Group>,
     backlog: Backlog,
-    full: bool,
+    is_full: bool,
     /// Number of the last snapshot that was requested.
     requested_snapshot: u64,
     health: Health,
@@ -145,42 +154,43 @@ impl Worker {
             store,
             report,
             open: Group::default(),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             backlog: Backlog::default(),
-            full: false,
+            is_full: false,
             requested_snapshot: 0,
             health: Health::default(),
         }
     }
 
     fn run(mut self, queue: &Reader<Job>) {
-        // The retry deadline is kept across iterations, so that a steady stream of commits cannot postpone
-        // it.
-        let mut retry_at: Option<Instant> = None;
         if !self.store.has_room() {
             // A previous run filled the store.
             self.mark_full(&format!("{}: no space left", self.store.describe()));
         }
+
+        // The retry deadline is kept across iterations, so that a steady stream of commits cannot postpone
+        // it.
+        let mut retry_at: Option<Instant> = None;
         loop {
-            let tend_at = self.tend().map(|wait| Instant::now() + wait);
+            let maintenance_at = self.maintain().map(|wait| Instant::now() + wait);
             self.begin_sync(false);
-            if self.backlog.is_empty() && !self.full {
+
+            if self.backlog.is_empty() && !self.is_full {
                 retry_at = None;
-            } else {
-                let at = *retry_at.get_or_insert_with(|| Instant::now() + RETRY_INTERVAL);
-                if at <= Instant::now() {
-                    self.retry();
-                    retry_at = None;
-                    continue;
-                }
+            } else if *retry_at.get_or_insert_with(|| Instant::now() + RETRY_INTERVAL) <= Instant::now() {
+                self.retry();
+                retry_at = None;
+                continue;
             }
-            match self.next(queue, retry_at.into_iter().chain(tend_at).min()) {
+
+            let deadline = retry_at.into_iter().chain(maintenance_at).min();
+            match self.next(queue, deadline) {
                 Next::Job(job) => {
-                    if self.take(job, queue) {
+                    if self.process_jobs(job, queue).is_break() {
                         return;
                     }
                 }
-                Next::Readable => self.go_on(),
+                Next::Readable => self.advance_syncs(),
                 Next::Timeout => {}
                 Next::Disconnected => return,
             }
@@ -199,9 +209,10 @@ impl Worker {
 
     /// Runs the store's background maintenance and reports snapshot requests and health changes. Returns the
     /// time until the next call is due.
-    fn tend(&mut self) -> Option<Duration> {
+    fn maintain(&mut self) -> Option<Duration> {
         let wait = self.store.tend();
-        if let Some(number) = self.store.wants_snapshot().filter(|number| *number != self.requested_snapshot)
+        if let Some(number) = self.store.wants_snapshot()
+            && number != self.requested_snapshot
         {
             self.requested_snapshot = number;
             (self.report)(Report::WantsSnapshot(number));
@@ -222,62 +233,72 @@ impl Worker {
         (self.report)(Report::SnapshotTaken(part.number));
     }
 
-    /// Processes queued jobs until a sync starts or the queue is empty. Returns `true` if the store was
-    /// closed.
-    fn take(&mut self, first: Job, queue: &Reader<Job>) -> bool {
+    /// Processes queued jobs until a sync starts or the queue is empty. Breaks if the store was closed.
+    fn process_jobs(&mut self, first: Job, queue: &Reader<Job>) -> ControlFlow<()> {
         let mut next = Some(first);
         while let Some(job) = next {
             match job {
-                Job::Commit(number, ops) => {
-                    self.open.upto = number;
-                    let mut ops = Arc::new(ops);
-                    let deferred = Err((if self.full { libc::ENOSPC } else { libc::EIO }, 0));
-                    let appended = if self.backlog.is_empty() { self.append(&ops) } else { deferred };
-                    if let Err((errno, from)) = appended {
-                        self.open.failed.push((number, errno));
-                        let mut all = Arc::unwrap_or_clone(ops);
-                        self.backlog.push(all.split_off(from), self.store.as_ref());
-                        ops = Arc::new(all);
-                    }
-                    if !ops.is_empty() {
-                        self.open.written.push((number, ops));
-                    }
-                }
+                Job::Commit(number, ops) => self.commit(number, ops),
                 Job::Snapshot(part) => {
                     // The snapshot part must be written after all earlier commits.
                     self.finish_syncs();
                     self.snapshot(&part);
-                    return false;
+                    break;
                 }
                 Job::Close => {
                     self.finish_syncs();
                     self.close();
-                    return true;
+                    return ControlFlow::Break(());
                 }
             }
+
             if self.begin_sync(true) {
-                return false;
+                break;
             }
             next = queue.try_next();
         }
-        false
+        ControlFlow::Continue(())
+    }
+
+    /// Adds a commit to the open group. The operations that cannot be appended go to the backlog.
+    fn commit(&mut self, number: u64, ops: Vec<StoreOp>) {
+        self.open.upto = number;
+        let mut ops = Arc::new(ops);
+
+        // A commit must not overtake the backlog, or the store would have a gap.
+        let appended = if self.backlog.is_empty() {
+            self.append(&ops)
+        } else {
+            Err(NotAppended { errno: if self.is_full { libc::ENOSPC } else { libc::EIO }, first: 0 })
+        };
+        if let Err(NotAppended { errno, first }) = appended {
+            self.open.failed.push((number, errno));
+            let mut written = Arc::unwrap_or_clone(ops);
+            self.backlog.push(written.split_off(first), self.store.as_ref());
+            ops = Arc::new(written);
+        }
+
+        if !ops.is_empty() {
+            self.open.written.push((number, ops));
+        }
     }
 
     /// Starts a sync of the appended commits if the store is ready for one, and returns whether it did.
     /// `more` means that further commits may follow immediately.
     fn begin_sync(&mut self, more: bool) -> bool {
-        let begin = self.open.upto > 0 && self.store.wants_sync(more);
-        if begin {
-            let group = std::mem::take(&mut self.open);
-            let done = if group.written.is_empty() { Ok(0) } else { self.store.begin_sync() };
-            self.under_way.push_back(group);
-            self.report_done(done);
+        if self.open.upto == 0 || !self.store.wants_sync(more) {
+            return false;
         }
-        begin
+
+        let group = std::mem::take(&mut self.open);
+        let done = if group.written.is_empty() { Ok(0) } else { self.store.begin_sync() };
+        self.in_flight.push_back(group);
+        self.report_done(done);
+        true
     }
 
     /// Advances the in-flight syncs and reports those that finished.
-    fn go_on(&mut self) {
+    fn advance_syncs(&mut self) {
         let done = self.store.go_on();
         self.report_done(done);
     }
@@ -290,21 +311,28 @@ impl Worker {
                 Some(syncs) => drop(job_queue::readable(syncs.descriptor, Some(syncs.until))),
                 None => return,
             }
-            self.go_on();
+            self.advance_syncs();
         }
     }
 
     /// Reports the oldest `done` in-flight groups, along with groups that wrote nothing and need no sync.
     fn report_done(&mut self, done: Result<usize, StoreError>) {
-        let mut done = done.inspect_err(|error| self.move_unsynced_to_backlog(error)).unwrap_or(0);
-        while let Some(group) = self.under_way.front() {
+        let mut done = match done {
+            Ok(count) => count,
+            Err(error) => {
+                // This leaves every group without written operations, so all of them are reported below.
+                self.move_unsynced_to_backlog(&error);
+                0
+            }
+        };
+        while let Some(group) = self.in_flight.front() {
             if !group.written.is_empty() {
                 if done == 0 {
                     return;
                 }
                 done -= 1;
             }
-            if let Some(Group { upto, failed, .. }) = self.under_way.pop_front() {
+            if let Some(Group { upto, failed, .. }) = self.in_flight.pop_front() {
                 (self.report)(Report::Done { upto, failed });
             }
         }
@@ -313,32 +341,31 @@ impl Worker {
     /// Moves all unsynced commits to the front of the backlog after a sync failed. They may or may not have
     /// reached the disk; writing them again is idempotent.
     fn move_unsynced_to_backlog(&mut self, error: &StoreError) {
-        let errno = self.log_error(error);
-        let mut again = Backlog::default();
-        for group in self.under_way.iter_mut().chain([&mut self.open]) {
+        let errno = self.handle_error(error);
+        let mut backlog = Backlog::default();
+        for group in self.in_flight.iter_mut().chain([&mut self.open]) {
             for (number, ops) in group.written.drain(..) {
                 group.failed.push((number, errno));
-                again.push(Arc::unwrap_or_clone(ops), self.store.as_ref());
+                backlog.push(Arc::unwrap_or_clone(ops), self.store.as_ref());
             }
             group.failed.sort_unstable();
             group.failed.dedup_by_key(|(number, _)| *number);
         }
-        again.append(std::mem::take(&mut self.backlog), self.store.as_ref());
-        self.backlog = again;
+        backlog.append(std::mem::take(&mut self.backlog), self.store.as_ref());
+        self.backlog = backlog;
     }
 
-    /// Appends `ops`. On failure, returns the errno and the index of the first operation that was not
-    /// appended.
-    fn append(&mut self, ops: &Arc<Vec<StoreOp>>) -> Result<(), (i32, usize)> {
+    /// Appends a commit's operations, except for those that can never be stored.
+    fn append(&mut self, ops: &Arc<Vec<StoreOp>>) -> Result<(), NotAppended> {
         match self.store.append_shared(ops) {
             Ok(()) => Ok(()),
             Err(StoreError::Unstorable { .. }) => self.append_one_by_one(ops),
-            Err(error) => Err((self.log_error(&error), 0)),
+            Err(error) => Err(NotAppended { errno: self.handle_error(&error), first: 0 }),
         }
     }
 
     /// Appends each operation separately, skipping those that can never be stored.
-    fn append_one_by_one(&mut self, ops: &[StoreOp]) -> Result<(), (i32, usize)> {
+    fn append_one_by_one(&mut self, ops: &[StoreOp]) -> Result<(), NotAppended> {
         for (index, op) in ops.iter().enumerate() {
             match self.store.append(std::slice::from_ref(op)) {
                 Ok(()) => {}
@@ -347,7 +374,7 @@ impl Worker {
                         "{error}; the request is still processed, but will be lost if the daemon restarts"
                     );
                 }
-                Err(error) => return Err((self.log_error(&error), index)),
+                Err(error) => return Err(NotAppended { errno: self.handle_error(&error), first: index }),
             }
         }
         Ok(())
@@ -356,12 +383,15 @@ impl Worker {
     /// Tries to write the backlog.
     fn retry(&mut self) {
         self.finish_syncs();
-        if self.full && !self.store.has_room() {
+
+        if self.is_full && !self.store.has_room() {
             self.write_removals();
             if !self.store.has_room() {
                 return;
             }
         }
+
+        // The operations leave the backlog only when they are durable.
         let mut appended = 0;
         while let Some(ops) = self.backlog.groups.get(appended).cloned()
             && self.append(&Arc::new(ops)).is_ok()
@@ -371,10 +401,11 @@ impl Worker {
         if self.sync() {
             self.backlog.drop_first(appended);
         }
+
         if self.backlog.is_empty() {
             tracing::warn!("{}: writes succeed again; all requests are stored", self.store.describe());
-            if self.full {
-                self.full = false;
+            if self.is_full {
+                self.is_full = false;
                 (self.report)(Report::Full(false));
             }
         }
@@ -383,12 +414,12 @@ impl Worker {
     /// Writes the removals of stored requests ahead of the rest of the backlog. Only removals free space in a
     /// full store, and they would otherwise be stuck forever behind a new request that does not fit.
     fn write_removals(&mut self) {
-        let ended = self.backlog.removed_requests(&|key| self.store.may_hold(key));
+        let removed = self.backlog.removed_requests(&|key| self.store.may_hold(key));
         let mut written = BTreeSet::new();
-        for part in ended.chunks(MAX_REMOVALS_PER_APPEND) {
+        for part in removed.chunks(MAX_REMOVALS_PER_APPEND) {
             let ops: Vec<StoreOp> = part.iter().map(|&key| StoreOp::Remove { key }).collect();
             if let Err(error) = self.store.append(&ops) {
-                self.log_error(&error);
+                self.handle_error(&error);
                 break;
             }
             written.extend(part.iter().copied());
@@ -401,10 +432,11 @@ impl Worker {
     /// Syncs the store and returns whether that succeeded. After a failure the caller writes the operations
     /// again, which is idempotent.
     fn sync(&mut self) -> bool {
-        self.store.sync().map_err(|error| self.log_error(&error)).is_ok()
+        self.store.sync().map_err(|error| self.handle_error(&error)).is_ok()
     }
 
-    fn log_error(&mut self, error: &StoreError) -> i32 {
+    /// Logs an error, notes whether the store is full, and returns the errno for the affected commits.
+    fn handle_error(&mut self, error: &StoreError) -> i32 {
         match error {
             StoreError::Full { .. } => {
                 self.mark_full(&error.to_string());
@@ -420,13 +452,13 @@ impl Worker {
     }
 
     fn mark_full(&mut self, why: &str) {
-        if !self.full {
+        if !self.is_full {
             tracing::error!(
                 "{why}; until space is freed, `queue` requests from clients are rejected, and \
                      requests from Lustre are processed but will be lost if the daemon restarts"
             );
         }
-        self.full = true;
+        self.is_full = true;
         (self.report)(Report::Full(true));
     }
 

@@ -159,7 +159,10 @@ impl Store for FakeStore {
     }
 
     fn under_way(&self) -> Option<UnderWay<'_>> {
-        let descriptor = self.async_fd.as_ref().filter(|_| !self.disk.lock().begun.is_empty())?.as_fd();
+        let descriptor = self.async_fd.as_ref()?.as_fd();
+        if self.disk.lock().begun.is_empty() {
+            return None;
+        }
         Some(UnderWay { descriptor, until: Instant::now() + Duration::from_secs(60), enough: 1 })
     }
 
@@ -357,7 +360,7 @@ fn backlog_keeps_removals_of_possibly_stored_requests() {
     let mut worker = Worker::new(Box::new(store), report);
     let (_jobs, queue) = job_queue::queue().unwrap();
     for (number, ops) in [(1, vec![put(1)]), (2, vec![remove(1), put(2), remove(2)])] {
-        worker.take(Job::Commit(number, ops), &queue);
+        assert!(worker.process_jobs(Job::Commit(number, ops), &queue).is_continue());
         worker.finish_syncs();
     }
     let Worker { store, backlog, .. } = &mut worker;
@@ -391,27 +394,27 @@ fn commits_are_durable_one_by_one_and_fail_together() {
     let (_jobs, queue) = job_queue::queue().unwrap();
     let all = || reports.try_iter().collect::<Vec<_>>();
     for number in 1..=5 {
-        worker.take(Job::Commit(number, vec![put(number)]), &queue);
+        assert!(worker.process_jobs(Job::Commit(number, vec![put(number)]), &queue).is_continue());
         worker.begin_sync(false);
     }
     assert_eq!(all(), []);
     state.lock().answers = vec![Some(0), Some(1), None];
-    worker.go_on();
+    worker.advance_syncs();
     assert_eq!(all(), []);
-    worker.go_on();
+    worker.advance_syncs();
     assert_eq!(all(), [Report::Done { upto: 1, failed: vec![] }]);
-    worker.go_on();
+    worker.advance_syncs();
     let failed = |number| vec![(number, libc::EIO)];
     let two = Report::Done { upto: 2, failed: failed(2) };
     assert_eq!(all(), [two, Report::Done { upto: 3, failed: failed(3) }]);
     // No sync was started for commits 4 to 6, and commit 6 arrives after the failure.
-    worker.take(Job::Commit(6, vec![put(6)]), &queue);
+    assert!(worker.process_jobs(Job::Commit(6, vec![put(6)]), &queue).is_continue());
     worker.begin_sync(false);
     let failed = (4..=6).flat_map(failed).collect();
     assert_eq!(all(), [Report::Done { upto: 6, failed }]);
     worker.retry();
     assert_eq!(state.lock().durable, (1..=6).map(put).collect::<Vec<_>>());
-    worker.take(Job::Commit(7, vec![put(7)]), &queue);
+    assert!(worker.process_jobs(Job::Commit(7, vec![put(7)]), &queue).is_continue());
     state.lock().answers = vec![Some(1)];
     drop(_writer);
     worker.finish_syncs();

@@ -35,13 +35,15 @@ impl Files {
         send_event: impl Fn(Event) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let send_event: EventSink = Arc::new(send_event);
-        let of = |event: fn(_) -> Event| {
+
+        let mut lookups = None;
+        if let Some(mount) = mount.clone() {
             let send_event = Arc::clone(&send_event);
-            move |found| send_event(event(found))
-        };
-        let lookups = mount.clone().map(|mount| Lookups::start(mount, of(Event::LookedUp))).transpose()?;
+            lookups = Some(Lookups::start(mount, move |found| send_event(Event::LookedUp(found)))?);
+        }
+
         let lifetime = Arc::new(());
-        if let Some(mount) = mount.clone().filter(|_| space) {
+        if space && let Some(mount) = mount.clone() {
             let send_event = Arc::clone(&send_event);
             let owner = Arc::downgrade(&lifetime);
             space::watch_while(
@@ -50,10 +52,14 @@ impl Files {
                 move |percent| send_event(Event::SpaceUsed(percent)),
             )?;
         }
-        let found = Arc::clone(&send_event);
-        let locator = locator
-            .map(|settings| Locator::start(settings, mount, move |located| found(Event::Located(located))))
-            .transpose()?;
+
+        let locator = match locator {
+            Some(settings) => {
+                let send_event = Arc::clone(&send_event);
+                Some(Locator::start(settings, mount, move |found| send_event(Event::Located(found)))?)
+            }
+            None => None,
+        };
         Ok(Self { lookups, locator, send_event, _lifetime: lifetime })
     }
 }
@@ -66,11 +72,11 @@ impl FileCalls for Files {
         }
     }
 
-    fn locate(&self, sought: Vec<Sought>) {
+    fn locate(&self, requests: Vec<Sought>) {
         match &self.locator {
-            Some(locator) => locator.locate(sought),
+            Some(locator) => locator.locate(requests),
             None => {
-                let failed = sought.into_iter().map(|sought| (sought.key, Located::Failed)).collect();
+                let failed = requests.into_iter().map(|request| (request.key, Located::Failed)).collect();
                 (self.send_event)(Event::Located(failed));
             }
         }

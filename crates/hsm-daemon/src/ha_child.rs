@@ -3,6 +3,7 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::ops::ControlFlow;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Command};
@@ -45,7 +46,7 @@ impl HaChild {
         let (control, received) = channel();
         let thread = std::thread::Builder::new()
             .name("ha-child".to_owned())
-            .spawn(move || Supervisor { arguments, socket, received }.run())?;
+            .spawn(move || Supervisor { arguments, socket, received }.run_until_stopped())?;
         Ok(Self { control, thread: Some(thread) })
     }
 
@@ -72,34 +73,30 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    fn run(&self) {
-        let mut pause = MIN_RESTART_DELAY;
-        loop {
-            if UnixStream::connect(&self.socket).is_ok() {
-                tracing::debug!("another HA manager is already listening on {}", self.socket.display());
-                if self.wait(MAX_RESTART_DELAY) {
-                    return;
-                }
-                continue;
-            }
-            let begun = Instant::now();
-            match self.command().spawn() {
-                Ok(mut child) => {
-                    if self.supervise(&mut child) {
-                        return;
-                    }
-                }
-                Err(error) => tracing::error!("cannot start the HA manager: {error}"),
-            }
-            pause = if begun.elapsed() > STABLE_RUN_TIME {
-                MIN_RESTART_DELAY
-            } else {
-                (pause * 2).min(MAX_RESTART_DELAY)
-            };
-            if self.wait(pause) {
-                return;
-            }
+    fn run_until_stopped(&self) {
+        let mut delay = MIN_RESTART_DELAY;
+        while self.run_once(&mut delay).is_continue() {}
+    }
+
+    /// Runs the manager until it exits, and waits for the next start. Breaks if a stop is requested.
+    fn run_once(&self, restart_delay: &mut Duration) -> ControlFlow<()> {
+        if UnixStream::connect(&self.socket).is_ok() {
+            tracing::debug!("another HA manager is already listening on {}", self.socket.display());
+            return self.wait(MAX_RESTART_DELAY);
         }
+
+        let started_at = Instant::now();
+        match self.command().spawn() {
+            Ok(mut child) => self.supervise(&mut child)?,
+            Err(error) => tracing::error!("cannot start the HA manager: {error}"),
+        }
+
+        *restart_delay = if started_at.elapsed() > STABLE_RUN_TIME {
+            MIN_RESTART_DELAY
+        } else {
+            (*restart_delay * 2).min(MAX_RESTART_DELAY)
+        };
+        self.wait(*restart_delay)
     }
 
     fn command(&self) -> Command {
@@ -110,20 +107,20 @@ impl Supervisor {
         command
     }
 
-    /// Sleeps for `time`. Returns `true` early if a stop is requested.
-    fn wait(&self, time: Duration) -> bool {
+    /// Sleeps for `time`. Breaks early if a stop is requested.
+    fn wait(&self, time: Duration) -> ControlFlow<()> {
         let until = Instant::now() + time;
         loop {
             match self.received.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok(Control::Reload) => {}
-                Ok(Control::Stop) | Err(RecvTimeoutError::Disconnected) => return true,
-                Err(RecvTimeoutError::Timeout) => return false,
+                Ok(Control::Stop) | Err(RecvTimeoutError::Disconnected) => return ControlFlow::Break(()),
+                Err(RecvTimeoutError::Timeout) => return ControlFlow::Continue(()),
             }
         }
     }
 
-    /// Forwards reload and stop commands to the child until it exits. Returns `true` if a stop was requested.
-    fn supervise(&self, child: &mut Child) -> bool {
+    /// Forwards reload and stop commands to the child until it exits. Breaks if a stop was requested.
+    fn supervise(&self, child: &mut Child) -> ControlFlow<()> {
         loop {
             match child.try_wait() {
                 Ok(None) => {}
@@ -134,18 +131,19 @@ impl Supervisor {
                         ""
                     };
                     tracing::error!("the HA manager exited with {status}{help}; restarting it");
-                    return false;
+                    return ControlFlow::Continue(());
                 }
                 Err(error) => {
                     tracing::error!("cannot check whether the HA manager is running: {error}");
-                    return false;
+                    return ControlFlow::Continue(());
                 }
             }
+
             match self.received.recv_timeout(POLL_INTERVAL) {
                 Ok(Control::Reload) => signal(child, Signal::HUP),
                 Ok(Control::Stop) | Err(RecvTimeoutError::Disconnected) => {
                     stop(child);
-                    return true;
+                    return ControlFlow::Break(());
                 }
                 Err(RecvTimeoutError::Timeout) => {}
             }

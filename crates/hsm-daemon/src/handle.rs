@@ -21,11 +21,11 @@ type Call = Box<dyn FnOnce(&Shell) + Send>;
 
 /// A cloneable handle to the coordinator for use on other threads.
 #[derive(Debug, Clone)]
-pub struct Loop {
+pub struct CoreHandle {
     calls: mpsc::Sender<Call>,
 }
 
-/// The receiving end of a [`Loop`]. Each term runs the closures while it lasts.
+/// The receiving end of a [`CoreHandle`]. Each term runs the closures while it lasts.
 #[derive(Debug, Clone)]
 pub(crate) struct Calls(Rc<Mutex<mpsc::Receiver<Call>>>);
 
@@ -40,7 +40,8 @@ impl Calls {
         }
     }
 
-    /// Drops the next closure, so that its sender gets [`Stopping`]. A standby has no coordinator to run it on.
+    /// Drops the next closure, so that its sender gets [`Stopping`]. A standby has no coordinator to run it
+    /// on.
     pub(crate) async fn reject(&self) {
         if self.0.lock().await.recv().await.is_none() {
             std::future::pending().await
@@ -48,7 +49,7 @@ impl Calls {
     }
 }
 
-impl Loop {
+impl CoreHandle {
     pub(crate) fn new() -> (Self, Calls) {
         let (calls, received) = mpsc::channel(MAX_QUEUED_CALLS);
         (Self { calls }, Calls(Rc::new(Mutex::new(received))))
@@ -71,20 +72,20 @@ impl Loop {
     /// Runs a read-only query on the coordinator.
     ///
     /// # Errors
-    /// See [`Loop::with`].
-    pub async fn look<R: Send + 'static>(
+    /// See [`CoreHandle::with`].
+    pub async fn query<R: Send + 'static>(
         &self,
-        look: impl FnOnce(&Coordinator, Now) -> R + Send + 'static,
+        query: impl FnOnce(&Coordinator, Now) -> R + Send + 'static,
     ) -> Result<R, Stopping> {
-        self.with(|shell| shell.look(look)).await
+        self.with(|shell| shell.query(query)).await
     }
 
     /// Executes an operator command and returns the reply once the command's effects are durable.
     ///
     /// # Errors
-    /// See [`Loop::with`].
-    pub async fn order(&self, who: String, order: Order) -> Result<OperatorReply, Stopping> {
-        let reply = self.with(move |shell| shell.operator(who, order)).await?;
+    /// See [`CoreHandle::with`].
+    pub async fn execute(&self, who: String, command: Order) -> Result<OperatorReply, Stopping> {
+        let reply = self.with(move |shell| shell.operator(who, command)).await?;
         reply.await.map_err(|_| Stopping)
     }
 }

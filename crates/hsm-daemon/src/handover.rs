@@ -3,8 +3,9 @@
 //! end of the kernel pipe, and the root of the mount that was used to register the copytool.
 //!
 //! Descriptor names include a version. Unknown descriptors are closed, and the daemon then starts normally.
-//! The pipe and the root are stored only at a restart, after all data read from the pipe has been processed. After a
-//! crash a frame may be partly read, so nothing is handed over and reconciliation finds the missed requests.
+//! The pipe and the root are stored only at a restart, after all data read from the pipe has been processed.
+//! After a crash a frame may be partly read, so nothing is handed over and reconciliation finds the missed
+//! requests.
 
 use std::collections::VecDeque;
 use std::io;
@@ -26,7 +27,7 @@ fn root_name(archive_ids: &[u32]) -> String {
 
 /// The named descriptors from the previous run, as passed by the service manager.
 #[derive(Debug)]
-pub struct Passed(Result<Vec<(String, OwnedFd)>, String>);
+pub struct Passed(Result<Vec<(String, OwnedFd)>, sd_listen_fds::Error>);
 
 /// The usable descriptors from the previous run, grouped by purpose.
 #[derive(Debug, Default)]
@@ -52,8 +53,7 @@ impl Passed {
     /// Call this once, before any other descriptor is opened and before anything can fail. If the kernel
     /// writes to a pipe that is never read, all copytools on this host block.
     pub fn take() -> Self {
-        let found = sd_listen_fds::get().map_err(|error| error.to_string());
-        Self(found.map(|found| {
+        Self(sd_listen_fds::get().map(|found| {
             let mut named = Vec::new();
             for (name, fd) in found {
                 let name = name.unwrap_or_default();
@@ -68,7 +68,8 @@ impl Passed {
 }
 
 impl Inherited {
-    /// [`Passed::take`] followed by [`Inherited::sort`], for a caller that knows the archive ids before it opens any descriptor.
+    /// [`Passed::take`] followed by [`Inherited::sort`], for a caller that knows the archive ids before it
+    /// opens any descriptor.
     pub fn take(archive_ids: &[u32]) -> Self {
         Self::sort(Passed::take(), archive_ids)
     }
@@ -92,22 +93,24 @@ impl Inherited {
         self.old_roots.into_iter().chain(root).collect()
     }
 
-    fn of(found: impl IntoIterator<Item = (String, OwnedFd)>, root: &str) -> Self {
+    fn of(found: impl IntoIterator<Item = (String, OwnedFd)>, expected_root_name: &str) -> Self {
         let mut listeners = VecDeque::new();
         let mut pipes = Vec::new();
         let mut roots = Vec::new();
         let mut others = Vec::new();
         let mut old_roots = Vec::new();
+
         for (name, fd) in found {
             // Child processes (agents, scripts, fence agents) must not inherit the descriptors.
             if rustix::io::fcntl_setfd(&fd, FdFlags::CLOEXEC).is_err() {
                 tracing::warn!("ignoring file descriptor `{name}` from the service manager: it is not open");
                 continue;
             }
+
             match (name.as_str(), kind_of(&fd)) {
                 (LISTENER, Some(FileType::Socket)) => listeners.push_back(fd),
                 (PIPE, Some(FileType::Fifo)) => pipes.push(fd),
-                (name, Some(FileType::Directory)) if name == root => roots.push(fd),
+                (name, Some(FileType::Directory)) if name == expected_root_name => roots.push(fd),
                 (name, kind) => {
                     tracing::warn!(
                         "closing unexpected file descriptor `{name}` (type {kind:?}) from the \
@@ -122,19 +125,22 @@ impl Inherited {
                 }
             }
         }
+
+        // A registration needs exactly one pipe and the root that belongs to it.
         let registration = match (pipes.len(), roots.len()) {
             (1, 1) => pipes.pop().zip(roots.pop()).map(|(pipe, root)| Registration { pipe, root }),
             _ => None,
         };
         drop(pipes);
+
         let passed_a_socket = listeners.iter().chain(&others).any(|fd| kind_of(fd) == Some(FileType::Socket));
         drop(others);
         old_roots.extend(roots);
         Self { listeners, registration, old_roots, passed_a_socket }
     }
 
-    /// Returns whether the previous run left a socket. If that is not reused, its port stays busy until the service
-    /// manager has closed its own copy too.
+    /// Returns whether the previous run left a socket. If that is not reused, its port stays busy until the
+    /// service manager has closed its own copy too.
     pub(crate) fn has_passed_a_socket(&self) -> bool {
         self.passed_a_socket
     }
@@ -172,9 +178,9 @@ pub fn possible() -> bool {
 
 /// Stores descriptors with the service manager for the next run.
 ///
-/// Pass a registration only if a restart follows, because closing it does not end it in Lustre up to 2.17.0. If the
-/// restart is cancelled, the service manager closes the descriptors in reverse order. The pipe is therefore stored
-/// last: closing it unblocks the kernel before a later Lustre ends the registration.
+/// Pass a registration only if a restart follows, because closing it does not end it in Lustre up to 2.17.0.
+/// If the restart is cancelled, the service manager closes the descriptors in reverse order. The pipe is
+/// therefore stored last: closing it unblocks the kernel before a later Lustre ends the registration.
 pub fn keep(
     listeners: &[BorrowedFd<'_>],
     registration: Option<&Registration>,

@@ -5,12 +5,15 @@ use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 
 use coordinatool_base::config::{THIS_HOST, instead_of};
 use coordinatool_hsm_store::redis::Address;
+use coordinatool_hsm_store::redis::TlsFiles;
 use coordinatool_http::local_socket;
 use coordinatool_tls::pki::{Endpoint, Role, Trust};
 use dns_lookup::{LookupError, LookupErrorKind};
 
+use super::config::RedisSentinels;
 use super::config::{Redis, Settings, StoreKind};
 use super::restore_ahead::Grouping;
+use super::security::settings::SecuritySettings;
 use crate::{listener, stores};
 
 /// A problem with a configuration key.
@@ -34,88 +37,121 @@ fn warning_finding(key: &'static str, text: impl Into<String>) -> Finding {
 /// Runs all checks. If the default host name does not resolve, replaces it in `settings` with the fallback
 /// that the daemon would use.
 pub(super) fn check(settings: &mut Settings) -> Vec<Finding> {
-    let mut found = Vec::new();
+    let mut found = check_ports(settings);
+
+    let hosts: Vec<String> = settings.host.split(',').map(|name| check_host(name, &mut found)).collect();
+    settings.host = hosts.join(",");
+
+    found.extend(check_redis(settings));
+    found.extend(check_groups(settings));
+    found.extend(check_http_addresses(settings));
+    found.extend(check_certificate(&settings.security));
+    found.extend(check_restore_ahead_program(settings));
+    found
+}
+
+fn check_ports(settings: &Settings) -> Vec<Finding> {
     let security = &settings.security;
     let ports = [("port", &settings.port, security.plain), ("tls_port", &security.tls_port, security.tls)];
-    for (key, port, _) in ports.into_iter().filter(|(.., used)| *used) {
-        if listener::look_up(THIS_HOST, Some(port), false).is_err() {
-            found.push(error_finding(
-                key,
-                format!("`{port}` is not a port number or a service name from /etc/services"),
-            ));
+
+    let mut found = Vec::new();
+    for (key, port, is_used) in ports {
+        if is_used && listener::look_up(THIS_HOST, Some(port), listener::Retry::Never).is_err() {
+            let text = format!("`{port}` is not a port number or a service name from /etc/services");
+            found.push(error_finding(key, text));
         }
     }
-    let hosts: Vec<String> = settings.host.split(',').map(|name| host(name, &mut found)).collect();
-    settings.host = hosts.join(",");
-    found.extend(redis(settings));
+    found
+}
+
+fn check_groups(settings: &Settings) -> Vec<Finding> {
     let groups = [
         ("api_group", &settings.api_group),
         ("api_read_group", &settings.api_read_group),
         ("local_group", &settings.security.local.group),
     ];
+
+    let mut found = Vec::new();
     for (key, name) in groups {
-        if let Some(Err(error)) = name.as_deref().map(|name| local_socket::group(key, name)) {
-            // The finding already names the key.
-            let text = error.to_string();
-            found.push(error_finding(key, text.trim_start_matches(&format!("{key}: ")).to_owned()));
+        let Some(name) = name else { continue };
+        match local_socket::group(key, name) {
+            Ok(_) => {}
+            Err(error) if error.raw_os_error().is_some() => found.push(error_finding(key, error.to_string())),
+            // The lookup has succeeded without a result. That error names the key, which a finding does too.
+            Err(_) => found.push(error_finding(key, format!("there is no group {name:?}"))),
         }
     }
-    let security = &settings.security;
-    for (key, address) in [("metrics_listen", &settings.metrics_listen), ("api_listen", &security.api_listen)]
-    {
+    found
+}
+
+fn check_http_addresses(settings: &Settings) -> Vec<Finding> {
+    let addresses =
+        [("metrics_listen", &settings.metrics_listen), ("api_listen", &settings.security.api_listen)];
+
+    let mut found = Vec::new();
+    for (key, address) in addresses {
         if let Some(address) = address
             && let Err(error) = address.to_socket_addrs()
         {
             found.push(error_finding(key, format!("cannot resolve `{address}`: {error}")));
         }
     }
-    if let Some(files) = security.certificate_files().filter(|_| security.api_listen.is_some())
-        && let Err(error) = Endpoint::open(Role::Server, files, Trust::default())
-    {
-        found.push(error_finding("api_listen", error.to_string()));
-    }
-    if let Some(files) = security.certificate_files().filter(|_| !security.observers().is_empty())
-        && let Err(error) = Endpoint::open(Role::Server, files, Trust::default())
-    {
-        found.push(error_finding("observers", error.to_string()));
-    }
-    if let Some(Grouping::Command(argv)) = &settings.restore_ahead.grouping
-        && let Some(program) = argv.first()
-        && let Err(error) = rustix::fs::access(program, rustix::fs::Access::EXEC_OK)
-    {
-        found.push(error_finding("restore_ahead", format!("cannot execute `{program}`: {error}")));
+    found
+}
+
+/// Checks the daemon's certificate for each key that needs one with the role server.
+fn check_certificate(security: &SecuritySettings) -> Vec<Finding> {
+    let keys =
+        [("api_listen", security.api_listen.is_some()), ("observers", !security.observers().is_empty())];
+
+    let mut found = Vec::new();
+    for (key, is_set) in keys {
+        if is_set
+            && let Some(files) = security.certificate_files()
+            && let Err(error) = Endpoint::open(Role::Server, files, Trust::default())
+        {
+            found.push(error_finding(key, error.to_string()));
+        }
     }
     found
 }
 
+fn check_restore_ahead_program(settings: &Settings) -> Option<Finding> {
+    let Some(Grouping::Command(argv)) = &settings.restore_ahead.grouping else { return None };
+    let program = argv.first()?;
+    let error = rustix::fs::access(program, rustix::fs::Access::EXEC_OK).err()?;
+    Some(error_finding("restore_ahead", format!("cannot execute `{program}`: {error}")))
+}
+
 /// Checks one name from the `host` key, and returns the name that the daemon would listen on.
-fn host(name: &str, found: &mut Vec<Finding>) -> String {
-    match listener::look_up(name, None, false) {
-        Ok(addresses) if addresses.iter().any(is_local_address) => {}
-        Ok(_) => found.push(warning_finding(
-            "host",
-            format!("`{name}` is not an address of this host; the daemon cannot start here until it is"),
-        )),
-        Err(error) => match instead_of(name, error.error_num()) {
-            Some(host) => {
-                found.push(warning_finding(
-                    "host",
-                    format!(
-                        "`{name}`, the default of `host`, does not resolve; the daemon will only be \
-                         reachable from this host"
-                    ),
-                ));
-                return host.to_owned();
+fn check_host(name: &str, found: &mut Vec<Finding>) -> String {
+    let error = match listener::look_up(name, None, listener::Retry::Never) {
+        Ok(addresses) => {
+            if !addresses.iter().any(is_local_address) {
+                let text = format!(
+                    "`{name}` is not an address of this host; the daemon cannot start here until it is"
+                );
+                found.push(warning_finding("host", text));
             }
-            None if matches!(error.kind(), LookupErrorKind::Again) => {
-                found.push(error_finding(
-                    "host",
-                    format!("the daemon cannot start: {}", listener::no_name_server(name)),
-                ));
-            }
-            None => found.push(unresolved_finding("host", name, "port", &error)),
-        },
+            return name.to_owned();
+        }
+        Err(error) => error,
+    };
+
+    if let Some(fallback) = instead_of(name, error.error_num()) {
+        let text = format!(
+            "`{name}`, the default of `host`, does not resolve; the daemon will only be reachable from this \
+             host"
+        );
+        found.push(warning_finding("host", text));
+        return fallback.to_owned();
     }
+
+    found.push(if matches!(error.kind(), LookupErrorKind::Again) {
+        error_finding("host", format!("the daemon cannot start: {}", listener::no_name_server(name)))
+    } else {
+        unresolved_finding("host", name, "port", &error)
+    });
     name.to_owned()
 }
 
@@ -140,32 +176,24 @@ fn unresolved_finding(key: &'static str, name: &str, port_key: &str, error: &Loo
     }
 }
 
-fn redis(settings: &Settings) -> Vec<Finding> {
-    let mut found = Vec::new();
-    let used = match settings.store {
+fn check_redis(settings: &Settings) -> Vec<Finding> {
+    let is_required = match settings.store {
         StoreKind::Redis => true,
         StoreKind::Auto => settings.redis == Redis::Configured,
         StoreKind::Embedded | StoreKind::None => false,
     };
-    let server = &settings.redis_server;
-    if !used {
-        return found;
+    if !is_required {
+        return Vec::new();
     }
+
+    let server = &settings.redis_server;
     let access = &settings.redis_access;
     let sentinels = access.sentinels.as_ref();
-    match sentinels {
-        Some(sentinels) => {
-            let addresses = &sentinels.addresses;
-            let mut unresolved: Vec<_> =
-                addresses.iter().filter_map(|at| resolve("redis_sentinel", at)).collect();
-            // One Sentinel is enough to start.
-            if unresolved.len() < addresses.len() {
-                unresolved.iter_mut().for_each(|finding| finding.is_warning = true);
-            }
-            found.extend(unresolved);
-        }
-        None => found.extend(resolve("redis_host", &Address::new(&server.host, server.port))),
-    }
+    let mut found = match sentinels {
+        Some(sentinels) => check_sentinels(sentinels),
+        None => resolve("redis_host", &Address::new(&server.host, server.port)).into_iter().collect(),
+    };
+
     let password_files = [
         ("redis_password_file", server.password_file.as_deref()),
         ("redis_sentinel_password_file", sentinels.and_then(|sentinels| sentinels.password_file.as_deref())),
@@ -177,17 +205,31 @@ fn redis(settings: &Settings) -> Vec<Finding> {
             found.push(error_finding(key, format!("cannot use {}: {reason}", path.display())));
         }
     }
-    if let Some(Err(error)) = access.tls.as_ref().map(|files| files.check()) {
+
+    if let Some(Err(error)) = access.tls.as_ref().map(TlsFiles::check) {
         found.push(error_finding(error.key, error.to_string()));
     }
     found
+}
+
+fn check_sentinels(sentinels: &RedisSentinels) -> Vec<Finding> {
+    let mut unresolved: Vec<_> =
+        sentinels.addresses.iter().filter_map(|address| resolve("redis_sentinel", address)).collect();
+
+    // One Sentinel is enough to start.
+    if unresolved.len() < sentinels.addresses.len() {
+        for finding in &mut unresolved {
+            finding.is_warning = true;
+        }
+    }
+    unresolved
 }
 
 /// Checks that the host name of a redis server or a Sentinel resolves.
 fn resolve(key: &'static str, address: &Address) -> Option<Finding> {
     match address {
         Address::Tcp { host, .. } if !host.eq_ignore_ascii_case("localhost") => {
-            let error = listener::look_up(host, None, false).err()?;
+            let error = listener::look_up(host, None, listener::Retry::Never).err()?;
             Some(unresolved_finding(key, host, "redis_port", &error))
         }
         _ => None,

@@ -66,14 +66,14 @@ impl Inputs {
 
 /// One peer's share of the buffered input.
 #[derive(Debug)]
-pub struct Holding {
+pub struct BufferShare {
     inputs: Rc<Inputs>,
     bytes: usize,
     /// The peer's key in `Inputs::large`, if it has a large buffer.
     place: Option<u64>,
 }
 
-impl Holding {
+impl BufferShare {
     /// Creates an empty share.
     pub fn new(inputs: &Rc<Inputs>) -> Self {
         Self { inputs: Rc::clone(inputs), bytes: 0, place: None }
@@ -85,29 +85,32 @@ impl Holding {
             return;
         }
         let inputs = &self.inputs;
-        {
-            let mut large = inputs.large.borrow_mut();
-            if let Some(place) = self.place {
-                // A peer that is being disconnected has already been subtracted from the total.
-                let Some(entry) = large.get_mut(&place) else { return };
-                entry.1 = bytes;
-                if bytes < LARGE_BUFFER_BYTES {
-                    large.remove(&place);
-                    self.place = None;
-                }
-            } else if bytes >= LARGE_BUFFER_BYTES {
-                inputs.last.set(inputs.last.get() + 1);
-                self.place = Some(inputs.last.get());
-                large.insert(inputs.last.get(), (Rc::clone(connection), bytes));
+
+        let mut large = inputs.large.borrow_mut();
+        if let Some(place) = self.place {
+            // A peer that is being disconnected has already been subtracted from the total.
+            let Some((_, listed_bytes)) = large.get_mut(&place) else { return };
+            *listed_bytes = bytes;
+            if bytes < LARGE_BUFFER_BYTES {
+                large.remove(&place);
+                self.place = None;
             }
+        } else if bytes >= LARGE_BUFFER_BYTES {
+            // The keys increase, so the first entry is always the oldest.
+            let place = inputs.last.get() + 1;
+            inputs.last.set(place);
+            large.insert(place, (Rc::clone(connection), bytes));
+            self.place = Some(place);
         }
+        drop(large);
+
         inputs.held.set(inputs.held.get() - self.bytes + bytes);
         self.bytes = bytes;
         inputs.enforce_limit();
     }
 }
 
-impl Drop for Holding {
+impl Drop for BufferShare {
     fn drop(&mut self) {
         let counted = self.place.is_none_or(|place| self.inputs.large.borrow_mut().remove(&place).is_some());
         if counted {

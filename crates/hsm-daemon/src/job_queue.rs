@@ -128,25 +128,33 @@ impl<J> Reader<J> {
         enough: usize,
         until: Option<Instant>,
     ) -> Next<J> {
+        // Announce the wait before looking at the queue. See `Waker::wake_if_needed`.
         let enough = enough.max(1);
         self.waker.wake_threshold.store(enough, Ordering::Relaxed);
         fence(Ordering::SeqCst);
+
         let next = if self.waker.waiting.load(Ordering::Relaxed) >= enough {
             // The weight is added before the job is sent, so the job may only be visible on the next call.
             self.try_receive()
         } else {
-            match wait([descriptor, self.waker.event.as_fd()], until) {
-                [true, _] => Next::Readable,
-                [_, true] => {
-                    // The wakeup may be for a job that was already received.
-                    let _ = rustix::io::read(&self.waker.event, &mut [0; 8]);
-                    self.try_receive()
-                }
-                _ => Next::Timeout,
-            }
+            self.wait_for_wakeup(descriptor, until)
         };
         self.waker.wake_threshold.store(0, Ordering::Relaxed);
         next
+    }
+
+    fn wait_for_wakeup(&self, descriptor: BorrowedFd<'_>, until: Option<Instant>) -> Next<J> {
+        let [is_readable, was_woken] = wait([descriptor, self.waker.event.as_fd()], until);
+        if is_readable {
+            return Next::Readable;
+        }
+        if !was_woken {
+            return Next::Timeout;
+        }
+
+        // The wakeup may be for a job that was already received.
+        let _ = rustix::io::read(&self.waker.event, &mut [0; 8]);
+        self.try_receive()
     }
 
     fn try_receive(&self) -> Next<J> {

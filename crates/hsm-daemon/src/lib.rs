@@ -9,6 +9,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 pub mod api;
 pub mod attributes;
 mod backlog;
@@ -33,6 +35,7 @@ pub mod options;
 mod recent;
 pub mod reconcile;
 pub mod record;
+pub mod released;
 pub mod reporting;
 pub mod restore_ahead;
 pub mod security;
@@ -43,6 +46,9 @@ pub mod transport;
 
 use std::process::ExitCode;
 
+use coordinatool_system::logging::{self, Logging};
+
+use self::ha_child::HaChild;
 use self::handover::Inherited;
 use self::options::Options;
 
@@ -52,6 +58,9 @@ pub fn run(options: &Options) -> ExitCode {
     if options.check_config {
         return check::run(options);
     }
+
+    // Take the previous run's descriptors before anything can fail: an unread kernel pipe blocks all
+    // copytools.
     let passed = handover::Passed::take();
     let loaded = match config::load(options, &config::System) {
         Ok(loaded) => loaded,
@@ -63,25 +72,33 @@ pub fn run(options: &Options) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let _flush = coordinatool_system::logging::Flush;
-    let logging = coordinatool_system::logging::Logging::start(loaded.settings.verbose);
-    coordinatool_system::logging::exit_on_panic();
+
+    let _flush = logging::Flush;
+    let logging = Logging::start(loaded.settings.verbose);
+    logging::exit_on_panic();
     let inherited = Inherited::sort(passed, &loaded.settings.hsm.archive_ids);
-    let socket = options.ha_socket.clone().unwrap_or_else(|| coordinatool_base::sockets::HA_SOCKET.into());
-    let child =
-        options.ha_arguments().map(|arguments| ha_child::HaChild::start(arguments, socket)).transpose();
-    let child = match child {
+
+    // The HA manager starts before any mount is accessed, so that a hung Lustre cannot block it.
+    let ha_manager = match start_ha_manager(options) {
         Ok(child) => child,
         Err(error) => {
             tracing::error!("cannot start the HA manager: {error}");
             return ExitCode::FAILURE;
         }
     };
-    match daemon::run(options, loaded, &logging, child.as_ref(), inherited) {
+
+    match daemon::run(options, loaded, &logging, ha_manager.as_ref(), inherited) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error}");
             ExitCode::from(error.exit_code())
         }
     }
+}
+
+/// Starts the HA manager if `--ha-config` is given.
+fn start_ha_manager(options: &Options) -> std::io::Result<Option<HaChild>> {
+    let Some(arguments) = options.ha_arguments() else { return Ok(None) };
+    let socket = options.ha_socket.clone().unwrap_or_else(|| coordinatool_base::sockets::HA_SOCKET.into());
+    HaChild::start(arguments, socket).map(Some)
 }

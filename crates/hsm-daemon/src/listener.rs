@@ -1,6 +1,7 @@
 //! Binds the listening sockets and accepts connections from movers and clients.
 
 use std::cell::Cell;
+use std::fmt;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -20,6 +21,7 @@ use super::config::Limits;
 use super::connection::{Address, Connection, PeerIdentity};
 use super::inputs::Inputs;
 use super::names::Names;
+use super::security::policy::AccessDenied;
 use super::security::tls_listener::Arrival;
 use super::security::{Credentials, Principal};
 use super::shell::Shell;
@@ -28,6 +30,7 @@ use crate::connection;
 use crate::handover::Inherited;
 
 const BACKLOG: i32 = 1024;
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A failover term accepts the connections that have waited in the listen queue within this time.
 const BACKLOG_DRAIN_TIME: Duration = Duration::from_secs(1);
 
@@ -37,19 +40,18 @@ const BACKLOG_DRAIN_TIME: Duration = Duration::from_secs(1);
 /// # Errors
 /// Fails if the resolver cannot determine whether the default name exists.
 pub fn hosts(configured: &str) -> io::Result<String> {
-    let names = configured.split(',').map(str::trim).filter(|name| !name.is_empty());
-    let meant = names.map(|name| {
-        if !name.eq_ignore_ascii_case(config::DEFAULT_HOST) {
-            return Ok(name);
+    let mut hosts = Vec::new();
+    for name in configured.split(',').map(str::trim).filter(|name| !name.is_empty()) {
+        if name.eq_ignore_ascii_case(config::DEFAULT_HOST)
+            && let Err(error) = look_up(name, None, Retry::WhileNoNameServer)
+        {
+            let fallback = config::instead_of(name, error.error_num());
+            hosts.push(fallback.ok_or_else(|| unresolved(name, name, error))?);
+        } else {
+            hosts.push(name);
         }
-        match look_up(name, None, true) {
-            Ok(_) => Ok(name),
-            Err(error) => {
-                config::instead_of(name, error.error_num()).ok_or_else(|| unresolved(name, name, error))
-            }
-        }
-    });
-    Ok(meant.collect::<io::Result<Vec<_>>>()?.join(","))
+    }
+    Ok(hosts.join(","))
 }
 
 fn unresolved(host: &str, target: &str, error: LookupError) -> io::Error {
@@ -71,8 +73,8 @@ pub(super) fn no_name_server(host: &str) -> String {
     )
 }
 
-/// Listens on the first address of `host` that can be bound. `host` may be a comma-separated list. `log_label` is
-/// inserted into the log message: either empty or "for TLS ".
+/// Listens on the first address of `host` that can be bound. `host` may be a comma-separated list.
+/// `log_label` is inserted into the log message: either empty or "for TLS ".
 pub fn bind(host: &str, port: &str, log_label: &str) -> io::Result<std::net::TcpListener> {
     let mut last = None;
     for host in host.split(',').map(str::trim).filter(|host| !host.is_empty()) {
@@ -118,8 +120,9 @@ pub fn adopt_or_bind(
         let listener = std::net::TcpListener::from(fd);
         let address = listener.local_addr()?;
         // A configured port of 0 matches any port.
-        let matches_address =
-            |of: &SocketAddr| of.ip() == address.ip() && (of.port() == address.port() || of.port() == 0);
+        let matches_address = |wanted: &SocketAddr| {
+            wanted.ip() == address.ip() && (wanted.port() == address.port() || wanted.port() == 0)
+        };
         if configured.iter().any(matches_address) {
             listener.set_nonblocking(true)?;
             tracing::info!("Listening {log_label}on {address} (socket inherited from the previous run)");
@@ -131,7 +134,7 @@ pub fn adopt_or_bind(
 
     // Another address with the same port can block the new one, as the wildcard address does.
     for (other, address) in others {
-        if found.is_none() && configured.iter().any(|of| of.port() == address.port()) {
+        if found.is_none() && configured.iter().any(|wanted| wanted.port() == address.port()) {
             log_closing(&other);
         } else {
             inherited.put_back(other.into());
@@ -176,14 +179,23 @@ fn log_closing(listener: &std::net::TcpListener) {
 /// # Errors
 /// Fails if the host or port cannot be resolved. The error names both.
 fn resolve(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
-    look_up(host, Some(port), true).map_err(|error| unresolved(host, &format!("{host}:{port}"), error))
+    look_up(host, Some(port), Retry::WhileNoNameServer)
+        .map_err(|error| unresolved(host, &format!("{host}:{port}"), error))
 }
 
-/// Queries the system resolver. With `retry`, tries for 30 seconds while no name server responds.
+/// Whether a name lookup is repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Retry {
+    Never,
+    /// For up to 30 seconds.
+    WhileNoNameServer,
+}
+
+/// Queries the system resolver.
 ///
 /// # Errors
 /// Returns the resolver's last error.
-pub(super) fn look_up(host: &str, port: Option<&str>, retry: bool) -> Result<Vec<SocketAddr>, LookupError> {
+pub(super) fn look_up(host: &str, port: Option<&str>, retry: Retry) -> Result<Vec<SocketAddr>, LookupError> {
     let mut tries = 0;
     loop {
         let hints =
@@ -193,7 +205,7 @@ pub(super) fn look_up(host: &str, port: Option<&str>, retry: bool) -> Result<Vec
             Err(error) => error,
         };
         tries += 1;
-        if !retry || !matches!(error.kind(), LookupErrorKind::Again) || tries >= 30 {
+        if retry == Retry::Never || !matches!(error.kind(), LookupErrorKind::Again) || tries >= 30 {
             return Err(error);
         }
         if tries == 1 {
@@ -217,41 +229,50 @@ fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
 /// Unlike [`coordinatool_system::accept::Incoming`], this does not leave peers in the backlog when the
 /// process is out of file descriptors. It closes their connections, so that a mover notices the refusal
 /// immediately.
-pub async fn accept(
+pub async fn accept(listener: TcpListener, admit: impl FnMut(TcpStream, SocketAddr) -> Result<(), String>) {
+    accept_each(listener, admit).await;
+}
+
+/// Like [`accept`], with any type for the reason.
+pub(crate) async fn accept_each<Reason: fmt::Display>(
     listener: TcpListener,
-    mut admit: impl FnMut(TcpStream, SocketAddr) -> Result<(), String>,
+    mut admit: impl FnMut(TcpStream, SocketAddr) -> Result<(), Reason>,
 ) {
-    let mut reserve = File::open("/dev/null").ok();
+    let mut spare_descriptor = File::open("/dev/null").ok();
     let warnings = RateLimitedLog::default();
+
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                if let Err(why) = admit(stream, peer) {
-                    warnings.log(format_args!("Clients: {peer} refused: {why}"));
+                if let Err(reason) = admit(stream, peer) {
+                    warnings.log(format_args!("Clients: {peer} refused: {reason}"));
                 }
             }
             Err(error) if is_out_of_files(&error) => {
-                // A connection left in the backlog would wake this loop continuously. Free the reserved
-                // descriptor, accept the connection and close it.
-                drop(reserve.take());
-                let refused = tokio::time::timeout(Duration::from_millis(10), listener.accept()).await;
-                let who = refused
-                    .ok()
-                    .and_then(Result::ok)
-                    .map_or_else(String::new, |(_, peer)| format!("{peer} "));
-                warnings.log(format_args!("Clients: {who}refused: Could not accept connection: {error}"));
-                reserve = File::open("/dev/null").ok();
-                if reserve.is_none() {
-                    tokio::time::sleep(Duration::from_millis(100)).await;
+                // A connection left in the backlog would wake this loop continuously. Free the spare
+                // descriptor, so that the connection can be accepted and closed.
+                drop(spare_descriptor.take());
+                let peer = close_next(&listener).await.map(|peer| format!("{peer} ")).unwrap_or_default();
+                warnings.log(format_args!("Clients: {peer}refused: Could not accept connection: {error}"));
+
+                spare_descriptor = File::open("/dev/null").ok();
+                if spare_descriptor.is_none() {
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 warnings.log(format_args!("Clients: Could not accept connection: {error}"));
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
+}
+
+/// Accepts and closes the next waiting connection. Returns its peer.
+async fn close_next(listener: &TcpListener) -> Option<SocketAddr> {
+    let (_, peer) = tokio::time::timeout(Duration::from_millis(10), listener.accept()).await.ok()?.ok()?;
+    Some(peer)
 }
 
 /// Returns whether the peer has already closed a connection that has waited in the listen queue. Its `ehlo`
@@ -263,6 +284,17 @@ pub(crate) fn is_abandoned(stream: &TcpStream) -> bool {
 
 fn is_out_of_files(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
+/// Why a new connection is closed.
+#[derive(Debug, thiserror::Error)]
+enum Rejection {
+    #[error("the limit of {0} connections is reached (set by max_connections or the open file limit)")]
+    TooManyConnections(usize),
+    #[error(transparent)]
+    Denied(#[from] AccessDenied),
+    #[error(transparent)]
+    Socket(#[from] io::Error),
 }
 
 /// Sets up new connections from all listeners: plain TCP, TLS and the local socket.
@@ -311,6 +343,7 @@ impl Acceptor {
             return Ok(());
         }
         self.begin(Transport::plain(stream), Principal::Plain, Address::Inet(address))
+            .map_err(|rejection| rejection.to_string())
     }
 
     /// Starts serving a connection from the local socket.
@@ -319,6 +352,7 @@ impl Acceptor {
     /// Returns the reason if the peer is rejected.
     pub fn local(&self, stream: UnixStream, name: String) -> Result<(), String> {
         self.begin(Transport::local(stream), Principal::Local, Address::Local(name))
+            .map_err(|rejection| rejection.to_string())
     }
 
     /// Starts serving each connection that completes the TLS handshake, until the channel closes.
@@ -326,24 +360,23 @@ impl Acceptor {
         let warnings = RateLimitedLog::default();
         while let Some(Arrival { stream, session, address, principal }) = arrivals.recv().await {
             tracing::debug!("Clients: {address} authenticated as {principal}");
-            let begin =
-                |stream| self.begin(Transport::tls(stream, session), principal, Address::Inet(address));
-            if let Err(why) = TcpStream::from_std(stream).map_err(|error| error.to_string()).and_then(begin) {
-                warnings.log(format_args!("Clients: {address} refused: {why}"));
+            let begun = match TcpStream::from_std(stream) {
+                Ok(stream) => self.begin(Transport::tls(stream, session), principal, Address::Inet(address)),
+                Err(error) => Err(error.into()),
+            };
+            if let Err(rejection) = begun {
+                warnings.log(format_args!("Clients: {address} refused: {rejection}"));
             }
         }
     }
 
-    fn begin(&self, transport: Transport, principal: Principal, address: Address) -> Result<(), String> {
+    fn begin(&self, transport: Transport, principal: Principal, address: Address) -> Result<(), Rejection> {
         if self.shell.connections() >= self.max_connections {
-            return Err(format!(
-                "the limit of {} connections is reached (set by max_connections or the open file \
-                     limit)",
-                self.max_connections
-            ));
+            return Err(Rejection::TooManyConnections(self.max_connections));
         }
         let policy = self.credentials.policy();
-        let access = policy.access(&principal)?;
+        let access = policy.access_of(&principal)?;
+
         let id = ConnId(self.last_id.get() + 1);
         self.last_id.set(id.0);
         let label = address.to_string();
@@ -351,6 +384,7 @@ impl Acceptor {
         let connection = Connection::new(id, transport, label.clone(), identity);
         let connection = Rc::new(connection.with_tenure(self.shell.tenure().cloned()));
         self.shell.connected(Rc::clone(&connection), label);
+
         let Limits { message_bytes, depth, handshake, .. } = self.limits;
         let wire = coordinatool_hsm_protocol::wire::Limits { message_bytes, depth };
         let shell = Rc::clone(&self.shell);

@@ -16,22 +16,22 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::recent::Recent;
 
 /// Performs one kind of lookup.
-pub trait Resolver: Send + Sync + 'static {
-    type Question: Clone + Send + 'static;
-    type Answer: Clone + Send + 'static;
+pub(crate) trait Resolver: Send + Sync + 'static {
+    type Query: Clone + Send + 'static;
+    type Value: Clone + Send + 'static;
 
     /// The warning to log when a batch times out.
     const TIMEOUT_MESSAGE: &'static str;
 
     /// Returns the request that a query is about.
-    fn key(question: &Self::Question) -> RequestKey;
+    fn key(query: &Self::Query) -> RequestKey;
 
     /// Looks up a batch on a pool thread, and may block indefinitely. Files whose lookup failed are missing
     /// from the result.
-    fn ask(&self, batch: &[Self::Question]) -> BTreeMap<Fid, Self::Answer>;
+    fn resolve(&self, batch: &[Self::Query]) -> BTreeMap<Fid, Self::Value>;
 
     /// Returns whether an answer may be cached.
-    fn is_cacheable(_answer: &Self::Answer) -> bool {
+    fn is_cacheable(_answer: &Self::Value) -> bool {
         true
     }
 }
@@ -41,7 +41,7 @@ type Found<A> = Vec<(RequestKey, Option<A>)>;
 
 /// When a batch times out.
 #[derive(Debug, Clone, Copy)]
-pub enum BatchTimeout {
+pub(crate) enum BatchTimeout {
     /// Measured from when the batch was queued, even if no thread has started it.
     SinceQueued(Duration),
     /// Measured from when a thread started the batch.
@@ -49,7 +49,7 @@ pub enum BatchTimeout {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct PoolConfig {
+pub(crate) struct PoolConfig {
     /// Name of the pool's threads.
     pub name: &'static str,
     /// Number of worker threads.
@@ -62,28 +62,28 @@ pub struct PoolConfig {
 }
 
 /// Handle to the lookup threads. They exit when it is dropped.
-pub struct Pool<O: Resolver> {
+pub(crate) struct Pool<O: Resolver> {
     shared: Arc<Shared<O>>,
 }
 
 struct Shared<O: Resolver> {
     resolver: O,
-    on_result: Box<dyn Fn(Found<O::Answer>) + Send + Sync>,
+    on_result: Box<dyn Fn(Found<O::Value>) + Send + Sync>,
     config: PoolConfig,
     state: Mutex<State<O>>,
     work: Condvar,
     /// Notifies the timeout thread that a deadline may have been added.
-    watch: Condvar,
+    timeouts: Condvar,
 }
 
 struct State<O: Resolver> {
     next: u64,
     queue: VecDeque<u64>,
     /// Batches without a result, by batch number.
-    pending: BTreeMap<u64, Vec<O::Question>>,
+    pending: BTreeMap<u64, Vec<O::Query>>,
     /// Deadlines of the batches whose timeout has started.
     due: BTreeSet<(Instant, u64)>,
-    known: Recent<Fid, O::Answer>,
+    cache: Recent<Fid, O::Value>,
     closed: bool,
 }
 
@@ -91,7 +91,7 @@ impl<O: Resolver> Drop for Pool<O> {
     fn drop(&mut self) {
         self.shared.state.lock().closed = true;
         self.shared.work.notify_all();
-        self.shared.watch.notify_all();
+        self.shared.timeouts.notify_all();
     }
 }
 
@@ -100,10 +100,10 @@ impl<O: Resolver> Pool<O> {
     ///
     /// # Errors
     /// Fails if a thread cannot be created.
-    pub fn start(
+    pub(crate) fn start(
         resolver: O,
         config: PoolConfig,
-        on_result: impl Fn(Found<O::Answer>) + Send + Sync + 'static,
+        on_result: impl Fn(Found<O::Value>) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let (capacity, lifetime) = config.cache;
         let state = State {
@@ -111,7 +111,7 @@ impl<O: Resolver> Pool<O> {
             queue: VecDeque::new(),
             pending: BTreeMap::new(),
             due: BTreeSet::new(),
-            known: Recent::new(capacity, lifetime),
+            cache: Recent::new(capacity, lifetime),
             closed: false,
         };
         let shared = Arc::new(Shared {
@@ -120,8 +120,9 @@ impl<O: Resolver> Pool<O> {
             config,
             state: Mutex::new(state),
             work: Condvar::new(),
-            watch: Condvar::new(),
+            timeouts: Condvar::new(),
         });
+
         let spawn = |task: fn(&Shared<O>)| {
             let shared = Arc::clone(&shared);
             coordinatool_system::threads::spawn(config.name, move || task(&shared))
@@ -129,25 +130,27 @@ impl<O: Resolver> Pool<O> {
         for _ in 0..config.threads {
             spawn(work)?;
         }
-        spawn(watch)?;
+        spawn(report_timeouts)?;
         Ok(Self { shared })
     }
 
     /// Queues lookups without blocking. Cached results are delivered immediately.
-    pub fn ask(&self, questions: Vec<O::Question>) {
+    pub(crate) fn look_up(&self, queries: Vec<O::Query>) {
         let config = &self.shared.config;
         let now = Instant::now();
-        let mut known = Vec::new();
-        let mut unknown = Vec::new();
+        let mut cached = Vec::new();
+        let mut uncached = Vec::new();
+
         let mut state = self.shared.state.lock();
-        for question in questions {
-            let key = O::key(&question);
-            match state.known.get(key.fid, now) {
-                Some(answer) => known.push((key, Some(answer))),
-                None => unknown.push(question),
+        for query in queries {
+            let key = O::key(&query);
+            match state.cache.get(key.fid, now) {
+                Some(answer) => cached.push((key, Some(answer))),
+                None => uncached.push(query),
             }
         }
-        for part in unknown.chunks(config.batch) {
+
+        for part in uncached.chunks(config.batch) {
             state.next += 1;
             let number = state.next;
             state.pending.insert(number, part.to_vec());
@@ -156,11 +159,12 @@ impl<O: Resolver> Pool<O> {
                 state.due.insert((now + timeout, number));
             }
         }
+
         drop(state);
         self.shared.work.notify_all();
-        self.shared.watch.notify_all();
-        if !known.is_empty() {
-            (self.shared.on_result)(known);
+        self.shared.timeouts.notify_all();
+        if !cached.is_empty() {
+            (self.shared.on_result)(cached);
         }
     }
 }
@@ -177,12 +181,15 @@ fn work<O: Resolver>(shared: &Shared<O>) {
         if let BatchTimeout::SinceStarted(timeout) = shared.config.timeout {
             state.due.insert((Instant::now() + timeout, number));
         }
-        shared.watch.notify_all();
-        let answers = MutexGuard::unlocked(&mut state, || shared.resolver.ask(&batch));
+        shared.timeouts.notify_all();
+
+        let answers = MutexGuard::unlocked(&mut state, || shared.resolver.resolve(&batch));
         let now = Instant::now();
         for (fid, answer) in answers.iter().filter(|(_, answer)| O::is_cacheable(answer)) {
-            state.known.add(*fid, answer.clone(), now);
+            state.cache.add(*fid, answer.clone(), now);
         }
+
+        // A batch that has timed out in the meantime already has its result.
         if state.pending.remove(&number).is_some() {
             let found = batch.iter().map(O::key).map(|key| (key, answers.get(&key.fid).cloned()));
             MutexGuard::unlocked(&mut state, || (shared.on_result)(found.collect()));
@@ -191,22 +198,23 @@ fn work<O: Resolver>(shared: &Shared<O>) {
 }
 
 /// Reports batches that have timed out as unknown.
-fn watch<O: Resolver>(shared: &Shared<O>) {
+fn report_timeouts<O: Resolver>(shared: &Shared<O>) {
     let mut state = shared.state.lock();
     while !state.closed {
         let Some(&(deadline, number)) = state.due.first() else {
-            shared.watch.wait(&mut state);
+            shared.timeouts.wait(&mut state);
             continue;
         };
         let left = deadline.saturating_duration_since(Instant::now());
         if state.pending.contains_key(&number) && !left.is_zero() {
-            shared.watch.wait_for(&mut state, left);
+            shared.timeouts.wait_for(&mut state, left);
             continue;
         }
+
         state.due.remove(&(deadline, number));
         let Some(batch) = state.pending.remove(&number) else { continue };
         tracing::warn!(requests = batch.len(), "{}", O::TIMEOUT_MESSAGE);
-        let found = batch.iter().map(|question| (O::key(question), None));
+        let found = batch.iter().map(|query| (O::key(query), None));
         MutexGuard::unlocked(&mut state, || (shared.on_result)(found.collect()));
     }
 }
@@ -223,21 +231,21 @@ mod tests {
     }
 
     impl Resolver for Numbers {
-        type Question = RequestKey;
-        type Answer = u32;
+        type Query = RequestKey;
+        type Value = u32;
         const TIMEOUT_MESSAGE: &'static str = "lookup timed out";
 
-        fn key(question: &RequestKey) -> RequestKey {
-            *question
+        fn key(query: &RequestKey) -> RequestKey {
+            *query
         }
 
-        fn ask(&self, batch: &[RequestKey]) -> BTreeMap<Fid, u32> {
+        fn resolve(&self, batch: &[RequestKey]) -> BTreeMap<Fid, u32> {
             self.asked.send(batch.len()).unwrap();
             while batch.iter().any(|key| key.fid.oid == 666) {
                 std::thread::park();
             }
-            let known = batch.iter().filter(|key| key.fid.oid < 100);
-            known.map(|key| (key.fid, key.fid.oid)).collect()
+            let cached = batch.iter().filter(|key| key.fid.oid < 100);
+            cached.map(|key| (key.fid, key.fid.oid)).collect()
         }
     }
 
@@ -265,10 +273,10 @@ mod tests {
     fn lookups_are_batched_and_cached() {
         let (pool, finds, asks) = pool(BatchTimeout::SinceStarted(LONG), LONG);
         // Two requests can refer to the same file.
-        pool.ask(vec![key(1, 7), key(2, 7), key(3, 200)]);
+        pool.look_up(vec![key(1, 7), key(2, 7), key(3, 200)]);
         assert_eq!(finds.recv().unwrap(), [(key(1, 7), Some(7)), (key(2, 7), Some(7))]);
         assert_eq!(finds.recv().unwrap(), [(key(3, 200), None)]);
-        pool.ask(vec![key(4, 7)]);
+        pool.look_up(vec![key(4, 7)]);
         assert_eq!(finds.recv().unwrap(), [(key(4, 7), Some(7))]);
         assert_eq!(asks.try_iter().collect::<Vec<_>>(), [2, 1]);
     }
@@ -277,12 +285,12 @@ mod tests {
     fn hung_batch_times_out_and_queued_batch_only_with_since_queued() {
         let short = Duration::from_millis(20);
         let (pool, finds, _asks) = self::pool(BatchTimeout::SinceQueued(short), LONG);
-        pool.ask(vec![key(1, 666), key(2, 3), key(3, 4)]);
+        pool.look_up(vec![key(1, 666), key(2, 3), key(3, 4)]);
         assert_eq!(finds.recv().unwrap(), [(key(1, 666), None), (key(2, 3), None)]);
         assert_eq!(finds.recv().unwrap(), [(key(3, 4), None)]);
 
         let (pool, finds, _asks) = self::pool(BatchTimeout::SinceStarted(short), LONG);
-        pool.ask(vec![key(1, 666), key(2, 3), key(3, 4)]);
+        pool.look_up(vec![key(1, 666), key(2, 3), key(3, 4)]);
         assert_eq!(finds.recv().unwrap(), [(key(1, 666), None), (key(2, 3), None)]);
         let behind = &pool.shared.state.lock().pending;
         assert_eq!(behind.values().flatten().copied().collect::<Vec<_>>(), [key(3, 4)]);

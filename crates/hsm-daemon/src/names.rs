@@ -23,16 +23,16 @@ const THREADS: usize = 4;
 /// Returns the host name of an address, if it has one. May block indefinitely.
 type Lookup = fn(IpAddr) -> Option<String>;
 
-struct Question {
+struct Query {
     ip: IpAddr,
-    answer: oneshot::Sender<String>,
+    reply: oneshot::Sender<String>,
 }
 
 /// A caching reverse DNS resolver.
 #[derive(Debug, Clone)]
 pub struct Names {
-    questions: Sender<Question>,
-    known: Rc<RefCell<Recent<IpAddr, String>>>,
+    queries: Sender<Query>,
+    cache: Rc<RefCell<Recent<IpAddr, String>>>,
 }
 
 impl Names {
@@ -42,13 +42,13 @@ impl Names {
     }
 
     fn with_lookup(lookup: Lookup) -> std::io::Result<Self> {
-        let (questions, queue) = channel();
+        let (queries, queue) = channel();
         let queue = Arc::new(Mutex::new(queue));
         for _ in 0..THREADS {
             let queue = Arc::clone(&queue);
-            std::thread::Builder::new().name("names".into()).spawn(move || answer(&queue, lookup))?;
+            std::thread::Builder::new().name("names".into()).spawn(move || serve_queries(&queue, lookup))?;
         }
-        Ok(Self { questions, known: Rc::new(RefCell::new(Recent::new(MAX_CACHED, CACHE_LIFETIME))) })
+        Ok(Self { queries, cache: Rc::new(RefCell::new(Recent::new(MAX_CACHED, CACHE_LIFETIME))) })
     }
 
     /// Formats the peer as `host:port`. Uses the IP address if no name is found within 100 ms.
@@ -58,38 +58,38 @@ impl Names {
     }
 
     async fn name(&self, ip: IpAddr) -> Option<String> {
-        if let Some(name) = self.known.borrow().get(ip, Instant::now()) {
+        if let Some(name) = self.cache.borrow().get(ip, Instant::now()) {
             return Some(name);
         }
-        let (answer, answered) = oneshot::channel();
-        self.questions.send(Question { ip, answer }).ok()?;
-        let name = tokio::time::timeout(LOOKUP_TIMEOUT, answered).await.ok()?.ok()?;
-        self.known.borrow_mut().add(ip, name.clone(), Instant::now());
+        let (reply, resolved) = oneshot::channel();
+        self.queries.send(Query { ip, reply }).ok()?;
+        let name = tokio::time::timeout(LOOKUP_TIMEOUT, resolved).await.ok()?.ok()?;
+        self.cache.borrow_mut().add(ip, name.clone(), Instant::now());
         Some(name)
     }
 }
 
 /// Queries the system resolver.
 fn system(ip: IpAddr) -> Option<String> {
-    let found = dns_lookup::getnameinfo(&SocketAddr::new(ip, 0), libc::NI_NUMERICSERV);
-    Some(
-        found
-            .inspect_err(|error| tracing::debug!("reverse DNS lookup of {ip} failed: {:?}", error.kind()))
-            .ok()?
-            .0,
-    )
+    match dns_lookup::getnameinfo(&SocketAddr::new(ip, 0), libc::NI_NUMERICSERV) {
+        Ok((name, _service)) => Some(name),
+        Err(error) => {
+            tracing::debug!("reverse DNS lookup of {ip} failed: {:?}", error.kind());
+            None
+        }
+    }
 }
 
-fn answer(queue: &Mutex<Receiver<Question>>, lookup: Lookup) {
+fn serve_queries(queue: &Mutex<Receiver<Query>>, lookup: Lookup) {
     loop {
-        let question = queue.lock().recv();
-        let Ok(Question { ip, answer }) = question else { return };
+        let query = queue.lock().recv();
+        let Ok(Query { ip, reply }) = query else { return };
         // The caller has timed out, so this lookup would only delay the next one.
-        if answer.is_closed() {
+        if reply.is_closed() {
             continue;
         }
         let name = lookup(ip).unwrap_or_else(|| ip.to_string());
-        let _ = answer.send(name);
+        let _ = reply.send(name);
     }
 }
 

@@ -18,9 +18,9 @@ use clap::{ArgAction, CommandFactory, Parser};
        coordinatool ha-manager [OPTIONS]                     Run only the HA manager (see its --help)
        coordinatool web [OPTIONS]                            Serve the web UI (see its --help)
        coordinatool locate-phobos LIBRARY copies|no-copies   Internal: print the Phobos host of each FID on stdin",
-    after_help = "By default, requests are stored in redis on this host, or in a local journal if redis is not \
-         running, and movers connect to port 5123.\nSee also coordinatool(8), coordinatool.conf(5), \
-         coordinatool-client(1).",
+    after_help = "By default, requests are stored in redis on this host, or in a local journal if redis is \
+                  not running, and movers connect to port 5123.\nSee also coordinatool(8), \
+                  coordinatool.conf(5), coordinatool-client(1).",
     disable_version_flag = true,
     infer_long_args = true,
     args_override_self = true

@@ -5,39 +5,39 @@ use std::time::{Duration, Instant};
 
 /// A cache whose entries all have the same lifetime. The oldest entries are evicted when it is full.
 #[derive(Debug)]
-pub struct Recent<K, T> {
+pub(crate) struct Recent<K, T> {
     capacity: usize,
     lifetime: Duration,
-    answers: BTreeMap<K, (Instant, T)>,
+    values: BTreeMap<K, (Instant, T)>,
     order: VecDeque<(Instant, K)>,
 }
 
 impl<K: Copy + Ord, T: Clone> Recent<K, T> {
     /// Creates a cache of at most `capacity` entries. A lifetime of zero disables it.
-    pub fn new(capacity: usize, lifetime: Duration) -> Self {
-        Self { capacity, lifetime, answers: BTreeMap::new(), order: VecDeque::new() }
+    pub(crate) fn new(capacity: usize, lifetime: Duration) -> Self {
+        Self { capacity, lifetime, values: BTreeMap::new(), order: VecDeque::new() }
     }
 
     /// Returns the cached value unless it has expired.
-    pub fn get(&self, key: K, now: Instant) -> Option<T> {
-        let (at, answer) = self.answers.get(&key)?;
-        (now.duration_since(*at) < self.lifetime).then(|| answer.clone())
+    pub(crate) fn get(&self, key: K, now: Instant) -> Option<T> {
+        let (at, value) = self.values.get(&key)?;
+        if now.duration_since(*at) < self.lifetime { Some(value.clone()) } else { None }
     }
 
     /// Inserts a value, and evicts expired and excess entries.
-    pub fn add(&mut self, key: K, answer: T, now: Instant) {
+    pub(crate) fn add(&mut self, key: K, value: T, now: Instant) {
         if self.lifetime.is_zero() {
             return;
         }
-        self.answers.insert(key, (now, answer));
+        self.values.insert(key, (now, value));
         self.order.push_back((now, key));
         while self.order.len() > self.capacity
             || self.order.front().is_some_and(|(at, _)| now.duration_since(*at) >= self.lifetime)
         {
             let Some((at, key)) = self.order.pop_front() else { break };
             // Keep the entry if it has been replaced by a newer value.
-            if self.answers.get(&key).is_some_and(|(of, _)| *of == at) {
-                self.answers.remove(&key);
+            if self.values.get(&key).is_some_and(|(added_at, _)| *added_at == at) {
+                self.values.remove(&key);
             }
         }
     }

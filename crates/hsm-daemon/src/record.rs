@@ -8,7 +8,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
@@ -51,7 +51,7 @@ impl Default for Settings {
 
 #[derive(Debug, Default)]
 struct Queue {
-    ends: Vec<views::Ended>,
+    completions: Vec<views::Ended>,
     /// Number of entries dropped because the queue was full.
     lost: u64,
     finished: bool,
@@ -81,19 +81,21 @@ impl Record {
     }
 
     /// Moves completed requests from `ends` to the writer's queue. Never blocks on the disk.
-    pub fn add(&self, ends: &mut Vec<views::Ended>) {
-        if ends.is_empty() {
+    pub fn add(&self, completions: &mut Vec<views::Ended>) {
+        if completions.is_empty() {
             return;
         }
+
         let mut queue = self.queue.lock();
-        let first = queue.ends.is_empty();
-        let room = MAX_QUEUED_ENTRIES.saturating_sub(queue.ends.len()).min(ends.len());
-        queue.lost += (ends.len() - room) as u64;
-        queue.ends.extend(ends.drain(..room));
+        let was_empty = queue.completions.is_empty();
+        let room = MAX_QUEUED_ENTRIES.saturating_sub(queue.completions.len()).min(completions.len());
+        queue.lost += (completions.len() - room) as u64;
+        queue.completions.extend(completions.drain(..room));
         drop(queue);
-        ends.clear();
+        completions.clear();
+
         // Wake the writer only for the first entry. It checks for more before it parks again.
-        if let Some(thread) = self.thread.as_ref().filter(|_| first) {
+        if was_empty && let Some(thread) = &self.thread {
             thread.thread().unpark();
         }
     }
@@ -117,67 +119,75 @@ struct Writer {
 impl Writer {
     fn run(mut self, shared: &Mutex<Queue>) {
         loop {
-            let (ends, finished) = {
+            let (completions, finished) = {
                 let mut queue = shared.lock();
                 self.lost += std::mem::take(&mut queue.lost);
-                (std::mem::take(&mut queue.ends), queue.finished)
+                (std::mem::take(&mut queue.completions), queue.finished)
             };
-            if !ends.is_empty() {
-                self.write(&ends);
-                drop(ends);
+            if !completions.is_empty() {
+                self.write(&completions);
+                drop(completions);
             }
             if finished {
                 return;
             }
-            if shared.lock().ends.is_empty() {
+            if shared.lock().completions.is_empty() {
                 std::thread::park();
             }
             std::thread::sleep(BATCH_INTERVAL);
         }
     }
 
-    fn write(&mut self, ends: &[views::Ended]) {
-        let now = ends.last().map_or(0, |end| end.ended.0);
-        let mut text = Vec::with_capacity(ends.len() * 400);
+    fn write(&mut self, completions: &[views::Ended]) {
+        let now = completions.last().map_or(0, |completion| completion.ended.0);
+        let text = self.format(completions, now);
+
+        if let Err(error) = self.files.prepare(now).and_then(|file| file.append(&text)) {
+            // Open the file again for the next write, which also terminates a partial line.
+            self.files.open = None;
+            self.lost += completions.len() as u64;
+            self.log_failure(&error);
+            return;
+        }
+
+        if self.lost > 0 {
+            tracing::warn!(
+                "record: {} completed requests could not be written and are missing from the request record",
+                self.lost
+            );
+            self.lost = 0;
+            self.last_error_log = None;
+        }
+    }
+
+    /// Returns one line for each completion, after a line with the number of lost entries if there are any.
+    fn format(&self, completions: &[views::Ended], now: i64) -> Vec<u8> {
+        let mut text = Vec::with_capacity(completions.len() * 400);
         if self.lost > 0 {
             text.extend_from_slice(format!("{}{},\"ended\":{now}}}\n", record::LOST, self.lost).as_bytes());
         }
-        for end in ends {
-            let begun = text.len();
-            match serde_json::to_writer(&mut text, &Ended::from(end)) {
+
+        for completion in completions {
+            let line_start = text.len();
+            match serde_json::to_writer(&mut text, &Ended::from(completion)) {
                 Ok(()) => text.push(b'\n'),
                 // Unreachable in practice: the entry has only strings and numbers, and is written to memory.
-                Err(_) => text.truncate(begun),
+                Err(_) => text.truncate(line_start),
             }
         }
-        let result = self.files.prepare(now).and_then(|open| open.append(&text));
-        match result {
-            Ok(()) if self.lost == 0 => {}
-            Ok(()) => {
-                tracing::warn!(
-                    "record: {} completed requests could not be written and are missing from the \
-                     request record",
-                    self.lost
-                );
-                (self.lost, self.last_error_log) = (0, None);
-            }
-            Err(error) => {
-                self.files.open = None;
-                self.lost += ends.len() as u64;
-                if self
-                    .last_error_log
-                    .is_none_or(|last_error_log| last_error_log.elapsed() > ERROR_LOG_INTERVAL)
-                {
-                    self.last_error_log = Some(Instant::now());
-                    let directory = self.files.settings.directory.display();
-                    tracing::error!(
-                        "record: cannot write to {directory}: {error}; {} completed requests were \
-                             not recorded",
-                        self.lost
-                    );
-                }
-            }
+        text
+    }
+
+    fn log_failure(&mut self, error: &io::Error) {
+        if self.last_error_log.is_some_and(|logged_at| logged_at.elapsed() <= ERROR_LOG_INTERVAL) {
+            return;
         }
+        self.last_error_log = Some(Instant::now());
+        let directory = self.files.settings.directory.display();
+        tracing::error!(
+            "record: cannot write to {directory}: {error}; {} completed requests were not recorded",
+            self.lost
+        );
     }
 }
 
@@ -244,25 +254,33 @@ impl Files {
 
     /// Returns the file to write to at time `now`, rotating if necessary.
     fn prepare(&mut self, now: i64) -> io::Result<&mut OpenFile> {
-        let full = self.file_size();
-        let fits = |size: u64, begun: i64| size < full && now.saturating_sub(begun) < MAX_FILE_AGE_NS;
-        let open = match self.open.take().filter(|open| fits(open.size, open.begun) && open.is_at_path()) {
-            Some(open) => open,
-            None => {
-                let files = record::select(entries(&self.settings.directory)?, Some(&self.fsname));
-                let last = files.last().filter(|last| last.packed.is_none());
-                let size = |path: &Path| std::fs::symlink_metadata(path).map_or(u64::MAX, |file| file.len());
-                match last.filter(|last| fits(size(&last.path), last.begun)) {
-                    Some(last) => OpenFile::at(last.path.clone(), last.begun)?,
-                    None => {
-                        self.remove_old(&files);
-                        let path = self.settings.directory.join(record::name(&self.fsname, now));
-                        OpenFile::at(path, now)?
-                    }
-                }
-            }
+        let current =
+            self.open.take().filter(|file| self.can_grow(file.size, file.begun, now) && file.is_at_path());
+        let file = match current {
+            Some(file) => file,
+            None => self.open_next(now)?,
         };
-        Ok(self.open.insert(open))
+        Ok(self.open.insert(file))
+    }
+
+    /// Returns whether a file of this size, which was started at `begun`, needs no rotation yet.
+    fn can_grow(&self, size: u64, begun: i64, now: i64) -> bool {
+        size < self.file_size() && now.saturating_sub(begun) < MAX_FILE_AGE_NS
+    }
+
+    /// Continues the newest file in the directory if it can still grow, and otherwise starts a new one.
+    fn open_next(&self, now: i64) -> io::Result<OpenFile> {
+        let files = record::select(entries(&self.settings.directory)?, Some(&self.fsname));
+        if let Some(newest) = files.last()
+            && newest.packed.is_none()
+            && let Ok(metadata) = std::fs::symlink_metadata(&newest.path)
+            && self.can_grow(metadata.len(), newest.begun, now)
+        {
+            return OpenFile::at(newest.path.clone(), newest.begun);
+        }
+
+        self.remove_old(&files);
+        OpenFile::at(self.settings.directory.join(record::name(&self.fsname, now)), now)
     }
 
     /// Deletes files that are too old, and enough of the oldest files to leave space for a new one.
@@ -285,6 +303,7 @@ impl Files {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
+    use std::path::Path;
 
     use coordinatool_hsm_protocol::action::{Action, RequestKey};
     use lustreapi_sys::Fid;
@@ -342,9 +361,12 @@ mod tests {
         write(&settings, 0..500, NOON);
         let files = read(&settings);
         assert_eq!(files.len(), 1);
-        let ends: Vec<Ended> = files[0].1.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-        assert!(ends.iter().zip(0..).all(|(end, cookie)| end.cookie.0 == cookie && end.user == Some(1000)));
-        assert_eq!(ends.len(), 500);
+        let completions: Vec<Ended> =
+            files[0].1.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert!(
+            completions.iter().zip(0..).all(|(end, cookie)| end.cookie.0 == cookie && end.user == Some(1000))
+        );
+        assert_eq!(completions.len(), 500);
         let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o007;
         assert_eq!((mode(&settings.directory), mode(&settings.directory.join(&files[0].0))), (0, 0));
         // The next run starts a new line after a line that a crash truncated.
@@ -396,6 +418,9 @@ mod tests {
             record.add(&mut vec![end(1, NOON); MAX_QUEUED_ENTRIES / 2]);
         }
         let queue = record.queue.lock();
-        assert_eq!((queue.ends.len(), queue.lost), (MAX_QUEUED_ENTRIES, MAX_QUEUED_ENTRIES as u64 / 2));
+        assert_eq!(
+            (queue.completions.len(), queue.lost),
+            (MAX_QUEUED_ENTRIES, MAX_QUEUED_ENTRIES as u64 / 2)
+        );
     }
 }

@@ -15,6 +15,8 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 
 /// Maximum number of queued lines while the file system is blocked. Further lines are dropped and counted.
 const MAX_QUEUED_LINES: usize = 200_000;
+/// No further line is added to a write of this size.
+const MAX_JOINED_BYTES: usize = 64 << 10;
 
 enum Job {
     Line { name: String, line: String },
@@ -96,21 +98,7 @@ fn write_all(dir_fd: &OwnedFd, dir: &str, queue: &Receiver<Job>, waiting: &Atomi
         match job {
             Job::Line { name, mut line } => {
                 line.push('\n');
-                // Combine consecutive queued lines for the same file into one write.
-                while line.len() < 1 << 16 {
-                    match queue.try_recv() {
-                        Ok(Job::Line { name: same, line: more }) if same == name => {
-                            waiting.fetch_sub(1, Ordering::Relaxed);
-                            line.push_str(&more);
-                            line.push('\n');
-                        }
-                        Ok(other) => {
-                            next = Some(other);
-                            break;
-                        }
-                        Err(_) => break,
-                    }
-                }
+                next = join_queued_lines(&name, &mut line, queue, waiting);
                 if let Err(error) = append(dir_fd, &name, line.as_bytes()) {
                     tracing::warn!("reporting: cannot write to {dir}/{name}: {error}");
                 }
@@ -121,6 +109,27 @@ fn write_all(dir_fd: &OwnedFd, dir: &str, queue: &Receiver<Job>, waiting: &Atomi
             },
         }
     }
+}
+
+/// Moves the next queued lines of the file `name` to `text`, so that one write is enough for them. Returns
+/// the first other job, which it has had to take from the queue.
+fn join_queued_lines(
+    name: &str,
+    text: &mut String,
+    queue: &Receiver<Job>,
+    waiting: &AtomicUsize,
+) -> Option<Job> {
+    while text.len() < MAX_JOINED_BYTES {
+        match queue.try_recv().ok()? {
+            Job::Line { name: next_name, line } if next_name == name => {
+                waiting.fetch_sub(1, Ordering::Relaxed);
+                text.push_str(&line);
+                text.push('\n');
+            }
+            other => return Some(other),
+        }
+    }
+    None
 }
 
 fn append(dir: &OwnedFd, name: &str, text: &[u8]) -> io::Result<()> {

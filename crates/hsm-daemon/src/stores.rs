@@ -11,7 +11,7 @@ use coordinatool_hsm_store::redis::spill::Spill;
 use coordinatool_hsm_store::redis::{
     Access, Address, ConnectError, Endpoint, Login, RedisStore, SentinelSettings,
 };
-use coordinatool_hsm_store::{EmbeddedStore, PART, Recovered, Store, StoreError, Tenure};
+use coordinatool_hsm_store::{EmbeddedStore, PART, Recovered, Recovery, Store, StoreError, Tenure};
 
 use super::config::{Redis, Settings, StoreKind};
 use crate::config;
@@ -47,6 +47,19 @@ pub enum OpenError {
     Password { path: PathBuf, reason: String },
 }
 
+/// Why a password file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PasswordFileError {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error("the file is accessible to other users (mode {mode:o}); run chmod 600 on it")]
+    NotPrivate { mode: u32 },
+    #[error("the file is too long; it must be shorter than {MAX_PASSWORD_FILE_BYTES} bytes")]
+    TooLong,
+    #[error("the first line is empty; it must contain the password")]
+    Empty,
+}
+
 /// Returns the directory for the journal and the redis spill files.
 fn state_dir(settings: &Settings, fsname: &str) -> PathBuf {
     if let Some(dir) = &settings.state_dir {
@@ -80,49 +93,58 @@ impl std::fmt::Debug for Opened {
 /// Fails if the store cannot be used.
 pub fn open(settings: &Settings, fsname: &str) -> Result<Option<Opened>, OpenError> {
     let state = state_dir(settings, fsname);
-    let embedded = || -> Result<_, OpenError> {
-        warn_about_previous_redis(&state);
-        let store = EmbeddedStore::open(&state)?;
-        Ok(Some(Opened { store: Box::new(store), embedded: None }))
+    let opened = match (settings.store, settings.redis) {
+        (StoreKind::None, _) => return Ok(None),
+        (StoreKind::Embedded, _) | (StoreKind::Auto, Redis::Disabled) => open_embedded(&state)?,
+        (StoreKind::Redis, _) | (StoreKind::Auto, Redis::Configured) => {
+            open_required_redis(settings, fsname, &state)?
+        }
+        (StoreKind::Auto, Redis::Unset) => open_redis_if_running(settings, fsname, &state)?,
     };
-    match (settings.store, settings.redis) {
-        (StoreKind::None, _) => Ok(None),
-        (StoreKind::Embedded, _) | (StoreKind::Auto, Redis::Disabled) => embedded(),
-        (StoreKind::Redis, _) | (StoreKind::Auto, Redis::Configured) => open_redis(
-            settings, fsname, &state, None,
-        )?
-        .map(Some)
-        .map_err(|error| {
-            let advice = match error {
-                ConnectError::Io(_) => {
-                    "start redis, or set `redis_host` to an empty value to store requests in a local journal"
-                }
-                _ => SEE_MANUAL,
-            };
-            refused(settings, &error, advice)
-        }),
-        (StoreKind::Auto, Redis::Unset) => match open_redis(settings, fsname, &state, None)? {
-            Ok(opened) => Ok(Some(opened)),
-            Err(error) if !error.nobody_listens() => {
-                let advice = "to run without redis, set `redis_host` to an empty value";
-                Err(refused(settings, &error, advice))
+    Ok(Some(opened))
+}
+
+fn open_embedded(state: &Path) -> Result<Opened, OpenError> {
+    warn_about_previous_redis(state);
+    Ok(Opened { store: Box::new(EmbeddedStore::open(state)?), embedded: None })
+}
+
+fn open_required_redis(settings: &Settings, fsname: &str, state: &Path) -> Result<Opened, OpenError> {
+    open_redis(settings, fsname, state, None)?.map_err(|error| {
+        let advice = match error {
+            ConnectError::Io(_) => {
+                "start redis, or set `redis_host` to an empty value to store requests in a local journal"
             }
-            Err(error) if state.join(SPILL_DIR).join(USED_MARKER_FILE).exists() => {
-                let advice = "a previous run stored requests in this redis: start redis, or set `redis_host` to \
-                     an empty value to run without those requests";
-                Err(refused(settings, &error, advice))
-            }
-            Err(error) => {
-                tracing::warn!(
-                    "no redis at {}:{} ({error}) and `redis_host` is not set; storing requests in \
-                         a local journal (set `redis_host` to an empty value to silence this warning)",
-                    settings.redis_server.host,
-                    settings.redis_server.port
-                );
-                embedded()
-            }
-        },
+            _ => SEE_MANUAL,
+        };
+        refused(settings, &error, advice)
+    })
+}
+
+/// Opens the default redis, or the embedded store if this host has no redis.
+fn open_redis_if_running(settings: &Settings, fsname: &str, state: &Path) -> Result<Opened, OpenError> {
+    let error = match open_redis(settings, fsname, state, None)? {
+        Ok(opened) => return Ok(opened),
+        Err(error) => error,
+    };
+
+    // Do not start with an empty journal while redis may have the requests of a previous run.
+    if !error.nobody_listens() {
+        return Err(refused(settings, &error, "to run without redis, set `redis_host` to an empty value"));
     }
+    if state.join(SPILL_DIR).join(USED_MARKER_FILE).exists() {
+        let advice = "a previous run stored requests in this redis: start redis, or set `redis_host` to \
+                      an empty value to run without those requests";
+        return Err(refused(settings, &error, advice));
+    }
+
+    tracing::warn!(
+        "no redis at {}:{} ({error}) and `redis_host` is not set; storing requests in \
+         a local journal (set `redis_host` to an empty value to silence this warning)",
+        settings.redis_server.host,
+        settings.redis_server.port
+    );
+    open_embedded(state)
 }
 
 /// Opens the redis store for a failover term.
@@ -151,15 +173,25 @@ fn refused(settings: &Settings, error: &ConnectError, advice: &'static str) -> O
 /// # Errors
 /// Fails if a password file cannot be used.
 pub(crate) fn redis_endpoint(settings: &Settings) -> Result<Endpoint, OpenError> {
-    let password = settings.redis_server.password_file.as_deref().map(|path| {
-        read_password(path).map_err(|reason| OpenError::Password { path: path.to_owned(), reason })
-    });
-    let sentinels = settings.redis_access.sentinels.as_ref();
-    let sentinel_password = sentinels.and_then(|sentinels| sentinels.password_file.as_deref()).map(|path| {
-        let server = format!("redis_sentinel_password_file {}", path.display());
-        read_password(path).map_err(|reason| OpenError::Redis { server, reason, advice: SEE_MANUAL })
-    });
-    Ok(endpoint_with_passwords(settings, password.transpose()?, sentinel_password.transpose()?))
+    let mut password = None;
+    if let Some(path) = &settings.redis_server.password_file {
+        password = Some(
+            read_password(path)
+                .map_err(|error| OpenError::Password { path: path.clone(), reason: error.to_string() })?,
+        );
+    }
+
+    let mut sentinel_password = None;
+    if let Some(sentinels) = &settings.redis_access.sentinels
+        && let Some(path) = &sentinels.password_file
+    {
+        sentinel_password = Some(read_password(path).map_err(|error| OpenError::Redis {
+            server: format!("redis_sentinel_password_file {}", path.display()),
+            reason: error.to_string(),
+            advice: SEE_MANUAL,
+        })?);
+    }
+    Ok(endpoint_with_passwords(settings, password, sentinel_password))
 }
 
 /// Describes the configured redis for messages, without reading any file.
@@ -196,20 +228,25 @@ fn open_redis(
     tenure: Option<Tenure>,
 ) -> Result<Result<Opened, ConnectError>, OpenError> {
     let endpoint = redis_endpoint(settings)?;
-    let shown = endpoint.to_string();
+    let description = endpoint.to_string();
     let run = coordinatool_system::random().map_err(|source| StoreError::Io {
-        store: shown.clone(),
+        store: description.clone(),
         context: "cannot generate a random run id".to_owned(),
         source,
     })?;
+
     let namespace = &settings.redis_server.namespace;
     let spill = state.join(SPILL_DIR);
-    Ok(RedisStore::connect(endpoint, namespace, fsname, run, &spill)?.map(|store| {
-        if let Err(error) = std::fs::write(spill.join(USED_MARKER_FILE), format!("{shown}\n")) {
-            tracing::debug!("cannot record the redis server in {}: {error}", spill.display());
-        }
-        Opened { store: Box::new(store.with_tenure(tenure)), embedded: Some(state.to_owned()) }
-    }))
+    let store = match RedisStore::connect(endpoint, namespace, fsname, run, &spill)? {
+        Ok(store) => store,
+        Err(error) => return Ok(Err(error)),
+    };
+
+    // The marker keeps a later run from silently starting without the requests in this redis.
+    if let Err(error) = std::fs::write(spill.join(USED_MARKER_FILE), format!("{description}\n")) {
+        tracing::debug!("cannot record the redis server in {}: {error}", spill.display());
+    }
+    Ok(Ok(Opened { store: Box::new(store.with_tenure(tenure)), embedded: Some(state.to_owned()) }))
 }
 
 /// Warns once that a redis server that is no longer used may still contain requests.
@@ -225,23 +262,20 @@ fn warn_about_previous_redis(state: &Path) {
 }
 
 /// Returns the first line of the password file. Rejects a file that the group or others can access.
-pub(super) fn read_password(path: &Path) -> Result<String, String> {
-    let failed = |error: io::Error| error.to_string();
-    let file = std::fs::File::open(path).map_err(failed)?;
-    let (mode, len) = file.metadata().map(|about| (about.mode(), about.len())).map_err(failed)?;
-    let text = io::read_to_string(io::Read::take(file, MAX_PASSWORD_FILE_BYTES)).map_err(failed)?;
-    if mode & 0o077 != 0 {
-        return Err(format!(
-            "the file is accessible to other users (mode {:o}); run chmod 600 on it",
-            mode & 0o777
-        ));
+pub(super) fn read_password(path: &Path) -> Result<String, PasswordFileError> {
+    let file = std::fs::File::open(path)?;
+    let metadata = file.metadata()?;
+    let text = io::read_to_string(io::Read::take(file, MAX_PASSWORD_FILE_BYTES))?;
+
+    if metadata.mode() & 0o077 != 0 {
+        return Err(PasswordFileError::NotPrivate { mode: metadata.mode() & 0o777 });
     }
-    if len >= MAX_PASSWORD_FILE_BYTES {
-        return Err(format!("the file is too long; it must be shorter than {MAX_PASSWORD_FILE_BYTES} bytes"));
+    if metadata.len() >= MAX_PASSWORD_FILE_BYTES {
+        return Err(PasswordFileError::TooLong);
     }
     match text.lines().next() {
         Some(password) if !password.is_empty() => Ok(password.to_owned()),
-        _ => Err("the first line is empty; it must contain the password".to_owned()),
+        _ => Err(PasswordFileError::Empty),
     }
 }
 
@@ -255,42 +289,51 @@ pub fn read(
     embedded: Option<&Path>,
     take: &mut dyn FnMut(Event) -> bool,
 ) -> Result<(), StoreError> {
-    let adopt = embedded.filter(|directory| EmbeddedStore::is_at(directory));
-    let mut wanted = true;
-    let mut kept = Vec::new();
-    let found = store.recover_in_parts(&mut |requests, suspect| {
-        if adopt.is_some() {
-            kept.extend(requests);
+    // The requests of a leftover journal are sorted in among the others, so then all must be collected first.
+    let leftover_journal = embedded.filter(|directory| EmbeddedStore::is_at(directory));
+    let mut collected = Vec::new();
+    let mut is_wanted = true;
+    let recovery = store.recover_in_parts(&mut |requests, suspect| {
+        if leftover_journal.is_some() {
+            collected.extend(requests);
         } else {
-            wanted = take(Event::Recovered { requests, suspect });
+            is_wanted = take(Event::Recovered { requests, suspect });
         }
-        wanted
+        is_wanted
     })?;
-    for place in &found.quarantined {
+    log_recovery(store, &recovery);
+
+    let mut notes = store.take_notes();
+    if let Some(directory) = leftover_journal {
+        migrate_journal(directory, store, &mut collected, &mut notes)?;
+        let mut remaining = collected.into_iter();
+        while is_wanted && remaining.len() > 0 {
+            let requests = remaining.by_ref().take(PART).collect();
+            is_wanted = take(Event::Recovered { requests, suspect: recovery.suspect });
+        }
+    }
+
+    if is_wanted && !notes.is_empty() {
+        is_wanted = take(Event::RecoveredNotes(notes));
+    }
+    if is_wanted {
+        take(Event::RecoveryEnded);
+    }
+    Ok(())
+}
+
+fn log_recovery(store: &dyn Store, recovery: &Recovery) {
+    for place in &recovery.quarantined {
         tracing::error!("{}: skipped a damaged record and set it aside: {place}", store.describe());
     }
-    if found.requests > 0 || !found.quarantined.is_empty() {
+    if recovery.requests > 0 || !recovery.quarantined.is_empty() {
         tracing::warn!(
             "{}: {} requests recovered, {} damaged records set aside",
             store.describe(),
-            found.requests,
-            found.quarantined.len()
+            recovery.requests,
+            recovery.quarantined.len()
         );
     }
-    let mut notes = store.take_notes();
-    if let Some(directory) = adopt {
-        migrate_journal(directory, store, &mut kept, &mut notes)?;
-        let mut kept = kept.into_iter();
-        while wanted && kept.len() > 0 {
-            let requests = kept.by_ref().take(PART).collect();
-            wanted = take(Event::Recovered { requests, suspect: found.suspect });
-        }
-    }
-    if !wanted {
-        return Ok(());
-    }
-    let _ = (notes.is_empty() || take(Event::RecoveredNotes(notes))) && take(Event::RecoveryEnded);
-    Ok(())
 }
 
 /// Migrates the requests and notes of a local journal into `store`. The journal is left over from a run
@@ -301,40 +344,50 @@ fn migrate_journal(
     requests: &mut Vec<Recovered>,
     notes: &mut Vec<(String, String)>,
 ) -> Result<(), StoreError> {
-    let mut embedded = EmbeddedStore::open(directory)?;
-    let mut left = Vec::new();
-    embedded.recover(&mut |item, mover| left.push((item, mover)))?;
-    let left_notes = embedded.take_notes();
-    if !left.is_empty() || !left_notes.is_empty() {
-        let known: BTreeSet<_> = requests.iter().map(|(item, _)| item.key()).collect();
-        let known_notes: BTreeSet<_> = notes.iter().map(|(name, _)| name.clone()).collect();
-        tracing::warn!("{}: migrating {} requests to {}", embedded.describe(), left.len(), store.describe());
-        let mut put = Vec::new();
-        let mut remove = Vec::new();
-        for (item, mover) in left {
-            let key = item.key();
-            remove.push(StoreOp::Remove { key });
-            if known.contains(&key) {
-                continue;
-            }
-            put.push(StoreOp::Put(item.clone()));
-            put.extend(mover.clone().map(|mover| StoreOp::Assign { key, mover }));
+    let mut journal = EmbeddedStore::open(directory)?;
+    let mut journal_requests = Vec::new();
+    journal.recover(&mut |item, mover| journal_requests.push((item, mover)))?;
+    let journal_notes = journal.take_notes();
+    if journal_requests.is_empty() && journal_notes.is_empty() {
+        return journal.close();
+    }
+    tracing::warn!(
+        "{}: migrating {} requests to {}",
+        journal.describe(),
+        journal_requests.len(),
+        store.describe()
+    );
+
+    // What `store` already has stays as it is. An interrupted migration may have copied it.
+    let stored_keys: BTreeSet<_> = requests.iter().map(|(item, _)| item.key()).collect();
+    let mut additions = Vec::new();
+    let mut removals = Vec::new();
+    for (item, mover) in journal_requests {
+        let key = item.key();
+        removals.push(StoreOp::Remove { key });
+        if !stored_keys.contains(&key) {
+            additions.push(StoreOp::Put(item.clone()));
+            additions.extend(mover.clone().map(|mover| StoreOp::Assign { key, mover }));
             requests.push((item, mover));
         }
-        for (name, value) in left_notes {
-            remove.push(StoreOp::Note { name: name.clone(), value: None });
-            if !known_notes.contains(&name) {
-                put.push(StoreOp::Note { name: name.clone(), value: Some(value.clone()) });
-                notes.push((name, value));
-            }
-        }
-        requests.sort_by_key(|(item, _)| item.timestamp);
-        store.append(&put)?;
-        store.sync()?;
-        embedded.append(&remove)?;
-        embedded.sync()?;
     }
-    embedded.close()
+    requests.sort_by_key(|(item, _)| item.timestamp);
+
+    let stored_names: BTreeSet<_> = notes.iter().map(|(name, _)| name.clone()).collect();
+    for (name, value) in journal_notes {
+        removals.push(StoreOp::Note { name: name.clone(), value: None });
+        if !stored_names.contains(&name) {
+            additions.push(StoreOp::Note { name: name.clone(), value: Some(value.clone()) });
+            notes.push((name, value));
+        }
+    }
+
+    // Empty the journal only after the copies are durable, so that a crash in between loses nothing.
+    store.append(&additions)?;
+    store.sync()?;
+    journal.append(&removals)?;
+    journal.sync()?;
+    journal.close()
 }
 
 #[cfg(test)]
@@ -352,12 +405,12 @@ mod tests {
             std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).unwrap();
             read_password(&path)
         };
-        assert_eq!(read("secret word\nmore\n", 0o600), Ok("secret word".to_owned()));
-        assert_eq!(read("x", 0o400), Ok("x".to_owned()));
+        assert_eq!(read("secret word\nmore\n", 0o600).unwrap(), "secret word");
+        assert_eq!(read("x", 0o400).unwrap(), "x");
         for (text, mode, want) in
             [("x", 0o640, "chmod 600"), ("\nx", 0o600, "empty"), (&"x".repeat(5000), 0o600, "too long")]
         {
-            let error = read(text, mode).unwrap_err();
+            let error = read(text, mode).unwrap_err().to_string();
             assert!(error.contains(want) && !error.contains("xx"), "{error}");
         }
         assert!(read_password(&directory.path().join("missing")).is_err());

@@ -134,6 +134,7 @@ impl Transport {
         let Some(tls) = &self.tls else { return self.socket.try_read(buffer) };
         let mut tls = tls.borrow_mut();
         loop {
+            // Return the plaintext that is already decrypted, if there is any.
             match tls.session.reader().read(buffer) {
                 Ok(length) => {
                     tls.has_buffered_input = tls.peer_closed || length == buffer.len();
@@ -145,6 +146,8 @@ impl Transport {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 Err(error) => return Err(error),
             }
+
+            // Decrypt more. If the socket has no data, this returns `WouldBlock`.
             tls.session.read_tls(&mut &self.socket)?;
             match tls.session.process_new_packets() {
                 Ok(state) => tls.peer_closed = state.peer_has_closed(),

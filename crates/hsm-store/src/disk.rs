@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::files::{lock_directory, read_up_to, remove_if_there};
 use rustix::fs::FallocateFlags;
 
@@ -22,6 +23,15 @@ pub struct DirSegments {
     files: BTreeMap<u32, File>,
     /// Kept open to hold the directory lock.
     _lock: File,
+}
+
+/// Returns the number in the name of a segment file.
+fn segment_id(file_name: &str) -> Option<u32> {
+    let digits = file_name.strip_prefix(PREFIX)?;
+    if digits.len() != 8 {
+        return None;
+    }
+    u32::from_str_radix(digits, 16).ok()
 }
 
 fn private_file() -> OpenOptions {
@@ -43,11 +53,13 @@ pub fn open_private(path: &Path) -> io::Result<(File, File)> {
             String::from_utf8_lossy(&holder).trim()
         )
     })?;
+
     let directory = File::open(path)?;
     let mode = directory.metadata()?.permissions().mode();
     if mode & 0o777 != 0o700 {
         directory.set_permissions(fs::Permissions::from_mode(0o700))?;
     }
+
     lock.set_len(0)?;
     match writeln!(lock, "{}", std::process::id()) {
         // The pid in the lock file is only informational, so a full disk must not prevent the start.
@@ -69,15 +81,11 @@ impl DirSegments {
     pub fn open(path: &Path) -> io::Result<Self> {
         let (directory, lock) = open_private(path)?;
         remove_if_there(&path.join(UNFINISHED))?;
+
         let mut files = BTreeMap::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
-            let name = entry.file_name();
-            let id = name
-                .to_str()
-                .and_then(|name| name.strip_prefix(PREFIX))
-                .and_then(|hex| (hex.len() == 8).then(|| u32::from_str_radix(hex, 16).ok()).flatten());
-            if let Some(id) = id {
+            if let Some(id) = entry.file_name().to_str().and_then(segment_id) {
                 files.insert(id, private_file().open(entry.path())?);
             }
         }
@@ -118,21 +126,15 @@ impl Segments for DirSegments {
     }
 
     fn create(&mut self, id: u32, size: u32, head: &[u8]) -> io::Result<()> {
-        let unfinished = self.path.join(UNFINISHED);
-        let made: io::Result<File> = (|| {
-            let file = private_file().create(true).truncate(true).open(&unfinished)?;
-            reserve(&file, u64::from(size))?;
-            file.write_all_at(head, 0)?;
-            file.sync_all()?;
-            fs::rename(&unfinished, self.name(id))?;
-            self.directory.sync_all()?;
-            Ok(file)
-        })();
-        if made.is_err() {
-            // Ignore errors, because the next start also removes this file.
-            let _ = fs::remove_file(&unfinished);
-        }
-        self.files.insert(id, made?);
+        // Prepare the segment under a temporary name, so that a crash cannot leave one without its header.
+        let pending = PendingFile::open(&self.name(id), self.path.join(UNFINISHED), &private_file())?;
+        reserve(pending.file(), u64::from(size))?;
+        pending.file().write_all_at(head, 0)?;
+        pending.file().sync_all()?;
+
+        let file = pending.rename()?;
+        self.directory.sync_all()?;
+        self.files.insert(id, file);
         Ok(())
     }
 

@@ -7,6 +7,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 pub mod disk;
 pub mod embedded;
 pub mod journal;
@@ -54,7 +56,12 @@ pub trait Store: Send {
             Some(part) if part.len() < PART => part.push((item, mover)),
             _ => parts.push(vec![(item, mover)]),
         })?;
-        let _ = parts.into_iter().all(|part| take(part, recovery.suspect));
+
+        for part in parts {
+            if !take(part, recovery.suspect) {
+                break;
+            }
+        }
         Ok(recovery)
     }
 

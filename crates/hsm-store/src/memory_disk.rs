@@ -23,6 +23,21 @@ pub enum Crash {
     Torn(u64),
 }
 
+impl Crash {
+    /// Returns how many of the `length` unsynced bytes of a sector reach the disk.
+    fn surviving_bytes(self, length: usize, random: &mut u64) -> usize {
+        match self {
+            Self::Process => length,
+            Self::Nothing => 0,
+            Self::Torn(_) => match next(random) % 3 {
+                0 => 0,
+                1 => length,
+                _ => next(random) as usize % (length + 1),
+            },
+        }
+    }
+}
+
 /// A simulated file with its visible and its durable content. The HA simulator also uses this type.
 #[derive(Debug, Clone, Default)]
 pub struct File {
@@ -147,20 +162,12 @@ impl MemoryDisk {
             Crash::Torn(seed) => seed ^ 0x9e37_79b9_7f4a_7c15,
             Crash::Process | Crash::Nothing => 0,
         };
+
         for file in self.files.values_mut() {
             for sector in std::mem::take(&mut file.dirty) {
                 let start = sector * SECTOR;
                 let end = (start + SECTOR).min(file.current.len());
-                let keep = match how {
-                    Crash::Process => end - start,
-                    Crash::Nothing => 0,
-                    Crash::Torn(_) => match next(&mut random) % 3 {
-                        0 => 0,
-                        1 => end - start,
-                        _ => next(&mut random) as usize % (end - start + 1),
-                    },
-                };
-                file.write_back(start, start + keep);
+                file.write_back(start, start + how.surviving_bytes(end - start, &mut random));
             }
             file.current.clone_from(&file.durable);
         }

@@ -226,6 +226,7 @@ fn probe(salt: u32, offset: u32, bytes: &[u8]) -> Probe {
     if !head.starts_with(&FRAME_MAGIC) || crc != head_crc(salt, offset, head) {
         return Probe::Nothing;
     }
+
     let Some(kind) = Kind::from_byte(head[8]) else { return Probe::Nothing };
     let frame = FrameAt { offset, payload, kind };
     match bytes.get(FRAME_HEAD..FRAME_HEAD + payload as usize) {
@@ -254,36 +255,46 @@ pub struct Scan {
 /// to be; the scan continues after it. Otherwise it is a write torn by a crash, and everything from there on
 /// is ignored.
 pub fn scan(head: &SegmentHead, bytes: &[u8]) -> Scan {
-    let salt = head.salt();
+    let (mut frames, mut gaps) = find_frames_and_gaps(head.salt(), bytes);
+    let last_batch_end = frames.iter().rfind(|frame| frame.kind.ends_batch());
+    let durable_end = last_batch_end.map_or(FIRST_FRAME, FrameAt::end);
+
+    // After the last complete batch, only frames before the first gap are valid.
+    if let Some(&(torn_start, _)) = gaps.iter().find(|(start, _)| *start >= durable_end) {
+        frames.retain(|frame| (frame.offset as usize) < torn_start);
+    }
+    gaps.retain(|(start, _)| *start < durable_end);
+
+    let end = frames.last().map_or(FIRST_FRAME, FrameAt::end).max(durable_end);
+    let rest = bytes.get(end..).unwrap_or_default();
+    Scan { frames, damaged: gaps, end, clean_rest: is_all_zeros(rest) }
+}
+
+/// Returns the frames with correct checksums, and the ranges `(start, end)` of invalid bytes between them.
+fn find_frames_and_gaps(salt: u32, bytes: &[u8]) -> (Vec<FrameAt>, Vec<(usize, usize)>) {
     let mut frames = Vec::new();
-    let mut gaps: Vec<(usize, usize)> = Vec::new();
-    let mut at = FIRST_FRAME;
-    while at + FRAME_HEAD <= bytes.len() {
-        match probe(salt, at as u32, &bytes[at..]) {
+    let mut gaps = Vec::new();
+    let mut offset = FIRST_FRAME;
+
+    while offset + FRAME_HEAD <= bytes.len() {
+        match probe(salt, offset as u32, &bytes[offset..]) {
             Probe::Good(frame) => {
                 frames.push(frame);
-                at = frame.end();
+                offset = frame.end();
             }
             Probe::BadPayload(frame) => {
-                gaps.push((at, frame.end().min(bytes.len())));
-                at = frame.end();
+                gaps.push((offset, frame.end().min(bytes.len())));
+                offset = frame.end();
             }
             Probe::Nothing => {
-                let Some(next) = next_frame(salt, bytes, at + 8) else { break };
-                gaps.push((at, next));
-                at = next;
+                // Without a valid header the frame's length is unknown, so search for the next header.
+                let Some(next) = next_frame(salt, bytes, offset + 8) else { break };
+                gaps.push((offset, next));
+                offset = next;
             }
         }
     }
-    let last_end = frames.iter().rposition(|f| f.kind.ends_batch());
-    let durable = last_end.map_or(FIRST_FRAME, |i| frames[i].end());
-    // After the last complete batch, only frames before the first gap are valid.
-    let cut = gaps.iter().map(|gap| gap.0).find(|start| *start >= durable).unwrap_or(usize::MAX);
-    frames.retain(|f| (f.offset as usize) < cut);
-    let damaged: Vec<_> = gaps.into_iter().filter(|gap| gap.0 < durable).collect();
-    let end = frames.last().map_or(FIRST_FRAME, FrameAt::end).max(durable);
-    let rest = bytes.get(end..).unwrap_or_default();
-    Scan { frames, damaged, end, clean_rest: is_all_zeros(rest) }
+    (frames, gaps)
 }
 
 /// Compares whole pages, which is much faster than testing each byte. Spare segments consist of zeros.
@@ -316,6 +327,8 @@ pub struct RecordError {
 
 /// Size of the request key at the start of each payload.
 const KEY_LEN: usize = 24;
+/// Size of the fields of a [`Kind::Put`] between its key and its data.
+const PUT_FIELDS_LEN: usize = 8 + 16 + 5 * 8 + 4 * 4;
 
 fn push_fid(fid: Fid, out: &mut Vec<u8>) {
     out.extend_from_slice(&fid.seq.to_le_bytes());
@@ -339,48 +352,54 @@ pub fn sequence_of(payload: &[u8]) -> Option<u64> {
 
 /// Encodes an operation as a payload, appends it to `out`, and returns the frame kind.
 pub fn push_payload(op: &StoreOp, sequence: u64, out: &mut Vec<u8>) -> Kind {
-    let mut key = |key: &RequestKey| {
-        out.extend_from_slice(&key.cookie.to_le_bytes());
-        push_fid(key.fid, out);
-    };
     match op {
         StoreOp::Put(item) => {
-            key(&item.key());
-            out.extend_from_slice(&sequence.to_le_bytes());
-            push_fid(item.dfid, out);
-            for word in [item.extent_offset, item.extent_length, item.gid, item.flags, item.timestamp as u64]
-            {
-                out.extend_from_slice(&word.to_le_bytes());
-            }
-            for word in [item.action.hsma(), item.archive_id, item.data.len() as u32, item.extra.len() as u32]
-            {
-                out.extend_from_slice(&word.to_le_bytes());
-            }
-            out.extend_from_slice(&item.data);
-            out.extend_from_slice(item.extra.as_bytes());
+            push_put(item, sequence, out);
             Kind::Put
         }
-        StoreOp::Assign { key: of, mover } => {
-            key(of);
+        StoreOp::Assign { key, mover } => {
+            push_key(key, out);
             out.extend_from_slice(mover.as_bytes());
             Kind::Assign
         }
-        StoreOp::Unassign { key: of } => {
-            key(of);
+        StoreOp::Unassign { key } => {
+            push_key(key, out);
             Kind::Unassign
         }
         StoreOp::Note { name, value } => push_payload(&notes::to_op(name, value.as_deref()), sequence, out),
-        StoreOp::Remove { key: of } => {
-            key(of);
+        StoreOp::Remove { key } => {
+            push_key(key, out);
             Kind::Remove
         }
     }
 }
 
+fn push_key(key: &RequestKey, out: &mut Vec<u8>) {
+    out.extend_from_slice(&key.cookie.to_le_bytes());
+    push_fid(key.fid, out);
+}
+
+/// Encodes a request. [`parse_put`] reads this layout.
+fn push_put(item: &ActionItem, sequence: u64, out: &mut Vec<u8>) {
+    push_key(&item.key(), out);
+
+    out.extend_from_slice(&sequence.to_le_bytes());
+    push_fid(item.dfid, out);
+    for word in [item.extent_offset, item.extent_length, item.gid, item.flags, item.timestamp as u64] {
+        out.extend_from_slice(&word.to_le_bytes());
+    }
+    for word in [item.action.hsma(), item.archive_id, item.data.len() as u32, item.extra.len() as u32] {
+        out.extend_from_slice(&word.to_le_bytes());
+    }
+
+    out.extend_from_slice(&item.data);
+    out.extend_from_slice(item.extra.as_bytes());
+}
+
 /// Returns an upper bound of the size of an operation's payload.
 pub fn payload_len(op: &StoreOp) -> usize {
     match op {
-        StoreOp::Put(item) => KEY_LEN + 8 + 16 + 5 * 8 + 4 * 4 + item.data.len() + item.extra.len(),
+        StoreOp::Put(item) => KEY_LEN + PUT_FIELDS_LEN + item.data.len() + item.extra.len(),
         StoreOp::Assign { mover, .. } => KEY_LEN + mover.len(),
         StoreOp::Unassign { .. } | StoreOp::Remove { .. } => KEY_LEN,
         StoreOp::Note { name, value } => payload_len(&notes::to_op(name, value.as_deref())),
@@ -405,16 +424,18 @@ fn parse(kind: Kind, payload: &[u8]) -> Option<Record> {
     Some(Record { op, sequence: 0 })
 }
 
+/// Decodes the payload that [`push_put`] writes. `rest` starts after the key.
 fn parse_put(key: RequestKey, rest: &[u8]) -> Option<Record> {
-    const FIXED: usize = 8 + 16 + 5 * 8 + 4 * 4;
+    // The two fields of variable length must fill the payload exactly.
     let data_len = u32_at(rest, 72)? as usize;
     let extra_len = u32_at(rest, 76)? as usize;
-    let data_end = FIXED.checked_add(data_len)?;
-    let data = rest.get(FIXED..data_end)?;
+    let data_end = PUT_FIELDS_LEN.checked_add(data_len)?;
+    let data = rest.get(PUT_FIELDS_LEN..data_end)?;
     let extra = rest.get(data_end..)?;
     if extra.len() != extra_len {
         return None;
     }
+
     let item = ActionItem {
         action: Action::from_hsma(u32_at(rest, 64)?)?,
         fid: key.fid,

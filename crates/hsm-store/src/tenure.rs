@@ -58,6 +58,8 @@ impl Tenure {
         self.0.redis_process.split('/').next() == Some(run_id)
     }
 
+    /// Returns whether the term may still act. An expired deadline is latched, so that a late
+    /// [`Self::extend`] on another thread cannot make the term valid again after this has returned `false`.
     pub fn is_valid(&self) -> bool {
         let valid = self.0.clock.now().mono.0 < self.0.valid_until.load(Ordering::SeqCst);
         if !valid {
@@ -69,9 +71,10 @@ impl Tenure {
     /// Moves the deadline, unless the term has ended.
     pub fn extend(&self, valid_until: Mono) {
         if self.is_valid() {
-            let extend = |old| (old != ENDED).then_some(valid_until.0);
             // The update fails only if another thread has just ended the term.
-            let _ = self.0.valid_until.fetch_update(Ordering::SeqCst, Ordering::SeqCst, extend);
+            let _ = self.0.valid_until.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |old| {
+                if old == ENDED { None } else { Some(valid_until.0) }
+            });
         }
     }
 
@@ -79,7 +82,8 @@ impl Tenure {
         self.0.valid_until.store(ENDED, Ordering::SeqCst);
     }
 
-    /// Ends the term because the store cannot keep redis up to date. The cause is kept unless the term had ended before.
+    /// Ends the term because the store cannot keep redis up to date. The cause is kept unless the term had
+    /// ended before.
     pub fn end_for_store(&self, cause: String) {
         if self.is_valid() {
             self.0.store_failure.get_or_init(|| cause);

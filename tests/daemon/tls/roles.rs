@@ -140,32 +140,42 @@ fn the_plain_port_is_limited_or_closed() {
 fn configuration_errors_name_their_file_and_line() {
     let site = Site::new();
     let end = |conf: String| {
-        let (code, said) = harness::standalone::Daemon::run_to_end(&harness::standalone::Setup::conf(&conf));
-        assert_eq!(code, Some(1), "{said}");
-        said
+        let (code, printed) =
+            harness::standalone::Daemon::run_to_end(&harness::standalone::Setup::conf(&conf));
+        assert_eq!(code, Some(1), "{printed}");
+        printed
     };
-    let said = end("port 0\ntls on\n".to_owned());
+    let printed = end("port 0\ntls on\n".to_owned());
     assert!(
-        said.contains(
+        printed.contains(
             "coordinatool.conf:2: tls: `tls on` needs either tls_ca, tls_cert and tls_key, or psk_file"
         ),
-        "{said}"
+        "{printed}"
     );
-    let said = end("plain off\n".to_owned());
-    assert!(said.contains("coordinatool.conf:1: plain: with `plain off`, movers cannot connect"), "{said}");
-    let said = end("role a b c\n".to_owned());
-    assert!(said.contains("coordinatool.conf:1: role: `a b c` is not valid; expected NAME ROLE"), "{said}");
-    let said = end(site.conf("psk_read_only_file /no/such\n"));
-    assert!(said.contains("TLS: /no/such: No such file"), "{said}");
+    let printed = end("plain off\n".to_owned());
+    assert!(
+        printed.contains("coordinatool.conf:1: plain: with `plain off`, movers cannot connect"),
+        "{printed}"
+    );
+    let printed = end("role a b c\n".to_owned());
+    assert!(
+        printed.contains("coordinatool.conf:1: role: `a b c` is not valid; expected NAME ROLE"),
+        "{printed}"
+    );
+    let printed = end(site.conf("psk_read_only_file /no/such\n"));
+    assert!(printed.contains("TLS: /no/such: No such file"), "{printed}");
     std::fs::copy(site.path("psk"), site.path("again")).unwrap();
-    let said = end(site.conf(&format!("psk_read_only_file {}\n", site.path("again").display())));
-    assert!(said.contains("again: contains the same key as the file of another role"), "{said}");
+    let printed = end(site.conf(&format!("psk_read_only_file {}\n", site.path("again").display())));
+    assert!(printed.contains("again: contains the same key as the file of another role"), "{printed}");
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(site.path("psk"), std::fs::Permissions::from_mode(0o640)).unwrap();
-    let said = end(site.conf(""));
-    assert!(said.contains("psk: other users can access this key (mode 0640); run chmod 600 "), "{said}");
+    let printed = end(site.conf(""));
+    assert!(
+        printed.contains("psk: other users can access this key (mode 0640); run chmod 600 "),
+        "{printed}"
+    );
     let secret = std::fs::read_to_string(site.path("psk")).unwrap();
-    assert!(!said.contains(secret.lines().last().unwrap()), "the key must not appear in the log");
+    assert!(!printed.contains(secret.lines().last().unwrap()), "the key must not appear in the log");
 }
 
 #[test]
@@ -273,12 +283,12 @@ fn command_line_connects_over_tls() {
         ("an agent", site.certificate("oss1", Role::Agent), "rejected this client's certificate or key"),
         ("an unknown key", foreign.key("psk"), "does not have this client's pre-shared key"),
     ] {
-        let (code, out, said) = client(&credentials, &[]);
-        assert!(code == Some(1) && out.is_empty() && said.contains(want), "{case}: {said}");
+        let (code, out, printed) = client(&credentials, &[]);
+        assert!(code == Some(1) && out.is_empty() && printed.contains(want), "{case}: {printed}");
     }
     // On the plain port the handshake fails as if the daemon were restarting, so the client retries and then
     // suggests the likely cause.
-    let (code, _, said) = client(&admin, &["-p", &daemon.port().to_string(), "--timeout", "1"]);
-    assert!(code == Some(1) && said.contains("check that this is its TLS port"), "{said}");
+    let (code, _, printed) = client(&admin, &["-p", &daemon.port().to_string(), "--timeout", "1"]);
+    assert!(code == Some(1) && printed.contains("check that this is its TLS port"), "{printed}");
     daemon.wait_for_log("the peer is using TLS on the plain port");
 }

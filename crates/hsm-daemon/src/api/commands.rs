@@ -12,7 +12,7 @@ use coordinatool_http::envelope::{Problem, good, no_such_verb};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Answer, Operator, invalid};
+use super::{ApiResult, Operator, invalid};
 
 /// Default number of example requests in the response to a cancel command.
 const DEFAULT_EXAMPLES: usize = 20;
@@ -21,14 +21,14 @@ const MAX_EXAMPLES: usize = 1000;
 const MAX_MOVER_ID_BYTES: usize = 255;
 
 /// Executes a command and converts its result to a response.
-async fn order((context, ConnectInfo(caller)): &Operator, order: Order) -> Answer {
-    let reply = context.core.order(caller.to_string(), order).await?;
-    let now = context.core.look(|_, now| now.wall).await?;
-    answer(reply, now)
+async fn execute((context, ConnectInfo(caller)): &Operator, command: Order) -> ApiResult {
+    let reply = context.core.execute(caller.to_string(), command).await?;
+    let now = context.core.query(|_, now| now.wall).await?;
+    respond(reply, now)
 }
 
 /// Converts the coordinator's reply to an HTTP response.
-pub(super) fn answer(reply: OperatorReply, now: Wall) -> Answer {
+pub(super) fn respond(reply: OperatorReply, now: Wall) -> ApiResult {
     match reply {
         OperatorReply::Done => Ok(good(StatusCode::OK, ())),
         OperatorReply::Refused(why) => Err(Problem::new(ErrorKind::Conflict, why)),
@@ -45,9 +45,9 @@ struct LockBody {
 }
 
 /// `POST /api/v1/hsm/lock`: `{"lock": "unlocked"|"locked"|"quit"}`.
-pub async fn lock(operator: Operator, bytes: Bytes) -> Answer {
+pub(super) async fn lock(operator: Operator, bytes: Bytes) -> ApiResult {
     let lock = body::parse::<LockBody>(&bytes)?.lock;
-    order(&operator, Order::Lock(lock.into())).await
+    execute(&operator, Order::Lock(lock.into())).await
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -59,11 +59,11 @@ struct CancelBody {
 }
 
 /// `POST /api/v1/hsm/cancel`: `{"select": {...}, "preview": true, "examples": 20}`.
-pub async fn cancel(operator: Operator, bytes: Bytes) -> Answer {
+pub(super) async fn cancel(operator: Operator, bytes: Bytes) -> ApiResult {
     let body: CancelBody = body::parse(&bytes)?;
     let select = selection(&body.select, body.preview)?;
     let examples = body.examples.unwrap_or(DEFAULT_EXAMPLES).min(MAX_EXAMPLES);
-    order(&operator, Order::Cancel { select, preview: body.preview, examples }).await
+    execute(&operator, Order::Cancel { select, preview: body.preview, examples }).await
 }
 
 /// Validates and converts a selection. An empty selection matches all requests, so it requires `all` unless
@@ -88,7 +88,11 @@ struct LimitBody {
 }
 
 /// `POST /api/v1/hsm/movers/{id}/{verb}`: `drain`, `undrain`, `release`, and `limit` with `{"max": N}`.
-pub async fn mover(operator: Operator, Path((mover, verb)): Path<(String, String)>, bytes: Bytes) -> Answer {
+pub(super) async fn mover(
+    operator: Operator,
+    Path((mover, verb)): Path<(String, String)>,
+    bytes: Bytes,
+) -> ApiResult {
     let most = if verb == "limit" {
         body::parse::<LimitBody>(&bytes)?.max
     } else {
@@ -98,38 +102,39 @@ pub async fn mover(operator: Operator, Path((mover, verb)): Path<(String, String
     if mover.is_empty() || mover.len() > MAX_MOVER_ID_BYTES {
         return Err(invalid(format!("a mover id must be 1 to {MAX_MOVER_ID_BYTES} bytes long")));
     }
-    let wanted = match verb.as_str() {
+
+    let command = match verb.as_str() {
         "drain" => Order::Drain { mover, on: true },
         "undrain" => Order::Drain { mover, on: false },
         "limit" => Order::Limit { mover, most },
         "release" => Order::Release { mover },
         other => return Err(no_such_verb(other, "drain, undrain, limit, release")),
     };
-    order(&operator, wanted).await
+    execute(&operator, command).await
 }
 
 /// `POST /api/v1/hsm/archives/{id}/resume`
-pub async fn resume(operator: Operator, Path(archive_id): Path<u32>, bytes: Bytes) -> Answer {
+pub(super) async fn resume(operator: Operator, Path(archive_id): Path<u32>, bytes: Bytes) -> ApiResult {
     body::nothing(&bytes)?;
-    order(&operator, Order::Resume { archive_id }).await
+    execute(&operator, Order::Resume { archive_id }).await
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct LettersBody {
+struct DeadLettersBody {
     select: Select,
 }
 
 /// `POST /api/v1/hsm/dead-letters/{verb}`: `retry`, `forget`; `{"select": {...}}`.
-pub async fn letters(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> Answer {
-    let body: LettersBody = body::parse(&bytes)?;
+pub(super) async fn dead_letters(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> ApiResult {
+    let body: DeadLettersBody = body::parse(&bytes)?;
     let select = selection(&body.select, false)?;
-    let wanted = match verb.as_str() {
+    let command = match verb.as_str() {
         "retry" => Order::Retry { select },
         "forget" => Order::Forget { select },
         other => return Err(no_such_verb(other, "retry, forget")),
     };
-    order(&operator, wanted).await
+    execute(&operator, command).await
 }
 
 #[cfg(test)]

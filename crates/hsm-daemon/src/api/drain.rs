@@ -1,5 +1,5 @@
-//! Drains the daemon: suspends dispatch with a hold, and waits for the running requests. `ctool`, the web UI and
-//! the HA manager all use these handlers.
+//! Drains the daemon: suspends dispatch with a hold, and waits for the running requests. `ctool`, the web UI
+//! and the HA manager all use these handlers.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::{Answer, Context, Operator, invalid};
+use super::{ApiResult, Context, Operator, invalid};
 
 const MAX_NAME_BYTES: usize = 64;
 const MAX_REASON_BYTES: usize = 1000;
@@ -43,9 +43,9 @@ struct UndrainBody {
 }
 
 /// `POST /api/v1/hsm/drain`: `{"name": "upgrade", "reason": "...", "seconds": 600, "wait": 60}`.
-pub async fn drain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> Answer {
+pub(super) async fn drain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> ApiResult {
     let DrainBody { name, fsname, reason, seconds, wait } = body::parse(&bytes)?;
-    check(&context, &name, fsname.as_deref())?;
+    check_hold_request(&context, &name, fsname.as_deref())?;
     if reason.len() > MAX_REASON_BYTES || reason.contains(char::is_control) {
         return Err(invalid(format!("reason: use one line of at most {MAX_REASON_BYTES} bytes")));
     }
@@ -54,13 +54,16 @@ pub async fn drain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> An
             "seconds: use 1 to {MAX_HOLD_SECONDS}, or omit it for a hold that does not expire"
         )));
     }
+
     let deadline = Instant::now() + Duration::from_secs(wait.min(MAX_WAIT_SECONDS));
-    let order = Order::Hold { name: name.clone(), reason, duration: seconds.map(Duration::from_secs) };
-    if let OperatorReply::Refused(why) = context.core.order(caller.to_string(), order).await? {
+    let hold = Order::Hold { name: name.clone(), reason, duration: seconds.map(Duration::from_secs) };
+    if let OperatorReply::Refused(why) = context.core.execute(caller.to_string(), hold).await? {
         return Err(Problem::new(ErrorKind::Conflict, why));
     }
+
+    // Without the hold, new requests could start at any time, so a count of zero would mean nothing.
     loop {
-        let drain = context.core.look(|core, _| core.drain()).await?;
+        let drain = context.core.query(|core, _| core.drain()).await?;
         if !drain.holds.iter().any(|hold| hold.name == name) {
             let why = format!("the hold `{name}` expired or was ended during the drain");
             return Err(Problem::new(ErrorKind::Conflict, why));
@@ -73,19 +76,19 @@ pub async fn drain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> An
 }
 
 /// `POST /api/v1/hsm/undrain`: `{"name": "upgrade"}`. Succeeds also if the hold does not exist.
-pub async fn undrain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> Answer {
+pub(super) async fn undrain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> ApiResult {
     let UndrainBody { name, fsname } = body::parse(&bytes)?;
-    check(&context, &name, fsname.as_deref())?;
+    check_hold_request(&context, &name, fsname.as_deref())?;
     if let OperatorReply::Refused(why) =
-        context.core.order(caller.to_string(), Order::EndHold { name }).await?
+        context.core.execute(caller.to_string(), Order::EndHold { name }).await?
     {
         return Err(Problem::new(ErrorKind::Conflict, why));
     }
-    Ok(good(StatusCode::OK, context.core.look(|core, _| core.drain()).await?))
+    Ok(good(StatusCode::OK, context.core.query(|core, _| core.drain()).await?))
 }
 
 /// Checks the name of a hold, and that the caller has reached the daemon of the file system that it expects.
-fn check(context: &Context, name: &str, fsname: Option<&str>) -> Result<(), Problem> {
+fn check_hold_request(context: &Context, name: &str, fsname: Option<&str>) -> Result<(), Problem> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if !(1..=MAX_NAME_BYTES).contains(&name.len()) || !name.bytes().all(is_allowed) {
         return Err(invalid(format!("name: use 1 to {MAX_NAME_BYTES} letters, digits, `.`, `_` or `-`")));

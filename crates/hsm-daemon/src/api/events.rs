@@ -5,42 +5,70 @@
 //! instead. An event may be sent before the change that it describes is durable.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::extract::{Query, State};
-use coordinatool_hsm_core::ops::{Alert, Event, EventKind, FidText};
+use coordinatool_base::alert::AlertId;
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_api::alert::StartTimes;
+use coordinatool_hsm_api::{ApiAlert, ApiEvent, EventKind, FidText, HsmAlert};
+use coordinatool_hsm_core::feed::Happening;
+use coordinatool_http::envelope::Problem;
 use coordinatool_http::stream::{Follower, Followers};
+use coordinatool_system::clock::Clock;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
-use super::{Answer, Context, invalid};
+use super::{ApiResult, Context, invalid};
 use crate::api::status;
 
 /// Interval between alert checks while there is a subscriber.
 const ALERT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between alert checks without a subscriber. It limits the error of an alert's start time. It is
+/// long, because a check counts all requests.
+const IDLE_ALERT_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The subscribers of the event stream, and the current alerts.
 #[derive(Debug)]
-pub struct Follow {
+pub struct EventSubscribers {
     followers: Followers,
     /// Time of the last check (nanoseconds since the epoch) and the alerts that it found.
-    alerts: watch::Sender<(i64, Vec<Alert>)>,
+    alerts: watch::Sender<(i64, Vec<ApiAlert>)>,
+    start_times: Mutex<StartTimes>,
 }
 
-impl Default for Follow {
+impl Default for EventSubscribers {
     fn default() -> Self {
-        Self { followers: Followers::default(), alerts: watch::channel((0, Vec::new())).0 }
+        Self {
+            followers: Followers::default(),
+            alerts: watch::channel((0, Vec::new())).0,
+            start_times: Mutex::default(),
+        }
     }
 }
 
-/// Periodically publishes the current alerts while there is a subscriber. Runs until the daemon stops.
+impl EventSubscribers {
+    /// Gives each of the current alerts the time at which it was first seen.
+    pub(super) fn assign_start_times(&self, alerts: &mut [HsmAlert], now: Wall) {
+        self.start_times.lock().assign(alerts, now.0 / 1_000_000);
+    }
+}
+
+/// Periodically checks the alerts, and publishes them to the subscribers. Runs until the daemon stops.
 pub async fn watch_alerts(context: Context) {
+    let mut checked_at = Instant::now();
     loop {
         tokio::time::sleep(ALERT_POLL_INTERVAL).await;
-        if context.follow.alerts.receiver_count() > 0 {
-            let Ok(now) = status::gather(&context).await else { continue };
-            context.follow.alerts.send_replace((now.now, now.alerts));
+        let has_subscriber = context.follow.alerts.receiver_count() > 0;
+        if !has_subscriber && checked_at.elapsed() < IDLE_ALERT_POLL_INTERVAL {
+            continue;
+        }
+
+        checked_at = Instant::now();
+        if let Ok(status) = status::gather(&context).await {
+            context.follow.alerts.send_replace((status.now, status.alerts));
         }
     }
 }
@@ -48,7 +76,7 @@ pub async fn watch_alerts(context: Context) {
 /// Query parameters that filter the events.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Wanted {
+pub struct EventParameters {
     kind: Option<String>,
     fid: Option<String>,
     mover: Option<String>,
@@ -64,24 +92,25 @@ struct Filter {
     failed: bool,
 }
 
-impl Wanted {
-    fn filter(self) -> Result<Filter, String> {
+impl EventParameters {
+    fn filter(self) -> Result<Filter, Problem> {
         let mut kinds = Vec::new();
         for name in self.kind.iter().flat_map(|kinds| kinds.split(',')) {
-            let found = EventKind::ALL.iter().find(|(known, _)| *known == name);
-            kinds.push(
-                found
-                    .ok_or_else(|| format!("kind: invalid value {name:?}; expected request, mover or alert"))?
-                    .1,
-            );
+            let Some((_, kind)) = EventKind::ALL.iter().find(|(known, _)| *known == name) else {
+                return Err(invalid(format!(
+                    "kind: invalid value {name:?}; expected request, mover or alert"
+                )));
+            };
+            kinds.push(*kind);
         }
-        let fid = self.fid.map(|fid| fid.parse()).transpose()?;
+
+        let fid = self.fid.map(|fid| fid.parse()).transpose().map_err(invalid)?;
         Ok(Filter { kinds, fid, mover: self.mover, failed: self.failed })
     }
 }
 
 impl Filter {
-    fn wants(&self, event: &Event) -> bool {
+    fn wants(&self, event: &ApiEvent) -> bool {
         // The `fid` and `failed` filters only match request events.
         let of_requests = self.fid.is_some() || self.failed;
         (self.kinds.is_empty() || self.kinds.contains(&event.kind))
@@ -92,99 +121,128 @@ impl Filter {
     }
 }
 
-/// The alerts that a subscriber has been sent, by kind and subject.
+/// The alerts that a subscriber has been sent, by id.
 #[derive(Debug, Default)]
-struct SentAlerts(BTreeMap<(String, String), Alert>);
+struct SentAlerts(BTreeMap<AlertId, ApiAlert>);
 
 impl SentAlerts {
     /// Replaces the known alerts, and returns an event for each alert that was cleared or raised.
-    fn change(&mut self, at: i64, alerts: &[Alert]) -> Vec<Event> {
-        let key = |alert: &Alert| (alert.kind.clone(), alert.about.clone());
-        let now: BTreeMap<_, _> = alerts.iter().map(|alert| (key(alert), alert.clone())).collect();
-        let gone = self.0.iter().filter(|(key, _)| !now.contains_key(*key));
-        let mut events: Vec<Event> = gone.map(|(_, alert)| Event::of_alert(at, alert, false)).collect();
-        let new = alerts.iter().filter(|alert| !self.0.contains_key(&key(alert)));
-        events.extend(new.map(|alert| Event::of_alert(at, alert, true)));
-        self.0 = now;
+    fn update(&mut self, at: i64, alerts: &[ApiAlert]) -> Vec<ApiEvent> {
+        let current: BTreeMap<_, _> =
+            alerts.iter().map(|alert| (alert.common.id.clone(), alert.clone())).collect();
+
+        let cleared = self.0.values().filter(|alert| !current.contains_key(&alert.common.id));
+        let mut events: Vec<ApiEvent> = cleared.map(|alert| ApiEvent::of_alert(at, alert, false)).collect();
+        let raised = alerts.iter().filter(|alert| !self.0.contains_key(&alert.common.id));
+        events.extend(raised.map(|alert| ApiEvent::of_alert(at, alert, true)));
+
+        self.0 = current;
         events
     }
 }
 
 /// `GET /api/v1/hsm/events?kind=&fid=&mover=&failed=`: streams the active alerts, followed by new events.
-pub async fn events(State(context): State<Context>, Query(wanted): Query<Wanted>) -> Answer {
-    let filter = wanted.filter().map_err(invalid)?;
-    let happened = context.core.with(|shell| shell.follow()).await?;
+pub async fn events(State(context): State<Context>, Query(parameters): Query<EventParameters>) -> ApiResult {
+    let filter = parameters.filter()?;
+    let core_events = context.core.with(|shell| shell.follow()).await?;
     let alerts = context.follow.alerts.subscribe();
+
     let follow = context.follow.clone();
     Ok(follow.followers.answer(|follower| async move {
+        let subscription = Subscription { follower, filter, sent_alerts: SentAlerts::default() };
         // The stream ends when the subscriber disconnects, or after a final event that gives the reason.
-        let _ = stream_events(&context, &filter, &follower, happened, alerts).await;
+        let _ = subscription.stream(&context, core_events, alerts).await;
     }))
 }
 
-/// Sends matching events to a subscriber. Returns `None` when the stream ends.
-async fn stream_events(
-    context: &Context,
-    filter: &Filter,
-    follower: &Follower,
-    mut happened: tokio::sync::broadcast::Receiver<coordinatool_hsm_core::feed::Happening>,
-    mut alerts: watch::Receiver<(i64, Vec<Alert>)>,
-) -> Option<()> {
-    let tell = async |event: &Event| {
-        let heard = !filter.wants(event) || follower.tell(event).await;
-        heard.then_some(())
-    };
-    let now = || coordinatool_system::clock::Clock::new().now().wall.0;
-    let mut known = SentAlerts::default();
-    // Query the status directly, because the alerts published for other subscribers may be stale.
-    if let Ok(status) = status::gather(context).await {
-        for event in known.change(status.now, &status.alerts) {
-            tell(&event).await?;
+/// One client of the event stream.
+struct Subscription {
+    follower: Follower,
+    filter: Filter,
+    sent_alerts: SentAlerts,
+}
+
+/// The stream has ended.
+struct Ended;
+
+impl Subscription {
+    async fn stream(
+        mut self,
+        context: &Context,
+        mut core_events: broadcast::Receiver<Happening>,
+        mut alerts: watch::Receiver<(i64, Vec<ApiAlert>)>,
+    ) -> Result<(), Ended> {
+        // Query the status directly, because the alerts published for other subscribers may be stale.
+        if let Ok(status) = status::gather(context).await {
+            self.send_alert_changes(status.now, &status.alerts).await?;
+        }
+
+        loop {
+            tokio::select! {
+                received = core_events.recv() => match received {
+                    Ok(event) => self.send(&ApiEvent::from(&event)).await?,
+                    Err(error) => return self.send_final_event(error).await,
+                },
+                changed = alerts.changed() => {
+                    changed.map_err(|_| Ended)?;
+                    let (at, current) = alerts.borrow_and_update().clone();
+                    self.send_alert_changes(at, &current).await?;
+                }
+                () = self.follower.gone() => return Err(Ended),
+            }
         }
     }
-    loop {
-        tokio::select! {
-            happening = happened.recv() => match happening {
-                Ok(happening) => tell(&Event::from(&happening)).await?,
-                Err(RecvError::Lagged(missed)) => {
-                    let text = format!("{missed} events were dropped because this client read them too slowly");
-                    follower.tell(&Event::of_end(now(), "slow", text)).await;
-                    return None;
-                }
-                Err(RecvError::Closed) => {
-                    let text = "the daemon is stopping".to_owned();
-                    follower.tell(&Event::of_end(now(), "stopping", text)).await;
-                    return None;
-                }
-            },
-            changed = alerts.changed() => {
-                changed.ok()?;
-                let (at, present) = alerts.borrow_and_update().clone();
-                for event in known.change(at, &present) {
-                    tell(&event).await?;
-                }
-            }
-            () = follower.gone() => return None,
+
+    /// Sends an event if it matches the filter.
+    async fn send(&self, event: &ApiEvent) -> Result<(), Ended> {
+        if self.filter.wants(event) && !self.follower.tell(event).await {
+            return Err(Ended);
         }
+        Ok(())
+    }
+
+    async fn send_alert_changes(&mut self, at: i64, current: &[ApiAlert]) -> Result<(), Ended> {
+        for event in self.sent_alerts.update(at, current) {
+            self.send(&event).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells the client why its stream ends, whatever its filter is.
+    async fn send_final_event(&self, error: RecvError) -> Result<(), Ended> {
+        let (cause, text) = match error {
+            RecvError::Lagged(missed) => {
+                ("slow", format!("{missed} events were dropped because this client read them too slowly"))
+            }
+            RecvError::Closed => ("stopping", "the daemon is stopping".to_owned()),
+        };
+        self.follower.tell(&ApiEvent::of_end(Clock::new().now().wall.0, cause, text)).await;
+        Err(Ended)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_base::alert::Severity;
+    use coordinatool_hsm_api::{AlertKind, alert};
+
     use super::*;
 
     #[test]
     fn alert_is_sent_once_even_if_its_text_changes() {
-        let alert = |kind: &str, about: &str, text: &str| Alert {
-            kind: kind.into(),
-            about: about.into(),
-            text: text.into(),
-            ..Alert::default()
+        let alert = |kind: &str, about: &str, text: &str| {
+            ApiAlert::from(alert::new(
+                Severity::Warning,
+                AlertKind::from_name(kind),
+                about,
+                text.into(),
+                None,
+            ))
         };
         let mut known = SentAlerts::default();
-        let mut told = |alerts: &[Alert]| -> Vec<String> {
-            let name = |event: Event| format!("{} {}", event.what, event.alert.unwrap().about);
-            known.change(1, alerts).into_iter().map(name).collect()
+        let mut told = |alerts: &[ApiAlert]| -> Vec<String> {
+            let name = |event: ApiEvent| format!("{} {}", event.what, event.alert.unwrap().about);
+            known.update(1, alerts).into_iter().map(name).collect()
         };
         assert_eq!(
             told(&[alert("drained", "m0", "a"), alert("drained", "m1", "a")]),
@@ -196,16 +254,16 @@ mod tests {
 
     #[test]
     fn filters_select_events() {
-        let wanted = |text: &str| serde_json::from_str::<Wanted>(text).unwrap().filter();
-        let request = Event {
+        let wanted = |text: &str| serde_json::from_str::<EventParameters>(text).unwrap().filter();
+        let request = ApiEvent {
             fid: Some("0x1:0x2:0x0".parse().unwrap()),
             mover: Some("m0".into()),
             status: Some(5),
-            ..Event::default()
+            ..ApiEvent::default()
         };
-        let good = Event { status: Some(0), ..request.clone() };
-        let mover = Event { kind: EventKind::Mover, mover: Some("m0".into()), ..Event::default() };
-        let alert = Event { kind: EventKind::Alert, ..Event::default() };
+        let good = ApiEvent { status: Some(0), ..request.clone() };
+        let mover = ApiEvent { kind: EventKind::Mover, mover: Some("m0".into()), ..ApiEvent::default() };
+        let alert = ApiEvent { kind: EventKind::Alert, ..ApiEvent::default() };
         let cases: [(&str, [bool; 4]); 6] = [
             ("{}", [true, true, true, true]),
             (r#"{"kind": "mover,alert"}"#, [false, false, true, true]),
@@ -218,7 +276,7 @@ mod tests {
             let filter = wanted(text).unwrap();
             assert_eq!([&request, &good, &mover, &alert].map(|event| filter.wants(event)), want, "{text}");
         }
-        assert!(wanted(r#"{"kind": "end"}"#).unwrap_err().contains("alert"));
+        assert!(wanted(r#"{"kind": "end"}"#).unwrap_err().errors[0].contains("alert"));
         assert!(wanted(r#"{"fid": "x"}"#).is_err());
     }
 }

@@ -14,7 +14,7 @@ use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, good};
 use tokio::sync::oneshot;
 
-use super::{Answer, Context, Operator};
+use super::{ApiResult, Context, Operator};
 use crate::failover::{Handle, SwitchoverRequest, View};
 
 /// The routes that a standby answers itself.
@@ -24,12 +24,14 @@ const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Middleware that rejects the requests that need the queue, unless this daemon is serving it.
 pub(super) async fn require_active(State(context): State<Context>, request: Request, next: Next) -> Response {
-    let view = context.failover.as_ref().map(|handle| handle.view.borrow().clone());
-    let Some(view) =
-        view.filter(|view| !view.serves_here() && !STANDBY_PATHS.contains(&request.uri().path()))
-    else {
+    let Some(view) = context.failover.as_ref().map(|handle| handle.view.borrow().clone()) else {
         return next.run(request).await;
     };
+    if view.serves_here() || STANDBY_PATHS.contains(&request.uri().path()) {
+        return next.run(request).await;
+    }
+
+    // `Location` tells a client where the active daemon serves the same request.
     let mut response = standby_problem(&view).into_response();
     let address = view.other_active.and_then(|active| active.identity.api_address);
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
@@ -60,16 +62,17 @@ fn handle(context: &Context) -> Result<&Handle, Problem> {
 }
 
 /// `GET /api/v1/hsm/failover`
-pub(super) async fn status(State(context): State<Context>) -> Answer {
+pub(super) async fn status(State(context): State<Context>) -> ApiResult {
     Ok(good(StatusCode::OK, &handle(&context)?.view.borrow().status))
 }
 
 /// `POST /api/v1/hsm/switchover`: `{"to": NAME}`. Responds when the next daemon is serving.
-pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, bytes: Bytes) -> Answer {
+pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, bytes: Bytes) -> ApiResult {
     let Switchover { to } = body::parse(&bytes)?;
     let Handle { mut view, switchovers } = handle(&context)?.clone();
     let started = Instant::now();
     let before = view.borrow().status.clone();
+
     let (reply, chosen) = oneshot::channel();
     // If the send fails, the reply channel is dropped, which is handled below.
     let _ = switchovers.send(SwitchoverRequest { who: caller.to_string(), to, reply }).await;
@@ -85,6 +88,7 @@ pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, 
         );
         return Err(Problem::new(ErrorKind::Internal, text));
     };
+
     let Failover { active, epoch, .. } = after.status.clone();
     let to = active.unwrap_or_default();
     if to != chosen {
@@ -101,6 +105,7 @@ pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, 
 /// Adds the failover metrics, which every daemon serves.
 pub(super) fn metrics(page: &mut Page, status: &Failover) {
     let is_active = status.role == DaemonRole::Active;
+
     let help = "1 if this daemon is the active one, 0 if it is a standby.";
     page.single("lustre_hsm_failover_active", Kind::Gauge, help, f64::from(is_active));
     let help = "The epoch of the active daemon, or 0 if no daemon is active. It increases at each takeover.";

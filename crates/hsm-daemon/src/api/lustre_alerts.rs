@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use coordinatool_hsm_core::ops::{Alert, Severity};
+use coordinatool_base::alert::Severity;
+use coordinatool_hsm_api::{AlertKind, HsmAlert, alert};
 use coordinatool_lustre::health::Health;
 use coordinatool_lustre::tunables::enable_advice;
 
@@ -12,11 +13,9 @@ const REGISTRATION_GRACE: Duration = Duration::from_secs(5);
 /// tell later whether it was disabled.
 const SECOND_DAEMON_ALERT_DURATION: Duration = Duration::from_secs(3600);
 
-pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<Alert> {
+pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<HsmAlert> {
     let mut alerts = Vec::new();
-    let mut add = |severity, kind: &str, about: &str, text: String| {
-        alerts.push(Alert { severity, kind: kind.to_owned(), about: about.to_owned(), text, command: None });
-    };
+
     if let Some(period) = &health.unregistered
         && (period.error.is_some() || now.saturating_duration_since(period.since) >= REGISTRATION_GRACE)
     {
@@ -24,30 +23,29 @@ pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<
         let text = format!(
             "the daemon is not registered as a copytool, so new requests stay queued on the MDTs: {cause}"
         );
-        add(Severity::Critical, "not_registered", "", text);
+        alerts.push(alert::new(Severity::Critical, AlertKind::NotRegistered, "", text, None));
     }
+
     for index in &health.stopped_mdts {
         let mdt = format!("{fsname}-MDT{index:04x}");
         let text = format!(
             "the HSM coordinator of {mdt} is stopped and rejects all requests: {}",
             enable_advice(&mdt)
         );
-        add(Severity::Critical, "coordinator_stopped", &mdt, text);
+        alerts.push(alert::new(Severity::Critical, AlertKind::CoordinatorStopped, &mdt, text, None));
     }
-    if let Some((other, at)) = &health.refused
-        && now.saturating_duration_since(*at) < SECOND_DAEMON_ALERT_DURATION
+
+    if let Some((other, refused_at)) = &health.refused
+        && now.saturating_duration_since(*refused_at) < SECOND_DAEMON_ALERT_DURATION
     {
         let text =
             format!("{other} tried to serve {fsname} as a second daemon and was refused; disable its unit");
-        add(Severity::Warning, "second_daemon", other.host(), text);
+        alerts.push(alert::new(Severity::Warning, AlertKind::SecondDaemon, other.host(), text, None));
     }
+
     if let Some(cause) = &health.unguarded {
-        add(
-            Severity::Warning,
-            "unguarded",
-            "",
-            format!("protection against a second daemon for {fsname} is not active: {cause}"),
-        );
+        let text = format!("protection against a second daemon for {fsname} is not active: {cause}");
+        alerts.push(alert::new(Severity::Warning, AlertKind::Unguarded, "", text, None));
     }
     alerts
 }
@@ -90,7 +88,7 @@ mod tests {
             let alerts = lustre_alerts(&health, "lus", since + Duration::from_secs(age_s));
             match (alerts.as_slice(), expected) {
                 ([], None) => {}
-                ([alert], Some((kind, text))) if alert.kind == kind && alert.text.contains(text) => {}
+                ([alert], Some((kind, text))) if alert.kind.name() == kind && alert.text.contains(text) => {}
                 _ => panic!("{health:?} after {age_s} s: {alerts:?}"),
             }
         }

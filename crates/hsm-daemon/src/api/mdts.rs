@@ -19,7 +19,7 @@ const MDT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The load of each MDT, and conditions that may stop MDTs from sending more requests.
 #[derive(Debug, Default)]
-pub struct Mdts {
+pub(super) struct Mdts {
     /// Request counts by MDT and action.
     pub loads: Vec<MdtLoad>,
     /// Conditions that stop MDTs from sending requests.
@@ -28,7 +28,7 @@ pub struct Mdts {
 
 impl Mdts {
     /// Returns `top` with the MDT data added.
-    pub fn add_to(self, top: Top) -> Top {
+    pub(super) fn add_to(self, top: Top) -> Top {
         Top { mdts: self.loads, obstacles: self.obstacles.iter().map(ToString::to_string).collect(), ..top }
     }
 }
@@ -42,28 +42,30 @@ async fn count(context: &Context) -> Result<BySequence, Stopping> {
             let next = core.count_by_sequence(from, &mut counts);
             (counts, next)
         };
-        (counts, next) = context.core.look(part).await?;
+        (counts, next) = context.core.query(part).await?;
     }
     Ok(counts)
 }
 
 /// Maps FID sequences to MDT indexes. Sequences that cannot be resolved in time are omitted.
-pub async fn mdt_indexes(context: &Context, sequences: BTreeSet<u64>) -> BTreeMap<u64, u32> {
-    let intake = context.intake.clone();
+pub(super) async fn mdt_indexes(context: &Context, sequences: BTreeSet<u64>) -> BTreeMap<u64, u32> {
+    let reconciler = context.intake.clone();
     let wanted = sequences.clone();
-    let asked = tokio::task::spawn_blocking(move || intake.find_mdts(&wanted));
+    let lookup = tokio::task::spawn_blocking(move || reconciler.find_mdts(&wanted));
     // After a timeout the lookup continues in the background, and the next call uses its result.
-    let _ = tokio::time::timeout(MDT_LOOKUP_TIMEOUT, asked).await;
+    let _ = tokio::time::timeout(MDT_LOOKUP_TIMEOUT, lookup).await;
     context.intake.known_mdts(&sequences)
 }
 
 /// Collects the current per-MDT counts and obstacles.
-pub async fn gather(context: &Context) -> Result<Mdts, Stopping> {
+pub(super) async fn gather(context: &Context) -> Result<Mdts, Stopping> {
     let in_daemon = count(context).await?;
-    let on_mdts = context.core.look(|core, _| core.waiting_at_mdts().clone()).await?;
+    let on_mdts = context.core.query(|core, _| core.waiting_at_mdts().clone()).await?;
     let sequences =
         in_daemon.keys().map(|(seq, _)| *seq).chain(on_mdts.keys().map(|(seq, _)| *seq)).collect();
     let mdt_indexes = mdt_indexes(context, sequences).await;
+
+    // `given` counts the requests that each MDT has sent, which its `max_requests` limits.
     let mut loads: BTreeMap<(Option<u32>, &str), MdtLoad> = BTreeMap::new();
     let mut given: BTreeMap<u32, u64> = BTreeMap::new();
     for (&(seq, action), states) in &in_daemon {
@@ -79,6 +81,7 @@ pub async fn gather(context: &Context) -> Result<Mdts, Stopping> {
     for (&(seq, action), count) in &on_mdts {
         loads.entry((mdt_indexes.get(&seq).copied(), action.name())).or_default().at_mdt += count;
     }
+
     let loads =
         loads.into_iter().map(|((mdt, action), load)| MdtLoad { mdt, action: action.to_owned(), ..load });
     Ok(Mdts { loads: loads.collect(), obstacles: context.intake.obstacles(&given) })

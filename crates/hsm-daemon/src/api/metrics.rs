@@ -14,7 +14,7 @@ use coordinatool_hsm_protocol::message::Lock;
 use coordinatool_hsm_protocol::report::MoverReport;
 use coordinatool_hsm_store::Health;
 
-use super::{Answer, Context};
+use super::{ApiResult, Context};
 use crate::shell::{Shell, StoreState};
 
 /// Maximum number of movers with their own time series. Peers choose their ids, so the number must be
@@ -35,7 +35,7 @@ struct Snapshot {
 fn snapshot(shell: &Shell) -> Snapshot {
     let store = shell.store_state();
     let health = shell.store_health();
-    shell.look(|core, now| Snapshot {
+    shell.query(|core, now| Snapshot {
         counters: core.counters(),
         overview: core.overview(now),
         flows: core.flows(),
@@ -48,7 +48,7 @@ fn snapshot(shell: &Shell) -> Snapshot {
 }
 
 /// `GET /metrics`
-pub async fn metrics(State(context): State<Context>) -> Answer {
+pub(super) async fn metrics(State(context): State<Context>) -> ApiResult {
     let mut page = Page::default();
     page.family(
         "lustre_hsm_coordinator_info",
@@ -56,10 +56,12 @@ pub async fn metrics(State(context): State<Context>) -> Answer {
         "File system name and version of the coordinator. The value is always 1.",
     );
     page.value(&[("fsname", &context.fsname), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
+
     let view = context.failover.as_ref().map(|handle| handle.view.borrow().clone());
     if let Some(view) = &view {
         super::failover::metrics(&mut page, &view.status);
     }
+
     // A standby has no queue, and zeros would hide that from a dashboard.
     let text = if view.is_none_or(|view| view.serves_here()) {
         let walk = context.walk(0).await?;
@@ -71,44 +73,61 @@ pub async fn metrics(State(context): State<Context>) -> Answer {
 }
 
 fn render(mut page: Page, walk: &TopWalk, snapshot: &Snapshot) -> String {
-    state(&mut page, snapshot);
+    dispatch_lock(&mut page, snapshot.overview.lock);
+    store(&mut page, snapshot);
+    failures(&mut page, snapshot);
     requests(&mut page, &walk.top);
-    flows(&mut page, &snapshot.flows);
+    completions(&mut page, &snapshot.flows);
+    durations(&mut page, &snapshot.flows);
     page.family("lustre_hsm_errors_total", Kind::Counter, "Requests that failed on movers, by errno.");
     for (errno, count) in &snapshot.errors {
         page.value(&[("errno", &errno.to_string())], *count as f64);
     }
     movers(&mut page, &walk.movers);
-    counters(&mut page, &snapshot.counters);
+    running_requests(&mut page, &snapshot.counters);
+    mdt_counters(&mut page, &snapshot.counters);
+    retry_counters(&mut page, &snapshot.counters);
+    queue_counters(&mut page, &snapshot.counters);
+    queue_gauges(&mut page, &snapshot.counters);
     page.finish()
 }
 
-fn state(page: &mut Page, snapshot: &Snapshot) {
+fn dispatch_lock(page: &mut Page, lock: Lock) {
     let help =
         "Dispatch lock: 0 unlocked, 1 locked, 2 locked and the daemon exits when no request is running.";
-    let lock = match snapshot.overview.lock {
+    let lock = match lock {
         Lock::Unlocked => 0.0,
         Lock::Locked => 1.0,
         Lock::LockedQuit => 2.0,
     };
     page.single("lustre_hsm_locked", Kind::Gauge, help, lock);
+}
+
+fn store(page: &mut Page, snapshot: &Snapshot) {
     let full = f64::from(snapshot.overview.store_full);
     page.single("lustre_hsm_store_full", Kind::Gauge, "1 if the store is full, otherwise 0.", full);
+
     let help = "1 if the daemon has paused reading from movers because too many changes are waiting for the \
          store, otherwise 0.";
     page.single("lustre_hsm_store_behind", Kind::Gauge, help, f64::from(snapshot.store.behind));
     let help = "Changes that the store has not made durable yet.";
     page.single("lustre_hsm_store_backlog", Kind::Gauge, help, snapshot.store.unstored as f64);
+
     let help = "1 if redis is out of date and changes are buffered on the local disk, otherwise 0.";
     page.single("lustre_hsm_store_trouble", Kind::Gauge, help, f64::from(snapshot.health.trouble.is_some()));
     let help = "Bytes of changes buffered on the local disk until redis is up to date again.";
     page.single("lustre_hsm_store_spilled_bytes", Kind::Gauge, help, snapshot.health.spilled_bytes as f64);
+
     let help = "Requests stored in redis in a form that the C coordinatool would not recover.";
     page.single("lustre_hsm_store_not_for_c", Kind::Gauge, help, snapshot.health.not_for_c as f64);
     let help = "Number of redis settings that can cause the loss of acknowledged writes.";
     page.single("lustre_hsm_store_warnings", Kind::Gauge, help, snapshot.health.warnings.len() as f64);
+}
+
+fn failures(page: &mut Page, snapshot: &Snapshot) {
     let help = "Released files whose copy is missing from the archive. Their data is lost.";
     page.single("lustre_hsm_missing_copies", Kind::Gauge, help, snapshot.missing as f64);
+
     let help = "Paused archives: 1 if no mover can write to the archive, 0 if only some movers cannot.";
     page.family("lustre_hsm_archive_paused", Kind::Gauge, help);
     for paused in &snapshot.paused {
@@ -129,6 +148,7 @@ fn requests(page: &mut Page, top: &Top) {
             page.value(&[("action", action), ("archive", &archive), ("status", status)], count as f64);
         }
     }
+
     page.family(
         "lustre_hsm_oldest_seconds",
         Kind::Gauge,
@@ -140,7 +160,7 @@ fn requests(page: &mut Page, top: &Top) {
     }
 }
 
-fn flows(page: &mut Page, flows: &[(Action, u32, Flow)]) {
+fn completions(page: &mut Page, flows: &[(Action, u32, Flow)]) {
     page.family(
         "lustre_hsm_ended_total",
         Kind::Counter,
@@ -159,6 +179,9 @@ fn flows(page: &mut Page, flows: &[(Action, u32, Flow)]) {
             page.value(&labels, count as f64);
         }
     }
+}
+
+fn durations(page: &mut Page, flows: &[(Action, u32, Flow)]) {
     let help = "Durations of requests that movers completed: stage `queued` lasts until dispatch, and `sent` \
          from dispatch to completion.";
     page.family("lustre_hsm_request_seconds", Kind::Histogram, help);
@@ -175,9 +198,25 @@ fn flows(page: &mut Page, flows: &[(Action, u32, Flow)]) {
 const ACTION_LABELS: [&str; 3] = ["RESTORE", "REMOVE", "ARCHIVE"];
 
 fn movers(page: &mut Page, movers: &[MoverView]) {
-    let named = || movers.iter().filter(|mover| !mover.anonymous).take(MAX_MOVER_SERIES);
+    let named: Vec<_> = movers.iter().filter(|mover| !mover.anonymous).take(MAX_MOVER_SERIES).collect();
+    mover_states(page, &named);
+    mover_requests(page, &named);
+    mover_failures(page, &named);
+    mover_bytes(page, &named);
+    mover_queues(page, &named);
+
+    let reports: Vec<_> =
+        named.iter().filter_map(|mover| Some((&*mover.id, mover.report.as_ref()?))).collect();
+    mover_reports(page, &reports);
+
+    let anonymous = movers.iter().filter(|mover| mover.anonymous).count();
+    let help = "Connected peers that have no mover id.";
+    page.single("lustre_hsm_anonymous_peers", Kind::Gauge, help, anonymous as f64);
+}
+
+fn mover_states(page: &mut Page, movers: &[&MoverView]) {
     page.family("lustre_hsm_mover_state", Kind::Gauge, "1 for each state that a mover is in.");
-    for mover in named() {
+    for mover in movers {
         let states = [
             ("connected", mover.connected),
             ("waiting", mover.waiting),
@@ -188,55 +227,60 @@ fn movers(page: &mut Page, movers: &[MoverView]) {
             page.value(&[("mover", &mover.id), ("state", state)], f64::from(on));
         }
     }
+}
+
+fn mover_requests(page: &mut Page, movers: &[&MoverView]) {
     page.family("lustre_hsm_mover_inflight", Kind::Gauge, "Requests running on a mover, by action.");
-    for mover in named() {
+    for mover in movers {
         for (kind, count) in ACTION_LABELS.iter().zip(mover.running) {
             page.value(&[("mover", &mover.id), ("action", kind)], f64::from(count));
         }
     }
+
     page.family("lustre_hsm_mover_ended_total", Kind::Counter, "Requests that a mover completed, by action.");
-    for mover in named() {
+    for mover in movers {
         for (kind, count) in ACTION_LABELS.iter().zip(mover.done) {
             page.value(&[("mover", &mover.id), ("action", kind)], count as f64);
         }
     }
+}
+
+fn mover_failures(page: &mut Page, movers: &[&MoverView]) {
     page.family("lustre_hsm_mover_failed_total", Kind::Counter, "Requests that failed on a mover.");
-    for mover in named() {
+    for mover in movers {
         page.value(&[("mover", &mover.id)], mover.failed as f64);
     }
+
     page.family("lustre_hsm_mover_errors_total", Kind::Counter, "Errors reported by a mover, by errno.");
-    for mover in named() {
+    for mover in movers {
         for (errno, count) in &mover.errors {
             page.value(&[("mover", &mover.id), ("errno", &errno.to_string())], *count as f64);
         }
     }
+}
+
+fn mover_bytes(page: &mut Page, movers: &[&MoverView]) {
     let help = "Total file size of the requests that succeeded on a mover. Files of unknown size are not \
          counted.";
     page.family("lustre_hsm_bytes_total", Kind::Counter, help);
-    for mover in named() {
+    for mover in movers {
         for (action, archive, bytes) in &mover.bytes {
             let labels =
                 [("mover", &*mover.id), ("action", action.name()), ("archive", &*archive.to_string())];
             page.value(&labels, *bytes as f64);
         }
     }
+}
+
+fn mover_queues(page: &mut Page, movers: &[&MoverView]) {
     page.family(
         "lustre_hsm_mover_queue",
         Kind::Gauge,
         "Queued requests that can only be dispatched to this mover.",
     );
-    for mover in named() {
+    for mover in movers {
         page.value(&[("mover", &mover.id)], mover.own_queue as f64);
     }
-    let reports: Vec<_> = named().filter_map(|mover| Some((&*mover.id, mover.report.as_ref()?))).collect();
-    mover_reports(page, &reports);
-    let anonymous = movers.iter().filter(|mover| mover.anonymous).count();
-    page.single(
-        "lustre_hsm_anonymous_peers",
-        Kind::Gauge,
-        "Connected peers that have no mover id.",
-        anonymous as f64,
-    );
 }
 
 fn mover_reports(page: &mut Page, reports: &[(&str, &MoverReport)]) {
@@ -249,25 +293,26 @@ fn mover_reports(page: &mut Page, reports: &[(&str, &MoverReport)]) {
             page.value(&[("mover", mover), ("action", action.name())], bytes);
         }
     }
-    let mut per_mover = |name, kind, help, value: fn(&MoverReport) -> u64| {
-        page.family(name, kind, help);
-        for (mover, report) in reports {
-            page.value(&[("mover", mover)], value(report));
-        }
-    };
-    per_mover(
+
+    per_report(
+        page,
+        reports,
         "lustre_hsm_mover_checksum_failures_total",
         Kind::Counter,
         "Copies that a restore found with a wrong length or checksum.",
         |report| report.checksum_failures,
     );
-    per_mover(
+    per_report(
+        page,
+        reports,
         "lustre_hsm_mover_repaired_copies_total",
         Kind::Counter,
         "Damaged or missing copies that were rewritten from the other destination.",
         |report| report.repaired_copies,
     );
-    per_mover(
+    per_report(
+        page,
+        reports,
         "lustre_hsm_mover_unavailable_destinations",
         Kind::Gauge,
         "Archive directories and buckets that a mover cannot use.",
@@ -275,11 +320,27 @@ fn mover_reports(page: &mut Page, reports: &[(&str, &MoverReport)]) {
     );
 }
 
-fn counters(page: &mut Page, counters: &Counters) {
+/// Adds a metric with one value for each mover's report.
+fn per_report(
+    page: &mut Page,
+    reports: &[(&str, &MoverReport)],
+    name: &'static str,
+    kind: Kind,
+    help: &str,
+    value: fn(&MoverReport) -> u64,
+) {
+    page.family(name, kind, help);
+    for (mover, report) in reports {
+        page.value(&[("mover", mover)], value(report));
+    }
+}
+
+fn running_requests(page: &mut Page, counters: &Counters) {
     page.family("lustre_hsm_inflight", Kind::Gauge, "Requests running on movers, by action.");
     for (kind, count) in ACTION_LABELS.iter().zip(counters.running) {
         page.value(&[("action", kind)], count as f64);
     }
+
     page.family(
         "lustre_hsm_keepalives_total",
         Kind::Counter,
@@ -294,6 +355,10 @@ fn counters(page: &mut Page, counters: &Counters) {
     for (result, count) in results {
         page.value(&[("result", result)], count as f64);
     }
+}
+
+/// The counters for the places where the daemon's view and an MDT's view differ.
+fn mdt_counters(page: &mut Page, counters: &Counters) {
     let totals = [
         (
             "lustre_hsm_refused_removes_total",
@@ -337,6 +402,14 @@ fn counters(page: &mut Page, counters: &Counters) {
             "Requests unknown to the daemon that were adopted from an MDT's listing.",
             counters.adopted,
         ),
+    ];
+
+    add_all(page, Kind::Counter, totals);
+}
+
+/// The counters for requests that were delayed or have failed.
+fn retry_counters(page: &mut Page, counters: &Counters) {
+    let totals = [
         (
             "lustre_hsm_stranded_ended_total",
             "Requests that were ended because they had no eligible mover.",
@@ -368,6 +441,13 @@ fn counters(page: &mut Page, counters: &Counters) {
             "Failed requests that were discarded because the list of failed requests was full.",
             counters.letters_dropped,
         ),
+    ];
+
+    add_all(page, Kind::Counter, totals);
+}
+
+fn queue_counters(page: &mut Page, counters: &Counters) {
+    let totals = [
         ("lustre_hsm_admitted_total", "Requests accepted by the daemon.", counters.admitted),
         (
             "lustre_hsm_duplicates_total",
@@ -402,9 +482,11 @@ fn counters(page: &mut Page, counters: &Counters) {
             counters.oversized,
         ),
     ];
-    for (name, help, value) in totals {
-        page.single(name, Kind::Counter, help, value as f64);
-    }
+
+    add_all(page, Kind::Counter, totals);
+}
+
+fn queue_gauges(page: &mut Page, counters: &Counters) {
     let gauges = [
         (
             "lustre_hsm_stranded",
@@ -438,7 +520,13 @@ fn counters(page: &mut Page, counters: &Counters) {
         ("lustre_hsm_tapes", "Tapes known to the scheduler.", counters.tapes),
         ("lustre_hsm_asking", "Requests waiting for a check with the MDT before dispatch.", counters.asking),
     ];
-    for (name, help, value) in gauges {
-        page.single(name, Kind::Gauge, help, value as f64);
+
+    add_all(page, Kind::Gauge, gauges);
+}
+
+/// Adds metrics without labels, each given by its name, its help text and its value.
+fn add_all<const N: usize>(page: &mut Page, kind: Kind, metrics: [(&'static str, &str, u64); N]) {
+    for (name, help, value) in metrics {
+        page.single(name, kind, help, value as f64);
     }
 }

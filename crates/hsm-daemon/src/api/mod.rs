@@ -1,8 +1,8 @@
 //! The HTTP API of the HSM daemon: `/api/v1/hsm` and `/metrics`.
 //!
-//! The API runs on a dedicated thread and accesses the coordinator in short steps through [`Loop`], so that
-//! API clients cannot delay movers. The modules `status` and `queries` have read-only handlers, `commands` has
-//! the operator commands, and `metrics` serves Prometheus.
+//! The API runs on a dedicated thread and accesses the coordinator in short steps through [`CoreHandle`], so
+//! that API clients cannot delay movers. The modules `status` and `queries` have read-only handlers,
+//! `commands` has the operator commands, and `metrics` serves Prometheus.
 
 mod commands;
 mod drain;
@@ -32,28 +32,28 @@ use coordinatool_http::caller::Groups;
 use coordinatool_http::envelope::Problem;
 use coordinatool_http::{envelope, serve};
 
-use crate::handle::{Loop, Stopping};
-use crate::reconcile::Intake;
+use crate::handle::{CoreHandle, Stopping};
+use crate::reconcile::Reconciler;
 
 /// State shared by all handlers.
 #[derive(Debug, Clone)]
 pub struct Context {
     /// Processes the MDTs' request listings for reconciliation.
-    pub intake: Intake,
-    pub core: Loop,
+    pub intake: Reconciler,
+    pub core: CoreHandle,
     pub fsname: Arc<str>,
     /// Description of the store, or empty if there is none.
     pub store: Arc<str>,
     /// When the daemon started, in nanoseconds since the epoch.
     pub started: i64,
     /// Subscribers of the event stream.
-    pub follow: Arc<events::Follow>,
+    pub follow: Arc<events::EventSubscribers>,
     /// The election, if `failover` is on.
     pub failover: Option<crate::failover::Handle>,
 }
 
 type Operator = coordinatool_http::caller::Operator<Context>;
-type Answer = Result<Response, Problem>;
+type ApiResult = Result<Response, Problem>;
 
 /// Builds the error response for an invalid request.
 fn invalid(error: impl ToString) -> Problem {
@@ -70,7 +70,7 @@ impl Context {
                 let finished = core.top_step(&mut walk, now);
                 (walk, finished)
             };
-            let (advanced, finished) = self.core.look(step).await?;
+            let (advanced, finished) = self.core.query(step).await?;
             if finished {
                 return Ok(advanced);
             }
@@ -87,7 +87,7 @@ impl From<Stopping> for Problem {
 
 /// Builds the router of the admin API.
 pub(crate) fn router(context: Context) -> Router {
-    let ours = Router::new()
+    let versioned = Router::new()
         .route("/hsm/status", get(status::status))
         .route("/hsm/requests", get(requests::requests))
         .route("/hsm/explain", get(queries::explain))
@@ -106,14 +106,16 @@ pub(crate) fn router(context: Context) -> Router {
         .route("/hsm/cancel", post(commands::cancel))
         .route("/hsm/movers/{id}/{verb}", post(commands::mover))
         .route("/hsm/archives/{id}/resume", post(commands::resume))
-        .route("/hsm/dead-letters/{verb}", post(commands::letters))
+        .route("/hsm/dead-letters/{verb}", post(commands::dead_letters))
         .route("/hsm/reconcile/run", post(reconcile::run))
         .route("/openapi.json", get(openapi::document));
+
     // A listing is processed as a stream, so the size limit of other bodies does not apply to it.
     let streamed = Router::new().route("/api/v1/hsm/reconcile", post(reconcile::reconcile));
     let streamed = streamed.method_not_allowed_fallback(envelope::no_such_method);
+
     let all = Router::new()
-        .nest("/api/v1", ours)
+        .nest("/api/v1", versioned)
         .route("/metrics", get(metrics::metrics))
         .fallback(envelope::no_such_path)
         .method_not_allowed_fallback(envelope::no_such_method);

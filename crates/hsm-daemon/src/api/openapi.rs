@@ -107,7 +107,8 @@ const OPERATIONS: &[Operation] = &[
     .with_query(&[("source", "string"), ("all_mdts", "boolean"), ("adopt", "string")]),
     act(
         "/api/v1/hsm/reconcile/run",
-        "Start a reconciliation from `observers` or `reconcile_command`, and return 202; with `wait`, return its report",
+        "Start a reconciliation from `observers` or `reconcile_command`, and return 202; with `wait`, \
+         return its report",
         &[("wait", "boolean")],
     ),
     act(
@@ -140,6 +141,6 @@ const OPERATIONS: &[Operation] = &[
 ];
 
 /// `GET /api/v1/openapi.json`
-pub async fn document() -> Json<Value> {
+pub(super) async fn document() -> Json<Value> {
     build("coordinatool, HSM", OPERATIONS)
 }

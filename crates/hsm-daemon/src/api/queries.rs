@@ -16,7 +16,7 @@ use coordinatool_lustre::tunables::Remark;
 use lustreapi_sys::Fid;
 use serde::Deserialize;
 
-use super::{Answer, Context, invalid};
+use super::{ApiResult, Context, invalid};
 
 /// Default number of completed requests in a history response.
 const DEFAULT_HISTORY_LIMIT: usize = 100;
@@ -34,28 +34,30 @@ const MDT_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Query parameters of `explain`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ExplainQuery {
+pub(super) struct ExplainQuery {
     fid: String,
     cookie: Option<String>,
 }
 
 /// `GET /api/v1/hsm/explain?fid=&cookie=`: explains the state of a file's active requests and lists its
 /// completed ones.
-pub async fn explain(State(context): State<Context>, Query(query): Query<ExplainQuery>) -> Answer {
+pub(super) async fn explain(State(context): State<Context>, Query(query): Query<ExplainQuery>) -> ApiResult {
     let fid: FidText = query.fid.parse().map_err(invalid)?;
     let cookie: Option<Cookie> = query.cookie.map(|cookie| cookie.parse()).transpose().map_err(invalid)?;
     let find = match cookie {
         Some(cookie) => Find::Request(RequestKey { cookie: cookie.0, fid: fid.0 }),
         None => Find::File(fid.0),
     };
+
     let of_file = HistoryQuery { fid: Some(fid.0), most: FILE_HISTORY, ..HistoryQuery::default() };
-    let look = move |core: &Coordinator, now: Now| (core.explain(&find), core.history(&of_file), now);
-    let (explanations, history, now) = context.core.look(look).await?;
+    let query = move |core: &Coordinator, now: Now| (core.explain(&find), core.history(&of_file), now);
+    let (explanations, history, now) = context.core.query(query).await?;
     let at_mdt = if explanations.is_empty() { at_mdt(&context, fid.0).await } else { None };
+
     let report = FileReport {
         fid,
         now: now.wall.0,
-        requests: explanations.iter().map(|of| Explanation::new(of, now.wall)).collect(),
+        requests: explanations.iter().map(|request| Explanation::new(request, now.wall)).collect(),
         history: history.iter().map(Ended::from).collect(),
         at_mdt,
     };
@@ -65,20 +67,22 @@ pub async fn explain(State(context): State<Context>, Query(query): Query<Explain
 /// Queries the MDT for the file's current HSM action. Returns `None` if there is none or the MDT does not
 /// respond.
 async fn at_mdt(context: &Context, fid: Fid) -> Option<AtMdt> {
-    let intake = context.intake.clone();
-    let asked = tokio::task::spawn_blocking(move || intake.action_of(fid));
-    let (action, started) = tokio::time::timeout(MDT_QUERY_TIMEOUT, asked).await.ok()?.ok()??;
+    let reconciler = context.intake.clone();
+    let lookup = tokio::task::spawn_blocking(move || reconciler.action_of(fid));
+    let (action, started) = tokio::time::timeout(MDT_QUERY_TIMEOUT, lookup).await.ok()?.ok()??;
+
+    // A request that the MDT has already sent is not held up there.
     let mdt = super::mdts::mdt_indexes(context, [fid.seq].into()).await.get(&fid.seq).copied();
     let mdts = super::mdts::gather(context).await.unwrap_or_default();
-    let of_file = |remark: &&Remark| !started && (mdt.is_none() || remark.mdt() == mdt);
-    let obstacles = mdts.obstacles.iter().filter(of_file).map(ToString::to_string).collect();
+    let affects_file = |remark: &&Remark| !started && (mdt.is_none() || remark.mdt() == mdt);
+    let obstacles = mdts.obstacles.iter().filter(affects_file).map(ToString::to_string).collect();
     Some(AtMdt { action: action.name().to_owned(), started, obstacles })
 }
 
 /// Query parameters of `history`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct WantedHistory {
+pub(super) struct HistoryParameters {
     fid: Option<String>,
     mover: Option<String>,
     status: Option<i32>,
@@ -87,20 +91,24 @@ pub struct WantedHistory {
 }
 
 /// `GET /api/v1/hsm/history?fid=&mover=&status=&failed=&limit=`: lists completed requests, most recent first.
-pub async fn history(State(context): State<Context>, Query(wanted): Query<WantedHistory>) -> Answer {
-    let fid = wanted.fid.map(|fid| fid.parse::<FidText>()).transpose().map_err(invalid)?;
-    let most = wanted.limit.unwrap_or(DEFAULT_HISTORY_LIMIT);
+pub(super) async fn history(
+    State(context): State<Context>,
+    Query(parameters): Query<HistoryParameters>,
+) -> ApiResult {
+    let fid = parameters.fid.map(|fid| fid.parse::<FidText>()).transpose().map_err(invalid)?;
+    let most = parameters.limit.unwrap_or(DEFAULT_HISTORY_LIMIT);
     if most == 0 || most > MAX_HISTORY_LIMIT {
         return Err(invalid(format!("limit: must be from 1 to {MAX_HISTORY_LIMIT}")));
     }
+
     let query = HistoryQuery {
         fid: fid.map(|fid| fid.0),
-        mover: wanted.mover,
-        status: wanted.status,
-        failed: wanted.failed,
+        mover: parameters.mover,
+        status: parameters.status,
+        failed: parameters.failed,
         most,
     };
-    let ended = context.core.look(move |core, _| core.history(&query)).await?;
+    let ended = context.core.query(move |core, _| core.history(&query)).await?;
     let ended: Vec<Ended> = ended.iter().map(Ended::from).collect();
     Ok(good(StatusCode::OK, ended))
 }
@@ -108,22 +116,25 @@ pub async fn history(State(context): State<Context>, Query(wanted): Query<Wanted
 /// Query parameters of `top`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct WantedTop {
+pub(super) struct TopParameters {
     tags: Option<usize>,
 }
 
 /// `GET /api/v1/hsm/top?tags=`: returns the current load by action and archive, mover, tag and owner. `tags`
 /// limits the number of tags and owners.
-pub async fn top(State(context): State<Context>, Query(wanted): Query<WantedTop>) -> Answer {
-    let tags = wanted.tags.unwrap_or(DEFAULT_TAGS).min(MAX_TAGS);
+pub(super) async fn top(
+    State(context): State<Context>,
+    Query(parameters): Query<TopParameters>,
+) -> ApiResult {
+    let tags = parameters.tags.unwrap_or(DEFAULT_TAGS).min(MAX_TAGS);
     let walk = context.walk(tags).await?;
-    let paused = context.core.look(|core, _| core.paused_archives()).await?;
+    let paused = context.core.query(|core, _| core.paused_archives()).await?;
     let mdts = super::mdts::gather(&context).await?;
     Ok(good(StatusCode::OK, mdts.add_to(Top::from(&walk.top).with_paused(&paused))))
 }
 
 /// `GET /api/v1/hsm/movers`
-pub async fn movers(State(context): State<Context>) -> Answer {
+pub(super) async fn movers(State(context): State<Context>) -> ApiResult {
     let walk = context.walk(0).await?;
     let movers: Vec<Mover> = walk.movers.iter().map(Mover::from).collect();
     Ok(good(StatusCode::OK, movers))
@@ -133,7 +144,7 @@ pub async fn movers(State(context): State<Context>) -> Answer {
 /// retried.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct WantedLetters {
+pub(super) struct DeadLetterParameters {
     fid: Option<String>,
     cookie: Option<String>,
     hint: Option<String>,
@@ -144,23 +155,27 @@ pub struct WantedLetters {
 }
 
 /// `GET /api/v1/hsm/dead-letters?...`: lists failed requests that can be retried, oldest failure first.
-pub async fn dead_letters(State(context): State<Context>, Query(wanted): Query<WantedLetters>) -> Answer {
+pub(super) async fn dead_letters(
+    State(context): State<Context>,
+    Query(parameters): Query<DeadLetterParameters>,
+) -> ApiResult {
     let select = Select {
-        fids: Select::fids(wanted.fid.as_deref()).map_err(invalid)?,
-        cookie: wanted.cookie.as_deref().map(str::parse).transpose().map_err(invalid)?,
-        hint: wanted.hint,
-        mover: wanted.mover,
-        archive_id: wanted.archive_id,
-        action: wanted.action,
+        fids: Select::fids(parameters.fid.as_deref()).map_err(invalid)?,
+        cookie: parameters.cookie.as_deref().map(str::parse).transpose().map_err(invalid)?,
+        hint: parameters.hint,
+        mover: parameters.mover,
+        archive_id: parameters.archive_id,
+        action: parameters.action,
         ..Select::default()
     };
     let select = select.to_core().map_err(invalid)?;
+
     let mut letters: Vec<DeadLetter> = Vec::new();
     let mut after = Some(0);
     while let Some(from) = after {
         let select = select.clone();
-        let part = move |core: &Coordinator, _| core.letters_part(from, &select, wanted.trying);
-        let (part, next) = context.core.look(part).await?;
+        let part = move |core: &Coordinator, _| core.letters_part(from, &select, parameters.trying);
+        let (part, next) = context.core.query(part).await?;
         letters.extend(part.iter().map(DeadLetter::from));
         after = next;
     }

@@ -1,89 +1,94 @@
 //! Alerts about earlier daemons, their requests, and the source of the MDTs' listings.
 
-use coordinatool_hsm_core::ops::{Alert, Severity};
+use coordinatool_base::alert::Severity;
+use coordinatool_hsm_api::alert::{self, AdoptOption};
+use coordinatool_hsm_api::{AlertKind, HsmAlert, SuggestedAction};
 
 use crate::reconcile::condition::{Condition, Unadopted};
+use crate::reconcile::error::quote_observer_errors;
 use crate::reconcile::predecessors::{Predecessor, Registration};
 
-const RECONCILE: &str = "ctool hsm reconcile";
-const LIST: &str = "ssh MDS lctl get_param 'mdt.*.hsm.agents' 'mdt.*.hsm.active_requests'";
-/// Maximum number of observers whose errors one alert quotes.
-const MAX_QUOTED_ERRORS: usize = 3;
+fn warning(kind: AlertKind, subject: &str, text: String, action: Option<SuggestedAction>) -> HsmAlert {
+    alert::new(Severity::Warning, kind, subject, text, action)
+}
 
-pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<Alert> {
-    // Returns the command that reconciles with these options.
-    let reconcile = |options: &str| {
-        let command = [RECONCILE, options].concat();
-        Some(if condition.has_source && options.is_empty() { command } else { format!("{LIST} | {command}") })
-    };
+pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAlert> {
     let mut alerts = Vec::new();
-    let mut add = |kind: &str, about: &str, text, command| {
-        alerts.push(Alert {
-            severity: Severity::Warning,
-            kind: kind.to_owned(),
-            about: about.to_owned(),
-            text,
-            command,
-        });
-    };
-    let is_source_working =
-        condition.has_source && condition.failure.is_none() && !condition.lacks_request_list;
     for predecessor in &condition.predecessors {
-        let host = &predecessor.host;
-        if !predecessor.is_reconciled && !is_source_working {
-            let fix = if condition.has_source {
-                "The configured source has not provided hsm.active_requests and hsm.agents; fix it, or reconcile manually"
-            } else {
-                "Reconcile with every MDS, or set `observers` in coordinatool.conf and reload the daemon"
-            };
-            let text = format!(
-                "the previous daemon on {host} did not stop cleanly, and requests that the MDTs sent to it may be stuck. {fix}"
-            );
-            add("takeover_unreconciled", host, text, Some(format!("{LIST} | {RECONCILE}")));
-        }
+        alerts.extend(unreconciled_alert(predecessor, condition));
         if let Some(text) = registration_text(predecessor, condition.has_source, fsname) {
-            add("predecessor_registered", host, text, None);
+            alerts.push(warning(AlertKind::PredecessorRegistered, &predecessor.host, text, None));
         }
     }
+
     if let Some(unadopted) = &condition.unadopted {
-        let (text, options) = unadopted_text(unadopted);
-        add("requests_not_adopted", "", text, options.and_then(reconcile));
+        let action = unadopted_action(unadopted, condition);
+        alerts.push(warning(AlertKind::RequestsNotAdopted, "", unadopted_text(unadopted), action));
     }
+
     for (index, last_observer) in &condition.unserved_mdts {
         let mdt = format!("{fsname}-MDT{index:04x}");
-        let last = last_observer
-            .as_ref()
-            .map(|observer| format!(" (it was last on {observer})"))
-            .unwrap_or_default();
-        let errors = condition.observer_errors.iter().take(MAX_QUOTED_ERRORS);
-        let errors: String = errors.map(|error| format!("; {error}")).collect();
-        let text = format!(
-            "no reachable observer serves {mdt}{last}, so its lost requests are not recovered. Check that the MDT is \
-             mounted, and that its server runs coordinatool-observer and is listed in `observers`{errors}"
-        );
-        add("mdt_not_observed", &mdt, text, None);
+        alerts.push(unobserved_mdt_alert(&mdt, last_observer.as_deref(), &condition.observer_errors));
     }
+
     if let Some(failure) = &condition.failure {
         let text = format!("cannot reconcile with the MDTs, so lost requests are not recovered: {failure}");
-        add("reconcile_failed", "", text, reconcile(""));
+        alerts.push(warning(AlertKind::ReconcileFailed, "", text, Some(reconcile_again(condition))));
     }
     alerts
 }
 
+/// Returns the action that reconciles from the configured source, or from an upload if there is none.
+fn reconcile_again(condition: &Condition) -> SuggestedAction {
+    if condition.has_source {
+        SuggestedAction::Reconcile
+    } else {
+        SuggestedAction::ReconcileManually { adopt: None }
+    }
+}
+
+/// Returns the alert for a predecessor whose requests no automatic reconciliation is going to adopt.
+fn unreconciled_alert(predecessor: &Predecessor, condition: &Condition) -> Option<HsmAlert> {
+    let is_source_working =
+        condition.has_source && condition.failure.is_none() && !condition.lacks_request_list;
+    if predecessor.is_reconciled || is_source_working {
+        return None;
+    }
+
+    let host = &predecessor.host;
+    let fix = if condition.has_source {
+        "The configured source has not provided hsm.active_requests and hsm.agents; fix it, or reconcile \
+         manually"
+    } else {
+        "Reconcile with every MDS, or set `observers` in coordinatool.conf and reload the daemon"
+    };
+    let text = format!(
+        "the previous daemon on {host} did not stop cleanly, and requests that the MDTs sent to it may be \
+         stuck. {fix}"
+    );
+    let action = SuggestedAction::ReconcileManually { adopt: None };
+    Some(warning(AlertKind::TakeoverUnreconciled, host, text, Some(action)))
+}
+
+fn unobserved_mdt_alert(mdt: &str, last_observer: Option<&str>, observer_errors: &[String]) -> HsmAlert {
+    let last = last_observer.map(|observer| format!(" (it was last on {observer})")).unwrap_or_default();
+    let errors = quote_observer_errors(observer_errors);
+    let text = format!(
+        "no reachable observer serves {mdt}{last}, so its lost requests are not recovered. Check that the \
+         MDT is mounted, and that its server runs coordinatool-observer and is listed in `observers`{errors}"
+    );
+    warning(AlertKind::MdtNotObserved, mdt, text, None)
+}
+
 /// Returns the alert for a daemon with `failover on` whose successor could not read the MDTs' lists.
-pub(super) fn failover_source_alert(condition: &Condition) -> Option<Alert> {
+pub(super) fn failover_source_alert(condition: &Condition) -> Option<HsmAlert> {
     if condition.has_source || !condition.has_lustre {
         return None;
     }
-    let text = "`failover` is on, but the daemon cannot read the MDTs' request lists. After a takeover, the requests that \
-                Lustre sends to the failed daemon would be stuck. Set `observers` or `reconcile_command` in \
-                coordinatool.conf on every HSM node, and reload the daemons";
-    Some(Alert {
-        severity: Severity::Warning,
-        kind: "failover_without_lists".to_owned(),
-        text: text.to_owned(),
-        ..Alert::default()
-    })
+    let text = "`failover` is on, but the daemon cannot read the MDTs' request lists. After a takeover, the \
+                requests that Lustre sends to the failed daemon would be stuck. Set `observers` or \
+                `reconcile_command` in coordinatool.conf on every HSM node, and reload the daemons";
+    Some(warning(AlertKind::FailoverWithoutLists, "", text.to_owned(), None))
 }
 
 fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) -> Option<String> {
@@ -93,6 +98,7 @@ fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) 
         "If {host} is up, kill that daemon and unmount {fsname} there. If it is down, run \
          `lctl set_param mdt.{fsname}-*.evict_client={uuid}` on every MDS"
     );
+
     match predecessor.registration {
         Registration::Present => {
             let effect = if has_source {
@@ -101,59 +107,56 @@ fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) 
                 "are stuck until you reconcile"
             };
             Some(format!(
-                "the previous daemon on {host} is still registered as a copytool; requests that the MDTs send to it \
-                 {effect}, and an MDT can block on it. {fix}"
+                "the previous daemon on {host} is still registered as a copytool; requests that the MDTs \
+                 send to it {effect}, and an MDT can block on it. {fix}"
             ))
         }
         Registration::Returned => Some(format!(
-            "the mount of the previous daemon on {host} has registered a copytool again, and its requests are not \
-             adopted. If that is the previous daemon, kill it and unmount {fsname} there. If it is another copytool, \
-             restart this daemon to clear the alert"
+            "the mount of the previous daemon on {host} has registered a copytool again, and its requests \
+             are not adopted. If that is the previous daemon, kill it and unmount {fsname} there. If it is \
+             another copytool, restart this daemon to clear the alert"
         )),
         Registration::Unknown | Registration::Ending | Registration::Gone | Registration::Replaced => None,
     }
 }
 
-/// Returns the text of the alert, and the options of the `ctool hsm reconcile` that fixes it, if one does.
-fn unadopted_text(unadopted: &Unadopted) -> (String, Option<&'static str>) {
-    const STUCK: &str = "requests of a copytool that is gone are stuck at the MDTs";
+/// Returns the reconciliation that adopts the requests, if one does.
+fn unadopted_action(unadopted: &Unadopted, condition: &Condition) -> Option<SuggestedAction> {
     match unadopted {
-        Unadopted::AdoptionOff => {
-            (format!("{STUCK}, because adoption is off; set `reconcile_adopt own`"), Some(" --adopt own"))
+        Unadopted::AdoptionOff => Some(SuggestedAction::ReconcileManually { adopt: Some(AdoptOption::Own) }),
+        Unadopted::OwnUuidUnknown | Unadopted::UnknownClient { .. } => {
+            Some(SuggestedAction::ReconcileManually { adopt: Some(AdoptOption::All) })
         }
-        Unadopted::OwnUuidUnknown => (
-            format!(
-                "{STUCK}, because the daemon cannot read /sys/fs/lustre/llite/*/uuid; if no other copytool is registered, \
-                 adopt all requests"
-            ),
-            Some(" --adopt all"),
+        Unadopted::Undecided(_) | Unadopted::Departing(_) => Some(reconcile_again(condition)),
+        Unadopted::OtherArchives(_) => None,
+    }
+}
+
+fn unadopted_text(unadopted: &Unadopted) -> String {
+    const STUCK: &str = "requests of a copytool that is gone are stuck at the MDTs";
+
+    match unadopted {
+        Unadopted::AdoptionOff => format!("{STUCK}, because adoption is off; set `reconcile_adopt own`"),
+        Unadopted::OwnUuidUnknown => format!(
+            "{STUCK}, because the daemon cannot read /sys/fs/lustre/llite/*/uuid; if no other copytool is \
+             registered, adopt all requests"
         ),
-        Unadopted::Undecided(count) => (
-            format!(
-                "{STUCK}, because an MDT could not be queried about {count} of them; check the MDTs and reconcile again"
-            ),
-            Some(""),
+        Unadopted::Undecided(count) => format!(
+            "{STUCK}, because an MDT could not be queried about {count} of them; check the MDTs and \
+             reconcile again"
         ),
-        Unadopted::OtherArchives(count) => (
-            format!(
-                "the previous daemon has requests for archives that this daemon does not serve ({count} in all); add their \
-                 `archive_id` and restart, or cancel them with `lfs hsm_cancel`"
-            ),
-            None,
+        Unadopted::OtherArchives(count) => format!(
+            "the previous daemon has requests for archives that this daemon does not serve ({count} in \
+             all); add their `archive_id` and restart, or cancel them with `lfs hsm_cancel`"
         ),
-        Unadopted::Departing(uuid) => (
-            format!(
-                "the copytool on client {uuid} has active requests but is not registered; they are adopted if a \
-                 reconciliation at least 5 s later confirms that"
-            ),
-            Some(""),
+        Unadopted::Departing(uuid) => format!(
+            "the copytool on client {uuid} has active requests but is not registered; they are adopted if \
+             a reconciliation at least 5 s later confirms that"
         ),
-        Unadopted::UnknownClient { host, count } => (
-            format!(
-                "other Lustre clients have active requests ({count} in all) that may belong to the previous daemon on \
-                 {host}, whose client UUID is unknown; if no other copytool is running, adopt all requests"
-            ),
-            Some(" --adopt all"),
+        Unadopted::UnknownClient { host, count } => format!(
+            "other Lustre clients have active requests ({count} in all) that may belong to the previous \
+             daemon on {host}, whose client UUID is unknown; if no other copytool is running, adopt all \
+             requests"
         ),
     }
 }
@@ -190,8 +193,10 @@ mod tests {
             (Condition { lacks_request_list: true, ..condition(true, None) }, &["takeover_unreconciled"]),
             (condition(true, Some("no route")), &["takeover_unreconciled", "reconcile_failed"]),
         ] {
-            let kinds: Vec<String> =
-                reconcile_alerts(&condition, "lus").into_iter().map(|alert| alert.kind).collect();
+            let kinds: Vec<String> = reconcile_alerts(&condition, "lus")
+                .into_iter()
+                .map(|alert| alert.kind.name().to_owned())
+                .collect();
             assert_eq!(kinds, expected);
         }
     }

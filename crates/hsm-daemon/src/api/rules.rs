@@ -8,7 +8,8 @@ use coordinatool_http::grant::{Grant, no_role};
 use coordinatool_http::remote::{Decision, Rules};
 use coordinatool_tls::pki::{Peer, Role};
 
-use crate::security::{Credentials, Policy, Principal};
+use crate::security::policy::AccessDenied;
+use crate::security::{Credentials, Policy};
 
 /// The only requests that an HA manager's certificate allows, unless a `role` line names it.
 const MANAGER_PATHS: &[&str] = &["/api/v1/hsm/drain", "/api/v1/hsm/undrain", "/api/v1/hsm/reconcile/run"];
@@ -22,21 +23,30 @@ pub(super) struct DaemonRules {
 
 impl Rules for DaemonRules {
     async fn decide(&self, peer: &Peer) -> Decision {
-        grant(peer, &self.credentials.policy(), &self.fsname).into()
+        grant(peer, &self.credentials.policy(), &self.fsname).map_err(|denied| denied.to_string()).into()
     }
+}
+
+/// Why a certificate gives no permission on the API.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Denied {
+    #[error(transparent)]
+    NoAccess(#[from] AccessDenied),
+    #[error("{}", no_role(.0))]
+    Mover(Box<Peer>),
 }
 
 /// Returns the permission of a certificate's holder. `role NAME ROLE` lines apply here too, but never raise
 /// the web UI above its configured permission.
-fn grant(peer: &Peer, policy: &Policy, fsname: &str) -> Result<Grant, String> {
+fn grant(peer: &Peer, policy: &Policy, fsname: &str) -> Result<Grant, Denied> {
     if peer.role == Some(Role::Manager) && !peer.names.iter().any(|name| policy.roles.contains_key(name)) {
         return Ok(Grant::for_paths(MANAGER_PATHS));
     }
-    let permission = match policy.access(&Principal::Certificate(Box::new(peer.clone())))? {
+    let permission = match policy.access_of_certificate(peer)? {
         _ if peer.role == Some(Role::Web) => policy.web,
         Access::Admin => Permission::Administer,
         Access::ReadOnly => Permission::Read,
-        Access::Mover => return Err(no_role(peer)),
+        Access::Mover => return Err(Denied::Mover(Box::new(peer.clone()))),
     };
     Ok(Grant::new(permission, fsname))
 }

@@ -16,8 +16,8 @@ use coordinatool_http::serve::bind_tcp;
 use super::rules::DaemonRules;
 use crate::api;
 use crate::failover::Handle;
-use crate::handle::Loop;
-use crate::reconcile::Intake;
+use crate::handle::CoreHandle;
+use crate::reconcile::Reconciler;
 use crate::security::Credentials;
 use crate::security::settings::SecuritySettings;
 use crate::shell::Shell;
@@ -42,7 +42,7 @@ impl Drop for Api {
 
 /// The API's addresses and access groups.
 #[derive(Debug, Clone)]
-pub struct Wanted<'a> {
+pub struct ApiSettings<'a> {
     /// Location of the Unix socket.
     pub place: &'a Place,
     /// Group that has full access, in addition to the socket's owner.
@@ -60,38 +60,43 @@ impl Api {
     /// # Errors
     /// Fails if an explicitly configured address cannot be used. A failure at the default path only logs a
     /// warning.
-    pub fn bind(wanted: &Wanted<'_>) -> io::Result<Self> {
-        let named =
-            |setting: &str, error: io::Error| io::Error::new(error.kind(), format!("{setting}: {error}"));
-        let find = |key, name: Option<&str>| name.map(|name| group(key, name)).transpose();
+    pub fn bind(settings: &ApiSettings<'_>) -> io::Result<Self> {
         let groups = Groups {
-            admin: find("api_group", wanted.group)?,
-            read_only: find("api_read_group", wanted.read_group)?,
+            admin: settings.group.map(|name| group("api_group", name)).transpose()?,
+            read_only: settings.read_group.map(|name| group("api_read_group", name)).transpose()?,
         };
+
+        // Create `api` first, so that its drop removes the socket file if the metrics port cannot be bound.
         let mut api = Self { path: None, socket: None, metrics: None, remote: None, groups };
-        match wanted.place {
-            Place::Off => {}
-            Place::Path(path) => {
-                let error = |error| named(&format!("api_socket {}", path.display()), error);
-                api.socket = Some(bind_for_groups(path, groups).map_err(error)?);
-                api.path = Some(path.clone());
-            }
-            Place::Usual => {
-                let path = usual_socket(wanted.fsname);
-                match bind_for_groups(&path, groups) {
-                    Ok(socket) => (api.socket, api.path) = (Some(socket), Some(path)),
-                    Err(error) => tracing::warn!(
-                        "cannot create the admin API socket {}: {error}; continuing without it ({})",
-                        path.display(),
-                        local_socket::advice(&error, wanted.fsname, "api_socket", "none")
-                    ),
-                }
-            }
+        api.bind_local(settings.place, settings.fsname)?;
+        if let Some(address) = settings.metrics {
+            let listener = bind_tcp(address)
+                .map_err(|error| for_setting(&format!("metrics_listen {address}"), &error))?;
+            api.metrics = Some(listener);
         }
-        let bind =
-            |address| bind_tcp(address).map_err(|error| named(&format!("metrics_listen {address}"), error));
-        api.metrics = wanted.metrics.map(bind).transpose()?;
         Ok(api)
+    }
+
+    fn bind_local(&mut self, place: &Place, fsname: &str) -> io::Result<()> {
+        let path = match place {
+            Place::Off => return Ok(()),
+            Place::Path(path) => path.clone(),
+            Place::Usual => usual_socket(fsname),
+        };
+
+        match bind_for_groups(&path, self.groups) {
+            Ok(socket) => {
+                self.socket = Some(socket);
+                self.path = Some(path);
+            }
+            Err(error) if matches!(place, Place::Usual) => tracing::warn!(
+                "cannot create the admin API socket {}: {error}; continuing without it ({})",
+                path.display(),
+                local_socket::advice(&error, fsname, "api_socket", "none")
+            ),
+            Err(error) => return Err(for_setting(&format!("api_socket {}", path.display()), &error)),
+        }
+        Ok(())
     }
 
     /// Also binds `api_listen`, if it is configured.
@@ -111,10 +116,10 @@ impl Api {
     ///
     /// # Errors
     /// Fails if the thread or its runtime cannot be created.
-    pub fn serve(&mut self, shell: &Rc<Shell>, parts: Parts) -> io::Result<()> {
-        let (core, calls) = Loop::new();
+    pub fn serve(&mut self, shell: &Rc<Shell>, parts: DaemonParts) -> io::Result<()> {
+        let (core, calls) = CoreHandle::new();
         tokio::task::spawn_local(calls.run(Rc::clone(shell)));
-        self.serve_through(core, parts, shell.look(|_, now| now.wall), None)
+        self.serve_through(core, parts, shell.query(|_, now| now.wall), None)
     }
 
     /// Returns the address of `api_listen`. Call this before the API is served.
@@ -125,8 +130,8 @@ impl Api {
     /// Like [`Api::serve`], for a daemon whose coordinator is replaced in each term.
     pub(crate) fn serve_through(
         &mut self,
-        core: Loop,
-        parts: Parts,
+        core: CoreHandle,
+        parts: DaemonParts,
         started: Wall,
         failover: Option<Handle>,
     ) -> io::Result<()> {
@@ -137,6 +142,7 @@ impl Api {
         if socket.is_none() && metrics.is_none() && remote.is_none() {
             return Ok(());
         }
+
         let context = api::Context {
             core,
             failover,
@@ -146,6 +152,7 @@ impl Api {
             started: started.0,
             follow: Arc::default(),
         };
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .on_thread_start(coordinatool_system::threads::use_process_name)
@@ -159,6 +166,7 @@ impl Api {
             local.spawn_local(api::run(socket, metrics, groups, context));
             runtime.block_on(local);
         })?;
+
         if let Some(path) = &self.path {
             tracing::info!("the API is listening on {}", path.display());
         }
@@ -166,12 +174,17 @@ impl Api {
     }
 }
 
+/// Adds the setting that has caused an error to its message.
+fn for_setting(setting: &str, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{setting}: {error}"))
+}
+
 /// Daemon state that the API handlers need.
 #[derive(Debug, Clone)]
-pub struct Parts {
+pub struct DaemonParts {
     pub fsname: String,
     /// Description of the store, or empty if there is none.
     pub store: String,
     /// Processes the MDTs' request listings for reconciliation.
-    pub intake: Intake,
+    pub intake: Reconciler,
 }

@@ -3,12 +3,13 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use coordinatool_base::time::Wall;
-use coordinatool_hsm_core::UnresponsiveMover;
-use coordinatool_hsm_core::missing::MissingCopies;
-use coordinatool_hsm_core::ops::{
-    CancelReport, Counts, Facts, History, Lock, Mover, PausedArchive, Severity, Status, Store, Stranded, Top,
-    alerts, store_alerts, unconfirmed_copies_alert, unresponsive_mover_alert,
+use coordinatool_hsm_api::{
+    ApiAlert, ApiStatus, CancelReport, Counts, History, HsmAlert, Lock, Mover, PausedArchive, Severity,
+    Store, Stranded, Top,
 };
+use coordinatool_hsm_core::UnresponsiveMover;
+use coordinatool_hsm_core::alerts::{self, Facts};
+use coordinatool_hsm_core::missing::MissingCopies;
 use coordinatool_hsm_core::paused::PausedArchive as CorePaused;
 use coordinatool_http::envelope::good;
 use coordinatool_http::revision;
@@ -18,7 +19,7 @@ use serde_json::Value;
 
 use super::lustre_alerts::lustre_alerts;
 use super::reconcile_alerts::{failover_source_alert, reconcile_alerts};
-use super::{Answer, Context};
+use super::{ApiResult, Context};
 use crate::api::mdts;
 use crate::handle::Stopping;
 use crate::shell::Shell;
@@ -26,12 +27,8 @@ use crate::shell::Shell;
 /// Number of batch tags in a status response.
 const TAGS: usize = 20;
 
-/// State that is read in a single step of the main loop, so that it is consistent. Queues and movers are
-/// collected earlier, in several steps.
-struct Snapshot {
-    /// The status without queues, movers and alerts.
-    status: Status,
-    /// This and the following fields are further inputs for the alerts.
+/// The state that the alerts need besides the status.
+struct AlertInputs {
     given_up: u64,
     operator_lock: Lock,
     paused: Vec<CorePaused>,
@@ -42,33 +39,24 @@ struct Snapshot {
     unresponsive: Vec<UnresponsiveMover>,
 }
 
-fn snapshot(shell: &Shell) -> Snapshot {
-    let state = shell.store_state();
-    let health = shell.store_health();
-    shell.look(|core, now| {
+/// Returns the status without queues, movers and alerts. It is read in a single step of the main loop, so
+/// that it is consistent.
+fn snapshot(shell: &Shell) -> (ApiStatus, AlertInputs) {
+    let store = store_status(shell);
+    shell.query(|core, now| {
         let counters = core.counters();
         let overview = core.overview(now);
         let drain = core.drain();
         let paused = core.paused_archives();
         let (given_up, dead_letters) = core.letter_counts();
         let (kept, most) = core.history_kept();
-        let store = Store {
-            kind: String::new(),
-            full: overview.store_full,
-            behind: state.behind,
-            unstored: state.unstored as u64,
-            trouble: health.trouble,
-            spilled_bytes: health.spilled_bytes,
-            not_for_c: health.not_for_c,
-            set_aside: health.quarantined,
-            warnings: health.warnings,
-        };
-        let status = Status {
+
+        let status = ApiStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             now: overview.now,
             lock: overview.lock.into(),
             holds: Some(drain.holds),
-            store,
+            store: Store { full: overview.store_full, ..store },
             queued: Counts::from(counters.pending),
             running: Counts::from(counters.running),
             done: Counts::from(counters.done),
@@ -78,10 +66,10 @@ fn snapshot(shell: &Shell) -> Snapshot {
             stranded: core.stranded().iter().map(Stranded::from).collect(),
             paused: paused.iter().map(PausedArchive::from).collect(),
             orders: core.orders().iter().map(|(_, order)| CancelReport::new(order, now.wall)).collect(),
-            ..Status::default()
+            ..ApiStatus::default()
         };
-        Snapshot {
-            status,
+
+        let inputs = AlertInputs {
             given_up,
             operator_lock: drain.lock,
             paused,
@@ -90,19 +78,37 @@ fn snapshot(shell: &Shell) -> Snapshot {
             waiting_at_mdts: core.waiting_at_mdts().values().sum(),
             refused: core.refused_movers(now).into_iter().map(|refused| (refused.id, refused.peer)).collect(),
             unresponsive: core.unresponsive_movers(),
-        }
+        };
+        (status, inputs)
     })
 }
 
+/// Returns what the shell knows about the store. The callers add `full` and `kind`.
+fn store_status(shell: &Shell) -> Store {
+    let state = shell.store_state();
+    let health = shell.store_health();
+    Store {
+        kind: String::new(),
+        full: false,
+        behind: state.behind,
+        unstored: state.unstored as u64,
+        trouble: health.trouble,
+        spilled_bytes: health.spilled_bytes,
+        not_for_c: health.not_for_c,
+        set_aside: health.quarantined,
+        warnings: health.warnings,
+    }
+}
+
 /// `GET /api/v1/hsm/status`
-pub async fn status(State(context): State<Context>, asked: revision::Asked) -> Answer {
-    let look = || async {
+pub(super) async fn status(State(context): State<Context>, asked: revision::Asked) -> ApiResult {
+    let query = || async {
         let status = gather(&context).await?;
         let mut shown = serde_json::to_value(&status).unwrap_or_default();
         drop_clocks(&mut shown);
         Ok(Revised { revision: revision::of(&shown), status })
     };
-    Ok(good(StatusCode::OK, revision::next(asked, look).await?))
+    Ok(good(StatusCode::OK, revision::next(asked, query).await?))
 }
 
 /// Removes the fields that change merely because time passes, so that they do not affect the revision.
@@ -126,54 +132,64 @@ fn obstacle(remark: &Remark) -> (Severity, String) {
 }
 
 /// Collects the current status, without individual requests.
-pub async fn gather(context: &Context) -> Result<Status, Stopping> {
+pub(super) async fn gather(context: &Context) -> Result<ApiStatus, Stopping> {
+    // Queues and movers take several steps of the main loop, so they are slightly older than the snapshot.
     let walk = context.walk(TAGS).await?;
     let mdts = mdts::gather(context).await?;
-    let Snapshot {
-        mut status,
-        given_up,
-        operator_lock,
-        paused,
-        missing,
-        unconfirmed,
-        waiting_at_mdts,
-        refused,
-        unresponsive,
-    } = context.core.with(snapshot).await?;
+    let (mut status, inputs) = context.core.with(snapshot).await?;
+
     let obstacles: Vec<(Severity, String)> = mdts.obstacles.iter().map(obstacle).collect();
     status.fsname = context.fsname.to_string();
     status.started = context.started;
     status.store.kind = context.store.to_string();
     status.movers = walk.movers.iter().map(Mover::from).collect();
-    status.top = mdts.add_to(Top::from(&walk.top).with_paused(&paused));
-    status.alerts = alerts(&Facts {
-        lock: operator_lock,
+    status.top = mdts.add_to(Top::from(&walk.top).with_paused(&inputs.paused));
+    status.failover = context.failover.as_ref().map(|handle| handle.view.borrow().status.clone());
+
+    let mut alerts = queue_alerts(&status, &inputs, &obstacles);
+    alerts.extend(daemon_alerts(context, &status));
+    alerts.sort_by_key(|alert| alert.severity);
+    context.follow.assign_start_times(&mut alerts, Wall(status.now));
+    status.alerts = alerts.into_iter().map(ApiAlert::from).collect();
+    Ok(status)
+}
+
+/// Returns the alerts about requests, movers, archives and the store.
+fn queue_alerts(status: &ApiStatus, inputs: &AlertInputs, obstacles: &[(Severity, String)]) -> Vec<HsmAlert> {
+    let mut found = alerts::from_facts(&Facts {
+        lock: inputs.operator_lock,
         store_full: status.store.full,
         store_behind: status.store.behind,
         counters: &status.counters,
         movers: &status.movers,
         top: &status.top,
-        given_up,
+        given_up: inputs.given_up,
         stranded: &status.stranded,
-        paused: &paused,
+        paused: &inputs.paused,
         now: Wall(status.now),
-        missing: (missing.count, &missing.files),
-        waiting_at_mdts,
-        refused: &refused,
-        obstacles: &obstacles,
+        missing: (inputs.missing.count, &inputs.missing.files),
+        waiting_at_mdts: inputs.waiting_at_mdts,
+        refused: &inputs.refused,
+        obstacles,
     });
-    status.alerts.extend(status.holds.iter().flatten().map(|hold| hold.alert(status.now)));
-    status.alerts.extend(unresponsive.iter().map(unresponsive_mover_alert));
-    status.alerts.extend(store_alerts(&status.store));
-    status.alerts.extend(unconfirmed_copies_alert(unconfirmed.count, &unconfirmed.files));
-    status.alerts.extend(lustre_alerts(&context.intake.health(), &context.fsname, std::time::Instant::now()));
+
+    found.extend(status.holds.iter().flatten().map(|hold| hold.hsm_alert(status.now)));
+    found.extend(inputs.unresponsive.iter().map(alerts::unresponsive_mover));
+    found.extend(alerts::from_store(&status.store));
+    found.extend(alerts::unconfirmed_copies(inputs.unconfirmed.count, &inputs.unconfirmed.files));
+    found
+}
+
+/// Returns the alerts about the registration with Lustre, reconciliation and failover.
+fn daemon_alerts(context: &Context, status: &ApiStatus) -> Vec<HsmAlert> {
+    let mut found = lustre_alerts(&context.intake.health(), &context.fsname, std::time::Instant::now());
+
     let condition = context.intake.condition();
-    status.alerts.extend(reconcile_alerts(&condition, &context.fsname));
-    if context.failover.is_some() {
-        status.alerts.extend(failover_source_alert(&condition));
+    found.extend(reconcile_alerts(&condition, &context.fsname));
+
+    if let Some(failover) = &status.failover {
+        found.extend(failover_source_alert(&condition));
+        found.extend(failover.hsm_alerts());
     }
-    status.failover = context.failover.as_ref().map(|handle| handle.view.borrow().status.clone());
-    status.alerts.extend(status.failover.iter().flat_map(|failover| failover.alerts()));
-    status.alerts.sort_by_key(|alert| alert.severity);
-    Ok(status)
+    found
 }

@@ -7,29 +7,29 @@ use coordinatool_hsm_core::ops::{FileActivities, MAX_QUERIED_FILES, Select, Work
 use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
 
-use super::{Answer, Context, invalid};
+use super::{ApiResult, Context, invalid};
 
 /// `GET /api/v1/hsm/workload`
-pub async fn workload(State(context): State<Context>) -> Answer {
-    let workload = context.core.look(|core, _| core.workload()).await?.ok_or_else(recovering)?;
+pub(super) async fn workload(State(context): State<Context>) -> ApiResult {
+    let workload = context.core.query(|core, _| core.workload()).await?.ok_or_else(recovering)?;
     let fsname = context.fsname.to_string();
     Ok(good(StatusCode::OK, Workload { fsname, max_requests: context.intake.max_requests(), ..workload }))
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct FilesQuery {
+pub(super) struct FilesQuery {
     fid: String,
 }
 
 /// `GET /api/v1/hsm/files?fid=FID,FID`
-pub async fn files(State(context): State<Context>, Query(query): Query<FilesQuery>) -> Answer {
+pub(super) async fn files(State(context): State<Context>, Query(query): Query<FilesQuery>) -> ApiResult {
     let fids: Vec<_> = Select::fids(Some(&query.fid)).map_err(invalid)?.iter().map(|fid| fid.0).collect();
     if fids.len() > MAX_QUERIED_FILES {
         return Err(invalid(format!("fid: at most {MAX_QUERIED_FILES} FIDs are allowed")));
     }
     let files =
-        context.core.look(move |core, _| core.file_activities(&fids)).await?.ok_or_else(recovering)?;
+        context.core.query(move |core, _| core.file_activities(&fids)).await?.ok_or_else(recovering)?;
     Ok(good(
         StatusCode::OK,
         FileActivities { fsname: context.fsname.to_string(), started: context.started, files },

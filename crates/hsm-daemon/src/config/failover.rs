@@ -12,18 +12,22 @@ pub(super) fn check(settings: &Settings) -> (Vec<String>, Vec<String>) {
     if !settings.failover.enabled {
         return (errors, warnings);
     }
+
     if settings.redis != Redis::Configured || !matches!(settings.store, StoreKind::Auto | StoreKind::Redis) {
         errors.push(
-            "the daemons need a shared redis; set `redis_host` or `redis_sentinel`, and remove any other `store`"
+            "the daemons need a shared redis; set `redis_host` or `redis_sentinel`, and remove any other \
+             `store`"
                 .to_owned(),
         );
     }
+
     if settings.hsm.lease < settings.failover.timeout * MIN_TIMEOUTS_PER_LEASE {
         warnings.push(format!(
-            "movers may stop their running requests during a takeover; set lease_ms and client_grace_ms to at least \
-             {MIN_TIMEOUTS_PER_LEASE} times failover_timeout_ms"
+            "movers may stop their running requests during a takeover; set lease_ms and client_grace_ms to \
+             at least {MIN_TIMEOUTS_PER_LEASE} times failover_timeout_ms"
         ));
     }
+
     if settings.lustre != Lustre::None
         && settings.reconcile.command.is_empty()
         && settings.security.observers().is_empty()

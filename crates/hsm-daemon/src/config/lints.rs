@@ -54,19 +54,25 @@ pub(super) struct EarlierLines(BTreeMap<(&'static str, String), (usize, String)>
 
 impl EarlierLines {
     /// Records a line. Returns a warning if it overrides a different value from an earlier line.
-    pub(super) fn replaced_by(&mut self, line: usize, key: &'static str, value: &str) -> Option<String> {
+    pub(super) fn record(&mut self, line: usize, key: &'static str, value: &str) -> Option<String> {
         if CUMULATIVE.contains(&key) {
             return None;
         }
-        let first_word = value.split_whitespace().next().filter(|_| ONE_PER_FIRST_WORD.contains(&key));
+
+        let first_word =
+            if ONE_PER_FIRST_WORD.contains(&key) { value.split_whitespace().next() } else { None };
         let setting = (key, first_word.unwrap_or_default().to_owned());
         let (earlier_line, earlier) = self.0.insert(setting, (line, value.to_owned()))?;
+        if earlier == value {
+            return None;
+        }
+
         let advice = match key {
             "host" => format!("; for several hosts write `host {earlier},{value}`"),
             "archive_on_hosts" | "archive_on_hosts_ch" => "; list all movers of a tag on one line".to_owned(),
             _ => String::new(),
         };
-        (earlier != value).then(|| format!("this line replaces `{earlier}` of line {earlier_line}{advice}"))
+        Some(format!("this line replaces `{earlier}` of line {earlier_line}{advice}"))
     }
 }
 
@@ -79,22 +85,25 @@ pub(super) fn of_value(key: &str, value: &str) -> Option<String> {
     if SHELL_QUOTED.contains(&key) || (key, value) == ("redis_host", "\"\"") {
         return None;
     }
+
     let words: Vec<&str> = value.split_whitespace().collect();
-    let is_quoted = |word: &&&str| word.starts_with(QUOTES) || word.ends_with(QUOTES);
-    if let Some(word) = words.iter().find(is_quoted) {
+    if let Some(word) = words.iter().find(|word| word.starts_with(QUOTES) || word.ends_with(QUOTES)) {
         return Some(format!("the quotes in `{word}` are part of the value; remove them"));
     }
-    if value.ends_with(';')
-        || words.iter().skip(1).any(|word| word.starts_with(';') || word.starts_with("//"))
-    {
+
+    let has_foreign_comment =
+        words.iter().skip(1).any(|word| word.starts_with(';') || word.starts_with("//"));
+    if value.ends_with(';') || has_foreign_comment {
         return Some(format!("all of `{value}` is the value: only a `#` after a space starts a comment"));
     }
+
     if value.contains('$') || value.starts_with('~') {
         return Some(format!("`{value}` is used literally: variables and `~` are not expanded"));
     }
     if ONE_WORD.contains(&key) && words.len() > 1 {
         return Some(format!("`{value}` is used as one name, including the spaces"));
     }
+
     pattern(key, &words).or_else(|| octal(key, &words))
 }
 
@@ -120,16 +129,29 @@ fn octal(key: &str, words: &[&str]) -> Option<String> {
         "archive_on_hosts" | "role" | "locator" => return None,
         "archive_on_hosts_ch" => words.get(1..2)?,
         "limit_mover" | "limit_hint" | "share_weight" => words.get(1..)?,
-        _ if NEVER_OCTAL.contains(&key) => return None,
+        _ if NEVER_OCTAL.contains(&key) || is_duration_with_unit(key, words) => return None,
         _ => words,
     };
-    numbers.iter().flat_map(|word| word.split(',')).find_map(|word| {
-        let number = word.strip_prefix("max=").or_else(|| word.strip_prefix("rate=")).unwrap_or(word);
-        let digits = &number[..number.bytes().take_while(u8::is_ascii_digit).count()];
-        let octal = u64::from_str_radix(digits.strip_prefix('0')?, 8).ok()?;
-        (digits.parse() != Ok(octal))
-            .then(|| format!("`{digits}` begins with 0, so it is octal and means {octal}"))
-    })
+    numbers.iter().flat_map(|word| word.split(',')).find_map(octal_warning)
+}
+
+/// A duration with a unit is always decimal.
+fn is_duration_with_unit(key: &str, words: &[&str]) -> bool {
+    let is_time_key = ["_ms", "_sec", "_days"].iter().any(|suffix| key.ends_with(suffix));
+    is_time_key
+        && words.iter().all(|word| !word.starts_with("0x"))
+        && words.iter().any(|word| word.ends_with(char::is_alphabetic))
+}
+
+/// Returns a warning if the number in `word` has another value than it would have as a decimal number.
+fn octal_warning(word: &str) -> Option<String> {
+    let number = word.strip_prefix("max=").or_else(|| word.strip_prefix("rate=")).unwrap_or(word);
+    let digits = &number[..number.bytes().take_while(u8::is_ascii_digit).count()];
+    let octal = u64::from_str_radix(digits.strip_prefix('0')?, 8).ok()?;
+    if digits.parse() == Ok(octal) {
+        return None;
+    }
+    Some(format!("`{digits}` begins with 0, so it is octal and means {octal}"))
 }
 
 #[cfg(test)]

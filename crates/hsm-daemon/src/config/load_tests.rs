@@ -164,7 +164,27 @@ fn keepalive_and_stranded_keys_are_read() {
     // Without an MDT, keepalives are disabled.
     let none = settings(&["--lustre", "none", "--fsname", "lus"], &[], file).hsm;
     assert_eq!(none.request_timeout, Duration::ZERO);
-    assert!(error(&["/mnt"], &[], "request_timeout_sec 1h\n").contains(":1: request_timeout_sec: `1h`"));
+    assert!(error(&["/mnt"], &[], "request_timeout_sec 1x\n").contains(":1: request_timeout_sec: `1x`"));
+}
+
+#[test]
+fn times_and_sizes_accept_units() {
+    let file = "client_grace_ms 10min\nrequest_timeout_sec 1h30m\nbatch_archives_slices_sec 5min 1h\n\
+        priorities on\nageing_bulk_ms 2h\nrecord_dir /r\nrecord_max_days 2weeks\nrecord_max_size 1.5GiB\n";
+
+    let with_units = settings(&["/mnt"], &[], file);
+
+    let file = "client_grace_ms 600000\nrequest_timeout_sec 5400\nbatch_archives_slices_sec 300 3600\n\
+        priorities on\nageing_bulk_ms 7200000\nrecord_dir /r\nrecord_max_days 14\nrecord_max_size 1536M\n";
+    assert_eq!(with_units, settings(&["/mnt"], &[], file));
+}
+
+#[test]
+fn only_a_time_without_a_unit_can_be_octal() {
+    for (file, millis, warning_count) in [("settle_ms 010\n", 8, 1), ("settle_ms 010s\n", 10_000, 0)] {
+        assert_eq!(settings(&["/mnt"], &[], file).hsm.settle, Duration::from_millis(millis), "{file}");
+        assert_eq!(warnings(file).len(), warning_count, "{file}");
+    }
 }
 
 #[test]
@@ -197,7 +217,8 @@ fn errors_name_file_line_key_and_expected_value() {
         ),
         ("archive_on_hosts_ch grouping=\n", "TAG N HOST"),
         ("verbose inof\n", "did you mean `info`?"),
-        ("client_grace_ms 10s\n", ":1: client_grace_ms: `10s` is not a whole number"),
+        ("client_grace_ms 10x\n", ":1: client_grace_ms: `10x` is not a whole number"),
+        ("request_timeout_sec 500ms\n", "`500ms` is not a whole number of seconds"),
         ("client_grace_ms -1\n", "client_grace_ms: `-1`"),
         ("redis_port 70000\n", "from 0 to 65535"),
         ("batch_archives_slices_sec 1 2 3\n", "IDLE [MAX]"),
@@ -307,12 +328,13 @@ fn one_mount_point_or_lustre_none_is_required() {
 
 #[test]
 fn our_own_keys_are_read() {
-    let file = "store none\nstate_dir /srv/state\nlease_ms 500\nageing_remove_ms 1\nageing_archive_ms 2\n\
-        settle_ms 3\nmax_message_size 1M\nmax_message_depth 16\nmax_client_buffer 2M\nmax_input_buffers 3M\nmax_connections 7\n\
-        handshake_timeout_ms 0\nretry_limit 3\nretry_backoff_ms 4\ndead_letters 5\nquarantine_errors 6\n\
-        quarantine_window_ms 7000\nquarantine_ms 8\narchive_pause_ms 10\nhistory_size 9\nlimit_mover m0 max=1\n\
-        limit_hint project=a bytes=1T\nlimit_user 1000 rate=5/min\ncount_bytes on\n\
-        record_dir /var/log/hsm\nrecord_max_size 1T\nrecord_max_days 30\n";
+    let file = "store none\nstate_dir /srv/state\nlease_ms 500\nageing_remove_ms 1\nageing_archive_ms \
+                2\nsettle_ms 3\nmax_message_size 1M\nmax_message_depth 16\nmax_client_buffer \
+                2M\nmax_input_buffers 3M\nmax_connections 7\nhandshake_timeout_ms 0\nretry_limit \
+                3\nretry_backoff_ms 4\ndead_letters 5\nquarantine_errors 6\nquarantine_window_ms \
+                7000\nquarantine_ms 8\narchive_pause_ms 10\nhistory_size 9\nlimit_mover m0 \
+                max=1\nlimit_hint project=a bytes=1T\nlimit_user 1000 rate=5/min\ncount_bytes \
+                on\nrecord_dir /var/log/hsm\nrecord_max_size 1T\nrecord_max_days 30\n";
     let s = settings(&["/mnt"], &[], file);
     let record = s.record.expect("record_dir must enable the record");
     assert_eq!((record.directory, record.size), (PathBuf::from("/var/log/hsm"), 1 << 40));
@@ -341,12 +363,12 @@ fn keys_of_reconciliation_are_read() {
     let s = settings(&["/mnt"], &[], "");
     assert_eq!(s.reconcile, reconcile::Settings::default());
     assert!(s.reconcile.command.is_empty());
-    let file = "reconcile_command ssh 'mds 0' lctl get_param \"mdt.*.hsm.actions\"\nreconcile_interval_sec 60\n\
-        reconcile_timeout_sec 5\nreconcile_adopt All\n";
+    let file = "reconcile_command ssh 'mds 0' lctl get_param \"mdt.*.hsm.actions\"\nreconcile_interval_sec \
+                60\nreconcile_timeout_sec 5\nreconcile_adopt All\n";
     let s = settings(&["/mnt"], &[], file).reconcile;
     assert_eq!(s.command, ["ssh", "mds 0", "lctl", "get_param", "mdt.*.hsm.actions"]);
     assert_eq!((s.interval.as_secs(), s.timeout.as_secs()), (60, 5));
-    assert_eq!(s.adopt, reconcile::Whose::All);
+    assert_eq!(s.adopt, reconcile::AdoptionScope::All);
     for (bad, message) in [
         ("reconcile_command ssh 'mds", "quote"),
         ("reconcile_timeout_sec 0", "0"),
@@ -422,7 +444,8 @@ fn incomplete_or_contradictory_redis_keys_are_errors() {
 
 #[test]
 fn redis_is_described_by_its_keys() {
-    let file = "redis_host /run/redis.sock\nredis_port 7000\nredis_user u\nredis_password_file /etc/p\nredis_namespace scratch\n";
+    let file = "redis_host /run/redis.sock\nredis_port 7000\nredis_user u\nredis_password_file \
+                /etc/p\nredis_namespace scratch\n";
     let s = settings(&["/mnt"], &[], file);
     let redis = &s.redis_server;
     assert_eq!(

@@ -1,6 +1,7 @@
 //! Builds the daemon's settings from the command line, the environment, the configuration file and the
 //! defaults.
 
+mod error;
 mod failover;
 mod key;
 mod lints;
@@ -11,20 +12,22 @@ mod redis;
 mod scheduling;
 mod settings;
 pub(crate) mod values;
-pub mod work_limits;
+pub(crate) mod work_limits;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coordinatool_base::config;
-use coordinatool_base::config::{LineKind, Owner, Problem, keys};
+use coordinatool_base::config::{Line, LineKind, Owner, Problem, keys};
 use coordinatool_hsm_core::config::BatchConfig;
 use coordinatool_system::files::read_up_to;
 
-use self::redis::RedisKeys;
+pub(crate) use self::error::ValueError;
+use self::redis::{Conflict, RedisKeys};
 pub use self::redis::{RedisAccess, RedisSentinels};
 use self::scheduling::Scheduling;
 pub use self::settings::{Limits, Lustre, Redis, RedisServer, Settings, StoreKind, instance};
@@ -60,6 +63,9 @@ pub trait Sources {
     /// Reads a file.
     fn file(&self, path: &Path) -> io::Result<Vec<u8>>;
 }
+
+/// The place of an error that concerns several options.
+const COMMAND_LINE: &str = "command line";
 
 /// Maximum size of the configuration file. A larger file, or an endless device, is certainly a mistake.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -106,25 +112,30 @@ pub(super) struct Examined {
 /// Loads the whole configuration, continuing after errors.
 pub(super) fn examine(options: &Options, sources: &dyn Sources) -> Examined {
     let mut loader = Loader::default();
-    loader.file(options, sources);
-    loader.environment(sources);
-    loader.options(options);
+    loader.read_file(options, sources);
+    loader.read_environment(sources);
+    loader.read_options(options);
     loader.finish()
 }
 
 #[derive(Default)]
 struct Loader {
     settings: Settings,
+    /// `batch_archives_slices_sec`: the idle time and the maximum time.
     slice: Option<(u64, u64)>,
+    /// `batch_archives_slots_per_client`.
     slots: Option<u64>,
     archive_ids: Vec<u32>,
     redis: RedisKeys,
     scheduling: Scheduling,
     locator: LocatorKeys,
     record: record::Settings,
+    /// `lustre none` was set explicitly.
     lustre_none: bool,
     places: BTreeMap<&'static str, String>,
     notes: Vec<Note>,
+    /// The warnings about single lines, variables and options. They are also in `notes`.
+    line_warnings: Vec<Problem>,
     problems: Vec<Problem>,
 }
 
@@ -133,58 +144,74 @@ impl Loader {
         self.problems.push(Problem::at(place, message));
     }
 
-    fn file(&mut self, options: &Options, sources: &dyn Sources) {
+    /// Reports an error at the place where `key` was set.
+    fn problem_with_key(&mut self, key: &str, message: impl fmt::Display) {
+        let place = self.places.get(key).map_or(key, String::as_str);
+        self.problems.push(Problem::at(place, format!("{key}: {message}")));
+    }
+
+    fn warn_at(&mut self, place: &str, message: String) {
+        let warning = Problem::at(place, message);
+        self.notes.push(Note::Warn(warning.to_string()));
+        self.line_warnings.push(warning);
+    }
+
+    fn read_file(&mut self, options: &Options, sources: &dyn Sources) {
+        // Only the default file may be missing.
         let named = options.config.clone().or_else(|| sources.env(config::CONF_ENV).map(PathBuf::from));
-        let required = named.is_some();
+        let is_required = named.is_some();
         let path = named.unwrap_or_else(|| PathBuf::from(config::DEFAULT_PATH));
-        let shown = path.display().to_string();
+        let file_name = path.display().to_string();
         let text = match sources.file(&path) {
             Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !required => {
-                self.notes.push(Note::Info(format!("configuration file {shown} not found, skipping it")));
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => {
+                self.notes.push(Note::Info(format!("configuration file {file_name} not found, skipping it")));
                 return;
             }
             Err(error) => {
-                return self.problem(&shown, format!("cannot read the configuration file: {error}"));
+                return self.problem(&file_name, format!("cannot read the configuration file: {error}"));
             }
         };
+
         let mut earlier = lints::EarlierLines::default();
         for line in config::lines(&config::decode(&text)) {
-            let place = format!("{shown}:{}", line.number);
-            let (name, value) = match line.kind {
-                LineKind::Pair { key, value } => (key, value),
-                LineKind::Bare { key } => (key, ""),
-                LineKind::NotText => {
-                    self.problem(&place, "this line is not valid UTF-8; save the file as UTF-8");
-                    continue;
-                }
-            };
-            let Some(key) = keys::find(name) else {
-                self.notes.push(Note::Warn(format!("{place}: {}", config::unknown_key(name, Owner::Server))));
-                continue;
-            };
-            if value.is_empty() && !key.may_be_empty {
-                let text = format!("{place}: skipping `{name}`, which has no value");
-                self.notes.push(Note::Warn(text));
-                continue;
-            }
-            if key.owner != Owner::Client {
-                if let Err(message) = self.set(key.name, value, &place) {
-                    self.problem(&place, format!("{}: {message}", key.name));
-                    continue;
-                }
-                if self.problems.is_empty() {
-                    self.notes.push(Note::Info(format!("{place}: {} set to '{value}'", key.name)));
-                }
-            }
-            let findings =
-                [lints::of_value(key.name, value), earlier.replaced_by(line.number, key.name, value)];
-            let warning = |finding| Note::Warn(format!("{place}: {}: {finding}", key.name));
-            self.notes.extend(findings.into_iter().flatten().map(warning));
+            let place = format!("{file_name}:{}", line.number);
+            self.read_line(&line, &place, &mut earlier);
         }
     }
 
-    fn environment(&mut self, sources: &dyn Sources) {
+    fn read_line(&mut self, line: &Line<'_>, place: &str, earlier: &mut lints::EarlierLines) {
+        let (name, value) = match line.kind {
+            LineKind::Pair { key, value } => (key, value),
+            LineKind::Bare { key } => (key, ""),
+            LineKind::NotText => {
+                return self.problem(place, "this line is not valid UTF-8; save the file as UTF-8");
+            }
+        };
+        let Some(key) = keys::find(name) else {
+            return self.warn_at(place, config::unknown_key(name, Owner::Server));
+        };
+        if value.is_empty() && !key.may_be_empty {
+            return self.warn_at(place, format!("skipping `{name}`, which has no value"));
+        }
+
+        // Movers read the same file. Their keys are not applied here, but they get the same warnings.
+        if key.owner != Owner::Client {
+            if let Err(error) = self.set(key.name, value, place) {
+                return self.problem(place, format!("{}: {error}", key.name));
+            }
+            if self.problems.is_empty() {
+                self.notes.push(Note::Info(format!("{place}: {} set to '{value}'", key.name)));
+            }
+        }
+
+        let warnings = [lints::of_value(key.name, value), earlier.record(line.number, key.name, value)];
+        for warning in warnings.into_iter().flatten() {
+            self.warn_at(place, format!("{}: {warning}", key.name));
+        }
+    }
+
+    fn read_environment(&mut self, sources: &dyn Sources) {
         for key in keys::KEYS.iter().filter(|key| key.owner != Owner::Client) {
             let Some(name) = key.env else { continue };
             let Some(value) = sources.env(name) else { continue };
@@ -194,18 +221,18 @@ impl Loader {
             };
             match self.set(key.name, value, name) {
                 Ok(()) => self.notes.push(Note::Info(format!("environment: {name} set to '{value}'"))),
-                Err(message) => self.problem(name, message),
+                Err(error) => self.problem(name, error.to_string()),
             }
         }
     }
 
     fn option(&mut self, key: &'static str, option: &str, value: &str) {
-        if let Err(message) = self.set(key, value, option) {
-            self.problem(option, message);
+        if let Err(error) = self.set(key, value, option) {
+            self.problem(option, error.to_string());
         }
     }
 
-    fn options(&mut self, options: &Options) {
+    fn read_options(&mut self, options: &Options) {
         let texts = [
             ("host", "--host", options.host.as_deref()),
             ("port", "--port", options.port.as_deref()),
@@ -222,9 +249,11 @@ impl Loader {
                 self.option(key, option, value);
             }
         }
+
         if options.state_dir.is_some() {
             self.settings.state_dir.clone_from(&options.state_dir);
         }
+
         // Archive ids on the command line replace those from the file.
         if !options.archive.is_empty() {
             self.archive_ids.clear();
@@ -232,108 +261,134 @@ impl Loader {
         for value in &options.archive {
             self.option("archive_id", "--archive", value);
         }
+
         let steps = i32::from(options.verbose) - i32::from(options.quiet);
         self.settings.verbose = self.settings.verbose.moved(steps);
+
+        self.read_mount_point(options);
+    }
+
+    fn read_mount_point(&mut self, options: &Options) {
         match options.mount.as_slice() {
-            [] => {
-                let lustre_specified = options.lustre.is_some() || self.settings.lustre != Lustre::None;
-                // `--check-config` does not need a mount point.
-                if !lustre_specified && !self.lustre_none && !options.check_config {
-                    self.problem(
-                        "command line",
-                        "no mount point specified; give MOUNTPOINT, or use `--lustre none --fsname \
-                             NAME`",
-                    );
-                }
-            }
+            [] => self.check_without_mount_point(options),
             [mount] => {
-                let explicit_none = options.lustre.as_deref().is_some_and(|l| l.eq_ignore_ascii_case("none"));
-                if explicit_none {
+                if options.lustre.as_deref().is_some_and(|lustre| lustre.eq_ignore_ascii_case("none")) {
                     let text = "a mount point and `--lustre none` contradict each other; remove one of them";
-                    self.problem("command line", text);
-                } else {
-                    self.settings.lustre = Lustre::Mount(mount.clone());
+                    return self.problem(COMMAND_LINE, text);
                 }
+                self.settings.lustre = Lustre::Mount(mount.clone());
             }
             [_, more @ ..] => {
                 let words: Vec<_> = more.iter().map(|path| path.display().to_string()).collect();
                 let text =
                     format!("unexpected argument `{}`: only one mount point can be given", words.join(" "));
-                self.problem("command line", text);
+                self.problem(COMMAND_LINE, text);
             }
-        }
-        let lustre_specified = self.lustre_none || !options.check_config;
-        let none = options.mount.is_empty() && self.settings.lustre == Lustre::None && lustre_specified;
-        if none && self.settings.fsname.is_none() && self.problems.is_empty() {
-            self.problem("command line", "`--lustre none` needs `--fsname NAME`");
         }
     }
 
+    /// Checks that the file system is known although the command line has no MOUNTPOINT.
+    fn check_without_mount_point(&mut self, options: &Options) {
+        let has_mount_key = self.settings.lustre != Lustre::None;
+        // `--check-config` does not need a mount point.
+        let is_optional = options.check_config && !self.lustre_none;
+        if has_mount_key || is_optional {
+            return;
+        }
+
+        if options.lustre.is_none() && !self.lustre_none {
+            let text = "no mount point specified; give MOUNTPOINT, or use `--lustre none --fsname NAME`";
+            self.problem(COMMAND_LINE, text);
+        } else if self.settings.fsname.is_none() && self.problems.is_empty() {
+            self.problem(COMMAND_LINE, "`--lustre none` needs `--fsname NAME`");
+        }
+    }
+
+    /// Combines the keys that depend on each other.
     fn finish(mut self) -> Examined {
-        // Warnings added below may only be consequences of an error, so they are not reported with the
-        // errors.
-        let parse_note_count = self.notes.len();
         self.problems.extend(self.settings.security.problems());
-        let (errors, warnings) = std::mem::take(&mut self.redis).finish(&mut self.settings);
-        for (key, text) in errors {
-            let place = self.places.get(key).map_or(key, String::as_str);
-            self.problems.push(Problem::at(place, format!("{key}: {text}")));
+        self.finish_store();
+        self.finish_scheduling();
+        self.finish_timeouts();
+        self.finish_outputs();
+
+        let (errors, warnings) = failover::check(&self.settings);
+        for error in errors {
+            self.problem_with_key("failover", error);
+        }
+        self.notes.extend(warnings.into_iter().map(|text| Note::Warn(format!("failover: {text}"))));
+
+        // A warning about a line may explain an error. The warnings of this function are left out, because
+        // they may only be consequences of an error.
+        if !self.problems.is_empty() {
+            self.problems.append(&mut self.line_warnings);
+        }
+        let loaded = Loaded { settings: self.settings, notes: self.notes };
+        Examined { loaded, problems: self.problems, places: self.places }
+    }
+
+    fn finish_store(&mut self) {
+        let (conflicts, warnings) = std::mem::take(&mut self.redis).finish(&mut self.settings);
+        for Conflict { key, kind } in conflicts {
+            self.problem_with_key(key, kind);
         }
         self.notes.extend(warnings.into_iter().map(Note::Warn));
+
         if self.settings.store == StoreKind::Redis && self.settings.redis == Redis::Disabled {
             let text = "`store redis` needs a redis server, but `redis_host` is empty; remove one of the \
-                     two settings";
+                        two settings";
             self.problem("store", text);
         }
+    }
+
+    fn finish_scheduling(&mut self) {
         let hsm = &mut self.settings.hsm;
-        self.notes.extend(self.scheduling.finish(hsm).into_iter().map(Note::Warn));
-        let (locator, warnings) = self.locator.finish(hsm);
+        let warnings = std::mem::take(&mut self.scheduling).finish(hsm);
+        self.notes.extend(warnings.into_iter().map(Note::Warn));
+
+        let (locator, warnings) = std::mem::take(&mut self.locator).finish(hsm);
         self.settings.locator = locator;
         self.notes.extend(warnings.into_iter().map(Note::Warn));
-        hsm.archive_ids = self.archive_ids;
-        hsm.batch = match (self.slice, self.slots.unwrap_or(1)) {
-            (None | Some((0, _)), _) | (_, 0) => None,
-            (Some((idle, max)), slots) => Some(BatchConfig {
+
+        hsm.archive_ids = std::mem::take(&mut self.archive_ids);
+        let slots = self.slots.unwrap_or(1);
+        hsm.batch = match self.slice {
+            Some((idle, max)) if idle > 0 && slots > 0 => Some(BatchConfig {
                 idle: Duration::from_secs(idle),
-                max: (max > 0).then(|| Duration::from_secs(max)),
+                max: if max == 0 { None } else { Some(Duration::from_secs(max)) },
                 slots: u32::try_from(slots).unwrap_or(u32::MAX),
             }),
+            _ => None,
         };
+    }
+
+    fn finish_timeouts(&mut self) {
+        let hsm = &mut self.settings.hsm;
         if self.settings.lustre == Lustre::None {
             // Without an MDT, requests need no keepalives and cannot be handed back.
             hsm.request_timeout = Duration::ZERO;
         }
+
+        // A mover must stop its requests before the daemon gives them to another mover.
         hsm.lease = hsm.lease.min(hsm.client_grace);
-        let half = match (&self.settings.reporting_dir, &hsm.reporting_hint) {
+    }
+
+    fn finish_outputs(&mut self) {
+        let incomplete_reporting = match (&self.settings.reporting_dir, &self.settings.hsm.reporting_hint) {
             (Some(_), None) => Some(("reporting_dir", "reporting_hint")),
             (None, Some(_)) => Some(("reporting_hint", "reporting_dir")),
             _ => None,
         };
-        if let Some((set, unset)) = half {
-            let text = format!("{set} was set without {unset}, reporting disabled");
-            self.notes.push(Note::Warn(text));
+        if let Some((set, unset)) = incomplete_reporting {
+            self.notes.push(Note::Warn(format!("{set} was set without {unset}, reporting disabled")));
             self.settings.reporting_dir = None;
             self.settings.hsm.reporting_hint = None;
         }
+
         if !self.record.directory.as_os_str().is_empty() {
             // The request record needs each file's owner and size, so enable those lookups.
             self.settings.hsm.count_bytes = true;
-            self.settings.record = Some(self.record);
+            self.settings.record = Some(std::mem::take(&mut self.record));
         }
-        let (errors, warnings) = failover::check(&self.settings);
-        for text in errors {
-            let place = self.places.get("failover").map_or("failover", String::as_str);
-            self.problems.push(Problem::at(place, format!("failover: {text}")));
-        }
-        self.notes.extend(warnings.into_iter().map(|text| Note::Warn(format!("failover: {text}"))));
-        if !self.problems.is_empty() {
-            let warnings = self.notes[..parse_note_count].iter().filter_map(|note| match note {
-                Note::Warn(text) => Some(text.split_once(": ").unwrap_or(("configuration", text))),
-                Note::Info(_) => None,
-            });
-            self.problems.extend(warnings.map(|(place, text)| Problem::at(place, text)));
-        }
-        let loaded = Loaded { settings: self.settings, notes: self.notes };
-        Examined { loaded, problems: self.problems, places: self.places }
     }
 }

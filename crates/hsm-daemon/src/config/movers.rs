@@ -2,23 +2,25 @@
 
 use coordinatool_base::config::nodeset::NodeSet;
 
+use super::ValueError;
+
 /// Returns the expanded names in their original order.
 ///
 /// # Errors
 /// Names the word that cannot be parsed.
-pub(crate) fn names(text: &str) -> Result<Vec<String>, String> {
+pub(crate) fn names(text: &str) -> Result<Vec<String>, ValueError> {
     let mut names = Vec::new();
-    let mut inside = false;
-    let separates = |c: char| {
-        inside = (inside || c == '[') && c != ']';
-        c.is_whitespace() || (c == ',' && !inside)
+    let mut is_in_brackets = false;
+    let is_separator = |c: char| {
+        is_in_brackets = (is_in_brackets || c == '[') && c != ']';
+        c.is_whitespace() || (c == ',' && !is_in_brackets)
     };
-    for word in text.split(separates).filter(|word| !word.is_empty()) {
+
+    for word in text.split(is_separator).filter(|word| !word.is_empty()) {
         // Only words with brackets are parsed as node sets, because a plain name may contain any character.
         if word.contains('[') {
-            let set: NodeSet = word.parse().map_err(|why| {
-                format!("`{word}`: {why}; write ranges as `mover[0-3]` or `mover[08-11,15]`")
-            })?;
+            let set: NodeSet =
+                word.parse().map_err(|cause| ValueError::InvalidRange { word: word.to_owned(), cause })?;
             names.extend(set.names());
         } else {
             names.push(word.to_owned());
@@ -60,7 +62,7 @@ mod tests {
             ("m[3-1]", "\"3-1\" is not a valid range"),
             ("m[0-9999]n[0-9999]", "more than"),
         ] {
-            let error = names(text).unwrap_err();
+            let error = names(text).unwrap_err().to_string();
             assert!(error.contains(want), "{text}: {error}");
         }
     }

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use coordinatool_base::config::{parse_int, parse_switch};
-use coordinatool_hsm_store::redis::{Address, TlsFiles, Url, check_namespace};
+use coordinatool_base::config::{parse_number, parse_switch};
+use coordinatool_hsm_store::redis::{Address, TlsFiles, Url, validate_namespace};
 
 use super::values::{absolute, text};
-use super::{Redis, Settings};
+use super::{Redis, Settings, ValueError};
 
 const DEFAULT_SENTINEL_PORT: u16 = 26379;
 /// Each query of the Sentinels takes one thread per Sentinel.
@@ -31,8 +31,37 @@ pub struct RedisSentinels {
     pub password_file: Option<PathBuf>,
 }
 
-/// A configuration error: the key at which it is reported, and the message.
-type KeyError = (&'static str, String);
+/// A combination of keys that cannot work.
+#[derive(Debug)]
+pub(super) struct Conflict {
+    /// The key at which the error is reported.
+    pub key: &'static str,
+    pub kind: ConflictKind,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConflictKind {
+    #[error("the URL in `redis_host` has a different value; remove one")]
+    DiffersFromUrl,
+    #[error("the user in the URL needs `redis_password_file`")]
+    UrlUserWithoutPassword,
+    #[error("this key needs `{0}`")]
+    Needs(&'static str),
+    #[error("this key needs `redis_sentinel`, the list of Sentinels")]
+    NeedsSentinels,
+    #[error("this key needs `redis_master NAME`, with the name from the Sentinels' `sentinel monitor` line")]
+    NeedsMaster,
+    #[error("`off` contradicts the `rediss://` URL; remove one of them")]
+    TlsOffWithTlsUrl,
+    #[error("TLS is not available on a Unix socket; remove the `redis_tls` settings")]
+    TlsOnUnixSocket,
+}
+
+impl ConflictKind {
+    fn at(self, key: &'static str) -> Conflict {
+        Conflict { key, kind: self }
+    }
+}
 
 /// The keys parsed so far whose meaning depends on other keys.
 #[derive(Debug, Default)]
@@ -53,15 +82,15 @@ pub(super) struct RedisKeys {
 }
 
 impl RedisKeys {
-    pub(super) fn set(&mut self, key: &str, value: &str, settings: &mut Settings) -> Result<(), String> {
+    pub(super) fn set(&mut self, key: &str, value: &str, settings: &mut Settings) -> Result<(), ValueError> {
         let server = &mut settings.redis_server;
         match key {
             "redis_host" => return self.set_host(value, settings),
-            "redis_port" => self.port = Some(parse_int(value, 0, 65535)? as u16),
+            "redis_port" => self.port = Some(parse_number(value, 0, 65535)? as u16),
             "redis_user" => server.user = Some(text(value)?),
             "redis_password_file" => server.password_file = Some(absolute(value)?),
             "redis_namespace" => {
-                check_namespace(value)?;
+                validate_namespace(value)?;
                 server.namespace = value.to_owned();
             }
             "redis_sentinel" => self.add_sentinels(value)?,
@@ -72,17 +101,18 @@ impl RedisKeys {
             "redis_tls_ca" => self.ca = Some(absolute(value)?),
             "redis_tls_cert" => self.certificate = Some(absolute(value)?),
             "redis_tls_key" => self.key = Some(absolute(value)?),
-            other => return Err(format!("`{other}` is not a key of the daemon")),
+            other => return Err(ValueError::UnknownKey(other.to_owned())),
         }
         Ok(())
     }
 
-    fn set_host(&mut self, value: &str, settings: &mut Settings) -> Result<(), String> {
+    fn set_host(&mut self, value: &str, settings: &mut Settings) -> Result<(), ValueError> {
         self.url = None;
         if value.is_empty() || value == "\"\"" {
             settings.redis = Redis::Disabled;
             return Ok(());
         }
+
         settings.redis = Redis::Configured;
         if value.contains("://") {
             let url = Url::parse(value)?;
@@ -90,48 +120,42 @@ impl RedisKeys {
             self.url = Some(url);
             return Ok(());
         }
+
         if let Some((host, port)) = value.split_once(':')
             && port.parse::<u16>().is_ok()
         {
-            return Err(format!("`{value}` includes a port; set `{host}` here and add `redis_port {port}`"));
+            return Err(ValueError::RedisHostWithPort { host: host.to_owned(), port: port.to_owned() });
         }
         settings.redis_server.host = value.to_owned();
         Ok(())
     }
 
-    fn add_sentinels(&mut self, value: &str) -> Result<(), String> {
+    fn add_sentinels(&mut self, value: &str) -> Result<(), ValueError> {
         let entries: Vec<_> = value.split([',', ' ', '\t']).filter(|entry| !entry.is_empty()).collect();
         if entries.is_empty() {
-            return Err("must not be empty".to_owned());
+            return Err(ValueError::Empty);
         }
         if value.contains('@') {
-            return Err(
-                "set the login with `redis_sentinel_user` and `redis_sentinel_password_file`".to_owned()
-            );
+            return Err(ValueError::SentinelWithLogin);
         }
+
         for (number, entry) in (1..).zip(entries) {
-            let url = if entry.contains("://") {
-                Url::parse(entry)
-            } else {
-                Url::parse(&format!("redis://{entry}"))
-            };
-            let url = url.ok().filter(|url| url.database == 0).ok_or_else(|| {
-                format!("entry {number} is not HOST, HOST:PORT or [IPV6]:PORT, with an optional redis:// or rediss://")
-            })?;
+            let url = parse_sentinel(entry).ok_or(ValueError::InvalidSentinel(number))?;
             self.sentinel_needs_tls |= url.tls;
             let address = Address::Tcp { host: url.host, port: url.port.unwrap_or(DEFAULT_SENTINEL_PORT) };
             if !self.sentinels.contains(&address) {
                 self.sentinels.push(address);
             }
         }
+
         if self.sentinels.len() > MAX_SENTINELS {
-            return Err(format!("more than {MAX_SENTINELS} Sentinels"));
+            return Err(ValueError::TooMany { maximum: MAX_SENTINELS, things: "Sentinels" });
         }
         Ok(())
     }
 
     /// Combines the keys, and returns the errors and the warnings.
-    pub(super) fn finish(self, settings: &mut Settings) -> (Vec<KeyError>, Vec<String>) {
+    pub(super) fn finish(self, settings: &mut Settings) -> (Vec<Conflict>, Vec<String>) {
         let mut warnings = Vec::new();
         if !self.sentinels.is_empty() && settings.redis != Redis::Unset {
             warnings
@@ -141,28 +165,28 @@ impl RedisKeys {
         (results.into_iter().filter_map(Result::err).collect(), warnings)
     }
 
-    fn apply_url(&self, settings: &mut Settings) -> Result<(), KeyError> {
+    fn apply_url(&self, settings: &mut Settings) -> Result<(), Conflict> {
         let server = &mut settings.redis_server;
         server.port = self.port.unwrap_or(server.port);
         let Some(url) = &self.url else { return Ok(()) };
-        let conflict =
-            |key| Err((key, "the URL in `redis_host` has a different value; remove one".to_owned()));
+
         if url.port.is_some() && self.port.is_some() && url.port != self.port {
-            return conflict("redis_port");
+            return Err(ConflictKind::DiffersFromUrl.at("redis_port"));
         }
         if url.user.is_some() && server.user.is_some() && url.user != server.user {
-            return conflict("redis_user");
+            return Err(ConflictKind::DiffersFromUrl.at("redis_user"));
         }
         if url.user.is_some() && server.password_file.is_none() {
-            return Err(("redis_host", "the user in the URL needs `redis_password_file`".to_owned()));
+            return Err(ConflictKind::UrlUserWithoutPassword.at("redis_host"));
         }
+
         server.port = url.port.unwrap_or(server.port);
         server.user = url.user.clone().or(server.user.take());
         settings.redis_access.database = url.database;
         Ok(())
     }
 
-    fn apply_sentinels(&self, settings: &mut Settings) -> Result<(), KeyError> {
+    fn apply_sentinels(&self, settings: &mut Settings) -> Result<(), Conflict> {
         if self.sentinels.is_empty() {
             let dependents = [
                 ("redis_master", self.master.is_some()),
@@ -170,20 +194,17 @@ impl RedisKeys {
                 ("redis_sentinel_password_file", self.sentinel_password_file.is_some()),
             ];
             return match dependents.into_iter().find(|(_, is_set)| *is_set) {
-                Some((key, _)) => {
-                    Err((key, "this key needs `redis_sentinel`, the list of Sentinels".to_owned()))
-                }
+                Some((key, _)) => Err(ConflictKind::NeedsSentinels.at(key)),
                 None => Ok(()),
             };
         }
+
         settings.redis = Redis::Configured;
-        let Some(master) = self.master.clone() else {
-            let text = "this key needs `redis_master NAME`, with the name from the Sentinels' `sentinel monitor` line";
-            return Err(("redis_sentinel", text.to_owned()));
-        };
+        let master = self.master.clone().ok_or(ConflictKind::NeedsMaster.at("redis_sentinel"))?;
         if self.sentinel_user.is_some() && self.sentinel_password_file.is_none() {
-            return Err(("redis_sentinel_user", "this key needs `redis_sentinel_password_file`".to_owned()));
+            return Err(ConflictKind::Needs("redis_sentinel_password_file").at("redis_sentinel_user"));
         }
+
         settings.redis_access.sentinels = Some(RedisSentinels {
             addresses: self.sentinels.clone(),
             master,
@@ -194,29 +215,34 @@ impl RedisKeys {
     }
 
     /// Any setting that mentions TLS enables it, so that a forgotten `redis_tls on` cannot expose a password.
-    fn apply_tls(&self, settings: &mut Settings) -> Result<(), KeyError> {
+    fn apply_tls(&self, settings: &mut Settings) -> Result<(), Conflict> {
         let certificate_and_key = match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => Some((certificate.clone(), key.clone())),
-            (Some(_), None) => return Err(("redis_tls_cert", "this key needs `redis_tls_key`".to_owned())),
-            (None, Some(_)) => return Err(("redis_tls_key", "this key needs `redis_tls_cert`".to_owned())),
+            (Some(_), None) => return Err(ConflictKind::Needs("redis_tls_key").at("redis_tls_cert")),
+            (None, Some(_)) => return Err(ConflictKind::Needs("redis_tls_cert").at("redis_tls_key")),
             (None, None) => None,
         };
         let files = TlsFiles { ca: self.ca.clone(), certificate_and_key };
+
         let url_needs_tls = self.sentinel_needs_tls || self.url.as_ref().is_some_and(|url| url.tls);
         if url_needs_tls && self.tls == Some(false) {
-            return Err((
-                "redis_tls",
-                "`off` contradicts the `rediss://` URL; remove one of them".to_owned(),
-            ));
+            return Err(ConflictKind::TlsOffWithTlsUrl.at("redis_tls"));
         }
-        if !self.tls.unwrap_or(url_needs_tls || files != TlsFiles::default()) {
+        let is_enabled = self.tls.unwrap_or(url_needs_tls || files != TlsFiles::default());
+        if !is_enabled {
             return Ok(());
         }
+
         if self.sentinels.is_empty() && settings.redis_server.host.starts_with('/') {
-            let text = "TLS is not available on a Unix socket; remove the `redis_tls` settings";
-            return Err(("redis_host", text.to_owned()));
+            return Err(ConflictKind::TlsOnUnixSocket.at("redis_host"));
         }
         settings.redis_access.tls = Some(files);
         Ok(())
     }
+}
+
+/// Parses `HOST[:PORT]`, with an optional scheme. A Sentinel has no databases.
+fn parse_sentinel(entry: &str) -> Option<Url> {
+    let url = if entry.contains("://") { Url::parse(entry) } else { Url::parse(&format!("redis://{entry}")) };
+    url.ok().filter(|url| url.database == 0)
 }

@@ -1,14 +1,14 @@
 //! Configuration keys for priorities and fair share.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use coordinatool_base::config::suggest::did_you_mean;
-use coordinatool_base::config::{parse_int, parse_switch};
+use coordinatool_base::config::{parse_number, parse_switch};
 use coordinatool_hsm_core::HsmConfig;
 use coordinatool_hsm_core::config::{Priorities, Priority, ShareBy};
 
-use super::values::hint_prefix;
+use super::ValueError;
+use super::values::{INT_MAX, hint_prefix, millis};
 
 /// Largest accepted time in milliseconds. It is the same number as the C coordinatool's limit for seconds.
 const MAX_MS: u64 = i64::MAX as u64 / 1_000_000_000;
@@ -28,35 +28,41 @@ pub(super) struct Scheduling {
 }
 
 impl Scheduling {
-    /// Parses a key. Returns `None` if it is not a scheduling key.
-    pub(super) fn set(&mut self, key: &'static str, value: &str) -> Option<Result<(), String>> {
-        let result = match key {
-            "priorities" => parse_switch(value).map(|on| self.on = on),
-            "ageing_restore_ms" => millis(value).map(|time| self.priorities.restore = time),
-            "ageing_bulk_ms" => millis(value).map(|time| self.priorities.bulk = time),
-            "blocked_without_data" => parse_switch(value).map(|on| self.priorities.blocked_without_data = on),
-            "bulk_restores" => {
-                parse_int(value, 0, i32::MAX as u64).map(|count| self.priorities.bulk_restores = count as u32)
+    /// Parses a scheduling key.
+    pub(super) fn set(&mut self, key: &'static str, value: &str) -> Result<(), ValueError> {
+        match key {
+            "priorities" => self.on = parse_switch(value)?,
+            "fair_share" => self.fair_share = fair_share(value)?,
+            "share_weight" => self.share_weight(value)?,
+            "archives_first_when_full" => self.full = Some(percent(value)?),
+            _ => {
+                self.set_priority_key(key, value)?;
+                self.needs_priorities = Some(key);
             }
-            "bulk_hint" => self.bulk_hint(value),
-            "priority_weight" => self.priority_weight(value),
-            "fair_share" => fair_share(value).map(|by| self.fair_share = by),
-            "share_weight" => self.share_weight(value),
-            "archives_first_when_full" => percent(value).map(|percent| self.full = Some(percent)),
-            _ => return None,
-        };
-        let of_priorities =
-            !matches!(key, "priorities" | "fair_share" | "share_weight" | "archives_first_when_full");
-        if of_priorities && result.is_ok() {
-            self.needs_priorities = Some(key);
         }
-        Some(result)
+        Ok(())
+    }
+
+    /// Parses a key that has no effect without `priorities on`.
+    fn set_priority_key(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
+        match key {
+            "ageing_restore_ms" => self.priorities.restore = millis(value, 0, MAX_MS)?,
+            "ageing_bulk_ms" => self.priorities.bulk = millis(value, 0, MAX_MS)?,
+            "blocked_without_data" => self.priorities.blocked_without_data = parse_switch(value)?,
+            "bulk_restores" => self.priorities.bulk_restores = parse_number(value, 0, INT_MAX)? as u32,
+            "bulk_hint" => self.bulk_hint(value)?,
+            "priority_weight" => self.priority_weight(value)?,
+            _ => return Err(ValueError::UnknownKey(key.to_owned())),
+        }
+        Ok(())
     }
 
     /// Applies the settings to `hsm`, and returns warnings about keys that have no effect.
     pub(super) fn finish(self, hsm: &mut HsmConfig) -> Vec<String> {
         let mut warnings = Vec::new();
-        if let (false, Some(key)) = (self.on, self.needs_priorities) {
+        if !self.on
+            && let Some(key) = self.needs_priorities
+        {
             warnings.push(format!("{key} is ignored: it has no effect without `priorities on`"));
         }
         if self.on && self.priorities.bulk_restores > 0 && self.fair_share.is_none() {
@@ -69,6 +75,7 @@ impl Scheduling {
         if !self.weights.is_empty() && self.fair_share.is_none() {
             warnings.push("share_weight is ignored: it has no effect without fair_share".to_owned());
         }
+
         hsm.priorities = self.on.then_some(self.priorities);
         hsm.fair_share = self.fair_share;
         hsm.share_weights = self.weights;
@@ -76,45 +83,40 @@ impl Scheduling {
         warnings
     }
 
-    fn bulk_hint(&mut self, value: &str) -> Result<(), String> {
+    fn bulk_hint(&mut self, value: &str) -> Result<(), ValueError> {
         if value.contains(',') || value.starts_with('=') {
-            return Err(format!(
-                "`{value}` is not a hint; expected NAME=VALUE, or a single word of a request's data"
-            ));
+            let expected = "NAME=VALUE, or a single word of a request's data";
+            return Err(ValueError::NotAHint { value: value.to_owned(), expected });
         }
         self.priorities.bulk_hint = Some(value.to_owned());
         Ok(())
     }
 
-    fn priority_weight(&mut self, value: &str) -> Result<(), String> {
-        let (name, weight) =
-            pair(value).ok_or_else(|| format!("`{value}` is not valid; expected CLASS PERCENT"))?;
-        let class = Priority::from_name(&name.to_ascii_lowercase()).ok_or_else(|| {
-            let hint = did_you_mean(name, ["blocked", "restore", "bulk", "remove", "archive"]);
-            format!("`{name}` is not one of blocked, restore, bulk, remove or archive{hint}")
+    fn priority_weight(&mut self, value: &str) -> Result<(), ValueError> {
+        let (name, weight) = pair(value).ok_or_else(|| ValueError::malformed(value, "CLASS PERCENT"))?;
+        let class = Priority::from_name(&name.to_ascii_lowercase()).ok_or_else(|| ValueError::NotOneOf {
+            value: name.to_owned(),
+            choices: "blocked, restore, bulk, remove or archive",
+            suggestion: did_you_mean(name, ["blocked", "restore", "bulk", "remove", "archive"]),
         })?;
-        let weight =
-            parse_int(weight.trim_end_matches('%'), 0, 90).map_err(|error| format!("percent: {error}"))?;
+        let weight = parse_number(weight.trim_end_matches('%'), 0, 90)
+            .map_err(|error| ValueError::in_part("percent", error))?;
+
         let weights = &mut self.priorities.weights;
         weights[class as usize] = weight as u32;
-        let all: u32 = weights.iter().sum();
-        if all > 90 {
-            return Err(format!(
-                "the weights add up to {all} percent; the maximum is 90, so that the other classes \
-                     still make progress"
-            ));
+        let total: u32 = weights.iter().sum();
+        if total > 90 {
+            return Err(ValueError::WeightsTooHigh(total));
         }
         Ok(())
     }
 
-    fn share_weight(&mut self, value: &str) -> Result<(), String> {
-        let (name, weight) = pair(value).ok_or_else(|| {
-            format!(
-                "`{value}` is not valid; expected NAME WEIGHT, where NAME is a numeric user, group or \
-                 project id, a job name or a hint's value"
-            )
-        })?;
-        let weight = parse_int(weight, 1, MAX_WEIGHT).map_err(|error| format!("weight: {error}"))?;
+    fn share_weight(&mut self, value: &str) -> Result<(), ValueError> {
+        let expected = "NAME WEIGHT, where NAME is a numeric user, group or project id, a job name or a \
+                        hint's value";
+        let (name, weight) = pair(value).ok_or_else(|| ValueError::malformed(value, expected))?;
+        let weight =
+            parse_number(weight, 1, MAX_WEIGHT).map_err(|error| ValueError::in_part("weight", error))?;
         self.weights.insert(name.to_owned(), weight as u32);
         Ok(())
     }
@@ -128,42 +130,39 @@ fn pair(value: &str) -> Option<(&str, &str)> {
     }
 }
 
-fn millis(value: &str) -> Result<Duration, String> {
-    parse_int(value, 0, MAX_MS).map(Duration::from_millis)
-}
-
-fn percent(value: &str) -> Result<u8, String> {
-    let percent =
-        parse_int(value.trim_end_matches('%'), 1, 100).map_err(|error| format!("percent: {error}"))?;
+fn percent(value: &str) -> Result<u8, ValueError> {
+    let percent = parse_number(value.trim_end_matches('%'), 1, 100)
+        .map_err(|error| ValueError::in_part("percent", error))?;
     Ok(percent as u8)
 }
 
-fn fair_share(value: &str) -> Result<Option<ShareBy>, String> {
+fn fair_share(value: &str) -> Result<Option<ShareBy>, ValueError> {
     let (word, hint) = match value.split_once(':') {
         Some((word, hint)) => (word.trim(), Some(hint.trim())),
         None => (value, None),
     };
+
     match (word.to_ascii_lowercase().as_str(), hint) {
         ("off" | "none", None) => Ok(None),
         ("uid", None) => Ok(Some(ShareBy::User)),
         ("gid", None) => Ok(Some(ShareBy::Group)),
         ("projid", None) => Ok(Some(ShareBy::Project)),
         ("job", None) => Ok(Some(ShareBy::Job)),
-        ("hint", Some(name)) => {
-            hint_prefix(name).map(|prefix| Some(ShareBy::Hint(prefix))).ok_or_else(|| {
-                let name = name.strip_suffix('=').unwrap_or(name);
-                format!(
-                    "`{name}` is not a valid hint name; for example, `hint:owner` matches \
-                     `owner=VALUE` in a request's data"
-                )
-            })
-        }
-        ("hint", None) => Err("`hint` needs a name; write hint:NAME".to_owned()),
-        _ => {
-            let hint = did_you_mean(word, ["off", "uid", "gid", "projid", "job", "hint"]);
-            Err(format!("`{value}` is not one of off, uid, gid, projid, job or hint:NAME{hint}"))
-        }
+        ("hint", Some(name)) => share_by_hint(name).map(Some),
+        ("hint", None) => Err(ValueError::HintWithoutName),
+        _ => Err(ValueError::NotOneOf {
+            value: value.to_owned(),
+            choices: "off, uid, gid, projid, job or hint:NAME",
+            suggestion: did_you_mean(word, ["off", "uid", "gid", "projid", "job", "hint"]),
+        }),
     }
+}
+
+fn share_by_hint(name: &str) -> Result<ShareBy, ValueError> {
+    hint_prefix(name).map(ShareBy::Hint).ok_or_else(|| ValueError::InvalidHintName {
+        name: name.strip_suffix('=').unwrap_or(name).to_owned(),
+        example: "`hint:owner` matches `owner=VALUE`",
+    })
 }
 
 #[cfg(test)]
@@ -174,9 +173,7 @@ mod tests {
         let mut scheduling = Scheduling::default();
         let errors = lines
             .iter()
-            .filter_map(|&(key, value)| {
-                scheduling.set(key, value).expect("the key must be a scheduling key").err()
-            })
+            .filter_map(|&(key, value)| scheduling.set(key, value).err().map(|error| error.to_string()))
             .collect();
         let mut hsm = HsmConfig::default();
         let warnings = scheduling.finish(&mut hsm);
@@ -188,7 +185,7 @@ mod tests {
         let (hsm, warnings, _) = take(&[]);
         assert_eq!(hsm, HsmConfig::default());
         assert_eq!(warnings, [""; 0]);
-        assert!(Scheduling::default().set("port", "1").is_none());
+        assert!(matches!(Scheduling::default().set("port", "1"), Err(ValueError::UnknownKey(_))));
     }
 
     #[test]

@@ -150,6 +150,9 @@ impl Default for Limits {
 
 impl Default for Settings {
     fn default() -> Self {
+        // The core's default is zero. A daemon must give its movers time to reconnect after a restart.
+        let hsm = HsmConfig { settle: Duration::from_secs(12), ..HsmConfig::default() };
+
         Self {
             host: config::DEFAULT_HOST.to_owned(),
             port: config::DEFAULT_PORT.to_owned(),
@@ -173,7 +176,7 @@ impl Default for Settings {
             api_read_group: None,
             metrics_listen: None,
             locator: None,
-            hsm: HsmConfig { settle: Duration::from_secs(12), ..HsmConfig::default() },
+            hsm,
         }
     }
 }
@@ -187,6 +190,7 @@ pub fn instance(lustre: &Lustre, fsname: &str) -> String {
     if parts.is_empty() {
         return "-".to_owned();
     }
+
     let joined = parts.join(&b'/');
     let mut name = String::with_capacity(joined.len());
     for (index, byte) in joined.iter().enumerate() {

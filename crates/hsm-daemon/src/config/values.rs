@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinatool_base::config::parse_int;
 use coordinatool_base::config::suggest::did_you_mean;
+use coordinatool_base::config::{parse_millis, parse_number, parse_seconds};
 use coordinatool_hsm_core::config::{HostChoice, HostMapping};
 use coordinatool_http::local_socket;
 
-use super::StoreKind;
+use super::{StoreKind, ValueError};
 use crate::config::movers;
 use crate::reconcile;
 
@@ -16,80 +16,88 @@ use crate::reconcile;
 pub(super) const INT_MAX: u64 = i32::MAX as u64;
 
 /// Normalizes a list of hosts to comma-separated form. As for clients, spaces also separate hosts.
-pub(super) fn hosts(value: &str) -> Result<String, String> {
+pub(super) fn hosts(value: &str) -> Result<String, ValueError> {
     let names = value.split([',', ' ', '\t']).filter(|name| !name.is_empty());
     text(&names.collect::<Vec<_>>().join(","))
 }
 
-pub(super) fn text(value: &str) -> Result<String, String> {
-    if value.is_empty() { Err("must not be empty".to_owned()) } else { Ok(value.to_owned()) }
+pub(super) fn text(value: &str) -> Result<String, ValueError> {
+    if value.is_empty() { Err(ValueError::Empty) } else { Ok(value.to_owned()) }
 }
 
-pub(crate) fn absolute(value: &str) -> Result<PathBuf, String> {
-    if value.starts_with('/') { Ok(value.into()) } else { Err(format!("`{value}` is not an absolute path")) }
+pub(crate) fn absolute(value: &str) -> Result<PathBuf, ValueError> {
+    if value.starts_with('/') { Ok(value.into()) } else { Err(ValueError::RelativePath(value.to_owned())) }
 }
 
-/// Parses whole seconds, up to `INT_MAX` (68 years).
-pub(super) fn seconds(value: &str) -> Result<Duration, String> {
-    parse_int(value, 0, INT_MAX).map(Duration::from_secs)
+/// Parses a number of seconds or a duration with a unit, up to `INT_MAX` (68 years).
+pub(super) fn seconds(value: &str) -> Result<Duration, ValueError> {
+    Ok(Duration::from_secs(parse_seconds(value, 0, INT_MAX)?))
+}
+
+/// Parses a number of milliseconds or a duration with a unit. `min` and `max` are in milliseconds.
+pub(crate) fn millis(value: &str, min: u64, max: u64) -> Result<Duration, ValueError> {
+    Ok(Duration::from_millis(parse_millis(value, min, max)?))
 }
 
 /// Returns the prefix `NAME=` that identifies a hint in a request's data. A trailing `=` in `name` is
 /// accepted because users write it, although the C coordinatool adds its own.
 pub(super) fn hint_prefix(name: &str) -> Option<String> {
     let name = name.strip_suffix('=').unwrap_or(name);
-    (!name.is_empty() && !name.contains([',', '='])).then(|| format!("{name}="))
+    if name.is_empty() || name.contains([',', '=']) {
+        return None;
+    }
+    Some(format!("{name}="))
 }
 
-pub(super) fn at_least(value: u32, min: u32) -> Result<usize, String> {
-    if value < min { Err(format!("`{value}` is less than the minimum of {min}")) } else { Ok(value as usize) }
+pub(super) fn at_least(value: u32, min: u32) -> Result<usize, ValueError> {
+    if value < min {
+        Err(ValueError::TooSmall { value: value.to_string(), minimum: min.to_string() })
+    } else {
+        Ok(value as usize)
+    }
 }
 
-pub(super) fn adopt(value: &str) -> Result<reconcile::Whose, String> {
+pub(super) fn adopt(value: &str) -> Result<reconcile::AdoptionScope, ValueError> {
     match value.to_ascii_lowercase().as_str() {
-        "own" => Ok(reconcile::Whose::Own),
-        "all" => Ok(reconcile::Whose::All),
-        "none" => Ok(reconcile::Whose::None),
-        _ => Err(format!("`{value}` is not one of own, all, none")),
+        "own" => Ok(reconcile::AdoptionScope::Own),
+        "all" => Ok(reconcile::AdoptionScope::All),
+        "none" => Ok(reconcile::AdoptionScope::None),
+        _ => Err(ValueError::not_one_of(value, "own, all, none")),
     }
 }
 
 /// Splits a command into words with shell quoting rules. The command is later run without a shell. An empty
 /// value gives no words.
-pub(super) fn command(value: &str) -> Result<Vec<String>, String> {
-    shlex::split(value).ok_or_else(|| format!("`{value}` has an unclosed quote"))
+pub(super) fn command(value: &str) -> Result<Vec<String>, ValueError> {
+    shlex::split(value).ok_or_else(|| ValueError::UnclosedQuote(value.to_owned()))
 }
 
-pub(super) fn api_socket(value: &str) -> Result<local_socket::Place, String> {
+pub(super) fn api_socket(value: &str) -> Result<local_socket::Place, ValueError> {
     if value.eq_ignore_ascii_case("none") {
         return Ok(local_socket::Place::Off);
     }
     if !value.starts_with('/') {
-        return Err(format!("`{value}` is neither `none` nor an absolute path"));
+        return Err(ValueError::neither(value, "`none`", "an absolute path"));
     }
     Ok(local_socket::Place::Path(PathBuf::from(value)))
 }
 
-pub(super) fn store(value: &str) -> Result<StoreKind, String> {
+pub(super) fn store(value: &str) -> Result<StoreKind, ValueError> {
     match value.to_ascii_lowercase().as_str() {
         "redis" => Ok(StoreKind::Redis),
         "embedded" => Ok(StoreKind::Embedded),
         "none" => Ok(StoreKind::None),
         other => {
-            let hint = did_you_mean(other, ["redis", "embedded", "none"]);
-            Err(format!("`{value}` is not a store type; expected redis, embedded or none{hint}"))
+            let suggestion = did_you_mean(other, ["redis", "embedded", "none"]);
+            Err(ValueError::UnknownStore { value: value.to_owned(), suggestion })
         }
     }
 }
 
-pub(super) fn fsname(value: &str) -> Result<String, String> {
-    let max = lustreapi_sys::abi::LUSTRE_MAXFSNAME;
-    let good = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    if value.is_empty() || value.len() > max || !value.chars().all(good) {
-        return Err(format!(
-            "`{value}` is not a valid file system name; expected 1 to {max} letters, digits, `_` \
-                 or `-`"
-        ));
+pub(super) fn fsname(value: &str) -> Result<String, ValueError> {
+    let has_valid_characters = value.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
+    if value.is_empty() || value.len() > lustreapi_sys::abi::LUSTRE_MAXFSNAME || !has_valid_characters {
+        return Err(ValueError::InvalidFsname(value.to_owned()));
     }
     Ok(value.to_owned())
 }
@@ -101,29 +109,30 @@ fn first_word(text: &str) -> Option<(&str, &str)> {
     (!word.is_empty()).then_some((word, rest))
 }
 
-/// Parses `TAG HOST...`, or `TAG N HOST...` if `hashed`. Returns `None` if there is no host; the C
-/// coordinatool also skips such a line.
-pub(super) fn host_mapping(value: &str, hashed: bool) -> Result<Option<HostMapping>, String> {
-    let (tag, mut rest) = first_word(value).ok_or("must not be empty")?;
-    let choice = if hashed {
-        let (count, hosts) =
-            first_word(rest).ok_or_else(|| format!("`{value}` has no hash count; expected TAG N HOST..."))?;
-        let text = |error| {
-            format!("hash count: {error}; expected TAG N HOST... (with N = 0 the tag's value is not changed)")
-        };
-        let count = parse_int(count, 0, INT_MAX).map_err(text)?;
-        rest = hosts;
-        HostChoice::Hash { modulus: (count > 0).then_some(count) }
-    } else {
-        HostChoice::Any
-    };
-    let mut hosts: Vec<String> = Vec::new();
-    for host in movers::names(rest)? {
-        // Drop duplicates. In the C coordinatool they only double a host's chance of being the random
-        // starting point.
-        if hashed || !hosts.contains(&host) {
+/// Parses `TAG HOST...`.
+pub(super) fn host_mapping(value: &str) -> Result<HostMapping, ValueError> {
+    let (tag, names) = first_word(value).ok_or(ValueError::Empty)?;
+
+    // Drop duplicates. In the C coordinatool they only double a host's chance of being the random starting
+    // point.
+    let mut hosts = Vec::new();
+    for host in movers::names(names)? {
+        if !hosts.contains(&host) {
             hosts.push(host);
         }
     }
-    Ok((!hosts.is_empty()).then_some(HostMapping { tag: tag.to_owned(), hosts, choice }))
+    Ok(HostMapping { tag: tag.to_owned(), hosts, choice: HostChoice::Any })
+}
+
+/// Parses `TAG N HOST...`.
+pub(super) fn hashed_host_mapping(value: &str) -> Result<HostMapping, ValueError> {
+    let (tag, rest) = first_word(value).ok_or(ValueError::Empty)?;
+    let (count, names) = first_word(rest).ok_or_else(|| ValueError::NoHashCount(value.to_owned()))?;
+    let count = parse_number(count, 0, INT_MAX).map_err(|error| {
+        let advice = "expected TAG N HOST... (with N = 0 the tag's value is not changed)";
+        ValueError::with_advice(ValueError::in_part("hash count", error), advice)
+    })?;
+
+    let choice = HostChoice::Hash { modulus: (count > 0).then_some(count) };
+    Ok(HostMapping { tag: tag.to_owned(), hosts: movers::names(names)?, choice })
 }

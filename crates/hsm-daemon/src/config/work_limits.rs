@@ -2,85 +2,61 @@
 
 use std::time::Duration;
 
-use coordinatool_base::config::parse_int;
+use coordinatool_base::config::parse_number;
+use coordinatool_base::size;
 use coordinatool_hsm_core::config::{Limit, Limits, Rate};
 
-use crate::config::movers;
+use super::{ValueError, movers};
 
 /// Maximum number of limits per key.
 const MAX_LIMITS_PER_KEY: usize = 10_000;
 
-const SYNTAX: &str = "max=N, bytes=SIZE (with K, M, G or T) or rate=N/s (or N/min, N/h)";
-
-/// Parses a size in bytes with an optional suffix K, M, G or T (powers of 1024).
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
-    let wrong = || format!("`{text}` is not a size; expected a number with an optional suffix K, M, G or T");
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let shift = match text[digits.len()..].to_ascii_uppercase().as_str() {
-        "" => 0,
-        "K" => 10,
-        "M" => 20,
-        "G" => 30,
-        "T" => 40,
-        _ => return Err(wrong()),
-    };
-    let plain = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
-    let number: u64 = digits.parse().map_err(|_| wrong())?;
-    number.checked_mul(1 << shift).filter(|_| plain).ok_or_else(wrong)
-}
-
 /// Parses `N/s`, `N/min` or `N/h`.
-fn rate(text: &str) -> Result<Rate, String> {
-    let wrong = || format!("`{text}` is not a rate (expected N/s, N/min or N/h)");
-    let (count, unit) = text.split_once('/').ok_or_else(wrong)?;
-    let seconds = match unit {
-        "s" => 1,
-        "min" => 60,
-        "h" => 3600,
-        _ => return Err(wrong()),
+fn rate(text: &str) -> Result<Rate, ValueError> {
+    let (count, seconds) = match text.split_once('/') {
+        Some((count, "s")) => (count, 1),
+        Some((count, "min")) => (count, 60),
+        Some((count, "h")) => (count, 3600),
+        _ => return Err(ValueError::NotARate(text.to_owned())),
     };
-    let count = parse_int(count, 1, 1_000_000).map_err(|error| format!("{}: {error}", wrong()))?;
+    let count = parse_number(count, 1, 1_000_000)
+        .map_err(|source| ValueError::InvalidRateCount { rate: text.to_owned(), source })?;
     Ok(Rate { count: count as u32, per: Duration::from_secs(seconds) })
 }
 
 /// Parses the `max=`, `bytes=` and `rate=` words of a line.
-fn limit<'a>(words: impl Iterator<Item = &'a str>) -> Result<Limit, String> {
+fn limit<'a>(words: impl Iterator<Item = &'a str>) -> Result<Limit, ValueError> {
     let mut limit = Limit::default();
     for word in words {
-        let (name, value) =
-            word.split_once('=').ok_or_else(|| format!("unknown limit `{word}`; expected {SYNTAX}"))?;
-        let twice = match name {
-            "max" => limit.max.replace(parse_int(value, 0, u64::from(u32::MAX))? as u32).is_some(),
-            "bytes" => limit.bytes.replace(bytes(value)?).is_some(),
+        let (name, value) = word.split_once('=').ok_or_else(|| ValueError::UnknownLimit(word.to_owned()))?;
+        let was_given = match name {
+            "max" => limit.max.replace(parse_number(value, 0, u64::from(u32::MAX))? as u32).is_some(),
+            "bytes" => limit.bytes.replace(size::parse(value)?).is_some(),
             "rate" => limit.rate.replace(rate(value)?).is_some(),
-            _ => return Err(format!("unknown limit `{word}`; expected {SYNTAX}")),
+            _ => return Err(ValueError::UnknownLimit(word.to_owned())),
         };
-        if twice {
-            return Err(format!("`{name}` is given twice"));
+        if was_given {
+            return Err(ValueError::GivenTwice(name.to_owned()));
         }
     }
     if limit == Limit::default() {
-        return Err(format!("no limit in this line; expected {SYNTAX}"));
+        return Err(ValueError::NoLimit);
     }
     Ok(limit)
 }
 
-fn check_limit_count(lines: usize) -> Result<(), String> {
-    if lines < MAX_LIMITS_PER_KEY {
-        Ok(())
-    } else {
-        Err(format!("too many limits: this key allows at most {MAX_LIMITS_PER_KEY}"))
-    }
+fn check_limit_count(lines: usize) -> Result<(), ValueError> {
+    if lines < MAX_LIMITS_PER_KEY { Ok(()) } else { Err(ValueError::TooManyLimits(MAX_LIMITS_PER_KEY)) }
 }
 
 /// Parses `limit_mover ID ...` and adds it to `limits`.
-pub fn mover(value: &str, limits: &mut Limits) -> Result<(), String> {
+pub(crate) fn add_mover_limit(value: &str, limits: &mut Limits) -> Result<(), ValueError> {
     let mut words = value.split_whitespace();
-    let id = words.next().ok_or("must not be empty")?;
+    let id = words.next().ok_or(ValueError::Empty)?;
     let limit = limit(words)?;
     for id in movers::names(id)? {
         if limits.movers.iter().any(|(other, _)| *other == id) {
-            return Err(format!("mover {id} already has a limit"));
+            return Err(ValueError::MoverHasLimit(id));
         }
         check_limit_count(limits.movers.len())?;
         limits.movers.push((id, limit));
@@ -89,50 +65,57 @@ pub fn mover(value: &str, limits: &mut Limits) -> Result<(), String> {
 }
 
 /// Parses `limit_hint NAME=VALUE ...` and adds it to `limits`.
-pub fn hint(value: &str, limits: &mut Limits) -> Result<(), String> {
-    let mut words = value.split_whitespace();
-    let hint = words.next().ok_or("must not be empty")?;
-    let (name, of) = hint
-        .split_once('=')
-        .filter(|(name, of)| !name.is_empty() && !of.is_empty() && !hint.contains(','))
-        .ok_or_else(|| {
-            format!("`{hint}` is not a hint; expected NAME=VALUE, or NAME=* to limit each value separately")
-        })?;
+pub(crate) fn add_hint_limit(line: &str, limits: &mut Limits) -> Result<(), ValueError> {
+    let mut words = line.split_whitespace();
+    let hint = words.next().ok_or(ValueError::Empty)?;
+    let (name, value) = hint.split_once('=').unwrap_or_default();
+    if name.is_empty() || value.is_empty() || hint.contains(',') {
+        let expected = "NAME=VALUE, or NAME=* to limit each value separately";
+        return Err(ValueError::NotAHint { value: hint.to_owned(), expected });
+    }
     let limit = limit(words)?;
-    let of = (of != "*").then(|| of.to_owned());
-    let name = format!("{name}=");
-    if limits.hints.iter().any(|(other, value, _)| *other == name && *value == of) {
-        return Err(format!("`{hint}` already has a limit"));
+
+    let prefix = format!("{name}=");
+    let value = if value == "*" { None } else { Some(value.to_owned()) };
+    if limits
+        .hints
+        .iter()
+        .any(|(other_prefix, other_value, _)| *other_prefix == prefix && *other_value == value)
+    {
+        return Err(ValueError::HintHasLimit(hint.to_owned()));
     }
     check_limit_count(limits.hints.len())?;
-    limits.hints.push((name, of, limit));
+    limits.hints.push((prefix, value, limit));
     Ok(())
 }
 
 /// Parses `limit_user UID ...` and adds it to `limits`.
-pub fn user(value: &str, limits: &mut Limits) -> Result<(), String> {
-    let mut words = value.split_whitespace();
-    let uid = words.next().ok_or("must not be empty")?;
-    let of = match uid {
-        "*" => None,
-        uid => {
-            let text =
-                |error| format!("{error}; expected a numeric user id, or * to limit each user separately");
-            Some(parse_int(uid, 0, u64::from(u32::MAX)).map_err(text)? as u32)
-        }
+pub(crate) fn add_user_limit(line: &str, limits: &mut Limits) -> Result<(), ValueError> {
+    const ADVICE: &str = "expected a numeric user id, or * to limit each user separately";
+    let mut words = line.split_whitespace();
+    let user = words.next().ok_or(ValueError::Empty)?;
+    let uid = if user == "*" {
+        None
+    } else {
+        Some(
+            parse_number(user, 0, u64::from(u32::MAX))
+                .map_err(|error| ValueError::with_advice(error, ADVICE))? as u32,
+        )
     };
     let limit = limit(words)?;
-    if limits.users.iter().any(|(other, _)| *other == of) {
-        return Err(format!("user {uid} already has a limit"));
+
+    if limits.users.iter().any(|(other, _)| *other == uid) {
+        return Err(ValueError::UserHasLimit(user.to_owned()));
     }
     check_limit_count(limits.users.len())?;
-    limits.users.push((of, limit));
+    limits.users.push((uid, limit));
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::released::{limit_hint as hint, limit_mover as mover, limit_user as user};
 
     #[test]
     fn limits_are_read() {
@@ -144,6 +127,7 @@ mod tests {
             ("m0 bytes=5", Limit { bytes: Some(5), ..none }),
             ("m0  bytes=2T rate=10/s", Limit { bytes: Some(2 << 40), rate: per(10, 1), ..none }),
             ("* rate=3/min max=4", Limit { max: Some(4), rate: per(3, 60), bytes: None }),
+            ("m0 bytes=1.5GiB", Limit { bytes: Some(3 << 29), ..none }),
             ("m0 rate=1/h", Limit { rate: per(1, 3600), ..none }),
         ];
         for (line, want) in cases {

@@ -16,6 +16,7 @@ use coordinatool_http::access::Access;
 use tokio::sync::Notify;
 
 pub use self::task::serve;
+use super::security::policy::AccessDenied;
 use super::security::{Policy, Principal};
 use super::transport::Transport;
 
@@ -25,6 +26,8 @@ const PAUSE_BYTES: usize = 256 << 10;
 const PAUSE_PARTS: usize = 64;
 /// How long a peer may fail to acknowledge TCP packets before it is considered dead.
 const DEAD_AFTER: Duration = Duration::from_secs(60);
+const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A peer's authenticated identity and its permissions.
 #[derive(Debug)]
@@ -42,9 +45,9 @@ impl PeerIdentity {
         Self { principal, access: Cell::new(access), policy: RefCell::new(policy), refused: Cell::new(false) }
     }
 
-    fn apply(&self, policy: &Arc<Policy>) -> Result<(), String> {
+    fn apply(&self, policy: &Arc<Policy>) -> Result<(), AccessDenied> {
         *self.policy.borrow_mut() = Arc::clone(policy);
-        self.access.set(policy.access(&self.principal)?);
+        self.access.set(policy.access_of(&self.principal)?);
         Ok(())
     }
 }
@@ -100,9 +103,7 @@ impl Connection {
             probe: Cell::new(false),
             tenure: None,
         };
-        if let Err(error) =
-            connection.transport.tune(DEAD_AFTER, Duration::from_secs(30), Duration::from_secs(10))
-        {
+        if let Err(error) = connection.set_normal_keepalive() {
             tracing::debug!("Clients: {}: cannot set socket options: {error}", connection.label.borrow());
         }
         connection
@@ -114,6 +115,10 @@ impl Connection {
 
     fn may_send(&self) -> bool {
         self.tenure.as_ref().is_none_or(Tenure::is_valid)
+    }
+
+    fn set_normal_keepalive(&self) -> std::io::Result<()> {
+        self.transport.tune(DEAD_AFTER, KEEPALIVE_IDLE_TIME, KEEPALIVE_INTERVAL)
     }
 
     /// Applies a new access policy. Disconnects the peer if the policy gives it no access.

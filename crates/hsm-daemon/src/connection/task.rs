@@ -1,5 +1,6 @@
 //! The per-connection task that reads a peer's messages and writes its replies.
 
+use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,14 +9,15 @@ use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::message::{Message, Reply};
 use coordinatool_hsm_protocol::wire::decoder::{DecodeError, Found};
 use coordinatool_hsm_protocol::wire::outbox::Next;
-use coordinatool_hsm_protocol::wire::{Decoder, Limits, next_known, parse_message_with};
+use coordinatool_hsm_protocol::wire::{Decoder, Limits, RequestError, next_known, parse_message_with};
 use coordinatool_http::access::Access;
+use coordinatool_system::rate_limited_log::RateLimitedLog;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{Address, Connection, DEAD_AFTER, PeerIdentity};
-use crate::inputs::{Holding, Inputs};
+use super::{Address, Connection, PeerIdentity};
+use crate::inputs::{BufferShare, Inputs};
 use crate::names::Names;
-use crate::shell::{Said, Shell};
+use crate::shell::{PeerMessage, Shell};
 
 /// Maximum number of one peer's messages handled in one turn, before yielding to other tasks.
 const MESSAGES_PER_TURN: usize = 64;
@@ -36,21 +38,25 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Replaces `DEAD_AFTER` during a probe, while another connection claims this mover's id.
 const PROBE_DEAD_AFTER: Duration = Duration::from_millis(2000);
 
+/// How long a task waits for a store that is behind before it checks again.
+const STORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Duration of a probe. The core also waits 3 s for its result.
 const PROBE_DURATION: Duration = Duration::from_secs(3);
 
 /// The result of an attempt to send queued output.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum WriteOutcome {
     /// All output that may be sent so far has been sent.
     AllForNow,
     /// The socket's send buffer is full.
     Blocked,
     /// Part of a long reply was sent, and more remains to be produced.
-    Some,
+    Partial,
 }
 
 /// Why a connection ended.
-enum End {
+enum CloseCause {
     /// The peer closed the connection or the network failed.
     Peer,
     /// The daemon closed the connection, for this reason.
@@ -77,25 +83,27 @@ pub async fn serve(
         connection.label.replace(name.clone());
         shell.handle(Event::PeerNamed { conn, peer: name });
     }
+
     let mut task = Task {
         shell: Rc::clone(&shell),
         connection: Rc::clone(&connection),
         decoder: Decoder::new(limits),
-        holding: Holding::new(&inputs),
+        buffer_share: BufferShare::new(&inputs),
         inputs,
-        more: false,
+        may_have_message: false,
         held: None,
         turns: 0,
-        eof: None,
-        handshake: (!handshake.is_zero()).then(|| Instant::now() + handshake),
+        linger_until: None,
+        first_message_deadline: if handshake.is_zero() { None } else { Some(Instant::now() + handshake) },
         probe_until: None,
     };
-    let end = task.run().await;
+    let Err(cause) = task.run().await;
+
     connection.transport.close();
     let label = connection.label.borrow().clone();
-    match end {
-        End::Peer => tracing::debug!("Clients: {label} has disconnected"),
-        End::Closed(reason) => tracing::debug!("Clients: closing {label}: {reason}"),
+    match cause {
+        CloseCause::Peer => tracing::debug!("Clients: {label} has disconnected"),
+        CloseCause::Closed(reason) => tracing::debug!("Clients: closing {label}: {reason}"),
     }
     shell.disconnected(conn);
 }
@@ -104,123 +112,117 @@ struct Task {
     shell: Rc<Shell>,
     connection: Rc<Connection>,
     decoder: Decoder,
-    holding: Holding,
+    buffer_share: BufferShare,
     inputs: Rc<Inputs>,
     /// The decoder may hold a complete message.
-    more: bool,
+    may_have_message: bool,
     /// A message that must wait until the store has been recovered. Reading pauses until then.
     held: Option<Message>,
     /// Turns since this task last yielded.
     turns: u32,
     /// Set once reading has stopped: the deadline by which the peer must accept more of the remaining output.
-    eof: Option<Instant>,
-    handshake: Option<Instant>,
+    linger_until: Option<Instant>,
+    first_message_deadline: Option<Instant>,
     probe_until: Option<Instant>,
 }
 
 impl Task {
-    async fn run(&mut self) -> End {
-        let connection = Rc::clone(&self.connection);
+    /// Serves the connection. Each iteration sends what it can, and then does the first thing that is
+    /// possible: handling messages, reading, or waiting. It returns only with the cause of the connection's
+    /// end.
+    async fn run(&mut self) -> Result<Infallible, CloseCause> {
         loop {
-            if let Some(reason) = connection.close_reason.get() {
-                return End::Closed(reason);
+            if let Some(reason) = self.connection.close_reason.get() {
+                return Err(CloseCause::Closed(reason));
             }
-            if connection.probe.take() {
+            if self.connection.probe.take() {
                 self.begin_probe();
             }
-            let blocked = match self.write() {
-                Ok(WriteOutcome::AllForNow) => false,
-                Ok(WriteOutcome::Blocked) => true,
+
+            let written = self.write()?;
+            if written == WriteOutcome::Partial {
                 // Yield, so that a fast reader of a long reply does not starve other tasks.
-                Ok(WriteOutcome::Some) => {
-                    tokio::task::yield_now().await;
-                    true
-                }
-                Err(end) => return end,
-            };
-            if let Some(until) = self.eof
-                && (connection.all_sent() || Instant::now() >= until)
-            {
-                return End::Peer;
+                tokio::task::yield_now().await;
             }
+            if self.has_finished_lingering() {
+                return Err(CloseCause::Peer);
+            }
+
             if let Some(message) = self.held.take_if(|message| self.shell.takes_now(message)) {
-                self.shell.handle(Event::Message { conn: connection.id, message });
-                continue;
-            }
-            if self.may_read() && self.more {
-                self.messages();
-                // The next iteration writes the replies. Yield first if this peer has used up its turn.
-                self.turns += 1;
-                if self.more || self.turns >= TURNS_PER_YIELD {
-                    self.turns = 0;
-                    tokio::task::yield_now().await;
-                }
-                continue;
-            }
-            if self.shell.store_is_behind() && self.eof.is_none() && !self.shell.stopping() {
+                self.shell.handle(Event::Message { conn: self.connection.id, message });
+            } else if self.may_read() && self.may_have_message {
+                self.take_turn().await;
+            } else if self.shell.store_is_behind() && self.linger_until.is_none() && !self.shell.stopping() {
                 // Use a timeout, because the store may catch up between the check and the wait.
-                let _ = timeout(Duration::from_millis(50), self.shell.stored.notified()).await;
-                continue;
-            }
-            if self.may_read() && connection.transport.holds_input() {
-                if let Some(end) = self.read() {
-                    return end;
-                }
-                continue;
-            }
-            let deadline = self.deadline();
-            tokio::select! {
-                ready = connection.transport.readable(), if self.may_read() => {
-                    if let Err(error) = ready {
-                        return self.failed(&error);
-                    }
-                    if let Some(end) = self.read() {
-                        return end;
-                    }
-                }
-                ready = connection.transport.writable(), if blocked => {
-                    if let Err(error) = ready {
-                        return self.failed(&error);
-                    }
-                }
-                () = connection.wake.notified() => {}
-                () = wait_until(deadline) => {
-                    if let Some(end) = self.expired() {
-                        return end;
-                    }
-                }
+                let _ = timeout(STORE_POLL_INTERVAL, self.shell.stored.notified()).await;
+            } else if self.may_read() && self.connection.transport.holds_input() {
+                self.read()?;
+            } else {
+                self.wait(written).await?;
             }
         }
     }
 
+    /// Returns whether reading has stopped, and the remaining output is sent or has timed out.
+    fn has_finished_lingering(&self) -> bool {
+        self.linger_until.is_some_and(|until| self.connection.all_sent() || Instant::now() >= until)
+    }
+
+    /// Handles some of the received messages, and yields if this peer has used up its turn.
+    async fn take_turn(&mut self) {
+        self.handle_messages();
+
+        self.turns += 1;
+        if self.may_have_message || self.turns >= TURNS_PER_YIELD {
+            self.turns = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Waits for the socket, a wakeup or a deadline. Reads the input that has arrived.
+    async fn wait(&mut self, written: WriteOutcome) -> Result<(), CloseCause> {
+        let deadline = self.deadline();
+        tokio::select! {
+            ready = self.connection.transport.readable(), if self.may_read() => {
+                ready.map_err(|error| self.failed(&error))?;
+                self.read()
+            }
+            ready = self.connection.transport.writable(), if written != WriteOutcome::AllForNow => {
+                ready.map_err(|error| self.failed(&error))
+            }
+            () = self.connection.wake.notified() => Ok(()),
+            () = wait_until(deadline) => self.handle_deadlines(),
+        }
+    }
+
     fn may_read(&self) -> bool {
-        self.eof.is_none() && self.held.is_none() && !self.shell.stopping() && !self.connection.paused()
+        self.linger_until.is_none()
+            && self.held.is_none()
+            && !self.shell.stopping()
+            && !self.connection.paused()
     }
 
     fn deadline(&self) -> Option<Instant> {
-        [self.eof, self.handshake, self.probe_until].into_iter().flatten().min()
+        [self.linger_until, self.first_message_deadline, self.probe_until].into_iter().flatten().min()
     }
 
-    fn expired(&mut self) -> Option<End> {
+    fn handle_deadlines(&mut self) -> Result<(), CloseCause> {
         let now = Instant::now();
-        if self.handshake.is_some_and(|at| at <= now) {
+        if self.first_message_deadline.is_some_and(|at| at <= now) {
             let label = self.connection.label.borrow();
             let bytes = self.decoder.pending_bytes();
             self.inputs.nonsense.log(format_args!(
                 "Clients: {label}: no complete message within handshake_timeout_ms ({bytes} bytes \
                      received); closing the connection"
             ));
-            return Some(End::Closed("no message within the handshake timeout"));
+            return Err(CloseCause::Closed("no message within the handshake timeout"));
         }
+
         if self.probe_until.is_some_and(|at| at <= now) {
             self.probe_until = None;
-            let tuned =
-                self.connection.transport.tune(DEAD_AFTER, Duration::from_secs(30), Duration::from_secs(10));
-            if let Err(error) = tuned {
-                return Some(self.failed(&error));
-            }
+            self.connection.set_normal_keepalive().map_err(|error| self.failed(&error))?;
         }
-        None
+        Ok(())
     }
 
     fn begin_probe(&mut self) {
@@ -234,27 +236,30 @@ impl Task {
         self.probe_until = Some(Instant::now() + PROBE_DURATION);
     }
 
-    fn failed(&self, error: &io::Error) -> End {
+    fn failed(&self, error: &io::Error) -> CloseCause {
         tracing::debug!("Clients: {}: {error}", self.connection.label.borrow());
-        End::Peer
+        CloseCause::Peer
     }
 
     /// Sends as much output as possible without blocking.
-    fn write(&mut self) -> Result<WriteOutcome, End> {
+    fn write(&mut self) -> Result<WriteOutcome, CloseCause> {
         let connection = &self.connection;
         let mut slices = 0;
         loop {
+            // Check before every write, because the process may have been paused since the previous one.
             if !connection.may_send() {
-                return Err(End::Closed("this daemon is no longer active"));
+                return Err(CloseCause::Closed("this daemon is no longer active"));
             }
+
+            // The outbox holds back each reply until the commit that it depends on is durable.
             let durable = self.shell.durable();
             let mut outbox = connection.outbox.borrow_mut();
             match outbox.next(durable) {
                 Next::Write(bytes) => match connection.transport.try_write(bytes) {
                     Ok(written) => {
                         outbox.wrote(written);
-                        if self.eof.is_some() {
-                            self.eof = Some(Instant::now() + LINGER_TIMEOUT);
+                        if self.linger_until.is_some() {
+                            self.linger_until = Some(Instant::now() + LINGER_TIMEOUT);
                         }
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -263,61 +268,64 @@ impl Task {
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                     Err(error) => return Err(self.failed(&error)),
                 },
+
+                // A long `status` reply is produced while it is sent, a few slices at a time.
                 Next::Produce(cursor) => {
                     if slices == SLICES_PER_YIELD {
-                        return Ok(WriteOutcome::Some);
+                        return Ok(WriteOutcome::Partial);
                     }
                     slices += 1;
                     outbox.feed(|out| self.shell.status_chunk(cursor, out));
                 }
+
+                // TLS may still have encrypted output of its own.
                 Next::Wait => {
                     drop(outbox);
                     let blocked = connection.transport.flush().map_err(|error| self.failed(&error))?;
                     return Ok(if blocked { WriteOutcome::Blocked } else { WriteOutcome::AllForNow });
                 }
-                Next::Close(reason) => return Err(End::Closed(reason)),
+                Next::Close(reason) => return Err(CloseCause::Closed(reason)),
             }
         }
     }
 
-    /// Reads the available input into the decoder. Returns `Some` if the connection failed.
-    fn read(&mut self) -> Option<End> {
+    /// Reads the available input into the decoder.
+    fn read(&mut self) -> Result<(), CloseCause> {
         let inputs = Rc::clone(&self.inputs);
         let mut buffer = inputs.buffer.borrow_mut();
         match self.connection.transport.try_read(&mut buffer) {
             Ok(0) => {
                 self.stop_reading();
                 self.connection.half_closed.set(true);
-                None
             }
             Ok(len) => {
                 self.decoder.push(&buffer[..len]);
-                self.more = true;
-                None
+                self.may_have_message = true;
             }
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
-                None
-            }
-            Err(error) => Some(self.failed(&error)),
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+            Err(error) => return Err(self.failed(&error)),
         }
+        Ok(())
     }
 
     fn stop_reading(&mut self) {
-        self.more = false;
-        self.handshake = None;
-        self.eof = Some(Instant::now() + LINGER_TIMEOUT);
+        self.may_have_message = false;
+        self.first_message_deadline = None;
+        self.linger_until = Some(Instant::now() + LINGER_TIMEOUT);
     }
 
-    /// Returns the error reply if the peer is not permitted to send this message.
-    fn refusal(&self, message: &Message) -> Option<Reply> {
+    /// Logs a refusal and returns the error reply if the peer is not permitted to send this message.
+    fn check_permission(&self, message: &Message) -> Option<Reply> {
         let PeerIdentity { principal, access, policy, refused } = &self.connection.identity;
         if access.get() == Access::Admin {
             return None;
         }
         let refusal = policy.borrow().may(principal, access.get(), message).err()?;
+
         let label = self.connection.label.borrow();
+        let was_refused_before = refused.replace(true);
         match message {
-            _ if refused.replace(true) => {
+            _ if was_refused_before => {
                 tracing::debug!("Clients: {label}: {} refused: {}", refusal.command, refusal.why);
             }
             Message::Ehlo(ehlo) if ehlo.id.is_some() => {
@@ -332,79 +340,87 @@ impl Task {
     }
 
     /// Handles up to one turn of complete messages.
-    fn messages(&mut self) {
+    fn handle_messages(&mut self) {
         let shell = Rc::clone(&self.shell);
         let mut left = MESSAGES_PER_TURN;
-        self.held = shell.hear(self.connection.id, || {
+        self.held = shell.receive(self.connection.id, || {
             left = left.checked_sub(1)?;
             self.next_message()
         });
     }
 
     /// Returns the next complete message, or `None` if there is none or reading is paused.
-    fn next_message(&mut self) -> Option<Said> {
+    fn next_message(&mut self) -> Option<PeerMessage> {
         if self.connection.paused() {
             return None;
         }
         let message = next_known(&mut self.decoder).or_else(|| self.read_message())?;
-        self.handshake = None;
-        if let Some(reply) = self.refusal(&message) {
-            return Some(Said::Refused(reply));
+        self.first_message_deadline = None;
+
+        if let Some(reply) = self.check_permission(&message) {
+            return Some(PeerMessage::Refused(reply));
         }
         self.connection.remember_id(&message);
+
+        // A mover that has seen a later term proves that this daemon has been replaced.
         if let (Message::Ehlo(ehlo), Some(tenure)) = (&message, &self.connection.tenure)
             && let Some(epoch) = ehlo.features.highest_epoch
             && self.connection.identity.access.get() != Access::ReadOnly
         {
             tenure.mover_has_seen(epoch);
         }
-        Some(Said::Message(message))
+        Some(PeerMessage::Message(message))
     }
 
+    /// Decodes the next message with the general parser. Invalid input stops reading.
     fn read_message(&mut self) -> Option<Message> {
         let label = &self.connection.label;
+        let log = &self.inputs.nonsense;
         let object = match self.decoder.next_object() {
             Ok(Some(object)) => object,
             Ok(None) => {
-                self.more = false;
-                self.holding.set(&self.connection, self.decoder.capacity());
+                self.may_have_message = false;
+                self.buffer_share.set(&self.connection, self.decoder.capacity());
                 return None;
             }
             Err(error) => {
                 let hint = if is_tls(&error) { "the peer is using TLS on the plain port: " } else { "" };
-                self.inputs
-                    .nonsense
-                    .log(format_args!("Clients: {}: {hint}{error}; closing the connection", label.borrow()));
+                log.log(format_args!("Clients: {}: {hint}{error}; closing the connection", label.borrow()));
                 self.stop_reading();
                 return None;
             }
         };
-        let nonsense = &self.inputs.nonsense;
-        let mut bad = 0u64;
-        let bad_item = |member: &'static str, index: usize, error: &_| {
-            bad += 1;
-            if bad <= BAD_ITEMS_LOGGED {
-                nonsense.log(format_args!(
-                    "{}: Could not process invalid hai: skipping {member}[{index}]: {error}",
-                    label.borrow()
-                ));
-            }
-        };
-        let parsed = parse_message_with(object, bad_item);
-        if bad > BAD_ITEMS_LOGGED {
-            let more = bad - BAD_ITEMS_LOGGED;
-            nonsense
-                .log(format_args!("{}: {more} more invalid hai skipped in the same message", label.borrow()));
+
+        match parse_and_log_invalid_items(object, &label.borrow(), log) {
+            Ok(message) => return Some(message),
+            Err(error) => log.log(format_args!("{}: {error}; closing the connection", label.borrow())),
         }
-        match parsed {
-            Ok(message) => Some(message),
-            Err(error) => {
-                nonsense.log(format_args!("{}: {error}; closing the connection", label.borrow()));
-                self.stop_reading();
-                None
-            }
-        }
+        self.stop_reading();
+        None
     }
+}
+
+/// Parses a message. An invalid request in it is skipped, and does not make the message invalid.
+fn parse_and_log_invalid_items(
+    object: &[u8],
+    peer: &str,
+    log: &RateLimitedLog,
+) -> Result<Message, RequestError> {
+    let mut invalid_items = 0_u64;
+    let parsed = parse_message_with(object, |member, index, error| {
+        invalid_items += 1;
+        if invalid_items <= BAD_ITEMS_LOGGED {
+            log.log(format_args!(
+                "{peer}: Could not process invalid hai: skipping {member}[{index}]: {error}"
+            ));
+        }
+    });
+
+    if invalid_items > BAD_ITEMS_LOGGED {
+        let more = invalid_items - BAD_ITEMS_LOGGED;
+        log.log(format_args!("{peer}: {more} more invalid hai skipped in the same message"));
+    }
+    parsed
 }
 
 /// Returns whether the undecodable input starts with a TLS handshake record (RFC 8446, section 5.1).

@@ -45,22 +45,16 @@ pub(super) async fn timers(shell: Rc<Shell>) {
 pub(super) type Closed = Option<Result<(), String>>;
 
 /// Forwards messages from other threads to the shell until the store is closed.
-pub(super) async fn feed(
+pub(super) async fn deliver_inputs(
     shell: Rc<Shell>,
     fsname: String,
-    ahead: Option<RestoreAhead>,
+    restore_ahead: Option<RestoreAhead>,
     mut inputs: UnboundedReceiver<Input>,
 ) -> Closed {
     while let Some(input) = inputs.recv().await {
         match input {
             Input::Lustre(FromLustre::List(bytes)) => {
-                let items = list::read(&bytes, &fsname);
-                if let Some(ahead) = &ahead {
-                    ahead.notice(&items);
-                }
-                if !items.is_empty() {
-                    shell.handle(Event::Lustre { items });
-                }
+                deliver_action_list(&shell, &bytes, &fsname, restore_ahead.as_ref())
             }
             Input::Lustre(FromLustre::Ended { key, errno }) => {
                 shell.handle(Event::LustreEnded { key, errno })
@@ -73,4 +67,15 @@ pub(super) async fn feed(
         }
     }
     None
+}
+
+/// Passes the requests of one list from the kernel pipe to restore-ahead and to the core.
+fn deliver_action_list(shell: &Shell, bytes: &[u8], fsname: &str, restore_ahead: Option<&RestoreAhead>) {
+    let items = list::read(bytes, fsname);
+    if let Some(restore_ahead) = restore_ahead {
+        restore_ahead.notice(&items);
+    }
+    if !items.is_empty() {
+        shell.handle(Event::Lustre { items });
+    }
 }

@@ -26,7 +26,7 @@ const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Daemon<'_> {
     /// Returns the mount, and the registration of the previous run if there is one for this mount.
-    pub(super) fn take_over(
+    pub(super) fn adopt_registration(
         &mut self,
         inputs: &UnboundedSender<Input>,
     ) -> Result<(Option<CurrentMount>, Option<Copytool>), DaemonError> {
@@ -35,6 +35,7 @@ impl Daemon<'_> {
         let Some(Registration { pipe, root }) = inherited else {
             return Ok((Some(CurrentMount::new(mount)), None));
         };
+
         match mount.adopt(root) {
             Ok(mount) => {
                 let mount = CurrentMount::new(mount);
@@ -55,6 +56,7 @@ impl Daemon<'_> {
         }
     }
 
+    /// Registers as a copytool unless a registration was `adopted`, and lets the shell call Lustre.
     pub(super) async fn connect_lustre(
         &mut self,
         mount: Option<CurrentMount>,
@@ -62,24 +64,28 @@ impl Daemon<'_> {
         shell: &Rc<Shell>,
         inputs: &UnboundedSender<Input>,
     ) -> Result<Option<Copytool>, DaemonError> {
-        let tell = lustre_sender(inputs);
+        let send = lustre_sender(inputs);
         let Some(mount) = mount else {
-            shell.connect_lustre(Rc::new(NoLustre { tell }), self.start_files(None, inputs)?);
+            shell.connect_lustre(Rc::new(NoLustre { send }), self.start_files(None, inputs)?);
             return Ok(None);
         };
+
         let copytool = match adopted {
             Some(copytool) => copytool,
             None => {
                 let ids = self.settings.hsm.archive_ids.clone();
-                let old = std::mem::take(&mut self.old_roots);
-                let (mount, tell) = (mount.clone(), Arc::clone(&tell));
+                let old_roots = std::mem::take(&mut self.old_roots);
+                let mount = mount.clone();
+                let send = Arc::clone(&send);
                 // This waits for every MDT, and the election must keep running in the meantime.
-                let register = tokio::task::spawn_blocking(move || Copytool::replace(old, mount, ids, tell));
+                let register =
+                    tokio::task::spawn_blocking(move || Copytool::replace(old_roots, mount, ids, send));
                 register.await.map_err(std::io::Error::other)??
             }
         };
+
         let files = self.start_files(Some(mount.clone()), inputs)?;
-        shell.connect_lustre(Rc::new(Calls::start(mount, tell)?), files);
+        shell.connect_lustre(Rc::new(Calls::start(mount, send)?), files);
         Ok(Some(copytool))
     }
 
@@ -98,12 +104,13 @@ impl Daemon<'_> {
         Ok(Rc::new(files?))
     }
 
-    /// Passes the listening sockets, and the registration of `copytool`, to the service manager, if there is one,
-    /// for the next run. All requests read from the pipe must already be stored.
+    /// Passes the listening sockets, and the registration of `copytool`, to the service manager, if there is
+    /// one, for the next run. All requests read from the pipe must already be stored.
     pub(super) fn hand_over(&self, listeners: &[std::net::TcpListener], copytool: Option<Copytool>) {
         if !handover::possible() {
             return;
         }
+
         let registration = copytool
             .and_then(|mut copytool| copytool.take_registration())
             .map(|(pipe, root)| Registration { pipe, root });
@@ -113,6 +120,7 @@ impl Daemon<'_> {
             Some(_) => "the listening sockets and the copytool registration",
             None => "the listening sockets",
         };
+
         let result = handover::keep(&listeners, registration.as_ref(), ids);
         match &result {
             Ok(()) => tracing::info!("passed {passed} to the service manager for the next run"),
@@ -160,16 +168,16 @@ fn lustre_sender(inputs: &UnboundedSender<Input>) -> Tell {
 /// Replaces the Lustre calls when the daemon runs without Lustre. Every call fails, because no MDT has the
 /// request.
 struct NoLustre {
-    tell: Tell,
+    send: Tell,
 }
 
 impl LustreCalls for NoLustre {
     fn end(&self, item: ActionItem, _errno: i32) {
-        (self.tell)(FromLustre::Ended { key: item.key(), errno: libc::ENOENT });
+        (self.send)(FromLustre::Ended { key: item.key(), errno: libc::ENOENT });
     }
 
     fn ask(&self, call: LustreCall) {
-        (self.tell)(FromLustre::Answered(call.answer(libc::ENOTCONN)));
+        (self.send)(FromLustre::Answered(call.answer(libc::ENOTCONN)));
     }
 }
 

@@ -31,20 +31,21 @@ use tokio::time::MissedTickBehavior;
 pub use self::lustre::end_registrations;
 use self::signals::Signals;
 use self::sole_daemon::SoleDaemon;
+use self::stop::AtStop;
 use self::term::{LustreLink, Outputs, Resources};
 use super::config::{Loaded, Lustre, Note, Settings};
 use super::ha_child::HaChild;
 use super::names::Names;
 use super::options::Options;
-use super::reconcile::Intake;
+use super::reconcile::Reconciler;
 use super::security::Credentials;
 use super::security::listeners::{ListenError, Listeners};
 use super::shell::Shell;
 use super::stores::OpenError;
-use crate::api::sockets::{Api, Parts};
+use crate::api::sockets::{Api, DaemonParts};
 use crate::failover::Handle;
 use crate::failover::elector::Elector;
-use crate::handle::Loop;
+use crate::handle::CoreHandle;
 use crate::handover::Inherited;
 use crate::{handover, reconcile, stores};
 
@@ -79,8 +80,8 @@ pub enum DaemonError {
     NotClosed(String),
     /// Another daemon serves the file system.
     #[error(
-        "cannot serve {fsname}: {other} is already serving it. Two daemons could run a request twice and destroy data; \
-         stop the other one first"
+        "cannot serve {fsname}: {other} is already serving it. Two daemons could run a request twice and \
+         destroy data; stop the other one first"
     )]
     SecondDaemon {
         fsname: String,
@@ -124,28 +125,30 @@ pub fn run(
     log_notes(&loaded.notes);
     let settings = loaded.settings;
     let files = coordinatool_system::file_limit::raise_file_limit();
+
     let mount = match &settings.lustre {
         Lustre::Mount(path) => match Mount::open(path, settings.fsname.as_deref()) {
             Ok(mount) => Some(mount),
             Err(error) => {
+                // Otherwise the MDTs would keep sending requests to the previous run's registration.
                 end_registrations(inherited.give_up());
                 return Err(error.into());
             }
         },
         Lustre::None => None,
     };
-    let fsname = match (&mount, &settings.fsname) {
-        (Some(mount), _) => mount.fsname().to_owned(),
-        (None, Some(told)) => told.clone(),
-        // Not reached: a configuration without a mount point must have `fsname`.
-        (None, None) => String::new(),
+    let fsname = match &mount {
+        Some(mount) => mount.fsname().to_owned(),
+        // A valid configuration without a mount point always has `fsname`.
+        None => settings.fsname.clone().unwrap_or_default(),
     };
+
     let old_roots = inherited.old_roots();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .on_thread_start(coordinatool_system::threads::use_process_name)
         .build()?;
-    let local = tokio::task::LocalSet::new();
+    let tasks = tokio::task::LocalSet::new();
     let daemon = Daemon {
         options,
         reconcile: watch::Sender::new(settings.reconcile.clone()),
@@ -158,11 +161,12 @@ pub fn run(
         old_roots,
         inherited,
         credentials: None,
-        intake: None,
+        reconciler: None,
     };
-    let result = runtime.block_on(local.run_until(daemon.serve()));
+    let result = runtime.block_on(tasks.run_until(daemon.serve()));
+
     // Do not wait for calls that are blocked on an MDT.
-    drop(local);
+    drop(tasks);
     runtime.shutdown_background();
     result
 }
@@ -184,6 +188,7 @@ struct Daemon<'a> {
     ha: Option<&'a HaChild>,
     mount: Option<Mount>,
     fsname: String,
+    /// The number of file descriptors that peers may use.
     files: usize,
     /// Descriptors from the previous run.
     inherited: Inherited,
@@ -192,7 +197,7 @@ struct Daemon<'a> {
     /// The credentials and access policy. Set once the listeners are bound.
     credentials: Option<Credentials>,
     /// The state of reconciliation. Set once the daemon may serve.
-    intake: Option<Intake>,
+    reconciler: Option<Reconciler>,
     /// Publishes the reconciliation settings after a reload.
     reconcile: watch::Sender<reconcile::Settings>,
 }
@@ -207,10 +212,12 @@ impl Daemon<'_> {
     async fn serve(mut self) -> Result<(), DaemonError> {
         let mut signals = Signals::new()?;
         let clock = Clock::new();
+
         // Start reading an inherited pipe first, because the kernel blocks while the pipe is full.
         let mut link = LustreLink::new();
-        let (mount, adopted) = self.take_over(&link.inputs)?;
+        let (mount, adopted) = self.adopt_registration(&link.inputs)?;
         link.adopted = adopted;
+
         let mode = if self.settings.failover.enabled {
             Mode::Failover(Box::new(self.join_peers()?))
         } else {
@@ -223,22 +230,27 @@ impl Daemon<'_> {
         let listeners = Listeners::bind(&self.settings, &self.fsname, self.files, &mut self.inherited)?;
         self.credentials = Some(listeners.credentials.clone());
         api.listen(&self.settings.security, &listeners.credentials).map_err(DaemonError::Api)?;
+
         let mut sole = None;
         if let Some(mount) = &mount {
             let archive_ids = &self.settings.hsm.archive_ids;
             let group = if let Mode::Failover(lease) = &mode { Some(lease.group()) } else { None };
             sole = SoleDaemon::acquire(mount, archive_ids, group, &mut link.adopted, &mut signals).await?;
             if sole.is_none() {
+                // A stop signal has arrived while this daemon was waiting.
                 return Ok(());
             }
         }
+
         // Read the store only after acquiring the port and the claim: a second daemon must not take over the
         // requests in a shared store.
-        let intake = Intake::new(&self.fsname, mount.clone(), self.reconcile.subscribe());
-        intake.configure(&self.settings.security, &self.settings.hsm.archive_ids);
-        self.intake = Some(intake.clone());
-        let (core, calls) = Loop::new();
-        let mut resources = Resources { clock, signals, names, listeners, mount, sole, intake, core, calls };
+        let reconciler = Reconciler::new(&self.fsname, mount.clone(), self.reconcile.subscribe());
+        reconciler.configure(&self.settings.security, &self.settings.hsm.archive_ids);
+        self.reconciler = Some(reconciler.clone());
+
+        let (core, calls) = CoreHandle::new();
+        let mut resources =
+            Resources { clock, signals, names, listeners, mount, sole, reconciler, core, calls };
         match mode {
             Mode::Single(outputs) => self.serve_alone(*outputs, &mut resources, &mut api, link).await,
             Mode::Failover(lease) => self.serve_with_failover(*lease, &mut resources, &mut api, link).await,
@@ -264,7 +276,8 @@ impl Daemon<'_> {
             tokio::select! {
                 () = self.until_stopped(Some(&term.shell), None, signals) => {}
                 other = sole_daemon::replaced(sole.as_mut()) => {
-                    // Exit as in a crash: nothing more is dispatched, and the store may belong to the successor by now.
+                    // Exit as in a crash: nothing more is dispatched, and the store may belong to the
+                    // successor by now.
                     term.shell.stop();
                     return Err(self.replaced_by(other));
                 }
@@ -272,10 +285,13 @@ impl Daemon<'_> {
         }
         supervisor::stopping();
 
-        // Only a restart keeps the registration. After any other stop the service manager closes the descriptors,
-        // which does not end a registration in Lustre up to 2.17.0.
+        // Only a restart keeps the registration. After any other stop the service manager closes the
+        // descriptors, which does not end a registration in Lustre up to 2.17.0.
         let keep_registration = handover::possible() && signals.stop.is_restart();
-        let stopped = term.stop(keep_registration, signals).await;
+        let at_stop = if keep_registration { AtStop::KeepRegistration } else { AtStop::Unregister };
+        let stopped = term.stop(at_stop, signals).await;
+
+        // The MDTs may still send requests to this mount. The claim makes the next daemon adopt them.
         if let Some(sole) = sole
             && (stopped.is_err() || !term.has_unregistered)
         {
@@ -300,20 +316,20 @@ impl Daemon<'_> {
         store: String,
         failover: Option<Handle>,
     ) -> Result<(), DaemonError> {
-        let parts = Parts { fsname: self.fsname.clone(), store, intake: resources.intake.clone() };
+        let parts = DaemonParts { fsname: self.fsname.clone(), store, intake: resources.reconciler.clone() };
         let started = resources.clock.now().wall;
         api.serve_through(resources.core.clone(), parts, started, failover).map_err(DaemonError::Api)
     }
 
     fn bind_api(&self) -> Result<Api, DaemonError> {
-        let wanted = crate::api::sockets::Wanted {
+        let settings = crate::api::sockets::ApiSettings {
             place: &self.settings.api,
             group: self.settings.api_group.as_deref(),
             read_group: self.settings.api_read_group.as_deref(),
             metrics: self.settings.metrics_listen.as_deref(),
             fsname: &self.fsname,
         };
-        Api::bind(&wanted).map_err(DaemonError::Api)
+        Api::bind(&settings).map_err(DaemonError::Api)
     }
 
     /// Handles reloads and the watchdog until a stop signal arrives, or until the last running request
@@ -324,40 +340,53 @@ impl Daemon<'_> {
         elector: Option<&Elector>,
         signals: &mut Signals,
     ) {
-        let terminate = || async {
-            match shell {
-                Some(shell) => shell.terminate.notified().await,
-                None => std::future::pending().await,
-            }
-        };
         let interval = supervisor::watchdog_interval();
         let mut watchdog = tokio::time::interval(interval.unwrap_or(Duration::from_secs(86400)));
         watchdog.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
                 name = signals.stop.next() => {
                     tracing::info!("Got signal {name}, exiting");
                     return;
                 }
-                () = terminate() => {
-                    tracing::info!(target: NOTICE, "the daemon was locked with the quit option and no request is running any \
-                         more, exiting");
+                () = finished_after_lock_and_quit(shell) => {
+                    tracing::info!(
+                        target: NOTICE,
+                        "the daemon was locked with the quit option and no request is running any more, \
+                         exiting"
+                    );
                     return;
                 }
-                _ = signals.hangup.recv() => {
-                    self.ha.iter().for_each(|ha| ha.reload());
-                    self.reload(shell);
-                    if let Some(elector) = elector {
-                        elector.handle(coordinatool_hsm_core::failover::Event::MoverLease(self.settings.hsm.lease));
-                    }
-                    self.reconcile.send_if_modified(|settings| {
-                        let changed = *settings != self.settings.reconcile;
-                        settings.clone_from(&self.settings.reconcile);
-                        changed
-                    });
-                }
+                _ = signals.hangup.recv() => self.handle_hangup(shell, elector),
                 _ = watchdog.tick(), if interval.is_some() => supervisor::alive(),
             }
         }
+    }
+
+    /// Reloads the configuration, and passes it on to the parts that have their own copy.
+    fn handle_hangup(&mut self, shell: Option<&Rc<Shell>>, elector: Option<&Elector>) {
+        if let Some(ha) = self.ha {
+            ha.reload();
+        }
+        self.reload(shell);
+
+        if let Some(elector) = elector {
+            elector.handle(coordinatool_hsm_core::failover::Event::MoverLease(self.settings.hsm.lease));
+        }
+        // A notification starts a reconciliation, so send one only for a real change.
+        self.reconcile.send_if_modified(|settings| {
+            let has_changed = *settings != self.settings.reconcile;
+            settings.clone_from(&self.settings.reconcile);
+            has_changed
+        });
+    }
+}
+
+/// Completes when the last running request has completed after `lock` 2. On a standby it never completes.
+async fn finished_after_lock_and_quit(shell: Option<&Rc<Shell>>) {
+    match shell {
+        Some(shell) => shell.terminate.notified().await,
+        None => std::future::pending().await,
     }
 }

@@ -16,15 +16,18 @@ use crate::stores;
 use crate::stores::{OpenError, Opened};
 
 /// Maximum number of recovered parts that may be queued for the core.
-const RECOVERED_PARTS: usize = 16;
+const MAX_QUEUED_PARTS: usize = 16;
+
+/// Delivers the stored requests from the store thread, up to [`Event::RecoveryEnded`].
+pub(super) type RecoveredParts = Receiver<Result<Event, StoreError>>;
 
 /// Starts the store thread, which first recovers the store. Returns the committer and a channel that delivers
 /// the recovered parts.
 pub(super) fn read_store(
     opened: Opened,
     inputs: UnboundedSender<Input>,
-) -> io::Result<(Committer, Receiver<Result<Event, StoreError>>)> {
-    let (parts, found) = channel(RECOVERED_PARTS);
+) -> io::Result<(Committer, RecoveredParts)> {
+    let (parts, recovered_parts) = channel(MAX_QUEUED_PARTS);
     let Opened { store, embedded } = opened;
     let read = move |store: &mut dyn Store| {
         let read =
@@ -41,31 +44,33 @@ pub(super) fn read_store(
     let committer = Committer::start_reading(store, read, move |report| {
         let _ = inputs.send(Input::Store(report));
     })?;
-    Ok((committer, found))
+    Ok((committer, recovered_parts))
 }
 
-/// Feeds the recovered requests to the core. Returns whether the store may have lost assignments. Recovery runs
-/// to the end even if a stop signal arrives in the meantime.
+/// Feeds the recovered requests to the core. Returns whether the store may have lost assignments. Recovery
+/// runs to the end even if a stop signal arrives in the meantime.
 pub(super) async fn recover(
     shell: &Rc<Shell>,
-    mut found: Receiver<Result<Event, StoreError>>,
+    mut recovered_parts: RecoveredParts,
     signals: &mut Signals,
 ) -> Result<bool, DaemonError> {
-    let mut stop = false;
+    let mut is_stopping = false;
     let mut suspect = false;
+
     loop {
         let part = tokio::select! {
-            part = found.recv() => part,
+            part = recovered_parts.recv() => part,
             name = signals.stop.next() => {
-                if stop {
+                if is_stopping {
                     tracing::warn!("Got signal {name} again");
                     return Err(DaemonError::KilledTwice);
                 }
                 tracing::info!("Got signal {name}, exiting after the store has been recovered");
-                stop = true;
+                is_stopping = true;
                 continue;
             }
         };
+
         match part {
             Some(Ok(Event::RecoveryEnded)) => {
                 shell.recovered();
@@ -78,6 +83,7 @@ pub(super) async fn recover(
             Some(Err(error)) => return Err(OpenError::Store(error).into()),
             None => return Err(io::Error::other("the store thread exited during recovery").into()),
         }
+
         // Let connection tasks run between parts.
         tokio::task::yield_now().await;
     }

@@ -8,6 +8,7 @@ use coordinatool_system::logging::NOTICE;
 use super::{Daemon, log_notes};
 use crate::config;
 use crate::config::{Lustre, Problems, Settings, System};
+use crate::security::settings::SecuritySettings;
 use crate::shell::Shell;
 
 impl Daemon<'_> {
@@ -24,48 +25,71 @@ impl Daemon<'_> {
                 return;
             }
         };
+
         self.logging.set(loaded.settings.verbose);
         log_notes(&loaded.notes);
         let new = loaded.settings;
         for key in needs_restart(&self.settings, &new) {
             tracing::warn!("{key} has changed; restart the daemon to apply the change");
         }
-        let hsm = HsmConfig {
-            fsname: self.fsname.clone(),
-            // Locating stays off unless the locator threads were created at startup.
-            locating: new.hsm.locating.clone().filter(|_| self.settings.locator.is_some()),
-            ask_lustre: matches!(self.settings.lustre, Lustre::Mount(_)),
-            store_used_archives: matches!(self.settings.lustre, Lustre::Mount(_)),
-            archive_ids: self.settings.hsm.archive_ids.clone(),
-            reporting_hint: new.hsm.reporting_hint.clone().filter(|_| self.settings.reporting_dir.is_some()),
-            ..new.hsm.clone()
-        };
+
+        let hsm = self.reloadable_hsm_config(new.hsm);
         if let Some(shell) = shell {
             shell.handle(Event::Reconfigured(Box::new(hsm.clone())));
         }
         self.settings.hsm = hsm;
-        // Opening or closing the TLS port needs a restart, but credentials and roles can be reloaded.
-        let mut security = new.security;
-        security.tls = self.settings.security.tls;
-        if let Some(intake) = &self.intake {
-            intake.configure(&security, &self.settings.hsm.archive_ids);
-        }
-        if let Some(credentials) = &self.credentials {
-            match credentials.reconfigure(security.sources(), security.policy) {
-                Ok(()) => shell.iter().for_each(|shell| shell.apply(&credentials.policy())),
-                Err(error) => tracing::error!(
-                    "TLS: reload failed; keeping the previous roles, certificates and keys: {error}"
-                ),
-            }
-        }
+
+        self.reload_security(new.security, shell);
         self.settings.reconcile = new.reconcile;
         self.settings.failover.evict_command = new.failover.evict_command;
         tracing::info!(target: NOTICE, "configuration reloaded");
+    }
+
+    /// Returns the core's new settings, without the changes that need a restart.
+    fn reloadable_hsm_config(&self, mut hsm: HsmConfig) -> HsmConfig {
+        // The locator threads and the writer of reporting files are only created at startup.
+        if self.settings.locator.is_none() {
+            hsm.locating = None;
+        }
+        if self.settings.reporting_dir.is_none() {
+            hsm.reporting_hint = None;
+        }
+
+        let has_lustre = matches!(self.settings.lustre, Lustre::Mount(_));
+        HsmConfig {
+            fsname: self.fsname.clone(),
+            ask_lustre: has_lustre,
+            store_used_archives: has_lustre,
+            archive_ids: self.settings.hsm.archive_ids.clone(),
+            ..hsm
+        }
+    }
+
+    fn reload_security(&self, mut security: SecuritySettings, shell: Option<&Rc<Shell>>) {
+        // Opening or closing the TLS port needs a restart, but credentials and roles can be reloaded.
+        security.tls = self.settings.security.tls;
+        if let Some(reconciler) = &self.reconciler {
+            reconciler.configure(&security, &self.settings.hsm.archive_ids);
+        }
+
+        let Some(credentials) = &self.credentials else { return };
+        if let Err(error) = credentials.reconfigure(security.sources(), security.policy) {
+            tracing::error!("TLS: reload failed; keeping the previous roles, certificates and keys: {error}");
+            return;
+        }
+        if let Some(shell) = shell {
+            shell.apply(&credentials.policy());
+        }
     }
 }
 
 /// Returns the changed keys that only take effect after a restart.
 fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
+    let has_redis_changed = old.redis_server != new.redis_server || old.redis_access != new.redis_access;
+    // The thread that measures the space usage only exists if the key was set at startup.
+    let needs_space_thread =
+        old.hsm.archives_first_when_full.is_none() && new.hsm.archives_first_when_full.is_some();
+
     let changed = [
         ("host", old.host != new.host),
         ("port", old.port != new.port),
@@ -76,19 +100,13 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
         ("failover_timeout_ms", old.failover.timeout != new.failover.timeout),
         ("state_dir", old.state_dir != new.state_dir),
         ("redis_host", old.redis != new.redis),
-        (
-            "a redis connection setting (redis_*)",
-            old.redis_server != new.redis_server || old.redis_access != new.redis_access,
-        ),
+        ("a redis connection setting (redis_*)", has_redis_changed),
         ("archive_id", old.hsm.archive_ids != new.hsm.archive_ids),
         ("reporting_dir", old.reporting_dir != new.reporting_dir),
         ("record_dir", old.record != new.record),
         ("restore_ahead", old.restore_ahead != new.restore_ahead),
         ("locator", old.locator != new.locator),
-        (
-            "archives_first_when_full",
-            old.hsm.archives_first_when_full.is_none() && new.hsm.archives_first_when_full.is_some(),
-        ),
+        ("archives_first_when_full", needs_space_thread),
         ("api_socket", old.api != new.api),
         ("api_listen", old.security.api_listen != new.security.api_listen),
         ("api_group", old.api_group != new.api_group),

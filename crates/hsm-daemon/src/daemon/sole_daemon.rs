@@ -1,5 +1,6 @@
 //! Starts the guard against a second daemon and acts on its verdicts.
 
+use std::path::Path;
 use std::time::Duration;
 
 use coordinatool_lustre::GUARD_DIRECTORY;
@@ -26,8 +27,8 @@ impl SoleDaemon {
     ///
     /// Daemons of the same failover `group` do not exclude each other.
     ///
-    /// `adopted` is the registration inherited from the previous run. It is ended when the wait gets long, so that the MDTs
-    /// do not send requests to a daemon that is not serving.
+    /// `adopted` is the registration inherited from the previous run. It is ended when the wait gets long, so
+    /// that the MDTs do not send requests to a daemon that is not serving.
     pub(super) async fn acquire(
         mount: &CurrentMount,
         archive_ids: &[u32],
@@ -41,44 +42,38 @@ impl SoleDaemon {
         })?;
         let fsname = mount.get().fsname().to_owned();
         let directory = mount.get().path().join(GUARD_DIRECTORY);
-        let mut explained = String::new();
+
+        let mut logged_delay = None;
         loop {
-            let reason = tokio::select! {
-                verdict = verdicts.recv() => match verdict {
-                    Some(Verdict::Granted) => {
-                        if adopted.is_some() {
-                            forget_previous_run(mount);
-                        }
-                        return Ok(Some(Self { guard, verdicts }));
-                    }
-                    Some(Verdict::Refused(other) | Verdict::Replaced(other)) => {
-                        return Err(DaemonError::SecondDaemon { fsname, other });
-                    }
-                    Some(Verdict::Failed(source)) => return Err(DaemonError::Claim { directory, source }),
-                    None => return Err(std::io::Error::other("the second-daemon guard thread exited").into()),
-                    Some(Verdict::Waiting(other)) => {
-                        *adopted = None;
-                        format!(
-                            "not serving {fsname} yet: {other} holds the lock but is not \
-                                 responding. Stop that daemon; if its host is down, the lock is freed \
-                                 when Lustre evicts the client"
-                        )
-                    }
-                },
-                () = tokio::time::sleep(SLOW_VERDICT), if explained.is_empty() => format!(
-                    "not serving {fsname} yet: Lustre is slow to respond for {}. Either MDT 0 is \
-                         down, or it is about to evict the client of a failed daemon",
-                    directory.display()
-                ),
+            let verdict = tokio::select! {
+                verdict = verdicts.recv() => verdict,
+                () = tokio::time::sleep(SLOW_VERDICT), if logged_delay.is_none() => {
+                    log_delay(slow_lustre_message(&fsname, &directory), &mut logged_delay);
+                    continue;
+                }
                 name = signals.stop.next() => {
                     tracing::info!("Got signal {name}, exiting");
                     return Ok(None);
                 }
             };
-            if reason != explained {
-                tracing::warn!("{reason}");
-                supervisor::status(&reason);
-                explained = reason;
+
+            match verdict {
+                Some(Verdict::Granted) => {
+                    if adopted.is_some() {
+                        forget_previous_run(mount);
+                    }
+                    return Ok(Some(Self { guard, verdicts }));
+                }
+                Some(Verdict::Waiting(other)) => {
+                    // Dropping the registration ends it.
+                    *adopted = None;
+                    log_delay(silent_holder_message(&fsname, &other), &mut logged_delay);
+                }
+                Some(Verdict::Refused(other) | Verdict::Replaced(other)) => {
+                    return Err(DaemonError::SecondDaemon { fsname, other });
+                }
+                Some(Verdict::Failed(source)) => return Err(DaemonError::Claim { directory, source }),
+                None => return Err(std::io::Error::other("the second-daemon guard thread exited").into()),
             }
         }
     }
@@ -89,7 +84,32 @@ impl SoleDaemon {
     }
 }
 
-/// Removes the previous run from the predecessors. It has handed over its pipe, so none of its requests is lost.
+/// Logs why the daemon is not serving yet, unless that is the message that it has logged last.
+fn log_delay(message: String, logged: &mut Option<String>) {
+    if logged.as_ref() != Some(&message) {
+        tracing::warn!("{message}");
+        supervisor::status(&message);
+        *logged = Some(message);
+    }
+}
+
+fn slow_lustre_message(fsname: &str, directory: &Path) -> String {
+    format!(
+        "not serving {fsname} yet: Lustre is slow to respond for {}. Either MDT 0 is down, or it is about \
+         to evict the client of a failed daemon",
+        directory.display()
+    )
+}
+
+fn silent_holder_message(fsname: &str, holder: &Claim) -> String {
+    format!(
+        "not serving {fsname} yet: {holder} holds the lock but is not responding. Stop that daemon; if its \
+         host is down, the lock is freed when Lustre evicts the client"
+    )
+}
+
+/// Removes the previous run from the predecessors. It has handed over its pipe, so none of its requests is
+/// lost.
 fn forget_previous_run(mount: &CurrentMount) {
     let Ok(own_uuid) = mount.get().uuid() else { return };
     mount.health().predecessors.retain(|claim| claim.client() != Some(&own_uuid));

@@ -16,22 +16,29 @@ const STORE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// the request record.
 const OUTPUT_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What a stop does with the copytool registration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AtStop {
+    Unregister,
+    /// The registration stays in place for the next run.
+    KeepRegistration,
+}
+
 impl Term {
-    /// Stops serving. Movers keep their running requests, and every acknowledged request is stored. With
-    /// `keep_registration`, the copytool registration stays in place for the next run.
+    /// Stops serving. Movers keep their running requests, and every acknowledged request is stored.
     ///
-    /// If the tenure of a failover term has ended, the requests are saved on the local disk instead of in redis.
-    pub(super) async fn stop(
-        &mut self,
-        keep_registration: bool,
-        signals: &mut Signals,
-    ) -> Result<(), DaemonError> {
+    /// If the tenure of a failover term has ended, the requests are saved on the local disk instead of in
+    /// redis.
+    pub(super) async fn stop(&mut self, at_stop: AtStop, signals: &mut Signals) -> Result<(), DaemonError> {
         self.listeners = None;
         self.shell.stop();
+
+        // Lustre is read to the end first, so that its last requests still reach the store.
         let mut stop = std::pin::pin!(async {
-            self.stop_reading_lustre(keep_registration).await;
+            self.stop_reading_lustre(at_stop).await;
             self.close_outputs().await
         });
+
         loop {
             let was_stopping = signals.stop.was_received();
             tokio::select! {
@@ -47,36 +54,40 @@ impl Term {
         }
     }
 
-    async fn stop_reading_lustre(&mut self, keep_registration: bool) {
+    async fn stop_reading_lustre(&mut self, at_stop: AtStop) {
         let Some(copytool) = &mut self.copytool else { return };
-        if keep_registration {
-            copytool.hand_over();
-        } else {
-            copytool.stop();
+        match at_stop {
+            AtStop::KeepRegistration => copytool.hand_over(),
+            AtStop::Unregister => copytool.stop(),
         }
 
         match tokio::time::timeout(LUSTRE_STOP_TIMEOUT, self.shell.lustre_stopped.notified()).await {
-            Ok(()) => self.has_unregistered = !keep_registration,
+            Ok(()) => self.has_unregistered = at_stop == AtStop::Unregister,
             Err(_) => tracing::warn!(
-                "Lustre is not responding, so an MDT may keep the copytool registration and send requests that no \
-                 daemon reads; reconcile after the next start"
+                "Lustre is not responding, so an MDT may keep the copytool registration and send requests \
+                 that no daemon reads; reconcile after the next start"
             ),
         }
     }
 
     async fn close_outputs(&mut self) -> Result<(), DaemonError> {
         let shell = &self.shell;
+
+        // After its tenure, a term can only save its requests in a local snapshot, and sends nothing any
+        // more.
         wait_for(STORE_STOP_TIMEOUT, || {
             shell.all_stored() && (shell.may_act() || shell.snapshot_is_complete())
         })
         .await;
         wait_for(OUTPUT_FLUSH_TIMEOUT, || shell.all_sent() || !shell.may_act()).await;
+
         let (committer, reporting) = shell.take_outputs();
         let reporting = reporting.and_then(|mut reporting| reporting.finish());
         let record = shell.take_record().and_then(|mut record| record.finish());
         for thread in reporting.into_iter().chain(record) {
             wait_for(OUTPUT_FLUSH_TIMEOUT, || thread.is_finished()).await;
         }
+
         let Some(mut committer) = committer else { return Ok(()) };
         committer.close();
         match tokio::time::timeout(STORE_STOP_TIMEOUT, &mut self.closed).await {

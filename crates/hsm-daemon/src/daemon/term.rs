@@ -2,6 +2,7 @@
 //!
 //! A daemon without failover serves one term, which lasts as long as the process.
 
+use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -15,16 +16,16 @@ use coordinatool_system::logging::NOTICE;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 
-use super::inputs::{Closed, Input, feed, timers};
-use super::recovery::{read_store, recover};
+use super::inputs::{Closed, Input, deliver_inputs, timers};
+use super::recovery::{RecoveredParts, read_store, recover};
 use super::signals::Signals;
 use super::sole_daemon::SoleDaemon;
 use super::{Daemon, DaemonError};
 use crate::config::{Lustre, Settings};
-use crate::handle::{Calls, Loop};
+use crate::handle::{Calls, CoreHandle};
 use crate::listener::Acceptor;
 use crate::names::Names;
-use crate::reconcile::Intake;
+use crate::reconcile::Reconciler;
 use crate::reconcile::periodic::Periodic;
 use crate::record::Record;
 use crate::reporting::Reporting;
@@ -41,9 +42,9 @@ pub(super) struct Resources {
     pub listeners: Listeners,
     pub mount: Option<CurrentMount>,
     pub sole: Option<SoleDaemon>,
-    pub intake: Intake,
+    pub reconciler: Reconciler,
     /// The API's handle to the coordinator of the current term, and the calls that it makes.
-    pub core: Loop,
+    pub core: CoreHandle,
     pub calls: Calls,
 }
 
@@ -121,37 +122,18 @@ impl Daemon<'_> {
         link: LustreLink,
         tenure: Option<Tenure>,
     ) -> Result<Term, DaemonError> {
-        let Outputs { mut core, store, reporting, record } = outputs;
         let LustreLink { inputs, received, adopted } = link;
-        let description = store.as_ref().map(|opened| opened.store.describe()).unwrap_or_default();
-        if store.is_some() {
-            core.read_store_first();
-        }
-        let (committer, found) = store.map(|opened| read_store(opened, inputs.clone())).transpose()?.unzip();
-        let limits = self.settings.limits;
-        let fsname = self.fsname.clone();
-        let shell =
-            Shell::new(core, resources.clock, fsname.clone(), committer, reporting, limits.client_buffer);
-        let shell = Rc::new(shell.with_tenure(tenure));
-        if let Some(record) = record {
-            shell.record_to(record);
-        }
-        tokio::task::spawn_local(timers(Rc::clone(&shell)));
+        let description = outputs.store.as_ref().map(|opened| opened.store.describe()).unwrap_or_default();
+        let (shell, recovered_parts) = self.start_shell(outputs, resources.clock, &inputs, tenure)?;
+
         // Accept movers immediately. They are dispatched requests once recovery has finished.
-        let files = self.files - listeners.handshakes();
-        let max = if limits.connections == 0 { files } else { limits.connections.min(files) };
-        let credentials = listeners.credentials.clone();
-        let open = listeners.open(Acceptor::new(
-            Rc::clone(&shell),
-            resources.names.clone(),
-            limits,
-            max,
-            credentials,
-        ))?;
-        let suspect = match found {
+        let open = self.open_listeners(listeners, &shell, &resources.names)?;
+        let suspect = match recovered_parts {
             None => false,
-            Some(found) => recover(&shell, found, &mut resources.signals).await?,
+            Some(recovered_parts) => recover(&shell, recovered_parts, &mut resources.signals).await?,
         };
+
+        // A term that has lost its lease during the recovery must not register with Lustre.
         if !shell.may_act() {
             return Err(DaemonError::TermEnded);
         }
@@ -159,11 +141,18 @@ impl Daemon<'_> {
         // Connect to Lustre after recovery, so that recovered requests are queued before new ones.
         let mount = resources.mount.clone();
         let copytool = self.connect_lustre(mount.clone(), adopted, &shell, &inputs).await?;
-        let ahead = RestoreAhead::start(&self.settings.restore_ahead, mount)?;
-        let periodic = Periodic::new(Rc::clone(&shell), resources.intake.clone());
+        let restore_ahead = RestoreAhead::start(&self.settings.restore_ahead, mount)?;
+
+        let periodic = Periodic::new(Rc::clone(&shell), resources.reconciler.clone());
         tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
-        let closed = tokio::task::spawn_local(feed(Rc::clone(&shell), fsname, ahead, received));
+        let closed = tokio::task::spawn_local(deliver_inputs(
+            Rc::clone(&shell),
+            self.fsname.clone(),
+            restore_ahead,
+            received,
+        ));
         tokio::task::spawn_local(resources.calls.clone().run(Rc::clone(&shell)));
+
         Ok(Term {
             shell,
             listeners: Some(open),
@@ -173,6 +162,45 @@ impl Daemon<'_> {
             store: description,
             suspect,
         })
+    }
+
+    /// Creates the shell with its timer, and starts reading the store if there is one.
+    fn start_shell(
+        &self,
+        Outputs { mut core, store, reporting, record }: Outputs,
+        clock: Clock,
+        inputs: &UnboundedSender<Input>,
+        tenure: Option<Tenure>,
+    ) -> io::Result<(Rc<Shell>, Option<RecoveredParts>)> {
+        let (committer, recovered_parts) = match store {
+            Some(opened) => {
+                core.read_store_first();
+                let (committer, parts) = read_store(opened, inputs.clone())?;
+                (Some(committer), Some(parts))
+            }
+            None => (None, None),
+        };
+
+        let client_buffer = self.settings.limits.client_buffer;
+        let shell = Shell::new(core, clock, self.fsname.clone(), committer, reporting, client_buffer);
+        let shell = Rc::new(shell.with_tenure(tenure));
+        if let Some(record) = record {
+            shell.record_to(record);
+        }
+
+        tokio::task::spawn_local(timers(Rc::clone(&shell)));
+        Ok((shell, recovered_parts))
+    }
+
+    fn open_listeners(&self, listeners: Listeners, shell: &Rc<Shell>, names: &Names) -> io::Result<Open> {
+        // Each connection needs a file descriptor. A limit of 0 means that only those limit the connections.
+        let limits = self.settings.limits;
+        let free_files = self.files - listeners.handshakes();
+        let max_connections =
+            if limits.connections == 0 { free_files } else { limits.connections.min(free_files) };
+
+        let credentials = listeners.credentials.clone();
+        listeners.open(Acceptor::new(Rc::clone(shell), names.clone(), limits, max_connections, credentials))
     }
 
     /// Logs the addresses, the store and the access rule of a term that has started.

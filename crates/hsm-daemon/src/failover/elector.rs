@@ -21,7 +21,8 @@ use tokio::sync::{Notify, watch};
 
 use super::View;
 
-/// How long an exiting daemon waits for redis to confirm its release. Without it, a standby waits for the timeout.
+/// How long an exiting daemon waits for redis to confirm its release. Without it, a standby waits for the
+/// timeout.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A longer time between two events means that the process was not running.
@@ -72,11 +73,13 @@ impl Elector {
         let exchanges = worker("lease", report.clone(), move |exchange| {
             Event::Exchanged(lease.exchange(&exchange).map_err(|error| format!("{redis_name}: {error}")))
         })?;
-        let start_witness = |mut witness: Witness| {
-            worker("witness", report, move |epoch| {
+        let witness_checks = match witness {
+            Some(mut witness) => Some(worker("witness", report, move |epoch| {
                 Event::Witnessed(witness.check(epoch).map_err(|error| error.to_string()))
-            })
+            })?),
+            None => None,
         };
+
         let (decide, decisions) = unbounded_channel();
         let elector = Self {
             clock,
@@ -84,11 +87,12 @@ impl Elector {
             last_step: Cell::new(clock.now().mono),
             tenure: RefCell::new(None),
             exchanges,
-            witness_checks: witness.map(start_witness).transpose()?,
+            witness_checks,
             decisions: decide,
             view: watch::Sender::default(),
             stepped: Notify::new(),
         };
+
         elector.handle(Event::Tick);
         Ok((elector, Receivers { results, decisions }))
     }
@@ -111,9 +115,11 @@ impl Elector {
         let mut effects = Vec::new();
         // After a pause, the peers and Lustre appear silent only because this daemon has not listened.
         let was_paused = now.mono.since(self.last_step.replace(now.mono)) >= PAUSE_THRESHOLD;
+
         let mut election = self.election.borrow_mut();
         election.handle(now, event, &mut effects);
         effects.into_iter().for_each(|effect| self.carry_out(effect));
+
         let new = View { status: election.status(now.mono), other_active: election.other_active(now.mono) };
         self.view.send_if_modified(|view| {
             if !was_paused {
@@ -128,33 +134,41 @@ impl Elector {
 
     /// The sends cannot fail: each receiver lives as long as this elector is used.
     fn carry_out(&self, effect: Effect) {
-        let decision = match effect {
-            Effect::Exchange(exchange) => return drop(self.exchanges.send(exchange)),
+        match effect {
+            Effect::Exchange(exchange) => drop(self.exchanges.send(exchange)),
             Effect::CheckWitness(epoch) => {
-                let _ = self.witness_checks.as_ref().map(|checks| checks.send(epoch));
-                return;
+                if let Some(checks) = &self.witness_checks {
+                    let _ = checks.send(epoch);
+                }
             }
             Effect::Extend(until) => {
-                return self.tenure.borrow().iter().for_each(|tenure| tenure.extend(until));
+                if let Some(tenure) = &*self.tenure.borrow() {
+                    tenure.extend(until);
+                }
             }
-            Effect::Lead(term) => {
-                let tenure = Tenure::new(
-                    term.epoch,
-                    term.intact,
-                    term.redis_process.clone(),
-                    self.clock,
-                    term.valid_until,
-                );
-                self.tenure.replace(Some(tenure.clone()));
-                Decision::Lead(term, tenure)
-            }
-            Effect::Interrupt(reason) => {
-                self.tenure.borrow().iter().for_each(Tenure::end);
-                Decision::Interrupt(reason)
-            }
-            Effect::AllowRemoves(allowed) => Decision::AllowRemoves(allowed),
-            Effect::HandOver(standby) => Decision::HandOver(standby),
-        };
+            Effect::Lead(term) => self.begin_term(term),
+            Effect::Interrupt(reason) => self.interrupt_term(reason),
+            Effect::AllowRemoves(allowed) => self.decide(Decision::AllowRemoves(allowed)),
+            Effect::HandOver(standby) => self.decide(Decision::HandOver(standby)),
+        }
+    }
+
+    fn begin_term(&self, term: Term) {
+        let tenure =
+            Tenure::new(term.epoch, term.intact, term.redis_process.clone(), self.clock, term.valid_until);
+        self.tenure.replace(Some(tenure.clone()));
+        self.decide(Decision::Lead(term, tenure));
+    }
+
+    fn interrupt_term(&self, reason: Interruption) {
+        // End the tenure here, so that the term cannot write or dispatch until it receives the decision.
+        if let Some(tenure) = &*self.tenure.borrow() {
+            tenure.end();
+        }
+        self.decide(Decision::Interrupt(reason));
+    }
+
+    fn decide(&self, decision: Decision) {
         let _ = self.decisions.send(decision);
     }
 
@@ -167,7 +181,8 @@ impl Elector {
         self.election.borrow().successor(self.clock.now().mono, wanted)
     }
 
-    /// Completes the release of the lease and deletes this daemon's member record. [`Self::run`] must be running.
+    /// Completes the release of the lease and deletes this daemon's member record. [`Self::run`] must be
+    /// running.
     pub(crate) async fn leave(&self) {
         self.handle(Event::Leave);
         let left = async {
@@ -183,7 +198,8 @@ impl Elector {
     }
 }
 
-/// Starts a thread that reports the result of `work` for each job. It exits when the returned sender is dropped.
+/// Starts a thread that reports the result of `work` for each job. It exits when the returned sender is
+/// dropped.
 fn worker<Job: Send + 'static>(
     name: &str,
     report: UnboundedSender<Event>,
@@ -202,9 +218,11 @@ fn log_changes(old: &View, new: &View) {
         (Some(_), None) => tracing::warn!("failover: the lease in redis is accessible again"),
         _ => {}
     }
+
     if new.status.redis_error.is_some() || new.status.starting {
         return;
     }
+
     for daemon in &new.status.daemons {
         let before = old.status.daemons.iter().find(|before| before.name == daemon.name);
         let was_healthy = before.is_none_or(|before| before.healthy);

@@ -1,8 +1,9 @@
 //! Runs `failover_evict_command` for a predecessor whose host is silent.
 //!
-//! An MDT's coordinator thread waits for the reply to each list of requests that it sends (`do_set_info_async`
-//! in `mdt_hsm_agent_send`). Once it has sent a list to a silent host, it delivers nothing to any copytool until
-//! that client is evicted. Lustre does that by itself only after about 100 seconds.
+//! An MDT's coordinator thread waits for the reply to each list of requests that it sends
+//! (`do_set_info_async` in `mdt_hsm_agent_send`). Once it has sent a list to a silent host, it delivers
+//! nothing to any copytool until that client is evicted. Lustre does that by itself only after about 100
+//! seconds.
 
 use std::io;
 use std::time::Duration;
@@ -31,6 +32,7 @@ pub(crate) async fn evict_if_silent(template: Vec<String>, predecessor: Predeces
     if !is_silent(&address).await {
         return;
     }
+
     tracing::warn!(
         "the host of {name} is silent; running failover_evict_command for its Lustre client {client}"
     );
@@ -48,7 +50,10 @@ pub(crate) async fn evict_if_silent(template: Vec<String>, predecessor: Predeces
 fn fill_in(template: &[String], client: &str) -> Option<Vec<String>> {
     let is_uuid = client.starts_with(|first: char| first.is_ascii_hexdigit())
         && client.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
-    is_uuid.then(|| template.iter().map(|word| word.replace(CLIENT_PLACEHOLDER, client)).collect())
+    if !is_uuid {
+        return None;
+    }
+    Some(template.iter().map(|word| word.replace(CLIENT_PLACEHOLDER, client)).collect())
 }
 
 /// Returns `true` only if the host is known not to respond. A refused connection is a response.

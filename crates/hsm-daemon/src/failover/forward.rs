@@ -1,13 +1,15 @@
 //! Serves the mover ports of a standby.
 //!
-//! A mover that knows other hosts is told to try them. Every other peer of the plain port, such as a mover with
-//! the C version's library, is forwarded to the active daemon. TLS connections are closed: their peers always
-//! accept a list of hosts, and the active daemon's certificate would not match this host's name.
+//! A mover that knows other hosts is told to try them. Every other peer of the plain port, such as a mover
+//! with the C version's library, is forwarded to the active daemon. TLS connections are closed: their peers
+//! always accept a list of hosts, and the active daemon's certificate would not match this host's name.
 //!
-//! While no daemon is active, connections wait in the listen queue, so that they are served as soon as one is.
+//! While no daemon is active, connections wait in the listen queue, so that they are served as soon as one
+//! is.
 
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::View;
-use crate::listener::{accept, is_abandoned};
+use crate::listener::{accept_each, is_abandoned};
 
 /// The maximum number of connections that a standby forwards at a time.
 const MAX_CONNECTIONS: usize = 4096;
@@ -37,14 +39,48 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 const DEAD_AFTER: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
+#[derive(Debug, thiserror::Error)]
+#[error("this standby is already forwarding {MAX_CONNECTIONS} connections")]
+struct TooManyConnections;
+
+/// The connections that a standby is redirecting or forwarding. Dropping this closes them.
+#[derive(Default)]
+struct Peers {
+    tasks: JoinSet<()>,
+    warnings: Rc<RateLimitedLog>,
+}
+
+impl Peers {
+    fn admit(
+        &mut self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        active: &Active,
+    ) -> Result<(), TooManyConnections> {
+        // Finished tasks count towards the limit until they are joined.
+        while self.tasks.try_join_next().is_some() {}
+        if self.tasks.len() >= MAX_CONNECTIONS {
+            return Err(TooManyConnections);
+        }
+
+        let active = active.clone();
+        let warnings = Rc::clone(&self.warnings);
+        self.tasks.spawn_local(async move {
+            if let Err(error) = serve_peer(stream, &active).await {
+                warnings.log(format_args!("Clients: cannot forward {peer} to {}: {error}", active.name));
+            }
+        });
+        Ok(())
+    }
+}
+
 /// Serves the ports until it is dropped, which also closes the forwarded connections.
 pub(crate) async fn serve(
     plain: Option<&std::net::TcpListener>,
     tls: Option<&std::net::TcpListener>,
     mut view: watch::Receiver<View>,
 ) -> io::Result<Infallible> {
-    let warnings = Rc::new(RateLimitedLog::default());
-    let mut connections = JoinSet::new();
+    let mut peers = Peers::default();
     let mut forwarded_epoch = None;
     loop {
         let other_active = view.borrow_and_update().other_active.clone();
@@ -52,26 +88,16 @@ pub(crate) async fn serve(
             view.changed().await.map_err(io::Error::other)?;
             continue;
         };
+
         // Disconnect the movers of a replaced daemon. The C version's library would not notice a silent one.
         if forwarded_epoch.replace(active.epoch) != Some(active.epoch) {
-            connections.abort_all();
+            peers.tasks.abort_all();
         }
-        let admit = |stream: TcpStream, peer| {
-            while connections.try_join_next().is_some() {}
-            if connections.len() >= MAX_CONNECTIONS {
-                return Err(format!("this standby is already forwarding {MAX_CONNECTIONS} connections"));
-            }
-            let (active, warnings) = (active.clone(), Rc::clone(&warnings));
-            connections.spawn_local(async move {
-                if let Err(error) = serve_peer(stream, &active).await {
-                    warnings.log(format_args!("Clients: cannot forward {peer} to {}: {error}", active.name));
-                }
-            });
-            Ok(())
-        };
+
         tokio::select! {
-            result = accept_on(plain, admit) => result?,
-            result = accept_on(tls, |_, _| Ok(())) => result?,
+                result = accept_on(plain, |stream, peer| peers.admit(stream, peer, &active)) => result?,
+                // Dropping a TLS connection closes it.
+                result = accept_on(tls, |_, _| Ok(())) => result?,
             changed = view.wait_for(|view| view.other_active.as_ref() != Some(&active)) => {
                 changed.map_err(io::Error::other)?;
             }
@@ -81,10 +107,10 @@ pub(crate) async fn serve(
 
 async fn accept_on(
     listener: Option<&std::net::TcpListener>,
-    admit: impl FnMut(TcpStream, std::net::SocketAddr) -> Result<(), String>,
+    admit: impl FnMut(TcpStream, SocketAddr) -> Result<(), TooManyConnections>,
 ) -> io::Result<()> {
     let Some(listener) = listener else { return std::future::pending().await };
-    accept(TcpListener::from_std(listener.try_clone()?)?, admit).await;
+    accept_each(TcpListener::from_std(listener.try_clone()?)?, admit).await;
     Ok(())
 }
 
@@ -96,6 +122,8 @@ async fn serve_peer(mut peer: TcpStream, active: &Active) -> io::Result<()> {
     let Ok(Ok((received, first))) = timeout(SETUP_TIMEOUT, read_first_message(&mut peer)).await else {
         return Ok(());
     };
+
+    // A mover that knows other hosts connects to the active daemon by itself.
     if matches!(first, Some(Message::Ehlo(ehlo)) if ehlo.features.other_hosts) {
         let mut reply = Vec::new();
         write_reply(&Reply::Error { command: "ehlo", status: EREMOTE, error: "it is a standby" }, &mut reply);
@@ -103,22 +131,33 @@ async fn serve_peer(mut peer: TcpStream, active: &Active) -> io::Result<()> {
         let _ = peer.write_all(&reply).await;
         return Ok(());
     }
-    let no_port = || io::Error::other("that daemon has no plain port");
-    let address = active.identity.mover_address.as_deref().ok_or_else(no_port)?;
-    let mut daemon = timeout(SETUP_TIMEOUT, TcpStream::connect(address)).await??;
-    if daemon.peer_addr()? == peer.local_addr()? {
-        return Err(io::Error::other(format!(
-            "its address {address} leads back to this daemon; correct `host`"
-        )));
-    }
+
+    let mut daemon = connect_to_active(active, &peer).await?;
     tune(&peer)?;
     tune(&daemon)?;
+
+    // Pass on the bytes that were read to identify the peer, and then everything else.
     daemon.write_all(&received).await?;
     drop(received);
     if let Err(error) = copy_bidirectional(&mut peer, &mut daemon).await {
         tracing::debug!("Clients: a connection that was forwarded to {} has failed: {error}", active.name);
     }
     Ok(())
+}
+
+async fn connect_to_active(active: &Active, peer: &TcpStream) -> io::Result<TcpStream> {
+    let Some(address) = active.identity.mover_address.as_deref() else {
+        return Err(io::Error::other("that daemon has no plain port"));
+    };
+    let daemon = timeout(SETUP_TIMEOUT, TcpStream::connect(address)).await??;
+
+    // This standby would forward the connection to itself without end.
+    if daemon.peer_addr()? == peer.local_addr()? {
+        return Err(io::Error::other(format!(
+            "its address {address} leads back to this daemon; correct `host`"
+        )));
+    }
+    Ok(daemon)
 }
 
 /// Returns the bytes received so far, and the first message if it is valid and not too long.

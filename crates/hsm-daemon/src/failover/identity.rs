@@ -20,29 +20,29 @@ pub(crate) struct Bound {
 /// The name is the entry of `hosts` on which the daemon listens, so it is unique among the peers and matches
 /// the daemon's certificate. It includes the port unless that is the default one.
 pub(crate) fn identify(hosts: &str, bound: Bound) -> (String, Identity) {
-    let movers = bound.plain.or(bound.tls);
-    let host = movers.map_or_else(host_name, |address| host_of(address, hosts));
-    let address = |host: &str, port: u16| {
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    let mover_socket = bound.plain.or(bound.tls);
+    let host = mover_socket.map_or_else(host_name, |address| host_of(address, hosts));
+
+    let identity = Identity {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        mover_address: bound.plain.map(|plain| with_port(&host, plain.port())),
+        tls_address: bound.tls.map(|tls| with_port(&host, tls.port())),
+        api_address: bound.api.map(|api| {
+            let api_host = if api.ip().is_unspecified() { host.clone() } else { host_of(api, hosts) };
+            with_port(&api_host, api.port())
+        }),
+        lustre_client: None,
     };
-    let mover_address = bound.plain.map(|plain| address(&host, plain.port()));
-    let tls_address = bound.tls.map(|tls| address(&host, tls.port()));
-    let api_address = bound.api.map(|api| {
-        let host = if api.ip().is_unspecified() { host.clone() } else { host_of(api, hosts) };
-        address(&host, api.port())
-    });
-    let has_default_port = bound.plain.is_none_or(|plain| plain.port().to_string() == DEFAULT_PORT);
-    let name = mover_address.clone().filter(|_| !has_default_port).unwrap_or(host);
-    (
-        name,
-        Identity {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            mover_address,
-            tls_address,
-            api_address,
-            lustre_client: None,
-        },
-    )
+
+    let name = match bound.plain {
+        Some(plain) if plain.port().to_string() != DEFAULT_PORT => with_port(&host, plain.port()),
+        _ => host,
+    };
+    (name, identity)
+}
+
+fn with_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// Returns the entry of `hosts` that resolves to a listen address.
@@ -51,7 +51,7 @@ fn host_of(address: SocketAddr, hosts: &str) -> String {
         return host_name();
     }
     let resolves_to_address = |host: &&str| {
-        let found = listener::look_up(host, None, false).unwrap_or_default();
+        let found = listener::look_up(host, None, listener::Retry::Never).unwrap_or_default();
         found.iter().any(|found| found.ip() == address.ip())
     };
     hosts.split(',').find(resolves_to_address).map_or_else(|| address.ip().to_string(), str::to_owned)

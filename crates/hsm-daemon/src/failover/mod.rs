@@ -1,6 +1,7 @@
 //! The I/O of HSM failover: the election's threads, and the work of a standby.
 //!
-//! `coordinatool_hsm_core::failover` makes the decisions, and `daemon/failover.rs` starts and finishes the terms.
+//! `coordinatool_hsm_core::failover` makes the decisions, and `daemon/failover.rs` starts and finishes the
+//! terms.
 
 pub(crate) mod elector;
 pub(crate) mod evict;

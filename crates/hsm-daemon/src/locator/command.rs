@@ -17,7 +17,7 @@ pub fn run(argv: &[String], input: String, timeout: Duration) -> io::Result<(Str
     let (program, arguments) = argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut command = program::command(program);
     command.args(arguments).stderr(Stdio::inherit()).process_group(0);
-    let (text, status) = coordinatool_system::runtime()?.block_on(ask(&mut command, &input, timeout))?;
+    let (text, status) = coordinatool_system::runtime()?.block_on(exchange(&mut command, &input, timeout))?;
     if !status.is_some_and(|status| status.success()) {
         // Output that the program printed before it failed is still used.
         let status = status.map_or("killed".to_owned(), |status| status.to_string());
@@ -28,7 +28,7 @@ pub fn run(argv: &[String], input: String, timeout: Duration) -> io::Result<(Str
 
 /// Sends the input and collects the output. If the output is complete but the program does not exit in time,
 /// returns the output without an exit status.
-async fn ask(
+async fn exchange(
     command: &mut Command,
     input: &str,
     timeout: Duration,
@@ -37,16 +37,16 @@ async fn ask(
     let mut child = Running::start(command, input.as_bytes()).map_err(io::Error::other)?;
     let mut output = Output::new(Keep::All(MAX_RESPONSE_BYTES));
     let mut errors = Output::new(Keep::First(0));
-    let answer = async {
+    let response = async {
         timeout_at(deadline, child.communicate(&mut output, &mut errors)).await?.map_err(io::Error::other)?;
         let text = String::from_utf8(output.bytes()).map_err(io::Error::other)?;
         Ok((text, timeout_at(deadline, child.wait()).await.ok().and_then(Result::ok)))
     };
-    let answer = answer.await;
+    let response = response.await;
     // Reap the child now, because the runtime is dropped after this call.
     child.kill_group();
     child.wait().await.map_err(io::Error::other)?;
-    answer
+    response
 }
 
 #[cfg(test)]

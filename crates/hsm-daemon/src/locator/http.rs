@@ -12,8 +12,8 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// POSTs a JSON body and returns the response body. This blocks, so call it on a worker thread.
 pub fn post(url: &str, body: Vec<u8>, timeout: Duration) -> io::Result<Vec<u8>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let answer = runtime.block_on(async { tokio::time::timeout(timeout, exchange(url, body)).await });
-    answer.map_err(|_| io::ErrorKind::TimedOut)?
+    let response_body = runtime.block_on(async { tokio::time::timeout(timeout, exchange(url, body)).await });
+    response_body.map_err(|_| io::ErrorKind::TimedOut)?
 }
 
 async fn exchange(url: &str, body: Vec<u8>) -> io::Result<Vec<u8>> {
@@ -22,6 +22,7 @@ async fn exchange(url: &str, body: Vec<u8>) -> io::Result<Vec<u8>> {
     let host = authority.host().trim_matches(['[', ']']);
     let stream = connect_tcp((host, authority.port_u16().unwrap_or(80))).await?;
     let connection = Connection::start(stream).await.map_err(io::Error::other)?;
+
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let request = Request::builder()
         .method(Method::POST)
@@ -30,13 +31,14 @@ async fn exchange(url: &str, body: Vec<u8>) -> io::Result<Vec<u8>> {
         .header(header::CONTENT_TYPE, "application/json")
         .body(Body::from(body))
         .map_err(io::Error::other)?;
+
     let response = connection.send(request).await.map_err(io::Error::other)?;
     let status = response.status();
-    let answer = read_body(response.into_body(), MAX_RESPONSE_BYTES).await?;
+    let response_body = read_body(response.into_body(), MAX_RESPONSE_BYTES).await?;
     if !status.is_success() {
         return Err(io::Error::other(format!("the server responded with HTTP status {status}")));
     }
-    Ok(answer.to_vec())
+    Ok(response_body.to_vec())
 }
 
 #[cfg(test)]
@@ -46,9 +48,9 @@ mod tests {
 
     use super::*;
 
-    /// Starts a server that responds to one request with `answer`. Returns its URL and a thread that yields
-    /// the request.
-    fn serve(answer: &'static str) -> (String, std::thread::JoinHandle<String>) {
+    /// Starts a server that responds to one request with `response_body`. Returns its URL and a thread that
+    /// yields the request.
+    fn serve(response_body: &'static str) -> (String, std::thread::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/locate?x=1", listener.local_addr().unwrap());
         let thread = std::thread::spawn(move || {
@@ -62,7 +64,7 @@ mod tests {
                 }
                 seen.extend_from_slice(&part[..len]);
             }
-            stream.write_all(answer.as_bytes()).unwrap();
+            stream.write_all(response_body.as_bytes()).unwrap();
             String::from_utf8(seen).unwrap()
         });
         (url, thread)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// A locator query for one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Question {
+pub struct LocateQuery {
     #[serde(serialize_with = "fid_text")]
     pub fid: Fid,
     /// `RESTORE` or `REMOVE`.
@@ -28,65 +28,69 @@ fn fid_text<S: serde::Serializer>(fid: &Fid, serializer: S) -> Result<S::Ok, S::
 }
 
 /// Locations by file. Files for which the locator returned nothing are missing.
-pub type Answers = BTreeMap<Fid, Located>;
+pub type Locations = BTreeMap<Fid, Located>;
 
 /// Formats one line `FID ACTION ARCHIVE FOCUS OID` per query, with `-` for unknown values. The OID extends to
 /// the end of the line.
-pub fn write(questions: &[Question]) -> String {
+pub fn write(queries: &[LocateQuery]) -> String {
     fn or_dash(text: &Option<String>, is_bad: fn(char) -> bool) -> &str {
         text.as_deref().filter(|text| !text.is_empty() && !text.contains(is_bad)).unwrap_or("-")
     }
-    let line = |question: &Question| {
-        let Question { fid, action, archive_id, .. } = question;
-        let focus = or_dash(&question.focus, char::is_whitespace);
-        let oid = or_dash(&question.oid, |c| matches!(c, '\n' | '\r' | '\0'));
+    let line = |query: &LocateQuery| {
+        let LocateQuery { fid, action, archive_id, .. } = query;
+        let focus = or_dash(&query.focus, char::is_whitespace);
+        let oid = or_dash(&query.oid, |c| matches!(c, '\n' | '\r' | '\0'));
         format!("{fid} {action} {archive_id} {focus} {oid}\n")
     };
-    questions.iter().map(line).collect()
+    queries.iter().map(line).collect()
+}
+
+/// Why a line of a locator's response is ignored.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("the line does not start with a FID")]
+    NoFid,
+    #[error("`{0}` is not a valid position; expected a non-negative integer")]
+    InvalidPosition(String),
+    #[error("the line has more than the four fields FID TAPE HOST POSITION")]
+    TooManyFields,
 }
 
 /// Parses lines of `FID [TAPE [HOST [POSITION]]]`, with `-` for unknown values. Also returns an error message
 /// for each invalid line.
-pub fn read(text: &str) -> (Answers, Vec<String>) {
-    let lines = text.lines().filter(|line| !line.trim().is_empty());
-    partition_results(lines.map(|line| read_line(line).map_err(|why| format!("`{line}`: {why}"))))
-}
-
-fn partition_results(all: impl Iterator<Item = Result<(Fid, Location), String>>) -> (Answers, Vec<String>) {
-    let mut answers = Answers::new();
-    let mut bad = Vec::new();
-    for one in all {
-        match one {
-            Ok((fid, location)) => drop(answers.insert(fid, Located::At(location))),
-            Err(why) => bad.push(why),
+pub fn read(text: &str) -> (Locations, Vec<String>) {
+    let mut locations = Locations::new();
+    let mut errors = Vec::new();
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        match read_line(line) {
+            Ok((fid, location)) => drop(locations.insert(fid, Located::At(location))),
+            Err(error) => errors.push(format!("`{line}`: {error}")),
         }
     }
-    (answers, bad)
+    (locations, errors)
 }
 
-fn read_line(line: &str) -> Result<(Fid, Location), String> {
+fn read_line(line: &str) -> Result<(Fid, Location), LineError> {
     let mut words = line.split_whitespace();
-    let fid = words.next().unwrap_or_default();
-    let fid = Fid::from_str(fid).map_err(|_| "the line does not start with a FID".to_owned())?;
-    let mut word = || words.next().filter(|&word| word != "-").map(str::to_owned);
-    let tape = word();
-    let host = word();
-    let position = word();
-    let position = position
-        .map(|text| {
-            text.parse()
-                .map_err(|_| format!("`{text}` is not a valid position; expected a non-negative integer"))
-        })
-        .transpose()?;
-    if words.next().is_some() {
-        return Err("the line has more than the four fields FID TAPE HOST POSITION".to_owned());
+    let fid = Fid::from_str(words.next().unwrap_or_default()).map_err(|_| LineError::NoFid)?;
+
+    let mut fields = words.map(|word| if word == "-" { None } else { Some(word.to_owned()) });
+    let tape = fields.next().flatten();
+    let host = fields.next().flatten();
+    let position = match fields.next().flatten() {
+        Some(text) => Some(text.parse().map_err(|_| LineError::InvalidPosition(text))?),
+        None => None,
+    };
+
+    if fields.next().is_some() {
+        return Err(LineError::TooManyFields);
     }
     Ok((fid, Location { tape, host, position }))
 }
 
 #[derive(Serialize)]
 struct Body<'a> {
-    requests: &'a [Question],
+    requests: &'a [LocateQuery],
 }
 
 #[derive(Deserialize)]
@@ -103,26 +107,32 @@ struct Place {
 }
 
 /// Formats the queries as `{"requests": [...]}`.
-pub fn write_json(questions: &[Question]) -> Result<Vec<u8>, serde_json::Error> {
-    serde_json::to_vec(&Body { requests: questions })
+pub fn write_json(queries: &[LocateQuery]) -> Result<Vec<u8>, serde_json::Error> {
+    serde_json::to_vec(&Body { requests: queries })
 }
 
 /// Parses `{"locations": [{"fid": ..., "tape": ..., "host": ..., "position": ...}]}`. Also returns an error
 /// message for each invalid FID.
-pub fn read_json(bytes: &[u8]) -> Result<(Answers, Vec<String>), serde_json::Error> {
+pub fn read_json(bytes: &[u8]) -> Result<(Locations, Vec<String>), serde_json::Error> {
     let reply: Reply = serde_json::from_slice(bytes)?;
-    Ok(partition_results(reply.locations.into_iter().map(|Place { fid, tape, host, position }| {
-        let fid = Fid::from_str(&fid).map_err(|_| format!("`{fid}` is not a FID"))?;
-        Ok((fid, Location { tape, host, position }))
-    })))
+
+    let mut locations = Locations::new();
+    let mut errors = Vec::new();
+    for Place { fid, tape, host, position } in reply.locations {
+        match Fid::from_str(&fid) {
+            Ok(fid) => drop(locations.insert(fid, Located::At(Location { tape, host, position }))),
+            Err(_) => errors.push(format!("`{fid}` is not a FID")),
+        }
+    }
+    Ok((locations, errors))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn question(oid: u32, name: Option<&str>) -> Question {
-        Question {
+    fn query(oid: u32, name: Option<&str>) -> LocateQuery {
+        LocateQuery {
             fid: Fid::new(0x2_0000_0401, oid, 0),
             action: "RESTORE",
             archive_id: 1,
@@ -138,11 +148,11 @@ mod tests {
 
     #[test]
     fn questions_are_lines() {
-        let questions = [question(1, Some("an oid")), question(2, None), question(3, Some("a\nb"))];
+        let queries = [query(1, Some("an oid")), query(2, None), query(3, Some("a\nb"))];
         let want = "[0x200000401:0x1:0x0] RESTORE 1 mover0 an oid\n\
                     [0x200000401:0x2:0x0] RESTORE 1 mover0 -\n\
                     [0x200000401:0x3:0x0] RESTORE 1 mover0 -\n";
-        assert_eq!(write(&questions), want);
+        assert_eq!(write(&queries), want);
     }
 
     #[test]
@@ -165,7 +175,7 @@ mod tests {
 
     #[test]
     fn json_goes_both_ways() {
-        let text = String::from_utf8(write_json(&[question(1, Some("o"))]).unwrap()).unwrap();
+        let text = String::from_utf8(write_json(&[query(1, Some("o"))]).unwrap()).unwrap();
         let want = r#"{"requests":[{"fid":"[0x200000401:0x1:0x0]","action":"RESTORE","archive_id":1,"focus":"mover0","oid":"o","data":"tag=a"}]}"#;
         assert_eq!(text, want);
         let reply = br#"{"locations": [{"fid": "0x200000401:0x1:0x0", "tape": "T", "position": 3}, {"fid": "x"}], "more": 1}"#;

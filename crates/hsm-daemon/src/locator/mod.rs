@@ -19,8 +19,8 @@ use coordinatool_lustre::link::CurrentMount;
 use coordinatool_lustre::mount::by_fid;
 use lustreapi_sys::Fid;
 
-use self::lines::{Answers, Question};
-use self::settings::{LocatorSettings, Means};
+use self::lines::{LocateQuery, Locations};
+use self::settings::{LocatorKind, LocatorSettings};
 use super::lookup_pool::{BatchTimeout, Pool, PoolConfig, Resolver};
 
 /// Maximum number of cached locations.
@@ -61,8 +61,8 @@ impl Locator {
 
     /// Queues queries without blocking. Every request gets a result. The pool does not limit the time spent
     /// waiting for a free thread; the core has its own timeout for that.
-    pub fn locate(&self, sought: Vec<Sought>) {
-        self.0.ask(sought);
+    pub fn locate(&self, requests: Vec<Sought>) {
+        self.0.look_up(requests);
     }
 }
 
@@ -73,84 +73,98 @@ struct LocationResolver {
 }
 
 impl Resolver for LocationResolver {
-    type Question = Sought;
-    type Answer = Located;
+    type Query = Sought;
+    type Value = Located;
     const TIMEOUT_MESSAGE: &'static str =
         "the tape locator is not responding; the locations of these restores are treated as unknown";
 
-    fn key(sought: &Sought) -> RequestKey {
-        sought.key
+    fn key(request: &Sought) -> RequestKey {
+        request.key
     }
 
     fn is_cacheable(answer: &Located) -> bool {
         matches!(answer, Located::At(_))
     }
 
-    fn ask(&self, batch: &[Sought]) -> Answers {
-        let questions: Vec<Question> = batch.iter().map(|sought| question(self, sought)).collect();
-        let settings = &self.settings;
-        let timeout = self.settings.timeout;
-        let run = |argv: &[String]| command::run(argv, lines::write(&questions), timeout);
-        let read = |(text, _): (String, Option<i32>)| lines::read(&text);
-        let answer: io::Result<(Answers, Vec<String>)> = match &settings.means {
-            Means::Command(argv) => run(argv).map(read),
-            Means::Phobos { library, copies } => {
-                match phobos::command(library, *copies).and_then(|argv| run(&argv)) {
-                    Ok((_, Some(code))) if code == i32::from(phobos::NO_LIBRARY) => {
-                        tracing::warn!(
-                            library,
-                            "cannot use the Phobos library; restores are dispatched to any mover"
-                        );
-                        let nowhere = Located::At(Location::default());
-                        return questions.iter().map(|question| (question.fid, nowhere.clone())).collect();
-                    }
-                    answer => answer.map(read),
-                }
-            }
-            Means::Http(url) => lines::write_json(&questions)
-                .map_err(io::Error::other)
-                .and_then(|body| http::post(url, body, timeout))
-                .and_then(|body| lines::read_json(&body).map_err(io::Error::other)),
-        };
-        match answer {
-            Ok((answers, bad)) => {
-                if !bad.is_empty() {
-                    let examples = bad[..bad.len().min(MAX_LOGGED_EXAMPLES)].join("; ");
-                    tracing::warn!(
-                        lines = bad.len(),
-                        "cannot parse some responses of the tape locator: {examples}"
-                    );
-                }
-                let missing =
-                    questions.iter().filter(|question| !answers.contains_key(&question.fid)).count();
-                if missing > 0 {
-                    tracing::warn!(
-                        requests = missing,
-                        "the tape locator returned no location for some requests"
-                    );
-                }
-                answers
-            }
+    fn resolve(&self, batch: &[Sought]) -> Locations {
+        let queries: Vec<LocateQuery> = batch.iter().map(|request| self.query_for(request)).collect();
+        let (locations, errors) = match self.call_locator(&queries) {
+            Ok(response) => response,
             Err(error) => {
                 tracing::warn!(requests = batch.len(), "the tape locator failed: {error}");
-                Answers::new()
+                return Locations::new();
             }
+        };
+
+        if !errors.is_empty() {
+            let examples = errors[..errors.len().min(MAX_LOGGED_EXAMPLES)].join("; ");
+            tracing::warn!(
+                lines = errors.len(),
+                "cannot parse some responses of the tape locator: {examples}"
+            );
+        }
+        let missing = queries.iter().filter(|query| !locations.contains_key(&query.fid)).count();
+        if missing > 0 {
+            tracing::warn!(requests = missing, "the tape locator returned no location for some requests");
+        }
+        locations
+    }
+}
+
+impl LocationResolver {
+    fn query_for(&self, request: &Sought) -> LocateQuery {
+        let oid = match (&self.settings.xattr, &self.mount) {
+            (Some(name), Some(mount)) => oid_of(mount, request.key.fid, name),
+            _ => None,
+        };
+        LocateQuery {
+            fid: request.key.fid,
+            action: request.action.name(),
+            archive_id: request.archive_id,
+            focus: request.focus.clone(),
+            oid,
+            data: String::from_utf8_lossy(&request.data).trim_end_matches('\0').to_owned(),
+        }
+    }
+
+    /// Returns the locations, and a message for each part of the response that is invalid.
+    fn call_locator(&self, queries: &[LocateQuery]) -> io::Result<(Locations, Vec<String>)> {
+        let timeout = self.settings.timeout;
+        match &self.settings.means {
+            LocatorKind::Command(argv) => {
+                let (output, _) = command::run(argv, lines::write(queries), timeout)?;
+                Ok(lines::read(&output))
+            }
+            LocatorKind::Phobos { library, copies } => {
+                let argv = phobos::command(library, *copies)?;
+                let (output, exit_code) = command::run(&argv, lines::write(queries), timeout)?;
+                if exit_code == Some(i32::from(phobos::NO_LIBRARY)) {
+                    tracing::warn!(
+                        library,
+                        "cannot use the Phobos library; restores are dispatched to any mover"
+                    );
+                    return Ok((anywhere(queries), Vec::new()));
+                }
+                Ok(lines::read(&output))
+            }
+            LocatorKind::Http(url) => post_queries(url, queries, timeout),
         }
     }
 }
 
-fn question(resolver: &LocationResolver, sought: &Sought) -> Question {
-    let xattr = resolver.settings.xattr.as_deref();
-    let oid =
-        xattr.zip(resolver.mount.as_ref()).and_then(|(name, mount)| oid_of(mount, sought.key.fid, name));
-    Question {
-        fid: sought.key.fid,
-        action: sought.action.name(),
-        archive_id: sought.archive_id,
-        focus: sought.focus.clone(),
-        oid,
-        data: String::from_utf8_lossy(&sought.data).trim_end_matches('\0').to_owned(),
-    }
+/// Returns locations that let any mover run the requests. Unlike a failure, they are not retried.
+fn anywhere(queries: &[LocateQuery]) -> Locations {
+    queries.iter().map(|query| (query.fid, Located::At(Location::default()))).collect()
+}
+
+fn post_queries(
+    url: &str,
+    queries: &[LocateQuery],
+    timeout: Duration,
+) -> io::Result<(Locations, Vec<String>)> {
+    let request = lines::write_json(queries).map_err(io::Error::other)?;
+    let response = http::post(url, request, timeout)?;
+    lines::read_json(&response).map_err(io::Error::other)
 }
 
 fn oid_of(mount: &CurrentMount, fid: Fid, name: &str) -> Option<String> {

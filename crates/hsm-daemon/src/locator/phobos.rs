@@ -4,7 +4,7 @@
 //! The library runs in a separate process because it connects to a database and keeps hidden state, and a
 //! crash or hang in it must not affect the daemon.
 
-use std::io::{BufRead, Write};
+use std::io::{self, BufRead, Write};
 use std::process::ExitCode;
 
 use super::phobos_sys::Phobos;
@@ -13,9 +13,9 @@ use super::phobos_sys::Phobos;
 pub const COMMAND: &str = "locate-phobos";
 
 /// Returns the command line that runs the Phobos locator with this library.
-pub fn command(library: &str, copies: bool) -> std::io::Result<Vec<String>> {
+pub fn command(library: &str, copies: bool) -> io::Result<Vec<String>> {
     let program = std::env::current_exe()?;
-    let program = program.to_str().ok_or(std::io::ErrorKind::InvalidInput)?;
+    let program = program.to_str().ok_or(io::ErrorKind::InvalidInput)?;
     let copies = if copies { "copies" } else { "no-copies" };
     Ok([program, COMMAND, library, copies].map(str::to_owned).to_vec())
 }
@@ -23,7 +23,7 @@ pub fn command(library: &str, copies: bool) -> std::io::Result<Vec<String>> {
 /// Exit code when the library cannot be used.
 pub const NO_LIBRARY: u8 = 3;
 
-/// Answers queries from stdin until EOF.
+/// Responds to the queries on stdin until EOF.
 pub fn main(arguments: &[String]) -> ExitCode {
     let [library, copies] = arguments else {
         eprintln!("usage: coordinatool {COMMAND} LIBRARY copies|no-copies");
@@ -36,27 +36,33 @@ pub fn main(arguments: &[String]) -> ExitCode {
             return ExitCode::from(NO_LIBRARY);
         }
     };
-    let mut out = std::io::stdout().lock();
-    for line in std::io::stdin().lock().lines().map_while(Result::ok) {
-        let mut words = line.splitn(5, ' ');
-        let fid = words.next().unwrap_or_default();
-        let focus = words.nth(2).filter(|&focus| focus != "-");
-        let Some(oid) = words.next().filter(|&oid| oid != "-") else {
-            eprintln!("coordinatool: cannot locate {fid}: the file has no Phobos object id");
-            continue;
-        };
-        // The daemon treats a file without a response line as a failed lookup.
-        let written = match phobos.locate(oid, focus) {
-            Ok(Some(host)) => writeln!(out, "{fid} - {host}"),
-            Ok(None) => writeln!(out, "{fid}"),
-            Err(error) => {
-                eprintln!("coordinatool: Phobos cannot locate {fid} ({oid}): {error}");
-                Ok(())
-            }
-        };
-        if written.and_then(|()| out.flush()).is_err() {
+
+    let mut out = io::stdout().lock();
+    for query in io::stdin().lock().lines().map_while(Result::ok) {
+        if respond(&phobos, &query, &mut out).and_then(|()| out.flush()).is_err() {
             return ExitCode::FAILURE;
         }
     }
     ExitCode::SUCCESS
+}
+
+/// Writes the response to a line `FID ACTION ARCHIVE FOCUS OID`. After a failed lookup it writes no line,
+/// which is how the daemon learns of the failure.
+fn respond(phobos: &Phobos, query: &str, out: &mut impl Write) -> io::Result<()> {
+    let mut words = query.splitn(5, ' ');
+    let fid = words.next().unwrap_or_default();
+    let focus = words.nth(2).filter(|&focus| focus != "-");
+    let Some(oid) = words.next().filter(|&oid| oid != "-") else {
+        eprintln!("coordinatool: cannot locate {fid}: the file has no Phobos object id");
+        return Ok(());
+    };
+
+    match phobos.locate(oid, focus) {
+        Ok(Some(host)) => writeln!(out, "{fid} - {host}"),
+        Ok(None) => writeln!(out, "{fid}"),
+        Err(error) => {
+            eprintln!("coordinatool: Phobos cannot locate {fid} ({oid}): {error}");
+            Ok(())
+        }
+    }
 }

@@ -28,6 +28,15 @@ type LocateCopy = unsafe extern "C" fn(
     *mut c_int,
 ) -> c_int;
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LoadError {
+    /// The library or one of its functions is missing.
+    #[error(transparent)]
+    Library(#[from] libloading::Error),
+    #[error("phobos_init in {library} failed: {source}")]
+    Init { library: String, source: io::Error },
+}
+
 /// The loaded and initialized library. It is never unloaded, because it may have started threads.
 pub(super) struct Phobos {
     library: std::mem::ManuallyDrop<Library>,
@@ -36,11 +45,12 @@ pub(super) struct Phobos {
 
 impl Phobos {
     /// Loads and initializes the library. `copies` selects the Phobos 3 signature of `phobos_locate`.
-    pub(super) fn load(name: &str, copies: bool) -> Result<Self, String> {
+    pub(super) fn load(name: &str, copies: bool) -> Result<Self, LoadError> {
         // SAFETY: the administrator chooses the library, and its constructors are trusted like those of any
         // linked library.
-        let library = unsafe { Library::new(name) }.map_err(|error| error.to_string())?;
+        let library = unsafe { Library::new(name) }?;
         let library = std::mem::ManuallyDrop::new(library);
+
         // SAFETY: the symbol has this type in phobos_store.h. It is called once, on one thread, before any
         // other function. Versions before 3 may not have it.
         let init = unsafe { library.get::<Init>(b"phobos_init\0") };
@@ -49,17 +59,18 @@ impl Phobos {
                 // SAFETY: as above; the function has no arguments.
                 let result = unsafe { init() };
                 if result != 0 {
-                    let error = io::Error::from_raw_os_error(result.saturating_neg());
-                    return Err(format!("phobos_init in {name} failed: {error}"));
+                    let source = io::Error::from_raw_os_error(result.saturating_neg());
+                    return Err(LoadError::Init { library: name.to_owned(), source });
                 }
             }
-            Err(error) if copies => return Err(error.to_string()),
+            Err(error) if copies => return Err(error.into()),
             Err(_) => {}
         }
+
         // Detect a missing symbol now rather than at the first request.
         //
         // SAFETY: the symbol is only looked up, not called.
-        unsafe { library.get::<Locate>(b"phobos_locate\0") }.map_err(|error| error.to_string())?;
+        unsafe { library.get::<Locate>(b"phobos_locate\0") }?;
         Ok(Self { library, copies })
     }
 
@@ -68,6 +79,7 @@ impl Phobos {
         let oid = CString::new(oid)?;
         let focus = focus.map(CString::new).transpose()?;
         let focus = focus.as_ref().map_or(null(), |focus| focus.as_ptr());
+
         let mut host: *mut c_char = null_mut();
         let mut locks: c_int = 0;
         // SAFETY: the symbol has the type in phobos_store.h that the administrator selected with `copies`.
@@ -81,14 +93,16 @@ impl Phobos {
                 locate(oid.as_ptr(), null(), 0, focus, &raw mut host, &raw mut locks)
             }
         };
-        let name = (!host.is_null()).then(|| {
+
+        // Free the host's name whatever the result is.
+        let mut name = None;
+        if !host.is_null() {
             // SAFETY: the library returned a NUL-terminated string allocated with malloc, which the caller
             // now owns.
-            let name = unsafe { CStr::from_ptr(host) }.to_string_lossy().into_owned();
+            name = Some(unsafe { CStr::from_ptr(host) }.to_string_lossy().into_owned());
             // SAFETY: as above, and no reference to the string remains.
             unsafe { libc::free(host.cast()) };
-            name
-        });
+        }
         match result {
             0 => Ok(name.filter(|name| !name.is_empty())),
             error => Err(io::Error::from_raw_os_error(error.saturating_neg())),

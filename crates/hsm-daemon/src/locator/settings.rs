@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use coordinatool_base::config::suggest::did_you_mean;
-use coordinatool_base::config::{parse_int, parse_switch};
+use coordinatool_base::config::{parse_number, parse_switch};
 use coordinatool_hsm_core::HsmConfig;
 use coordinatool_hsm_core::config::{HostRule, Locating};
+
+use crate::config::ValueError;
+use crate::config::values::millis;
 
 const DAY_MS: u64 = 86_400_000;
 
 /// How the locator is queried.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Means {
+pub enum LocatorKind {
     /// A program and its arguments. The program reads and prints lines.
     Command(Vec<String>),
     /// A JSON POST to `http://HOST[:PORT]/PATH`.
@@ -28,7 +31,7 @@ pub enum Means {
 /// A locator and its limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocatorSettings {
-    pub means: Means,
+    pub means: LocatorKind,
     /// Timeout of one query (`locator_timeout_ms`).
     pub timeout: Duration,
     /// Number of concurrent queries (`locator_threads`).
@@ -44,7 +47,7 @@ pub struct LocatorSettings {
 /// The locator keys parsed so far.
 #[derive(Debug, Default)]
 pub(crate) struct LocatorKeys {
-    means: Option<Means>,
+    means: Option<LocatorKind>,
     locating: Locating,
     host: Option<HostRule>,
     retry: Option<bool>,
@@ -58,32 +61,33 @@ pub(crate) struct LocatorKeys {
 }
 
 impl LocatorKeys {
-    /// Parses a key. Returns `None` if it is not a locator key.
-    pub(crate) fn set(&mut self, key: &'static str, value: &str) -> Option<Result<(), String>> {
-        let count = |min, max| parse_int(value, min, max).map(|count| count as usize);
-        let millis = |min| parse_int(value, min, DAY_MS).map(Duration::from_millis);
-        let tapes = &mut self.locating.tapes;
-        let result = match key {
-            "locator" => return Some(means(value).map(|means| self.means = means)),
-            "locator_timeout_ms" => millis(1).map(|time| self.timeout = Some(time)),
-            "locator_wait_ms" => millis(0).map(|time| self.locating.wait = time),
-            "locator_cache_ms" => millis(0).map(|time| self.cache = Some(time)),
-            "locator_threads" => count(1, 64).map(|count| self.threads = Some(count)),
-            "locator_batch" => count(1, 1000).map(|count| self.batch = Some(count)),
-            "locator_xattr" => xattr(value).map(|name| self.xattr = Some(name)),
-            "locator_host" => host_rule(value).map(|rule| self.host = Some(rule)),
-            "locator_failure" => failure(value).map(|retry| self.retry = Some(retry)),
-            "locate_removes" => parse_switch(value).map(|on| self.locating.removes = on),
-            "tape_wait_ms" => millis(0).map(|time| tapes.wait = time),
-            "tape_wait_most" => count(1, 1 << 30).map(|count| tapes.wait_most = count as u32),
-            "tape_max_ms" => millis(0).map(|time| tapes.max = time),
-            "tapes_per_mover" => count(0, 1 << 20).map(|count| tapes.per_mover = count as u32),
-            _ => return None,
-        };
-        if result.is_ok() {
-            self.needs_locator = Some(key);
+    /// Parses a locator key.
+    pub(crate) fn set(&mut self, key: &'static str, value: &str) -> Result<(), ValueError> {
+        if key == "locator" {
+            self.means = locator_kind(value)?;
+            return Ok(());
         }
-        Some(result)
+
+        let tapes = &mut self.locating.tapes;
+        match key {
+            "locator_timeout_ms" => self.timeout = Some(millis(value, 1, DAY_MS)?),
+            "locator_wait_ms" => self.locating.wait = millis(value, 0, DAY_MS)?,
+            "locator_cache_ms" => self.cache = Some(millis(value, 0, DAY_MS)?),
+            "locator_threads" => self.threads = Some(parse_number(value, 1, 64)? as usize),
+            "locator_batch" => self.batch = Some(parse_number(value, 1, 1000)? as usize),
+            "locator_xattr" => self.xattr = Some(xattr(value)?),
+            "locator_host" => self.host = Some(host_rule(value)?),
+            "locator_failure" => self.retry = Some(retries_after_failure(value)?),
+            "locate_removes" => self.locating.removes = parse_switch(value)?,
+
+            "tape_wait_ms" => tapes.wait = millis(value, 0, DAY_MS)?,
+            "tape_wait_most" => tapes.wait_most = parse_number(value, 1, 1 << 30)? as u32,
+            "tape_max_ms" => tapes.max = millis(value, 0, DAY_MS)?,
+            "tapes_per_mover" => tapes.per_mover = parse_number(value, 0, 1 << 20)? as u32,
+            _ => return Err(ValueError::UnknownKey(key.to_owned())),
+        }
+        self.needs_locator = Some(key);
+        Ok(())
     }
 
     /// Applies the settings to `hsm`. Returns the locator's settings, and warnings about keys that have no
@@ -94,73 +98,72 @@ impl LocatorKeys {
                 self.needs_locator.map(|key| format!("{key} is ignored: it has no effect without locator"));
             return (None, warning.into_iter().collect());
         };
+
         // With Phobos, the defaults match the C coordinatool 0.4: the host is binding, and the locator is
         // queried again after the grace period.
-        let phobos = matches!(means, Means::Phobos { .. });
+        let phobos = matches!(means, LocatorKind::Phobos { .. });
         hsm.locating = Some(Locating {
             host: self.host.unwrap_or(if phobos { HostRule::Strict } else { HostRule::Soft }),
             retry: self.retry.unwrap_or(phobos),
             ..self.locating
         });
+
         let settings = LocatorSettings {
             timeout: self.timeout.unwrap_or(Duration::from_secs(30)),
             threads: self.threads.unwrap_or(if phobos { 1 } else { 4 }),
             batch: self.batch.unwrap_or(100),
             cache: self.cache.unwrap_or(Duration::from_secs(60)),
-            xattr: self.xattr.or_else(|| phobos.then(|| "trusted.hsm_fuid".to_owned())),
+            xattr: self.xattr.or(if phobos { Some("trusted.hsm_fuid".to_owned()) } else { None }),
             means,
         };
         (Some(settings), Vec::new())
     }
 }
 
-fn means(value: &str) -> Result<Option<Means>, String> {
+fn locator_kind(value: &str) -> Result<Option<LocatorKind>, ValueError> {
     let words: Vec<&str> = value.split_whitespace().collect();
     match words.as_slice() {
         ["off" | "none"] => Ok(None),
         ["command", program, ..] if program.starts_with('/') => {
-            Ok(Some(Means::Command(words[1..].iter().map(|&word| word.to_owned()).collect())))
+            Ok(Some(LocatorKind::Command(words[1..].iter().map(|&word| word.to_owned()).collect())))
         }
-        ["command", ..] => Err(format!(
-            "`{value}` needs the absolute path of a program; expected command PROGRAM ARGUMENT..."
-        )),
-        ["http", url] if url.starts_with("http://") => Ok(Some(Means::Http((*url).to_owned()))),
-        ["http", ..] => Err(format!("`{value}` is not valid; expected `http http://HOST[:PORT]/PATH`")),
+        ["command", ..] => Err(ValueError::RelativeProgram(value.to_owned())),
+        ["http", url] if url.starts_with("http://") => Ok(Some(LocatorKind::Http((*url).to_owned()))),
+        ["http", ..] => Err(ValueError::malformed(value, "`http http://HOST[:PORT]/PATH`")),
         [name @ ("phobos" | "phobos-2" | "phobos-1.95"), rest @ ..] if rest.len() <= 1 => {
             let library = rest.first().copied().unwrap_or("libphobos_store.so").to_owned();
-            Ok(Some(Means::Phobos { library, copies: *name == "phobos" }))
+            Ok(Some(LocatorKind::Phobos { library, copies: *name == "phobos" }))
         }
-        _ => {
-            let first = words.first().copied().unwrap_or_default();
-            let hint = did_you_mean(first, ["off", "command", "http", "phobos"]);
-            Err(format!(
-                "`{value}` is not one of off, command PROGRAM..., http URL or phobos [LIBRARY]{hint}"
-            ))
-        }
+        _ => Err(ValueError::NotOneOf {
+            value: value.to_owned(),
+            choices: "off, command PROGRAM..., http URL or phobos [LIBRARY]",
+            suggestion: did_you_mean(words.first().unwrap_or(&""), ["off", "command", "http", "phobos"]),
+        }),
     }
 }
 
-fn host_rule(value: &str) -> Result<HostRule, String> {
+fn host_rule(value: &str) -> Result<HostRule, ValueError> {
     match value.to_ascii_lowercase().as_str() {
         "ignore" => Ok(HostRule::Ignore),
         "soft" => Ok(HostRule::Soft),
         "strict" => Ok(HostRule::Strict),
-        _ => Err(format!("`{value}` is not one of ignore, soft or strict")),
+        _ => Err(ValueError::not_one_of(value, "ignore, soft or strict")),
     }
 }
 
-fn failure(value: &str) -> Result<bool, String> {
+fn retries_after_failure(value: &str) -> Result<bool, ValueError> {
     match value.to_ascii_lowercase().as_str() {
         "retry" => Ok(true),
         "plain" => Ok(false),
-        _ => Err(format!("`{value}` is neither `plain` nor `retry`")),
+        _ => Err(ValueError::neither(value, "`plain`", "`retry`")),
     }
 }
 
-fn xattr(value: &str) -> Result<String, String> {
-    let spaces = ["user.", "trusted.", "security.", "system.", "lustre."];
-    if value.contains(char::is_whitespace) || !spaces.iter().any(|space| value.starts_with(space)) {
-        return Err(format!("`{value}` is not a valid extended attribute name, such as trusted.hsm_fuid"));
+fn xattr(value: &str) -> Result<String, ValueError> {
+    let namespaces = ["user.", "trusted.", "security.", "system.", "lustre."];
+    if value.contains(char::is_whitespace) || !namespaces.iter().any(|namespace| value.starts_with(namespace))
+    {
+        return Err(ValueError::InvalidXattrName(value.to_owned()));
     }
     Ok(value.to_owned())
 }
@@ -175,7 +178,7 @@ mod tests {
         let mut keys = LocatorKeys::default();
         let errors = lines
             .iter()
-            .filter_map(|&(key, value)| keys.set(key, value).expect("the key must be a locator key").err())
+            .filter_map(|&(key, value)| keys.set(key, value).err().map(|error| error.to_string()))
             .collect();
         let mut hsm = HsmConfig::default();
         let (settings, warnings) = keys.finish(&mut hsm);
@@ -191,17 +194,21 @@ mod tests {
         }
         let (_, _, warnings, _) = take(&[("tape_wait_ms", "5")]);
         assert!(warnings[0].contains("without locator"), "{warnings:?}");
-        assert!(LocatorKeys::default().set("port", "1").is_none());
+        assert!(matches!(LocatorKeys::default().set("port", "1"), Err(ValueError::UnknownKey(_))));
     }
 
     #[test]
     fn each_locator_type_has_its_defaults() {
         let cases = [
-            ("command /bin/locate -x", Means::Command(vec!["/bin/locate".into(), "-x".into()]), false),
-            ("http http://h:1/p", Means::Http("http://h:1/p".into()), false),
-            ("phobos", Means::Phobos { library: "libphobos_store.so".into(), copies: true }, true),
-            ("phobos-2", Means::Phobos { library: "libphobos_store.so".into(), copies: false }, true),
-            ("phobos-1.95 /lib/x.so", Means::Phobos { library: "/lib/x.so".into(), copies: false }, true),
+            ("command /bin/locate -x", LocatorKind::Command(vec!["/bin/locate".into(), "-x".into()]), false),
+            ("http http://h:1/p", LocatorKind::Http("http://h:1/p".into()), false),
+            ("phobos", LocatorKind::Phobos { library: "libphobos_store.so".into(), copies: true }, true),
+            ("phobos-2", LocatorKind::Phobos { library: "libphobos_store.so".into(), copies: false }, true),
+            (
+                "phobos-1.95 /lib/x.so",
+                LocatorKind::Phobos { library: "/lib/x.so".into(), copies: false },
+                true,
+            ),
         ];
         for (value, means, phobos) in cases {
             let (hsm, settings, _, errors) = take(&[("locator", value)]);

@@ -1,14 +1,16 @@
 //! Decides which listed requests this daemon may adopt. This module does no I/O.
 //!
 //! The core adopts an unknown request if its record names this daemon's mount or no copytool
-//! ([`Adopt::Agent`]). [`Rule`] rewrites the copytool of each record accordingly. It allows a request that the MDT sent to:
+//! ([`Adopt::Agent`]). [`Rule`] rewrites the copytool of each record accordingly. It allows a request that
+//! the MDT sent to:
 //!
 //! - this daemon's mount,
 //! - the mount of a [predecessor](super::predecessors), or
-//! - a copytool that has *departed*: it was missing from `hsm.agents` in an earlier listing, and is missing from this one.
+//! - a copytool that has *departed*: it was missing from `hsm.agents` in an earlier listing, and is missing
+//!   from this one.
 //!
-//! One listing does not prove a departure. Its parts are read at different times, and a live copytool is briefly
-//! unregistered while it renews its registration.
+//! One listing does not prove a departure. Its parts are read at different times, and a live copytool is
+//! briefly unregistered while it renews its registration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -17,7 +19,8 @@ use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus};
 use coordinatool_lustre::copytools::{Copytools, MAX_UUID_BYTES};
 
-use super::Whose;
+use super::AdoptionScope;
+use super::predecessors::StoreOf;
 
 /// Minimum time between the two listings that prove a departure.
 pub(super) const DEPARTURE_DELAY: Duration = Duration::from_secs(5);
@@ -38,7 +41,8 @@ impl Departures {
         old.map(|(uuid, _)| uuid.clone()).collect()
     }
 
-    /// Applies a listing that has ended now. Returns the unregistered copytools whose requests it did not yet adopt.
+    /// Applies a listing that has ended now. Returns the unregistered copytools whose requests it did not yet
+    /// adopt.
     pub(super) fn update(&mut self, rule: &Rule, copytools: &Copytools, now: Instant) -> Vec<Box<str>> {
         let absent = rule.seen.others.iter().filter(|uuid| copytools.is_absent(uuid));
         self.0 = absent.map(|uuid| (uuid.clone(), self.0.get(uuid).copied().unwrap_or(now))).collect();
@@ -49,17 +53,18 @@ impl Departures {
 /// The adoption rule for one listing.
 #[derive(Debug)]
 pub(super) struct Rule {
-    pub whose: Whose,
+    pub scope: AdoptionScope,
     /// `None` if it cannot be read, or if the daemon runs without Lustre.
     pub own_uuid: Option<Box<str>>,
     /// The archives that this daemon serves. Empty means all.
     pub archive_ids: Vec<u32>,
-    /// The UUIDs of the predecessors, each with whether it shared this daemon's store.
-    pub predecessors: BTreeMap<Box<str>, bool>,
+    /// The UUIDs of the predecessors, each with the store that it used.
+    pub predecessors: BTreeMap<Box<str>, StoreOf>,
     pub departed: BTreeSet<Box<str>>,
     /// Whether the movers have had `settle_ms` to claim the requests that they are running.
     pub is_settled: bool,
-    /// The listing has `active_requests` of every listed MDT, so the started records in `actions` are duplicates.
+    /// The listing has `active_requests` of every listed MDT, so the started records in `actions` are
+    /// duplicates.
     pub has_active_requests: bool,
     pub seen: Seen,
 }
@@ -77,63 +82,108 @@ pub(super) struct Seen {
     assumed_no_other_copytool: bool,
 }
 
+/// An assumption about a listing that its later parts have disproved.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Contradiction {
+    #[error(
+        "the copytool on client {0} was unregistered in an earlier listing, but may be registered now; \
+         repeat the reconciliation"
+    )]
+    CopytoolReturned(Box<str>),
+    #[error(
+        "another copytool is registered, and hsm.actions does not show which requests belong to it; list \
+         hsm.agents before hsm.actions, or list only hsm.active_requests"
+    )]
+    ForeignCopytool,
+}
+
+fn is_active(record: &Listed) -> bool {
+    matches!(record.status, ListedStatus::Started | ListedStatus::Cancelling)
+}
+
 impl Rule {
     /// Returns the rule for the core. `has_mount` is false if the daemon runs without Lustre.
     pub(super) fn for_core(&self, has_mount: bool) -> Adopt {
-        match (self.whose, &self.own_uuid) {
-            (Whose::All, _) if has_mount && self.is_settled => Adopt::All,
-            (Whose::None, _) | (_, None) => Adopt::Nothing,
-            (Whose::Own | Whose::All, Some(uuid)) => Adopt::Agent(uuid.clone()),
+        match (self.scope, &self.own_uuid) {
+            (AdoptionScope::All, _) if has_mount && self.is_settled => Adopt::All,
+            (AdoptionScope::None, _) | (_, None) => Adopt::Nothing,
+            (AdoptionScope::Own | AdoptionScope::All, Some(uuid)) => Adopt::Agent(uuid.clone()),
         }
     }
 
     /// Rewrites the next records. `copytools` are those that the listing has shown so far.
     pub(super) fn apply(&mut self, records: &mut Vec<Listed>, copytools: &Copytools) {
-        let is_active =
-            |record: &Listed| matches!(record.status, ListedStatus::Started | ListedStatus::Cancelling);
         if self.has_active_requests {
             records.retain(|record| !(is_active(record) && record.agent.is_empty()));
         }
-        let has_foreign = self.has_foreign_copytool(copytools);
-        for record in
-            records.iter_mut().filter(|record| is_active(record) && record.item.action != Action::Cancel)
-        {
-            let is_allowed = self.allows(record, has_foreign);
-            record.agent = if is_allowed { Box::default() } else { WITHHELD.into() };
+
+        let has_foreign_copytool = self.has_foreign_copytool(copytools);
+        for record in records {
+            if is_active(record) && record.item.action != Action::Cancel {
+                self.observe(record, has_foreign_copytool);
+                let is_allowed = self.allows(record, has_foreign_copytool);
+                record.agent = if is_allowed { Box::default() } else { WITHHELD.into() };
+            }
         }
     }
 
-    fn allows(&mut self, record: &Listed, has_foreign: bool) -> bool {
+    /// Counts an active record, and notes its copytool.
+    fn observe(&mut self, record: &Listed, has_foreign_copytool: bool) {
         let agent = &record.agent;
         if agent.is_empty() {
-            let is_allowed = self.is_settled && !has_foreign;
-            self.seen.assumed_no_other_copytool |= is_allowed;
-            return is_allowed;
+            self.seen.assumed_no_other_copytool |= self.allows(record, has_foreign_copytool);
+            return;
         }
-        let predecessor = self.predecessors.get(agent).copied();
-        // Running a remove twice can destroy data, so it waits for the movers' claims even with a shared store.
-        let is_unclaimed =
-            self.is_settled || (predecessor == Some(true) && record.item.action != Action::Remove);
         if self.own_uuid.as_ref() == Some(agent) {
-            return is_unclaimed;
+            return;
         }
+
+        let is_predecessor = self.predecessors.contains_key(agent);
         if !self.serves(record.item.archive_id) {
-            self.seen.unserved += u64::from(predecessor.is_some());
+            self.seen.unserved += u64::from(is_predecessor);
+            return;
+        }
+
+        // The limits bound the memory that a listing can use.
+        let others = &mut self.seen.others;
+        if !is_predecessor
+            && others.len() < MAX_OTHER_COPYTOOLS
+            && agent.len() <= MAX_UUID_BYTES
+            && !others.contains(agent)
+        {
+            others.insert(agent.clone());
+        }
+        if self.is_gone(agent) {
+            self.seen.orphans += 1;
+        }
+    }
+
+    /// Returns whether the core may adopt the request of a record that [`Self::observe`] has seen.
+    fn allows(&self, record: &Listed, has_foreign_copytool: bool) -> bool {
+        // `hsm.actions` does not name the copytool, so the request could belong to any registered one.
+        let agent = &record.agent;
+        if agent.is_empty() {
+            return self.is_settled && !has_foreign_copytool;
+        }
+
+        let is_own = self.own_uuid.as_ref() == Some(agent);
+        let is_orphan = self.serves(record.item.archive_id) && self.is_gone(agent);
+        if !is_own && !is_orphan {
             return false;
         }
-        if predecessor.is_none() {
-            if self.seen.others.len() < MAX_OTHER_COPYTOOLS
-                && agent.len() <= MAX_UUID_BYTES
-                && !self.seen.others.contains(agent)
-            {
-                self.seen.others.insert(agent.clone());
-            }
-            if !self.departed.contains(agent) || !self.seen.others.contains(agent) {
-                return false;
-            }
-        }
-        self.seen.orphans += 1;
-        is_unclaimed
+
+        // A mover may still run the request, unless it is missing from a store that has every dispatched
+        // request. Running a remove twice can destroy data, so it waits for the movers' claims even with a
+        // shared store.
+        let was_store_shared = self.predecessors.get(agent) == Some(&StoreOf::ThisDaemon);
+        self.is_settled || (was_store_shared && record.item.action != Action::Remove)
+    }
+
+    /// Returns whether a copytool is a predecessor or has departed. A departure counts only for a copytool in
+    /// [`Seen::others`], because [`Self::verify`] checks no others.
+    fn is_gone(&self, uuid: &str) -> bool {
+        self.predecessors.contains_key(uuid)
+            || (self.departed.contains(uuid) && self.seen.others.contains(uuid))
     }
 
     fn serves(&self, archive_id: u32) -> bool {
@@ -146,23 +196,19 @@ impl Rule {
         !self.seen.others.is_empty() || copytools.uuids().any(is_foreign)
     }
 
-    /// Checks the assumptions of [`Self::apply`] against the complete listing. After an error, the listing must be aborted.
-    pub(super) fn verify(&self, copytools: &Copytools) -> Result<(), String> {
-        if self.whose != Whose::Own || self.own_uuid.is_none() {
+    /// Checks the assumptions of [`Self::apply`] against the complete listing. After an error, the listing
+    /// must be aborted.
+    pub(super) fn verify(&self, copytools: &Copytools) -> Result<(), Contradiction> {
+        if self.scope != AdoptionScope::Own || self.own_uuid.is_none() {
             return Ok(());
         }
-        if let Some(uuid) =
-            self.departed.intersection(&self.seen.others).find(|uuid| !copytools.is_absent(uuid))
-        {
-            return Err(format!(
-                "the copytool on client {uuid} was unregistered in an earlier listing, but may be registered now; repeat \
-                 the reconciliation"
-            ));
+
+        let mut assumed_departed = self.departed.intersection(&self.seen.others);
+        if let Some(uuid) = assumed_departed.find(|uuid| !copytools.is_absent(uuid)) {
+            return Err(Contradiction::CopytoolReturned(uuid.clone()));
         }
         if self.seen.assumed_no_other_copytool && self.has_foreign_copytool(copytools) {
-            return Err("another copytool is registered, and hsm.actions does not show which requests belong to it; list \
-                        hsm.agents before hsm.actions, or list only hsm.active_requests"
-                .to_owned());
+            return Err(Contradiction::ForeignCopytool);
         }
         Ok(())
     }
@@ -176,7 +222,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Returns a listing of one MDT with these registered copytools.
-    pub fn copytools(uuids: &[&str]) -> Copytools {
+    pub(crate) fn copytools(uuids: &[&str]) -> Copytools {
         let mut copytools = Copytools::default();
         copytools.line("mdt.lus-MDT0000.hsm.agents=", "lus");
         for uuid in uuids {
@@ -187,10 +233,10 @@ pub(super) mod tests {
 
     fn rule() -> Rule {
         Rule {
-            whose: Whose::Own,
+            scope: AdoptionScope::Own,
             own_uuid: Some("own".into()),
             archive_ids: vec![1],
-            predecessors: [("peer".into(), true), ("claim".into(), false)].into(),
+            predecessors: [("peer".into(), StoreOf::ThisDaemon), ("claim".into(), StoreOf::Unknown)].into(),
             departed: ["departed".into()].into(),
             is_settled: true,
             has_active_requests: false,
@@ -230,11 +276,12 @@ pub(super) mod tests {
             for (is_settled, expected) in [(false, early), (true, settled)] {
                 let mut rule = Rule { is_settled, ..rule() };
                 let adopted = is_adopted(&mut rule, agent, action, archive_id, &["own", "peer"]);
+
                 assert_eq!(adopted, expected, "{agent} {action} {archive_id} settled={is_settled}");
             }
         }
         assert_eq!(
-            Rule { whose: Whose::All, is_settled: false, ..rule() }.for_core(true),
+            Rule { scope: AdoptionScope::All, is_settled: false, ..rule() }.for_core(true),
             Adopt::Agent("own".into())
         );
     }
@@ -253,7 +300,8 @@ pub(super) mod tests {
     fn a_departure_needs_two_listings_that_lack_the_copytool() {
         let start = Instant::now();
         let mut departures = Departures::default();
-        // Columns: seconds, the registered copytools, whether the request is adopted, and whether the listing is valid.
+        // Columns: seconds, the registered copytools, whether the request is adopted, and whether the listing
+        // is valid.
         for (seconds, registered, adopted, is_valid) in [
             (0, &["x"][..], false, true),
             (10, &[], false, true),

@@ -1,13 +1,14 @@
 //! Reconciles the daemon's requests with the listings of the MDTs.
 //!
-//! A listing comes from the observers or from a command ([`periodic`]), or from an administrator, possibly on another
-//! thread. It reaches the core in steps: [`super::shell::Shell::reconcile`] starts the comparison, and a `Session` parses
-//! the bytes into steps for [`super::shell::Shell::reconcile_step`]. The module `adoption` decides which unknown requests
-//! the core may adopt, in particular those of the [`predecessors`].
+//! A listing comes from the observers or from a command ([`periodic`]), or from an administrator, possibly on
+//! another thread. It reaches the core in steps: [`super::shell::Shell::reconcile`] starts the comparison,
+//! and a `Session` parses the bytes into steps for [`super::shell::Shell::reconcile_step`]. The module
+//! `adoption` decides which unknown requests the core may adopt, in particular those of the [`predecessors`].
 
 mod adoption;
 pub mod command;
 pub(crate) mod condition;
+pub(crate) mod error;
 pub(crate) mod observers;
 pub mod periodic;
 pub mod predecessors;
@@ -32,6 +33,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use self::adoption::Departures;
 use self::condition::{Condition, Coverage, Unadopted};
+use self::error::ListingError;
 use self::observers::Observers;
 use self::predecessors::Predecessors;
 use crate::security::settings::SecuritySettings;
@@ -45,14 +47,15 @@ pub struct Settings {
     pub interval: Duration,
     /// Timeout of one run.
     pub timeout: Duration,
-    pub adopt: Whose,
+    pub adopt: AdoptionScope,
 }
 
 /// Which listed requests the daemon may adopt if it does not have them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Whose {
+pub enum AdoptionScope {
     None,
-    /// Requests that the MDT sent to this client mount, to a predecessor, or to a copytool that is no longer registered.
+    /// Requests that the MDT sent to this client mount, to a predecessor, or to a copytool that is no longer
+    /// registered.
     Own,
     /// All requests. Only safe if the file system has no other copytool.
     All,
@@ -64,12 +67,12 @@ impl Default for Settings {
             command: Vec::new(),
             interval: Duration::from_secs(3600),
             timeout: Duration::from_secs(300),
-            adopt: Whose::Own,
+            adopt: AdoptionScope::Own,
         }
     }
 }
 
-impl Whose {
+impl AdoptionScope {
     /// Returns the adoption rule for this mount.
     pub fn on(self, mount: Option<&Mount>) -> Adopt {
         match (self, mount) {
@@ -88,14 +91,14 @@ impl Whose {
 
 fn log_uuid_error(error: &std::io::Error) {
     tracing::warn!(
-        "cannot read the UUID of this Lustre client: {error}; requests that only the MDT has will not be adopted (if no \
-         other copytool is registered, `reconcile_adopt all` adopts them)"
+        "cannot read the UUID of this Lustre client: {error}; requests that only the MDT has will not be \
+         adopted (if no other copytool is registered, `reconcile_adopt all` adopts them)"
     );
 }
 
 /// Shared state for processing MDT listings and for querying the MDTs.
 #[derive(Debug, Clone)]
-pub struct Intake {
+pub struct Reconciler {
     fsname: Arc<str>,
     mount: Option<CurrentMount>,
     settings: watch::Receiver<Settings>,
@@ -111,7 +114,7 @@ pub struct Intake {
 }
 
 /// The result of a reconciliation from the configured source.
-pub(crate) type RunResult = Result<Reconciled, String>;
+pub(crate) type RunResult = Result<Reconciled, Arc<ListingError>>;
 
 /// The state that outlasts one reconciliation.
 #[derive(Debug, Default)]
@@ -135,8 +138,8 @@ struct State {
 /// A reconciliation was requested, but the daemon has no source of listings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "cannot reconcile: the daemon has no source for the MDTs' request lists; set `observers` or `reconcile_command` in \
-     coordinatool.conf, or pipe a listing into `ctool hsm reconcile`"
+    "cannot reconcile: the daemon has no source for the MDTs' request lists; set `observers` or \
+     `reconcile_command` in coordinatool.conf, or pipe a listing into `ctool hsm reconcile`"
 )]
 pub(crate) struct NoSource;
 
@@ -151,7 +154,7 @@ struct Sequences {
 /// Maximum number of cached sequences. One sequence covers about 100,000 files of one client.
 const MAX_CACHED_SEQUENCES: usize = 100_000;
 
-impl Intake {
+impl Reconciler {
     pub fn new(fsname: &str, mount: Option<CurrentMount>, settings: watch::Receiver<Settings>) -> Self {
         Self {
             fsname: fsname.into(),
@@ -166,19 +169,23 @@ impl Intake {
         }
     }
 
-    /// Applies the key `observers` and the archives that the daemon serves. Call it at startup and after each reload.
+    /// Applies the key `observers` and the archives that the daemon serves. Call it at startup and after each
+    /// reload.
     pub(crate) fn configure(&self, security: &SecuritySettings, archive_ids: &[u32]) {
         let addresses = security.observers();
-        let certificate = security.certificate_files().filter(|_| !addresses.is_empty());
+        let certificate = if addresses.is_empty() { None } else { security.certificate_files() };
         let mut state = self.state.lock();
         state.archive_ids = archive_ids.to_vec();
+
+        // Keep what is known about the observers unless their settings have changed.
         match (&state.observers, &certificate) {
             (Some(observers), Some(certificate)) if observers.has_settings(addresses, certificate) => return,
             (None, None) => return,
             _ => {}
         }
-        let observers = |paths| Arc::new(Observers::new(addresses.to_vec(), paths, Arc::clone(&self.fsname)));
-        state.observers = certificate.map(observers);
+
+        state.observers = certificate
+            .map(|paths| Arc::new(Observers::new(addresses.to_vec(), paths, Arc::clone(&self.fsname))));
         state.coverage = Coverage::default();
         self.wake.notify_one();
     }
@@ -188,8 +195,8 @@ impl Intake {
         self.predecessors.clone()
     }
 
-    /// Returns the UUID under which the MDTs list this daemon's mount, or `None` if there is no mount or the UUID cannot
-    /// be read. Does the same I/O as [`Intake::begin`].
+    /// Returns the UUID under which the MDTs list this daemon's mount, or `None` if there is no mount or the
+    /// UUID cannot be read. Does the same I/O as [`Reconciler::begin`].
     pub fn client_uuid(&self) -> Option<String> {
         let uuid = self.mount.as_ref()?.get().uuid();
         if let Err(error) = &uuid
@@ -220,14 +227,15 @@ impl Intake {
         self.observers().is_some() || !self.settings.borrow().command.is_empty()
     }
 
-    /// Returns whether `listed` includes every MDT of the file system. It is false while the MDTs are not known.
+    /// Returns whether `listed` includes every MDT of the file system. It is false while the MDTs are not
+    /// known.
     fn covers_all_mdts(&self, listed: &BTreeSet<u32>) -> bool {
         let mdts = self.health().mdts;
         !mdts.is_empty() && mdts.is_subset(listed)
     }
 
-    /// Requests a reconciliation from the configured source. Its listing begins after this call, and not before the
-    /// movers have had `settle_ms` to reconnect. The receiver may be dropped.
+    /// Requests a reconciliation from the configured source. Its listing begins after this call, and not
+    /// before the movers have had `settle_ms` to reconnect. The receiver may be dropped.
     pub(crate) fn request_run(&self) -> Result<oneshot::Receiver<RunResult>, NoSource> {
         if !self.has_source() {
             return Err(NoSource);
@@ -277,15 +285,15 @@ impl Intake {
     /// Starts a listing that covers only some MDTs and uses the configured adoption rule. Queries the kernel
     /// for the mount's name and reads a file, but never waits for an MDT.
     pub fn begin(&self, source: &str) -> (Listing, Feed) {
-        let whose = self.settings.borrow().adopt;
-        let listing = Listing { source: source.to_owned(), all_mdts: false, adopt: self.adopt(whose) };
+        let scope = self.settings.borrow().adopt;
+        let listing = Listing { source: source.to_owned(), all_mdts: false, adopt: self.adopt(scope) };
         (listing, Feed::new(&self.fsname))
     }
 
     /// Returns the adoption rule for a listing that overrides the configured one. Does the same I/O as
-    /// [`Intake::begin`].
-    pub fn adopt(&self, whose: Whose) -> Adopt {
-        whose.on(self.mount.as_ref().map(CurrentMount::get).as_deref())
+    /// [`Reconciler::begin`].
+    pub fn adopt(&self, scope: AdoptionScope) -> Adopt {
+        scope.on(self.mount.as_ref().map(CurrentMount::get).as_deref())
     }
 
     /// Records the MDTs' tunables and logs each suspicious setting once. Returns the shortest request

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +12,14 @@ use coordinatool_http_client::{Connection, address, connect_tcp, read_body};
 use coordinatool_lustre::copytools::Copytools;
 use coordinatool_lustre::feed::Feed;
 use coordinatool_lustre::tunables::Tunables;
+use coordinatool_tls::pki;
 use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 use tokio::sync::OnceCell;
+use tokio::task::JoinError;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 
-use crate::config::movers;
+use crate::config::{ValueError, movers};
 
 const DEFAULT_PORT: u16 = 32221;
 const MAX_OBSERVERS: usize = 512;
@@ -36,6 +39,15 @@ pub(crate) struct Address {
     port: u16,
 }
 
+impl Address {
+    fn parse(name: &str) -> Result<Self, ValueError> {
+        match address::split(name, DEFAULT_PORT) {
+            Some((host, port)) if port != 0 => Ok(Self { host: host.to_str().into_owned(), port }),
+            _ => Err(ValueError::malformed(name, "HOST or HOST:PORT")),
+        }
+    }
+}
+
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.port, self.host.contains(':')) {
@@ -47,7 +59,7 @@ impl fmt::Display for Address {
 }
 
 /// Parses the value of the key `observers`: `HOST[:PORT]...`, with ranges such as `mds[1-4]`.
-pub(crate) fn parse_addresses(value: &str) -> Result<Vec<Address>, String> {
+pub(crate) fn parse_addresses(value: &str) -> Result<Vec<Address>, ValueError> {
     let mut addresses = Vec::new();
     for word in value.split_whitespace() {
         // Brackets at the start enclose an IPv6 address, not a range.
@@ -57,15 +69,15 @@ pub(crate) fn parse_addresses(value: &str) -> Result<Vec<Address>, String> {
             expand(word)?
         };
         for name in names {
-            let (host, port) = address::split(&name, DEFAULT_PORT)
-                .filter(|(_, port)| *port != 0)
-                .ok_or_else(|| format!("`{name}` is not valid; expected HOST or HOST:PORT"))?;
-            let address = Address { host: host.to_str().into_owned(), port };
+            let address = Address::parse(&name)?;
             if !addresses.contains(&address) {
                 addresses.push(address);
             }
             if addresses.len() > MAX_OBSERVERS {
-                return Err(format!("more than {MAX_OBSERVERS} observers; list only the metadata servers"));
+                return Err(ValueError::with_advice(
+                    ValueError::TooMany { maximum: MAX_OBSERVERS, things: "observers" },
+                    "list only the metadata servers",
+                ));
             }
         }
     }
@@ -73,12 +85,15 @@ pub(crate) fn parse_addresses(value: &str) -> Result<Vec<Address>, String> {
 }
 
 /// Expands the commas and ranges in a word.
-fn expand(word: &str) -> Result<Vec<String>, String> {
+fn expand(word: &str) -> Result<Vec<String>, ValueError> {
     let Some((range, port)) = word.split_once("]:") else { return movers::names(word) };
     let (port, rest) = port.split_once(',').unwrap_or((port, ""));
+
     // The port applies only to the range in front of it.
-    let outside = |at: &usize| range[..*at].matches('[').count() == range[..*at].matches(']').count();
-    let start = range.rmatch_indices(',').map(|(at, _)| at).find(outside).map_or(0, |at| at + 1);
+    let is_outside_brackets =
+        |at: &usize| range[..*at].matches('[').count() == range[..*at].matches(']').count();
+    let start = range.rmatch_indices(',').map(|(at, _)| at).find(is_outside_brackets).map_or(0, |at| at + 1);
+
     let mut names = movers::names(&range[..start])?;
     names
         .extend(movers::names(&format!("{}]", &range[start..]))?.iter().map(|host| format!("{host}:{port}")));
@@ -92,6 +107,40 @@ pub(super) enum List {
     Settings,
     ActiveRequests,
     Actions,
+}
+
+/// Why an observer has not delivered a listing.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ObserverError {
+    #[error("cannot load the daemon's certificate: {0}")]
+    Certificate(#[source] pki::Error),
+    #[error("cannot connect within {} s", CONNECT_TIMEOUT.as_secs())]
+    ConnectTimeout,
+    #[error("cannot connect: {0}")]
+    Connect(#[source] io::Error),
+    #[error(
+        "the TLS handshake failed: {0}; the observer needs --certificate, with a certificate for this name"
+    )]
+    Handshake(#[source] io::Error),
+    #[error(transparent)]
+    Request(#[from] axum::http::Error),
+    #[error(
+        "the observer closed the connection ({0}); it may be too old to serve HSM lists, or may have \
+         rejected tls_cert, which needs the role server"
+    )]
+    Closed(#[source] io::Error),
+    #[error("{status}: {body}")]
+    Status { status: StatusCode, body: String },
+    #[error("the list {list} is cut off after {bytes} bytes ({source}); see the observer's log")]
+    CutOff { list: &'static str, bytes: u64, source: axum::Error },
+    #[error("the list {list} exceeds the limit of {max_bytes} bytes")]
+    TooLong { list: &'static str, max_bytes: u64 },
+    #[error("no response within {} s", SURVEY_TIMEOUT.as_secs())]
+    SettingsTimeout,
+    #[error("the lists were not read within {} s (reconcile_timeout_sec)", .0.as_secs())]
+    ListsTimeout(Duration),
+    #[error(transparent)]
+    Task(#[from] JoinError),
 }
 
 /// The observers of one file system.
@@ -140,9 +189,10 @@ impl Observers {
             tokio::task::spawn_local(async move { observers.read_settings(&address).await })
         };
         let queries: Vec<_> = self.addresses.iter().map(query).collect();
+
         let mut survey = Survey::default();
         for (address, query) in self.addresses.iter().zip(queries) {
-            match query.await.unwrap_or_else(|error| Err(error.to_string())) {
+            match query.await.unwrap_or_else(|error| Err(error.into())) {
                 // The server has no MDT of this file system, or it is listed under two names.
                 Ok((_, copytools)) if copytools.mdts().is_subset(survey.copytools.mdts()) => {}
                 Ok((tunables, copytools)) => {
@@ -156,81 +206,76 @@ impl Observers {
         survey
     }
 
-    async fn read_settings(&self, address: &Address) -> Result<(Tunables, Copytools), String> {
+    async fn read_settings(&self, address: &Address) -> Result<(Tunables, Copytools), ObserverError> {
         let mut feed = Feed::new(&self.fsname);
         let read = self.read(address, List::Settings, async |bytes: &[u8]| drop(feed.push(bytes)));
-        let timed_out = |_| format!("no response within {} s", SURVEY_TIMEOUT.as_secs());
-        timeout(SURVEY_TIMEOUT, read).await.map_err(timed_out)??;
+        timeout(SURVEY_TIMEOUT, read).await.map_err(|_| ObserverError::SettingsTimeout)??;
         let (_, summary) = feed.end();
         Ok((summary.tunables, feed.contents().copytools.clone()))
     }
 
-    /// Passes a listing to `take` in parts. After an error, the parts must not be trusted. The caller must apply a timeout.
+    /// Passes a listing to `take` in parts. After an error, the parts must not be trusted. The caller must
+    /// apply a timeout.
     pub(super) async fn read(
         &self,
         address: &Address,
         list: List,
         mut take: impl AsyncFnMut(&[u8]),
-    ) -> Result<(), String> {
+    ) -> Result<(), ObserverError> {
         let (name, max_bytes) = match list {
             List::Settings => ("settings", MAX_SETTINGS_BYTES),
             List::ActiveRequests => ("active_requests", MAX_LIST_BYTES),
             List::Actions => ("actions", MAX_LIST_BYTES),
         };
+
         let mut parts = self.get(address, name).await?.into_data_stream();
         let mut length: u64 = 0;
         // The observer omits the last HTTP chunk if it could not read the whole list, so the stream fails.
         while let Some(part) = parts.next().await {
-            let part = part.map_err(|error| {
-                format!("the list {name} is cut off after {length} bytes ({error}); see the observer's log")
-            })?;
+            let part = part.map_err(|source| ObserverError::CutOff { list: name, bytes: length, source })?;
             length += part.len() as u64;
             if length > max_bytes {
-                return Err(format!("the list {name} exceeds the limit of {max_bytes} bytes"));
+                return Err(ObserverError::TooLong { list: name, max_bytes });
             }
             take(&part).await;
         }
         Ok(())
     }
 
-    async fn get(&self, address: &Address, list: &str) -> Result<Body, String> {
+    async fn get(&self, address: &Address, list: &str) -> Result<Body, ObserverError> {
         let endpoint = self.endpoint().await?;
         let stream = timeout(CONNECT_TIMEOUT, connect_tcp((address.host.as_str(), address.port)))
             .await
-            .map_err(|_| format!("cannot connect within {} s", CONNECT_TIMEOUT.as_secs()))?
-            .map_err(|error| format!("cannot connect: {error}"))?;
-        let stream = endpoint.connect(&[address.host.as_str()], stream).await.map_err(|error| {
-            format!("the TLS handshake failed: {error}; the observer needs --certificate, with a certificate for this name")
-        })?;
+            .map_err(|_| ObserverError::ConnectTimeout)?
+            .map_err(ObserverError::Connect)?;
+        let stream =
+            endpoint.connect(&[address.host.as_str()], stream).await.map_err(ObserverError::Handshake)?;
+
         let request = Request::get(format!("/api/v1/hsm/{}/{list}", address::segment(&self.fsname)))
             .header(header::HOST, address.to_string())
-            .body(Body::empty())
-            .map_err(|error| error.to_string())?;
+            .body(Body::empty())?;
         let send = async { Connection::start(stream).await?.send(request).await };
-        let response = send.await.map_err(|error| {
-            format!(
-                "the observer closed the connection ({}); it may be too old to serve HSM lists, or may have rejected \
-                 tls_cert, which needs the role server",
-                std::io::Error::from(error)
-            )
-        })?;
+        let response = send.await.map_err(|error| ObserverError::Closed(error.into()))?;
+
         let status = response.status();
         if status == StatusCode::OK {
             return Ok(Body::new(response.into_body()));
         }
-        let text = read_body(response.into_body(), MAX_ERROR_BYTES).await.unwrap_or_default();
-        Err(format!("{status}: {}", String::from_utf8_lossy(&text).trim().replace(char::is_control, " ")))
+        // The body goes into a log line and an alert, so it must be one line.
+        let body = read_body(response.into_body(), MAX_ERROR_BYTES).await.unwrap_or_default();
+        let body = String::from_utf8_lossy(&body).trim().replace(char::is_control, " ");
+        Err(ObserverError::Status { status, body })
     }
 
-    async fn endpoint(&self) -> Result<&Endpoint, String> {
-        let open = || async {
-            let paths = self.certificate.clone();
-            let opened =
-                tokio::task::spawn_blocking(move || Endpoint::open(Role::Server, paths, Trust::default()));
-            let opened = opened.await.map_err(|error| error.to_string())?;
-            opened.map_err(|error| format!("cannot load the daemon's certificate: {error}"))
-        };
-        self.endpoint.get_or_try_init(open).await
+    async fn endpoint(&self) -> Result<&Endpoint, ObserverError> {
+        self.endpoint.get_or_try_init(|| self.load_certificate()).await
+    }
+
+    async fn load_certificate(&self) -> Result<Endpoint, ObserverError> {
+        let paths = self.certificate.clone();
+        let opened =
+            tokio::task::spawn_blocking(move || Endpoint::open(Role::Server, paths, Trust::default()));
+        opened.await?.map_err(ObserverError::Certificate)
     }
 }
 

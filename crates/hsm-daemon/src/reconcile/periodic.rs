@@ -4,24 +4,25 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coordinatool_hsm_core::{Event, OperatorReply};
+use coordinatool_hsm_core::{AskId, Event, OperatorReply};
 use coordinatool_hsm_protocol::reconcile::{Reconcile, Reconciled};
 use coordinatool_lustre::tunables::Tunables;
 use tokio::time::timeout;
 
-use super::observers::{List, Observers, Survey};
+use super::error::ListingError;
+use super::observers::{List, ObserverError, Observers, Survey};
 use super::predecessors::Watch;
 use super::schedule::{self, Previous};
 use super::session::{Plan, Session};
-use super::{Intake, NoSource, Settings, command, stored_predecessors};
+use super::{NoSource, Reconciler, Settings, command, stored_predecessors};
 use crate::shell::Shell;
 
 /// Interval between reads of the tunables of MDTs on this host.
 const SYSFS_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between reads of the settings from the observers.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a fast watch may rely on the counters in `hsm.agents` alone. An MDT can skip entries of a list that changes
-/// while it is read, so the list is read again even if the counters stay the same.
+/// How long a fast watch may rely on the counters in `hsm.agents` alone. An MDT can skip entries of a list
+/// that changes while it is read, so the list is read again even if the counters stay the same.
 const MAX_COUNTER_AGE: Duration = Duration::from_secs(30);
 /// How often a due listing checks whether an administrator's upload has finished.
 const UPLOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +31,7 @@ const UPLOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Periodic {
     shell: Rc<Shell>,
-    intake: Intake,
+    reconciler: Reconciler,
 }
 
 /// Where one listing comes from.
@@ -51,7 +52,7 @@ struct Round {
 
 /// A completed reconciliation.
 #[derive(Debug)]
-struct Done {
+struct Outcome {
     report: Reconciled,
     needs_follow_up: bool,
 }
@@ -63,38 +64,41 @@ struct History {
     took: Duration,
     /// See [`Previous::unfinished`].
     unfinished: u32,
-    /// The predecessors' request counters before the latest listing that left nothing to do, and when they were read.
+    /// The predecessors' request counters before the latest listing that left nothing to do, and when they
+    /// were read.
     counters: Option<(Vec<u64>, Instant)>,
 }
 
 impl Periodic {
-    pub fn new(shell: Rc<Shell>, intake: Intake) -> Self {
-        Self { shell, intake }
+    pub fn new(shell: Rc<Shell>, reconciler: Reconciler) -> Self {
+        Self { shell, reconciler }
     }
 
-    /// Runs until the task is dropped. `first` is the time that movers get to reconnect and claim their running requests.
-    /// Until then, only requests that no mover can have are adopted.
+    /// Runs until the task is dropped. `first` is the time that movers get to reconnect and claim their
+    /// running requests. Until then, only requests that no mover can have are adopted.
     pub async fn run(self, first: Duration) {
         tokio::select! {
             () = self.reconcile_when_due(Instant::now() + first) => {}
             () = self.follow_observers() => {}
             () = self.follow_local_tunables() => {}
-            () = stored_predecessors::follow(&self.intake) => {}
+            () = stored_predecessors::follow(&self.reconciler) => {}
         }
     }
 
     async fn reconcile_when_due(&self, mut settled_at: Instant) {
-        let predecessors = &self.intake.predecessors;
-        let mut settings = self.intake.settings.clone();
+        let predecessors = &self.reconciler.predecessors;
+        let mut settings = self.reconciler.settings.clone();
         let mut history = History::default();
         let mut next = Some(settled_at);
+
         loop {
-            self.intake.collect_claims();
+            self.reconciler.collect_claims();
             tokio::select! {
                 () = sleep_until(next) => {}
                 () = predecessors.added() => history.counters = None,
-                () = self.intake.wake.notified() => {
+                () = self.reconciler.wake.notified() => {
                     history.counters = None;
+                    // A requested listing waits until the movers have claimed their requests.
                     if Instant::now() < settled_at {
                         next = Some(next.map_or(settled_at, |at| at.min(settled_at)));
                         continue;
@@ -109,73 +113,110 @@ impl Periodic {
                     settled_at = settled_at.min(Instant::now());
                 }
             }
+
             // A new listing would abort the upload.
-            if self.intake.has_upload() {
+            if self.reconciler.has_upload() {
                 next = Some(Instant::now() + UPLOAD_POLL_INTERVAL);
                 continue;
             }
+
             let now = Instant::now();
             let round = Round {
                 settings: settings.borrow_and_update().clone(),
                 is_settled: now >= settled_at,
                 is_urgent: predecessors.watch(now) == Watch::Fast,
             };
-            if !self.intake.has_source() {
-                self.intake.state.lock().failure = None;
-                self.intake
-                    .take_waiters()
-                    .into_iter()
-                    .for_each(|waiter| drop(waiter.send(Err(NoSource.to_string()))));
+            if !self.reconciler.has_source() {
+                self.report_no_source();
                 next = None;
                 continue;
             }
             self.run_round(&round, &mut history).await;
-
-            let now = Instant::now();
-            let watch = predecessors.watch(now);
-            let previous = Previous { took: history.took, unfinished: history.unfinished };
-            next = schedule::pause(previous, watch, round.settings.interval).map(|pause| now + pause);
-            if !round.is_settled {
-                next = Some(next.map_or(settled_at, |at| at.min(settled_at)));
-            } else if round.is_urgent && watch != Watch::Fast && self.intake.observers().is_some() {
-                // Count the requests that wait at the MDTs, which the fast listings left out.
-                next = Some(now);
-            }
+            next = self.next_round_at(&round, &history, settled_at);
         }
+    }
+
+    /// Clears the failure of a source that a reload has removed, and fails the callers that still wait for
+    /// it.
+    fn report_no_source(&self) {
+        self.reconciler.state.lock().failure = None;
+        for waiter in self.reconciler.take_waiters() {
+            let _ = waiter.send(Err(Arc::new(NoSource.into())));
+        }
+    }
+
+    /// Returns when the round after `previous` is due, if there is one.
+    fn next_round_at(&self, previous: &Round, history: &History, settled_at: Instant) -> Option<Instant> {
+        let now = Instant::now();
+        let watch = self.reconciler.predecessors.watch(now);
+        let result = Previous { took: history.took, unfinished: history.unfinished };
+        let scheduled = schedule::pause(result, watch, previous.settings.interval).map(|pause| now + pause);
+
+        // An unsettled round holds back some requests, which the first settled one adopts.
+        if !previous.is_settled {
+            return Some(scheduled.map_or(settled_at, |at| at.min(settled_at)));
+        }
+
+        // After the last urgent round, count the requests that wait at the MDTs, which those rounds left out.
+        if previous.is_urgent && watch != Watch::Fast && self.reconciler.observers().is_some() {
+            return Some(now);
+        }
+        scheduled
     }
 
     /// Reconciles once, and reports the result to the log, the alerts and the callers that wait for it.
     async fn run_round(&self, round: &Round, history: &mut History) {
-        let waiters = if round.is_settled { self.intake.take_waiters() } else { Vec::new() };
+        // A caller expects a complete result, which an unsettled round cannot give.
+        let waiters = if round.is_settled { self.reconciler.take_waiters() } else { Vec::new() };
         let is_requested = !waiters.is_empty();
         if is_requested {
             history.counters = None;
         }
         history.took = Duration::ZERO;
-        let command = Source::Command(&round.settings.command);
-        let result = match self.intake.observers() {
-            None => self.reconcile(command, round, history).await,
-            Some(observers) => {
-                match self.reconcile_from_observers(&observers, round, is_requested, history).await {
-                    None => return,
-                    Some(Err(error)) if !round.settings.command.is_empty() => {
-                        let result = self.reconcile(command, round, history).await;
-                        result.map_err(|second| format!("{error}; reconcile_command: {second}"))
-                    }
-                    Some(result) => result,
-                }
-            }
-        };
-        let is_finished = result.as_ref().is_ok_and(|done| !done.needs_follow_up);
+
+        let Some(result) = self.reconcile_from_any_source(round, is_requested, history).await else { return };
+        let is_finished = result.as_ref().is_ok_and(|outcome| !outcome.needs_follow_up);
         history.unfinished = if is_finished { 0 } else { history.unfinished.saturating_add(1) };
-        let result = result.map(|done| done.report);
-        let failure = result.as_ref().err().cloned();
-        let previous = std::mem::replace(&mut self.intake.state.lock().failure, failure.clone());
-        if let (Some(failure), None) = (failure, previous) {
+
+        // Log only the first of several failures in a row. The alert shows the latest one.
+        let failure = result.as_ref().err().map(ToString::to_string);
+        let previous_failure = std::mem::replace(&mut self.reconciler.state.lock().failure, failure);
+        if let Err(failure) = &result
+            && previous_failure.is_none()
+        {
             tracing::warn!("cannot reconcile with the MDTs' request listing: {failure}");
         }
-        // A caller may have disconnected.
-        waiters.into_iter().for_each(|waiter| drop(waiter.send(result.clone())));
+
+        let result = result.map(|outcome| outcome.report).map_err(Arc::new);
+        for waiter in waiters {
+            // The caller may have disconnected.
+            let _ = waiter.send(result.clone());
+        }
+    }
+
+    /// Uses the observers, and `reconcile_command` if there are none or if they fail. Returns `None` if no
+    /// list needs to be read.
+    async fn reconcile_from_any_source(
+        &self,
+        round: &Round,
+        is_requested: bool,
+        history: &mut History,
+    ) -> Option<Result<Outcome, ListingError>> {
+        let command = Source::Command(&round.settings.command);
+        let Some(observers) = self.reconciler.observers() else {
+            return Some(self.reconcile(command, round, history).await);
+        };
+
+        match self.reconcile_from_observers(&observers, round, is_requested, history).await? {
+            Err(observers_error) if !round.settings.command.is_empty() => {
+                let result = self.reconcile(command, round, history).await;
+                Some(result.map_err(|command_error| ListingError::BothSources {
+                    observers: Box::new(observers_error),
+                    command: Box::new(command_error),
+                }))
+            }
+            result => Some(result),
+        }
     }
 
     /// Returns `None` if no list needs to be read, because the predecessors have got no new request.
@@ -185,13 +226,16 @@ impl Periodic {
         round: &Round,
         is_requested: bool,
         history: &mut History,
-    ) -> Option<Result<Done, String>> {
+    ) -> Option<Result<Outcome, ListingError>> {
         let (survey, _) = self.survey(observers).await;
         if survey.servers.is_empty() {
-            let errors: String = survey.errors.iter().take(3).map(|error| format!("; {error}")).collect();
-            return Some(Err(format!("no observer serves an MDT of {}{errors}", self.intake.fsname)));
+            let fsname = self.reconciler.fsname().to_owned();
+            return Some(Err(ListingError::NoMdt { fsname, observer_errors: survey.errors }));
         }
-        let counters = self.intake.predecessors.sent_counts(&survey.copytools).filter(|_| round.is_urgent);
+
+        // Urgent rounds come every few seconds. Skip the lists while the predecessors' counters stand still.
+        let counters =
+            if round.is_urgent { self.reconciler.predecessors.sent_counts(&survey.copytools) } else { None };
         if let Some((before, at)) = &history.counters
             && counters.as_ref() == Some(before)
             && at.elapsed() < MAX_COUNTER_AGE
@@ -199,19 +243,21 @@ impl Periodic {
             return None;
         }
         history.counters = None;
+
         let active = Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests] };
         let all =
             Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests, List::Actions] };
         if round.is_urgent {
-            // Up to Lustre 2.17.0, a dead predecessor stays registered until an MDT sends it a request. That can take
-            // days, so an administrator's request must not depend on it.
+            // Up to Lustre 2.17.0, a dead predecessor stays registered until an MDT sends it a request. That
+            // can take days, so an administrator's request must not depend on it.
             let source = if is_requested { all } else { active };
             let result = self.reconcile(source, round, history).await;
-            if round.is_settled && result.as_ref().is_ok_and(|done| !done.needs_follow_up) {
+            if round.is_settled && result.as_ref().is_ok_and(|outcome| !outcome.needs_follow_up) {
                 history.counters = counters.zip(Some(Instant::now()));
             }
             return Some(result);
         }
+
         let result = self.reconcile(all, round, history).await;
         if result.is_err() {
             // A request log that is too long to read must not prevent adoption. The first error is reported.
@@ -226,54 +272,56 @@ impl Periodic {
         source: Source<'_>,
         round: &Round,
         history: &mut History,
-    ) -> Result<Done, String> {
+    ) -> Result<Outcome, ListingError> {
+        let (listing, mut session) = Session::begin(&self.reconciler, self.plan(source, round));
+        let (id, reply) = self.shell.reconcile(listing);
+
+        let time_limit = round.settings.timeout;
+        let began = Instant::now();
+        let streamed =
+            read(source, time_limit, async |bytes: &[u8]| self.send_steps(id, session.push(bytes)).await)
+                .await;
+        history.took += began.elapsed();
+
+        // A partial listing would make the requests that it lacks look completed or lost.
+        if let Err(error) = streamed.and_then(|()| check_all_mdts_listed(source, &session)) {
+            self.send_steps(id, vec![Reconcile::Abort(error.to_string())]).await;
+            return Err(error);
+        }
+
+        let (last_steps, tunables) = session.end();
+        self.send_steps(id, last_steps).await;
+        self.learn(&tunables);
+
+        match timeout(time_limit, reply).await {
+            Ok(Ok(OperatorReply::Reconciled(report))) => {
+                Ok(Outcome { needs_follow_up: session.conclude(&report), report: *report })
+            }
+            Ok(Ok(OperatorReply::Refused(reason))) => Err(ListingError::Rejected(reason)),
+            Ok(_) => Err(ListingError::Stopping),
+            Err(_) => Err(ListingError::NotConfirmed(time_limit)),
+        }
+    }
+
+    fn plan(&self, source: Source<'_>, round: &Round) -> Plan {
         let (name, survey) = match source {
             Source::Command(_) => ("reconcile_command", None),
             Source::Observers { survey, .. } => ("observers", Some(survey)),
         };
-        let plan = Plan {
+        Plan {
             source: name.to_owned(),
-            all_mdts: survey.is_some_and(|survey| self.intake.covers_all_mdts(survey.copytools.mdts())),
-            whose: None,
+            all_mdts: survey.is_some_and(|survey| self.reconciler.covers_all_mdts(survey.copytools.mdts())),
+            scope: None,
             is_settled: round.is_settled,
             has_active_requests: survey.is_some(),
-        };
-        let (listing, mut session) = Session::begin(&self.intake, plan);
-        let (ask, reply) = self.shell.reconcile(listing);
-        let step = async |step| {
-            self.shell.reconcile_step(ask, step);
+        }
+    }
+
+    async fn send_steps(&self, id: AskId, steps: Vec<Reconcile>) {
+        for step in steps {
+            self.shell.reconcile_step(id, step);
             // Let other tasks run between steps.
             tokio::task::yield_now().await;
-        };
-        let limit = round.settings.timeout;
-        let began = Instant::now();
-        let mut result = read(source, limit, async |bytes: &[u8]| {
-            for part in session.push(bytes) {
-                step(part).await;
-            }
-        })
-        .await;
-        history.took += began.elapsed();
-        let mut surveyed = survey.into_iter().flat_map(|survey| survey.copytools.mdts());
-        if let (Ok(()), Some(index)) = (&result, surveyed.find(|index| !session.has_mdt(**index))) {
-            result = Err(format!("MDT {index} was unmounted before its lists could be read"));
-        }
-        if let Err(error) = result {
-            step(Reconcile::Abort(error.clone())).await;
-            return Err(error);
-        }
-        let (steps, tunables) = session.end();
-        for last in steps {
-            step(last).await;
-        }
-        self.learn(&tunables);
-        match timeout(limit, reply).await {
-            Ok(Ok(OperatorReply::Reconciled(report))) => {
-                Ok(Done { needs_follow_up: session.conclude(&report), report: *report })
-            }
-            Ok(Ok(OperatorReply::Refused(reason))) => Err(reason),
-            Ok(_) => Err("the daemon is stopping".to_owned()),
-            Err(_) => Err(format!("an MDT did not confirm the differences within {} s", limit.as_secs())),
         }
     }
 
@@ -281,13 +329,11 @@ impl Periodic {
     async fn follow_observers(&self) {
         let mut previous = Tunables::default();
         loop {
-            if let Some(observers) = self.intake.observers() {
+            if let Some(observers) = self.reconciler.observers() {
                 let (survey, has_moved) = self.survey(&observers).await;
-                let control = |tunables: &Tunables| -> Vec<_> {
-                    tunables.mdts().values().map(|mdt| (mdt.control, mdt.max_requests)).collect()
-                };
-                if has_moved || control(&previous) != control(&survey.tunables) {
-                    self.intake.wake.notify_one();
+
+                if has_moved || coordinator_settings(&previous) != coordinator_settings(&survey.tunables) {
+                    self.reconciler.wake.notify_one();
                 }
                 previous = survey.tunables;
             }
@@ -300,14 +346,15 @@ impl Periodic {
         let survey = observers.survey().await;
         let now = Instant::now();
         self.learn(&survey.tunables);
-        self.intake.predecessors.update_retired(&survey.copytools, now);
-        let has_moved = self.intake.state.lock().coverage.update(survey.served(), survey.errors.clone(), now);
+        self.reconciler.predecessors.update_retired(&survey.copytools, now);
+        let has_moved =
+            self.reconciler.state.lock().coverage.update(survey.served(), survey.errors.clone(), now);
         (survey, has_moved)
     }
 
     async fn follow_local_tunables(&self) {
         loop {
-            let fsname = self.intake.fsname().to_owned();
+            let fsname = self.reconciler.fsname().to_owned();
             // Reading sysfs takes kernel locks and may block.
             match tokio::task::spawn_blocking(move || Tunables::read_here(&fsname)).await {
                 Ok(Ok(found)) => self.learn(&found),
@@ -319,9 +366,23 @@ impl Periodic {
     }
 
     fn learn(&self, found: &Tunables) {
-        if let Some(timeout) = self.intake.learn(found) {
+        if let Some(timeout) = self.reconciler.learn(found) {
             self.shell.handle(Event::RequestTimeout(timeout));
         }
+    }
+}
+
+/// Returns the settings of each MDT that decide whether it sends requests.
+fn coordinator_settings(tunables: &Tunables) -> Vec<impl PartialEq + use<>> {
+    tunables.mdts().values().map(|mdt| (mdt.control, mdt.max_requests)).collect()
+}
+
+/// Checks that the listing has each MDT that the observers had when they were surveyed.
+fn check_all_mdts_listed(source: Source<'_>, session: &Session) -> Result<(), ListingError> {
+    let Source::Observers { survey, .. } = source else { return Ok(()) };
+    match survey.copytools.mdts().iter().find(|index| !session.has_mdt(**index)) {
+        Some(index) => Err(ListingError::MdtUnmounted(*index)),
+        None => Ok(()),
     }
 }
 
@@ -333,21 +394,23 @@ async fn sleep_until(time: Option<Instant>) {
 }
 
 /// Passes a listing to `take` in parts. After an error, the parts must not be trusted.
-async fn read(source: Source<'_>, limit: Duration, mut take: impl AsyncFnMut(&[u8])) -> Result<(), String> {
+async fn read(
+    source: Source<'_>,
+    limit: Duration,
+    mut take: impl AsyncFnMut(&[u8]),
+) -> Result<(), ListingError> {
     let (observers, survey, lists) = match source {
-        Source::Command(argv) => {
-            return command::run(argv, limit, take).await.map_err(|error| error.to_string());
-        }
+        Source::Command(argv) => return Ok(command::run(argv, limit, take).await?),
         Source::Observers { observers, survey, lists } => (observers, survey, lists),
     };
+
     let deadline = tokio::time::Instant::now() + limit;
     for list in lists {
         for (address, _) in &survey.servers {
-            let read = tokio::time::timeout_at(deadline, observers.read(address, *list, &mut take)).await;
-            let timed_out = |_| {
-                Err(format!("the lists were not read within {} s (reconcile_timeout_sec)", limit.as_secs()))
-            };
-            read.unwrap_or_else(timed_out).map_err(|error| format!("observer {address}: {error}"))?;
+            tokio::time::timeout_at(deadline, observers.read(address, *list, &mut take))
+                .await
+                .unwrap_or(Err(ObserverError::ListsTimeout(limit)))
+                .map_err(|source| ListingError::Observer { address: address.clone(), source })?;
         }
     }
     Ok(())

@@ -1,7 +1,8 @@
 //! The earlier daemons of this file system that did not stop cleanly.
 //!
-//! An MDT keeps their active requests under the UUID of their client mount, and sends new requests to that mount for as
-//! long as it is registered. `docs/hsm/reconciliation.md` has the details and cites Lustre's source.
+//! An MDT keeps their active requests under the UUID of their client mount, and sends new requests to that
+//! mount for as long as it is registered. `docs/hsm/reconciliation.md` has the details and cites Lustre's
+//! source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use tokio::sync::Notify;
 
 /// When the list is full, the oldest predecessor is dropped.
 const MAX_PREDECESSORS: usize = 64;
-/// How long a predecessor is assumed to be registered if no listing shows whether it is. An MDT evicts a silent client
-/// after about 150 s (`PING_EVICT_TIMEOUT`).
+/// How long a predecessor is assumed to be registered if no listing shows whether it is. An MDT evicts a
+/// silent client after about 150 s (`PING_EVICT_TIMEOUT`).
 const ASSUMED_REGISTRATION: Duration = Duration::from_secs(300);
 /// How long a predecessor is remembered after its registration has gone, or if its UUID is unknown.
 const RETENTION: Duration = Duration::from_secs(3600);
@@ -38,10 +39,17 @@ pub(crate) struct Predecessor {
     pub registration: Registration,
     /// Whether a reconciliation has been able to adopt its requests.
     pub is_reconciled: bool,
-    /// It stored every request in this daemon's store before dispatching it, and listed every mover there.
-    shares_store: bool,
+    store: StoreOf,
     /// When it was added, or when its registration was found to be gone.
     since: Instant,
+}
+
+/// AdoptionScope store a predecessor has used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StoreOf {
+    /// It stored every request in this daemon's store before dispatching it, and listed every mover there.
+    ThisDaemon,
+    Unknown,
 }
 
 /// The state of a predecessor's copytool registration, according to the latest listing.
@@ -83,18 +91,20 @@ pub(super) struct Evidence<'a> {
 }
 
 impl Predecessors {
-    /// Reports an earlier leader that used the same store as this daemon and may not have deregistered. Its archive and
-    /// restore requests are adopted at once, and its remove requests after `settle_ms`. If the store may have lost
-    /// writes, the coordinator holds the adopted requests until the movers have claimed theirs.
+    /// Reports an earlier leader that used the same store as this daemon and may not have deregistered. Its
+    /// archive and restore requests are adopted at once, and its remove requests after `settle_ms`. If the
+    /// store may have lost writes, the coordinator holds the adopted requests until the movers have claimed
+    /// theirs.
     ///
-    /// `client_uuid` is that daemon's [`super::Intake::client_uuid`]. It may be this daemon's own.
+    /// `client_uuid` is that daemon's [`super::Reconciler::client_uuid`]. It may be this daemon's own.
     pub fn add(&self, client_uuid: &str, host: &str) {
         let uuid = Some(client_uuid).filter(|uuid| !uuid.is_empty());
-        self.insert(uuid, host, true, Registration::Unknown);
+        self.insert(uuid, host, StoreOf::ThisDaemon, Registration::Unknown);
         self.0.added.notify_one();
     }
 
-    /// Reports a daemon that left a claim file. Its store is unknown, unless it has also been reported with [`Self::add`].
+    /// Reports a daemon that left a claim file. Its store is unknown, unless it has also been reported with
+    /// [`Self::add`].
     pub(super) fn add_claim(&self, claim: &Claim, own_uuid: Option<&str>) {
         let is_known = self.0.list.lock().iter().any(|known| known.is(claim.client(), claim.host()));
         if is_known {
@@ -103,9 +113,9 @@ impl Predecessors {
 
         if own_uuid.is_some() && claim.client() == own_uuid {
             // New requests reach this daemon, so the regular reconciliation after the start is early enough.
-            self.insert(claim.client(), claim.host(), false, Registration::Replaced);
+            self.insert(claim.client(), claim.host(), StoreOf::Unknown, Registration::Replaced);
         } else {
-            self.insert(claim.client(), claim.host(), false, Registration::Unknown);
+            self.insert(claim.client(), claim.host(), StoreOf::Unknown, Registration::Unknown);
             self.0.added.notify_one();
         }
     }
@@ -115,7 +125,7 @@ impl Predecessors {
         let uuid = Some(stored.uuid());
         let is_known = self.0.list.lock().iter().any(|known| known.is(uuid, stored.host()));
         if !is_known {
-            self.insert(uuid, stored.host(), false, Registration::Unknown);
+            self.insert(uuid, stored.host(), StoreOf::Unknown, Registration::Unknown);
             self.0.added.notify_one();
         }
     }
@@ -129,7 +139,7 @@ impl Predecessors {
             .collect()
     }
 
-    fn insert(&self, uuid: Option<&str>, host: &str, shares_store: bool, registration: Registration) {
+    fn insert(&self, uuid: Option<&str>, host: &str, store: StoreOf, registration: Registration) {
         let mut list = self.0.list.lock();
         list.retain(|known| !known.is(uuid, host));
         if list.len() >= MAX_PREDECESSORS {
@@ -140,7 +150,7 @@ impl Predecessors {
             host: host.to_owned(),
             registration,
             is_reconciled: false,
-            shares_store,
+            store,
             since: Instant::now(),
         });
     }
@@ -154,26 +164,17 @@ impl Predecessors {
         self.0.list.lock().clone()
     }
 
-    /// Returns the UUIDs whose requests may be adopted, each with whether that daemon shared this daemon's store.
-    pub(super) fn adoptable(&self) -> BTreeMap<Box<str>, bool> {
+    /// Returns the UUIDs whose requests may be adopted, each with the store that its daemon used.
+    pub(super) fn adoptable(&self) -> BTreeMap<Box<str>, StoreOf> {
         let list = self.0.list.lock();
         // The requests of this daemon's own mount are adopted in any case.
         let current =
             list.iter().filter(|known| !known.is_retired() && known.registration != Registration::Replaced);
-        current.filter_map(|known| Some((known.uuid.clone()?, known.shares_store))).collect()
+        current.filter_map(|known| Some((known.uuid.clone()?, known.store))).collect()
     }
 
     pub(super) fn watch(&self, now: Instant) -> Watch {
-        let watch = |known: &Predecessor| match known.registration {
-            _ if known.uuid.is_none() => Watch::None,
-            Registration::Present | Registration::Ending => Watch::Fast,
-            Registration::Unknown if now.saturating_duration_since(known.since) < ASSUMED_REGISTRATION => {
-                Watch::Fast
-            }
-            Registration::Unknown => Watch::Slow,
-            Registration::Gone | Registration::Returned | Registration::Replaced => Watch::None,
-        };
-        self.0.list.lock().iter().map(watch).max().unwrap_or(Watch::None)
+        self.0.list.lock().iter().map(|known| known.watch(now)).max().unwrap_or(Watch::None)
     }
 
     /// Returns how many requests each predecessor has got, or `None` unless all of them are still registered.
@@ -204,17 +205,34 @@ impl Predecessor {
         now.saturating_duration_since(self.since) >= RETENTION
     }
 
+    fn watch(&self, now: Instant) -> Watch {
+        // No listing can show anything about a daemon whose UUID is unknown.
+        if self.uuid.is_none() {
+            return Watch::None;
+        }
+        match self.registration {
+            Registration::Present | Registration::Ending => Watch::Fast,
+            Registration::Unknown if now.saturating_duration_since(self.since) < ASSUMED_REGISTRATION => {
+                Watch::Fast
+            }
+            Registration::Unknown => Watch::Slow,
+            Registration::Gone | Registration::Returned | Registration::Replaced => Watch::None,
+        }
+    }
+
     /// Applies a reconciliation. Returns whether the predecessor must still be remembered.
     fn update(&mut self, evidence: &Evidence<'_>, now: Instant) -> bool {
         self.is_reconciled |= evidence.is_conclusive;
         if self.is_retired() {
             return self.update_retired(evidence.copytools, now);
         }
+
         let Some(uuid) = self.uuid.as_deref() else { return !(self.is_reconciled && self.has_expired(now)) };
         if self.registration == Registration::Replaced || evidence.own_uuid == Some(uuid) {
             // This daemon has replaced that registration.
             return !self.is_reconciled;
         }
+
         if evidence.copytools.sent_to(uuid).is_some() {
             self.registration = Registration::Present;
         } else if evidence.copytools.is_absent(uuid) {
@@ -291,7 +309,10 @@ mod tests {
         for name in ["host=hsm1,pid=1,client=a", "host=hsm2,pid=1,client=b", "host=hsm3,pid=1"] {
             predecessors.add_claim(&Claim::parse(name).unwrap(), Some("own"));
         }
-        assert_eq!(predecessors.adoptable(), [("a".into(), true), ("b".into(), false)].into());
+        assert_eq!(
+            predecessors.adoptable(),
+            [("a".into(), StoreOf::ThisDaemon), ("b".into(), StoreOf::Unknown)].into()
+        );
         assert_eq!(predecessors.list().len(), 3);
     }
 

@@ -7,10 +7,12 @@ use super::predecessors::Watch;
 
 /// The pause between listings while new requests may be going to a predecessor.
 const FAST_PAUSE: Duration = Duration::from_secs(2);
-/// The pause while no listing shows whether a predecessor is registered. It is also the longest pause of a fast watch.
+/// The pause while no listing shows whether a predecessor is registered. It is also the longest pause of a
+/// fast watch.
 const SLOW_PAUSE: Duration = Duration::from_secs(60);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(300);
-/// A pause is at least this many times as long as the listing took, because an MDT holds a lock while it prints a list.
+/// A pause is at least this many times as long as the listing took, because an MDT holds a lock while it
+/// prints a list.
 const PAUSE_FACTOR: u32 = 3;
 
 /// The result of the previous listing.
@@ -21,18 +23,23 @@ pub(super) struct Previous {
     pub unfinished: u32,
 }
 
-/// Returns the pause before the next listing, or `None` if there is no next one. `interval` is `reconcile_interval_sec`.
+/// Returns the pause before the next listing, or `None` if there is no next one. `interval` is
+/// `reconcile_interval_sec`.
 pub(super) fn pause(previous: Previous, watch: Watch, interval: Duration) -> Option<Duration> {
     let least = previous.took.saturating_mul(PAUSE_FACTOR);
-    let doublings = previous.unfinished.saturating_sub(1).min(16);
-    let retry = (previous.unfinished > 0)
-        .then(|| (DEPARTURE_DELAY * (1 << doublings)).min(MAX_RETRY_PAUSE).max(least));
+    let retry = match previous.unfinished {
+        0 => None,
+        unfinished => {
+            let doublings = (unfinished - 1).min(16);
+            Some((DEPARTURE_DELAY * (1 << doublings)).min(MAX_RETRY_PAUSE).max(least))
+        }
+    };
     let watching = match watch {
         Watch::Fast => Some(least.clamp(FAST_PAUSE, SLOW_PAUSE)),
         Watch::Slow => Some(least.max(SLOW_PAUSE)),
         Watch::None => None,
     };
-    let regular = Some(interval).filter(|interval| !interval.is_zero());
+    let regular = if interval.is_zero() { None } else { Some(interval) };
     [retry, watching, regular].into_iter().flatten().min()
 }
 

@@ -1,4 +1,5 @@
-//! One reconciliation: converts the bytes of a listing into steps under the adoption rule, and records the result.
+//! One reconciliation: converts the bytes of a listing into steps under the adoption rule, and records the
+//! result.
 
 use std::time::Instant;
 
@@ -9,7 +10,7 @@ use coordinatool_lustre::tunables::Tunables;
 use super::adoption::{Rule, Seen};
 use super::condition::Unadopted;
 use super::predecessors::Evidence;
-use super::{Intake, Whose};
+use super::{AdoptionScope, Reconciler};
 
 /// Describes a listing before it is read.
 #[derive(Debug, Clone)]
@@ -18,7 +19,7 @@ pub(crate) struct Plan {
     pub source: String,
     pub all_mdts: bool,
     /// Overrides `reconcile_adopt`.
-    pub whose: Option<Whose>,
+    pub scope: Option<AdoptionScope>,
     /// See [`Rule::is_settled`].
     pub is_settled: bool,
     /// See [`Rule::has_active_requests`].
@@ -27,7 +28,7 @@ pub(crate) struct Plan {
 
 #[derive(Debug)]
 pub(crate) struct Session {
-    intake: Intake,
+    reconciler: Reconciler,
     feed: Feed,
     rule: Rule,
     began: Instant,
@@ -36,26 +37,28 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Does the same I/O as [`Intake::begin`].
-    pub(crate) fn begin(intake: &Intake, plan: Plan) -> (Listing, Self) {
+    /// Does the same I/O as [`Reconciler::begin`].
+    pub(crate) fn begin(reconciler: &Reconciler, plan: Plan) -> (Listing, Self) {
         let began = Instant::now();
-        let whose = plan.whose.unwrap_or_else(|| intake.settings.borrow().adopt);
-        let own_uuid = intake.client_uuid().map(Into::into);
-        let state = intake.state.lock();
+        let scope = plan.scope.unwrap_or_else(|| reconciler.settings.borrow().adopt);
+        let own_uuid = reconciler.client_uuid().map(Into::into);
+
+        let state = reconciler.state.lock();
         let rule = Rule {
-            whose,
+            scope,
             own_uuid,
             archive_ids: state.archive_ids.clone(),
-            predecessors: intake.predecessors.adoptable(),
+            predecessors: reconciler.predecessors.adoptable(),
             departed: state.departures.departed(began),
             is_settled: plan.is_settled,
             has_active_requests: plan.has_active_requests,
             seen: Seen::default(),
         };
-        let adopt = rule.for_core(intake.mount.is_some());
+        let adopt = rule.for_core(reconciler.mount.is_some());
+
         let session = Self {
-            intake: intake.clone(),
-            feed: Feed::new(&intake.fsname),
+            reconciler: reconciler.clone(),
+            feed: Feed::new(&reconciler.fsname),
             rule,
             began,
             departing: Vec::new(),
@@ -75,12 +78,14 @@ impl Session {
         let (mut steps, summary) = self.feed.end();
         self.apply_rule(&mut steps);
         let contents = self.feed.contents();
-        if let Some(last) = steps.last_mut().filter(|last| **last == Reconcile::End) {
-            if let Err(reason) = self.rule.verify(&contents.copytools) {
-                *last = Reconcile::Abort(reason);
+
+        if let Some(last @ Reconcile::End) = steps.last_mut() {
+            // An abort makes the core discard the listing, with the records that the rule has allowed.
+            if let Err(contradiction) = self.rule.verify(&contents.copytools) {
+                *last = Reconcile::Abort(contradiction.to_string());
             }
             if contents.shows_requests() {
-                let departures = &mut self.intake.state.lock().departures;
+                let departures = &mut self.reconciler.state.lock().departures;
                 self.departing = departures.update(&self.rule, &contents.copytools, Instant::now());
             }
         }
@@ -104,22 +109,24 @@ impl Session {
     pub(crate) fn conclude(self, report: &Reconciled) -> bool {
         let contents = self.feed.contents();
         let has_request_list = contents.shows_requests();
-        let can_adopt =
-            self.rule.whose != Whose::None && (self.rule.own_uuid.is_some() || self.rule.whose == Whose::All);
+        let can_adopt = self.rule.scope != AdoptionScope::None
+            && (self.rule.own_uuid.is_some() || self.rule.scope == AdoptionScope::All);
         let is_unfinished = report.undecided > 0 || (can_adopt && report.left > 0);
         let is_conclusive = has_request_list && self.rule.is_settled && !is_unfinished;
+
         let evidence = Evidence {
             copytools: &contents.copytools,
             own_uuid: self.rule.own_uuid.as_deref(),
-            covers_all_mdts: self.intake.covers_all_mdts(contents.copytools.mdts()),
+            covers_all_mdts: self.reconciler.covers_all_mdts(contents.copytools.mdts()),
             is_conclusive,
             began: self.began,
         };
-        self.intake.predecessors.update(&evidence, Instant::now());
-        self.intake.state.lock().lacks_request_list = !has_request_list;
+        self.reconciler.predecessors.update(&evidence, Instant::now());
+
+        self.reconciler.state.lock().lacks_request_list = !has_request_list;
         if has_request_list && self.rule.is_settled {
             let unadopted = self.unadopted(report, can_adopt);
-            self.intake.state.lock().unadopted = unadopted;
+            self.reconciler.state.lock().unadopted = unadopted;
         }
         is_unfinished || (can_adopt && !self.departing.is_empty())
     }
@@ -128,7 +135,7 @@ impl Session {
     fn unadopted(&self, report: &Reconciled, can_adopt: bool) -> Option<Unadopted> {
         let Seen { orphans, unserved, .. } = self.rule.seen;
         if !can_adopt && report.left > 0 && (orphans > 0 || !self.departing.is_empty()) {
-            return Some(if self.rule.whose == Whose::None {
+            return Some(if self.rule.scope == AdoptionScope::None {
                 Unadopted::AdoptionOff
             } else {
                 Unadopted::OwnUuidUnknown
@@ -137,6 +144,7 @@ impl Session {
         if orphans > 0 && report.undecided > 0 {
             return Some(Unadopted::Undecided(report.undecided));
         }
+
         if report.elsewhere == 0 {
             return None;
         }
@@ -146,7 +154,7 @@ impl Session {
         if let Some(uuid) = self.departing.first() {
             return Some(Unadopted::Departing(uuid.clone()));
         }
-        let anonymous = self.intake.predecessors.list().into_iter().find(|known| known.uuid.is_none())?;
+        let anonymous = self.reconciler.predecessors.list().into_iter().find(|known| known.uuid.is_none())?;
         Some(Unadopted::UnknownClient { host: anonymous.host, count: report.elsewhere })
     }
 }

@@ -8,19 +8,20 @@ use coordinatool_lustre::link::CurrentMount;
 use coordinatool_lustre::mount::Mount;
 use tokio::sync::oneshot;
 
-use super::Intake;
+use super::Reconciler;
 
 /// How often the list in memory is compared with what was stored last. An unchanged list needs no I/O.
 const COMPARE_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Loads the stored predecessors, and then stores each change. Runs until the future is dropped.
-pub(super) async fn follow(intake: &Intake) {
-    let Some(mount) = &intake.mount else { return std::future::pending().await };
+pub(super) async fn follow(reconciler: &Reconciler) {
+    let Some(mount) = &reconciler.mount else { return std::future::pending().await };
     loop {
-        if let Err(error) = load_and_update(intake, mount).await {
+        if let Err(error) = load_and_update(reconciler, mount).await {
             tracing::warn!(
-                "cannot keep the list of failed daemons in Lustre, so the next daemon may not adopt their requests: {error}"
+                "cannot keep the list of failed daemons in Lustre, so the next daemon may not adopt their \
+                 requests: {error}"
             );
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -28,20 +29,20 @@ pub(super) async fn follow(intake: &Intake) {
 }
 
 /// Returns only with an error.
-async fn load_and_update(intake: &Intake, mount: &CurrentMount) -> io::Result<()> {
-    let archive_ids = intake.state.lock().archive_ids.clone();
+async fn load_and_update(reconciler: &Reconciler, mount: &CurrentMount) -> io::Result<()> {
+    let archive_ids = reconciler.state.lock().archive_ids.clone();
     let served = archive_ids.clone();
     let mut stored = on_thread(mount, move |mount| StoredPredecessor::list(mount, &served)).await?;
 
     // This daemon's registration has replaced any other on its own mount.
-    let own_uuid = intake.client_uuid();
+    let own_uuid = reconciler.client_uuid();
     let is_other_mount = |predecessor: &StoredPredecessor| Some(predecessor.uuid()) != own_uuid.as_deref();
     for predecessor in stored.iter().filter(|predecessor| is_other_mount(predecessor)) {
-        intake.predecessors.add_stored(predecessor);
+        reconciler.predecessors.add_stored(predecessor);
     }
 
     loop {
-        let mut current = intake.predecessors.possibly_registered(&archive_ids);
+        let mut current = reconciler.predecessors.possibly_registered(&archive_ids);
         current.retain(is_other_mount);
 
         for new in current.iter().filter(|predecessor| !stored.contains(predecessor)) {
@@ -57,7 +58,8 @@ async fn load_and_update(intake: &Intake, mount: &CurrentMount) -> io::Result<()
     }
 }
 
-/// Makes a call that can block until Lustre has evicted a silent client. The daemon's exit does not wait for it.
+/// Makes a call that can block until Lustre has evicted a silent client. The daemon's exit does not wait for
+/// it.
 async fn on_thread<T: Send + 'static>(
     mount: &CurrentMount,
     call: impl FnOnce(&Mount) -> io::Result<T> + Send + 'static,

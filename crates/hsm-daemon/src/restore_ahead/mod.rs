@@ -85,7 +85,7 @@ impl Worker {
         loop {
             let left = next_round.checked_duration_since(Instant::now());
             let result = match left.map(|left| seen.recv_timeout(left)) {
-                Some(Ok(Seen::Read(file))) => self.read(&mount.get(), file),
+                Some(Ok(Seen::Read(file))) => self.file_was_read(&mount.get(), file),
                 Some(Ok(Seen::Archived(file, value))) => self.sets.archived(file, &value),
                 Some(Err(RecvTimeoutError::Disconnected)) => return,
                 Some(Err(RecvTimeoutError::Timeout)) | None => {
@@ -103,7 +103,7 @@ impl Worker {
         }
     }
 
-    fn read(&mut self, mount: &Mount, file: Fid) -> io::Result<()> {
+    fn file_was_read(&mut self, mount: &Mount, file: Fid) -> io::Result<()> {
         let Some(set) = self.sets.set_of(mount, file)? else { return Ok(()) };
         if self.plan.read(self.clock.now().mono, &set, file) {
             let files = self.sets.files(mount, &set, file)?;
@@ -118,6 +118,7 @@ impl Worker {
             return Ok(());
         }
         self.detect_finished_restores(mount);
+
         let used = space::used(mount)?;
         if self.plan.space_used(used) {
             return Err(io::Error::other(format!(
@@ -125,6 +126,7 @@ impl Worker {
                      restore_ahead_full)"
             )));
         }
+
         while let Some(file) = self.plan.candidate() {
             // A deleted file needs no restore.
             if self.plan.looked(mount.released_size(file).unwrap_or_default())
@@ -141,10 +143,10 @@ impl Worker {
         self.rounds += 1;
         let files = self.plan.under_way();
         for (number, file) in files.iter().enumerate() {
-            let its_turn =
+            let is_check_due =
                 self.rounds % (ROUNDS_PER_MDT_CHECK * files.len()) == number * ROUNDS_PER_MDT_CHECK;
-            let released = matches!(mount.released_size(*file), Ok(Some(_)));
-            if !released || (its_turn && matches!(mount.action_of(*file), Ok(None))) {
+            let is_released = matches!(mount.released_size(*file), Ok(Some(_)));
+            if !is_released || (is_check_due && matches!(mount.action_of(*file), Ok(None))) {
                 self.plan.ended(*file);
             }
         }

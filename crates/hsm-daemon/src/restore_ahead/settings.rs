@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use coordinatool_base::config::parse_int;
+use coordinatool_base::config::parse_number;
+use coordinatool_base::size;
 use coordinatool_hsm_core::restore_ahead::Pace;
 
-use crate::config::work_limits::bytes;
+use crate::config::ValueError;
 
 /// How files are grouped into sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,23 +34,22 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Parses a key. Returns `None` if it is not a restore-ahead key.
-    pub(crate) fn set(&mut self, key: &str, value: &str) -> Option<Result<(), String>> {
+    /// Parses a restore-ahead key.
+    pub(crate) fn set(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
         let pace = &mut self.pace;
-        Some(match key {
-            "restore_ahead" => grouping(value).map(|grouping| self.grouping = grouping),
-            "restore_ahead_after" => parse_int(value, 1, 1000).map(|files| pace.after = files as usize),
-            "restore_ahead_requests" => parse_int(value, 1, 1000).map(|most| pace.requests = most as usize),
-            "restore_ahead_bytes" => bytes(value).map(|bytes| pace.bytes = bytes),
-            "restore_ahead_full" => {
-                parse_int(value.trim_end_matches('%'), 1, 100).map(|full| pace.full = full as u8)
-            }
-            _ => return None,
-        })
+        match key {
+            "restore_ahead" => self.grouping = grouping(value)?,
+            "restore_ahead_after" => pace.after = parse_number(value, 1, 1000)? as usize,
+            "restore_ahead_requests" => pace.requests = parse_number(value, 1, 1000)? as usize,
+            "restore_ahead_bytes" => pace.bytes = size::parse(value)?,
+            "restore_ahead_full" => pace.full = parse_number(value.trim_end_matches('%'), 1, 100)? as u8,
+            _ => return Err(ValueError::UnknownKey(key.to_owned())),
+        }
+        Ok(())
     }
 }
 
-fn grouping(value: &str) -> Result<Option<Grouping>, String> {
+fn grouping(value: &str) -> Result<Option<Grouping>, ValueError> {
     let words = shlex::split(value).unwrap_or_default();
     let is_name = |name: &str| !name.is_empty() && !name.contains([',', '=']);
     match *words.iter().map(String::as_str).collect::<Vec<_>>() {
@@ -64,9 +64,9 @@ fn grouping(value: &str) -> Result<Option<Grouping>, String> {
         ["command", program, ..] if program.starts_with('/') => {
             Ok(Some(Grouping::Command(words[1..].to_vec())))
         }
-        _ => Err(format!(
-            "`{value}` is not one of `off`, `directory`, `hint NAME /DIRECTORY` or `command \
-                 /PROGRAM ARG...`"
+        _ => Err(ValueError::not_one_of(
+            value,
+            "`off`, `directory`, `hint NAME /DIRECTORY` or `command /PROGRAM ARG...`",
         )),
     }
 }

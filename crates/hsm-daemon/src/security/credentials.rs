@@ -115,7 +115,9 @@ impl Credentials {
         let stamps = sources.stamps();
         let loaded = Loaded::read(&sources)?;
         let mut state = self.state();
-        (state.sources, state.stamps, state.loaded) = (sources, stamps, loaded);
+        state.sources = sources;
+        state.stamps = stamps;
+        state.loaded = loaded;
         state.policy = Arc::new(policy);
         state.renew()
     }
@@ -123,6 +125,7 @@ impl Credentials {
     /// Reloads the files if they have changed, and logs the result. If the new files are invalid, the
     /// previous credentials stay in use. Does blocking I/O. Returns whether the credentials were replaced.
     pub fn refresh(&self) -> bool {
+        // The lock is not held while files are read, because the main loop also takes it.
         let (sources, before) = {
             let state = self.state();
             (state.sources.clone(), state.stamps.clone())
@@ -131,11 +134,16 @@ impl Credentials {
         if stamps == before {
             return false;
         }
+
         let read = Loaded::read(&sources);
         let mut state = self.state();
+
+        // A reload has replaced the list of files in the meantime.
         if state.sources != sources {
             return false;
         }
+
+        // Invalid files are also stamped, so that they are reported only once.
         state.stamps = stamps;
         match read {
             Ok(loaded) => {
@@ -158,11 +166,11 @@ impl Credentials {
 
     /// Returns the TLS configuration for a client that offers these ALPN names. A client without ALPN is
     /// assumed to use a certificate.
-    pub fn config<'a>(&self, asked: Option<impl Iterator<Item = &'a [u8]>>) -> Option<Arc<ServerConfig>> {
+    pub fn config<'a>(&self, offered: Option<impl Iterator<Item = &'a [u8]>>) -> Option<Arc<ServerConfig>> {
         let state = self.state();
-        match asked {
+        match offered {
             None => state.configs.get(ALPN_CERTIFICATE).cloned(),
-            Some(mut asked) => asked.find_map(|name| state.configs.get(name).cloned()),
+            Some(mut offered) => offered.find_map(|name| state.configs.get(name).cloned()),
         }
     }
 
@@ -178,7 +186,7 @@ impl Credentials {
         if let Some(id) = key.and_then(|name| name.strip_prefix(coordinatool_tls::mover::ALPN_PSK)) {
             return Ok(Principal::Key { id: id.to_owned() });
         }
-        Ok(Principal::Certificate(Box::new(Facts::of(shown)?.peer)))
+        Ok(Principal::Certificate(Box::new(Facts::parse(shown).map_err(|error| error.to_string())?.peer)))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -193,13 +201,14 @@ impl State {
         let mut policy = Policy::clone(&self.policy);
         policy.keys = self.loaded.ids();
         self.policy = Arc::new(policy);
+
         let mut configs = BTreeMap::new();
         let paths = self.sources.certificate.as_ref();
         if let (Some(identity), Some(paths)) = (&self.loaded.certificate, paths) {
             let failed = |error: coordinatool_tls::pki::Error| FileError::new(&paths.certificate, error);
             let policy = Arc::clone(&self.policy);
-            let known = move |peer: &Peer| policy.of_certificate(peer).map(drop);
-            let config = identity.server_config_for(known).map_err(failed)?;
+            let admits = move |peer: &Peer| policy.access_of_certificate(peer).map(drop);
+            let config = identity.server_config_for(admits).map_err(failed)?;
             configs.insert(ALPN_CERTIFICATE.to_vec(), with_alpn(config, ALPN_CERTIFICATE));
         }
         for (psk, _) in &self.loaded.keys {

@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 
 use super::credentials::Credentials;
 use super::local::Local;
-use super::tls_listener::{MOST, TlsListener};
+use super::tls_listener::{MAX_HANDSHAKES, TlsListener};
 use crate::config::Settings;
 use crate::handover::Inherited;
 use crate::listener;
@@ -43,6 +43,22 @@ pub enum ListenError {
     /// The local admin socket cannot be created.
     #[error("local_socket {}: {source}", path.display())]
     Local { path: PathBuf, source: io::Error },
+}
+
+impl ListenError {
+    fn plain_port(host: &str, port: &str, source: io::Error) -> Self {
+        Self::Listen {
+            host: host.to_owned(),
+            port: port.to_owned(),
+            key: "port",
+            option: HOST_AND_PORT,
+            source,
+        }
+    }
+
+    fn tls_port(host: &str, port: &str, source: io::Error) -> Self {
+        Self::Listen { host: host.to_owned(), port: port.to_owned(), key: "tls_port", option: "", source }
+    }
 }
 
 /// Sockets that are bound but not accepting connections yet.
@@ -88,36 +104,25 @@ impl Listeners {
         for warning in credentials.warnings(SystemTime::now()) {
             tracing::warn!("TLS: {warning}");
         }
-        let refused = |host: &str, port: &str, key, option, source| {
-            let host = host.to_owned();
-            let port = port.to_owned();
-            ListenError::Listen { host, port, key, option, source }
-        };
-        let hosts = listener::hosts(&settings.host)
-            .map_err(|error| refused(&settings.host, &settings.port, "port", HOST_AND_PORT, error))?;
-        if hosts == config::THIS_HOST && settings.host != hosts {
-            tracing::warn!(
-                "`{}`, the default of `host`, does not resolve; listening on {hosts}, which only \
-                     this host can reach. To serve movers on other hosts, set `host` to a name or \
-                     address of this host in {} on this host and on the movers",
-                settings.host,
-                config::DEFAULT_PATH
-            );
-        }
-        let mut listen = |port: &str, key, option, log_label| {
-            listener::adopt_or_bind(inherited, &hosts, port, log_label)
-                .map_err(|source| refused(&hosts, port, key, option, source))
-        };
+
+        let hosts = listen_hosts(settings)?;
         let plain = if security.plain {
-            Some(listen(&settings.port, "port", HOST_AND_PORT, "")?)
+            let listener = listener::adopt_or_bind(inherited, &hosts, &settings.port, "");
+            Some(listener.map_err(|source| ListenError::plain_port(&hosts, &settings.port, source))?)
         } else {
             tracing::info!("the plain port is disabled (`plain off`)");
             None
         };
-        let tls =
-            if security.tls { Some(listen(&security.tls_port, "tls_port", "", "for TLS ")?) } else { None };
+        let tls = if security.tls {
+            let listener = listener::adopt_or_bind(inherited, &hosts, &security.tls_port, "for TLS ");
+            Some(listener.map_err(|source| ListenError::tls_port(&hosts, &security.tls_port, source))?)
+        } else {
+            None
+        };
         listener::close_others(inherited);
-        // A standby has no local socket, so that commands on its host use the ports, which lead to the active daemon.
+
+        // A standby has no local socket, so that commands on its host use the ports, which lead to the active
+        // daemon.
         let local = if settings.failover.enabled { None } else { bind_local(settings, fsname)? };
         Ok(Self { plain, tls, local, credentials, handshake: settings.limits.handshake, files })
     }
@@ -185,7 +190,7 @@ impl Listeners {
     /// Returns the number of file descriptors reserved for TLS handshakes, which do not count as connections
     /// yet.
     pub fn handshakes(&self) -> usize {
-        if self.tls.is_some() { MOST.min(self.files / 4) } else { 0 }
+        if self.tls.is_some() { MAX_HANDSHAKES.min(self.files / 4) } else { 0 }
     }
 
     /// Starts accepting connections.
@@ -196,6 +201,7 @@ impl Listeners {
         let handshakes = self.handshakes();
         let acceptor = Rc::new(acceptor);
         let mut tasks = Vec::new();
+
         if let Some(plain) = self.plain {
             let listener = tokio::net::TcpListener::from_std(plain)?;
             let acceptor = Rc::clone(&acceptor);
@@ -204,6 +210,7 @@ impl Listeners {
             };
             tasks.push(tokio::task::spawn_local(accept).abort_handle());
         }
+
         let tls_listener = match self.tls {
             None => None,
             Some(listener) => {
@@ -215,6 +222,7 @@ impl Listeners {
                 Some(tls_listener)
             }
         };
+
         let local = match self.local {
             None => None,
             Some((listener, local)) => {
@@ -230,29 +238,45 @@ impl Listeners {
     }
 }
 
+/// Returns the hosts to listen on, and warns if only this host will be able to connect.
+fn listen_hosts(settings: &Settings) -> Result<String, ListenError> {
+    let hosts = listener::hosts(&settings.host)
+        .map_err(|source| ListenError::plain_port(&settings.host, &settings.port, source))?;
+
+    if hosts == config::THIS_HOST && settings.host != hosts {
+        tracing::warn!(
+            "`{}`, the default of `host`, does not resolve; listening on {hosts}, which only \
+             this host can reach. To serve movers on other hosts, set `host` to a name or \
+             address of this host in {} on this host and on the movers",
+            settings.host,
+            config::DEFAULT_PATH
+        );
+    }
+    Ok(hosts)
+}
+
 /// Binds the local admin socket, unless it is disabled.
 fn bind_local(
     settings: &Settings,
     fsname: &str,
 ) -> Result<Option<(tokio::net::UnixListener, Local)>, ListenError> {
-    let security = &settings.security;
-    Ok(match security.local.place(fsname) {
-        None => None,
-        Some(path) => match Local::listen(&security.local, &path) {
-            Ok((listener, local)) => {
-                tracing::info!("Listening on {} for local administrators", path.display());
-                Some((listener, local))
-            }
-            // The socket was not explicitly configured and is optional, so only warn.
-            Err(error) if security.local == Default::default() => {
-                tracing::warn!(
-                    "cannot create the local admin socket {}: {error}; continuing without it ({})",
-                    path.display(),
-                    local_socket::advice(&error, fsname, "local_socket", "off")
-                );
-                None
-            }
-            Err(source) => return Err(ListenError::Local { path, source }),
-        },
-    })
+    let socket = &settings.security.local;
+    let Some(path) = socket.place(fsname) else { return Ok(None) };
+
+    match Local::listen(socket, &path) {
+        Ok(bound) => {
+            tracing::info!("Listening on {} for local administrators", path.display());
+            Ok(Some(bound))
+        }
+        // The socket was not explicitly configured and is optional, so only warn.
+        Err(error) if *socket == Default::default() => {
+            tracing::warn!(
+                "cannot create the local admin socket {}: {error}; continuing without it ({})",
+                path.display(),
+                local_socket::advice(&error, fsname, "local_socket", "off")
+            );
+            Ok(None)
+        }
+        Err(source) => Err(ListenError::Local { path, source }),
+    }
 }

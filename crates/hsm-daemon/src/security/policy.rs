@@ -37,8 +37,8 @@ impl fmt::Display for Principal {
 }
 
 /// The error for a peer on the plain port whose command needs more than the mover role.
-const PLAIN_PORT_REFUSAL: &str = "not permitted for the role mover, which all peers on the plain port have; run the command as root \
-     on the daemon's host with -H /run/coordinatool/mover-FSNAME.sock";
+const PLAIN_PORT_REFUSAL: &str = "not permitted for the role mover, which all peers on the plain port have; \
+    run the command as root on the daemon's host with -H /run/coordinatool/mover-FSNAME.sock";
 
 /// The configured access rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,47 +68,50 @@ impl Default for Policy {
     }
 }
 
+/// Why a principal has no access at all.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum AccessDenied {
+    #[error("the pre-shared key {id} is not configured")]
+    UnknownKey { id: String },
+    #[error("{name} has the role none")]
+    RoleNone { name: String },
+    #[error(
+        "the certificate of {peer} is for the role {role}, which is only valid for HA; add a \
+         `role NAME ROLE` line to grant access"
+    )]
+    HaRole { peer: Box<Peer>, role: Role },
+    #[error("the certificate of {peer} contains no role, and no `role NAME ROLE` line assigns one")]
+    NoRole { peer: Box<Peer> },
+}
+
 impl Policy {
-    /// Returns the access of a principal.
-    ///
-    /// # Errors
-    /// Returns the reason if the principal has no access at all.
-    pub fn access(&self, principal: &Principal) -> Result<Access, String> {
+    pub(crate) fn access_of(&self, principal: &Principal) -> Result<Access, AccessDenied> {
         match principal {
             Principal::Plain => Ok(self.plain),
             Principal::Local => Ok(Access::Admin),
             Principal::Key { id } => {
-                self.keys.get(id).copied().ok_or_else(|| format!("the pre-shared key {id} is not configured"))
+                self.keys.get(id).copied().ok_or_else(|| AccessDenied::UnknownKey { id: id.clone() })
             }
-            Principal::Certificate(peer) => self.of_certificate(peer),
+            Principal::Certificate(peer) => self.access_of_certificate(peer),
         }
     }
 
-    /// Returns the access of a certificate's holder, or the reason why it has none.
-    pub(super) fn of_certificate(&self, peer: &Peer) -> Result<Access, String> {
-        let mut configured =
-            peer.names.iter().filter_map(|name| Some((name, *self.roles.get(name)?))).peekable();
-        if configured.peek().is_some() {
-            // A certificate with several configured names gets the lowest of their roles, and no access if
-            // any name is denied.
-            let least = configured.min_by_key(|(_, access)| *access);
-            return match least {
-                Some((_, Some(access))) => Ok(access),
-                Some((name, None)) => Err(format!("{name} has the role none")),
-                None => Err("no role".to_owned()),
-            };
+    pub(crate) fn access_of_certificate(&self, peer: &Peer) -> Result<Access, AccessDenied> {
+        // `role` lines override the certificate's role. A certificate with several configured names gets the
+        // lowest of their roles, and no access if any name is denied.
+        let configured = peer.names.iter().filter_map(|name| Some((name, *self.roles.get(name)?)));
+        if let Some((name, lowest)) = configured.min_by_key(|(_, access)| *access) {
+            return lowest.ok_or_else(|| AccessDenied::RoleNone { name: name.clone() });
         }
+
         match peer.role {
             Some(Role::Admin | Role::Server) => Ok(Access::Admin),
             Some(Role::Mover) => Ok(Access::Mover),
             Some(Role::ReadOnly | Role::Web) => Ok(Access::ReadOnly),
-            Some(role @ (Role::Agent | Role::Manager)) => Err(format!(
-                "the certificate of {peer} is for the role {role}, which is only valid for HA; add \
-                     a `role NAME ROLE` line to grant access"
-            )),
-            None => Err(format!(
-                "the certificate of {peer} contains no role, and no `role NAME ROLE` line assigns one"
-            )),
+            Some(role @ (Role::Agent | Role::Manager)) => {
+                Err(AccessDenied::HaRole { peer: Box::new(peer.clone()), role })
+            }
+            None => Err(AccessDenied::NoRole { peer: Box::new(peer.clone()) }),
         }
     }
 
@@ -126,8 +129,12 @@ impl Policy {
                 Access::Admin => "not permitted",
             });
         }
-        if let (Message::Ehlo(ehlo), Principal::Certificate(peer), Access::Mover, true) =
-            (message, principal, access, self.bind_ids)
+
+        // Otherwise a mover could take over the id, and with it the requests, of another mover.
+        if self.bind_ids
+            && access == Access::Mover
+            && let Principal::Certificate(peer) = principal
+            && let Message::Ehlo(ehlo) = message
             && let Some(id) = &ehlo.id
             && !matches_certificate_name(peer, id)
         {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use coordinatool_base::config::address::parse_listen_address;
 use coordinatool_base::config::{Problem, parse_port, parse_switch};
 use coordinatool_base::sockets::DIRECTORY;
 use coordinatool_http::access::Access;
@@ -10,7 +11,7 @@ use coordinatool_tls::pki::Paths;
 
 use super::credentials::Sources;
 use super::policy::Policy;
-use crate::config::{movers, values};
+use crate::config::{ValueError, movers, values};
 use crate::reconcile::observers::{Address, parse_addresses};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,8 +54,10 @@ pub struct LocalSocket {
 impl LocalSocket {
     /// Returns the socket path for a file system, or `None` if the socket is disabled.
     pub fn place(&self, fsname: &str) -> Option<PathBuf> {
-        let by_default = || Path::new(DIRECTORY).join(format!("{PREFIX}{fsname}.sock"));
-        (!self.off).then(|| self.path.clone().unwrap_or_else(by_default))
+        if self.off {
+            return None;
+        }
+        Some(self.path.clone().unwrap_or_else(|| Path::new(DIRECTORY).join(format!("{PREFIX}{fsname}.sock"))))
     }
 }
 
@@ -82,61 +85,68 @@ impl Default for SecuritySettings {
 const PSK_ACCESS: [Access; 3] = [Access::Mover, Access::Admin, Access::ReadOnly];
 
 impl SecuritySettings {
-    /// Parses a key. Returns `None` if it is not a security key.
-    pub fn set(&mut self, key: &str, value: &str, place: &str) -> Option<Result<(), String>> {
-        let result = match key {
-            "tls" => parse_switch(value).map(|on| (self.tls, self.tls_place) = (on, place.to_owned())),
-            "plain" => parse_switch(value).map(|on| (self.plain, self.plain_place) = (on, place.to_owned())),
-            "bind_ids" => parse_switch(value).map(|on| self.policy.bind_ids = on),
-            "tls_port" => parse_port(value).map(|port| self.tls_port = port),
-            "tls_ca" => path(value).map(|path| self.ca = path),
-            "tls_cert" => path(value).map(|path| self.certificate = path),
-            "tls_key" => path(value).map(|path| self.key = path),
-            "psk_file" => path(value).map(|path| self.psk[0] = path),
-            "psk_admin_file" => path(value).map(|path| self.psk[1] = path),
-            "psk_read_only_file" => path(value).map(|path| self.psk[2] = path),
-            "plain_role" => value.parse().map(|access| self.policy.plain = access),
-            "api_listen" => coordinatool_base::config::address::listen_address(value)
-                .map(|address| self.api_listen = address),
-            "observers" => parse_addresses(value).map(|addresses| self.observers = addresses),
-            "web" => value.parse().map(|ceiling| self.policy.web = ceiling),
-            "role" => self.role(value),
-            "local_socket" => self.local_socket(value),
-            "local_group" => {
-                self.local.group = Some(value.to_owned()).filter(|name| !name.is_empty());
-                Ok(())
+    /// Parses a security key.
+    pub(crate) fn set_key(&mut self, key: &str, value: &str, place: &str) -> Result<(), ValueError> {
+        match key {
+            "tls" => {
+                self.tls = parse_switch(value)?;
+                self.tls_place = place.to_owned();
             }
-            _ => return None,
-        };
-        Some(result)
+            "plain" => {
+                self.plain = parse_switch(value)?;
+                self.plain_place = place.to_owned();
+            }
+            "tls_port" => self.tls_port = parse_port(value)?,
+            "api_listen" => self.api_listen = parse_listen_address(value)?,
+            "observers" => self.observers = parse_addresses(value)?,
+            "local_socket" => self.local_socket(value)?,
+            "local_group" => self.local.group = if value.is_empty() { None } else { Some(value.to_owned()) },
+
+            "tls_ca" => self.ca = path(value)?,
+            "tls_cert" => self.certificate = path(value)?,
+            "tls_key" => self.key = path(value)?,
+            "psk_file" => self.psk[0] = path(value)?,
+            "psk_admin_file" => self.psk[1] = path(value)?,
+            "psk_read_only_file" => self.psk[2] = path(value)?,
+
+            "bind_ids" => self.policy.bind_ids = parse_switch(value)?,
+            "plain_role" => self.policy.plain = value.parse()?,
+            "web" => self.policy.web = value.parse()?,
+            "role" => self.role(value)?,
+            _ => return Err(ValueError::UnknownKey(key.to_owned())),
+        }
+        Ok(())
     }
 
     /// Parses `NAME ROLE`.
-    fn role(&mut self, value: &str) -> Result<(), String> {
+    fn role(&mut self, value: &str) -> Result<(), ValueError> {
         let words: Vec<&str> = value.split_whitespace().collect();
         let [name, role] = words.as_slice() else {
-            return Err(format!("`{value}` is not valid; expected NAME ROLE, for example `mover0 mover`"));
+            return Err(ValueError::malformed(value, "NAME ROLE, for example `mover0 mover`"));
         };
         let access = if role.eq_ignore_ascii_case("none") {
             None
         } else {
-            Some(role.parse().map_err(|error| format!("{error}; use `none` to deny all access"))?)
+            Some(
+                role.parse()
+                    .map_err(|error| ValueError::with_advice(error, "use `none` to deny all access"))?,
+            )
         };
         for name in movers::names(&name.to_ascii_lowercase())? {
             if self.policy.roles.insert(name.clone(), access).is_some_and(|before| before != access) {
-                return Err(format!("an earlier line gives `{name}` a different role"));
+                return Err(ValueError::ConflictingRole(name));
             }
         }
         Ok(())
     }
 
-    fn local_socket(&mut self, value: &str) -> Result<(), String> {
+    fn local_socket(&mut self, value: &str) -> Result<(), ValueError> {
         self.local.off = value.eq_ignore_ascii_case("off");
         if self.local.off {
             return Ok(());
         }
         if !value.starts_with('/') {
-            return Err(format!("`{value}` is neither an absolute path nor `off`"));
+            return Err(ValueError::neither(value, "an absolute path", "`off`"));
         }
         self.local.path = Some(PathBuf::from(value));
         Ok(())
@@ -144,31 +154,33 @@ impl SecuritySettings {
 
     /// Returns errors in the combination of the security keys.
     pub fn problems(&self) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        let parts = [("tls_ca", &self.ca), ("tls_cert", &self.certificate), ("tls_key", &self.key)];
+        let files = [("tls_ca", &self.ca), ("tls_cert", &self.certificate), ("tls_key", &self.key)];
         let missing: Vec<&str> =
-            parts.iter().filter(|(_, path)| path.is_none()).map(|(key, _)| *key).collect();
-        if self.tls && !missing.is_empty() && missing.len() < 3 {
-            let text = format!(
-                "tls: a certificate needs tls_ca, tls_cert and tls_key; missing: {}",
-                missing.join(", ")
-            );
+            files.iter().filter(|(_, path)| path.is_none()).map(|(key, _)| *key).collect();
+        let has_certificate = missing.is_empty();
+        let has_no_certificate_file = missing.len() == files.len();
+        let missing = missing.join(", ");
+
+        let mut problems = Vec::new();
+        if self.tls && !has_certificate && !has_no_certificate_file {
+            let text = format!("tls: a certificate needs tls_ca, tls_cert and tls_key; missing: {missing}");
             problems.push(Problem::at(&self.tls_place, text));
-        } else if self.tls && missing.len() == 3 && self.psk.iter().all(Option::is_none) {
+        }
+        if self.tls && has_no_certificate_file && self.psk.iter().all(Option::is_none) {
             let text = "tls: `tls on` needs either tls_ca, tls_cert and tls_key, or psk_file";
             problems.push(Problem::at(&self.tls_place, text));
         }
-        if self.api_listen.is_some() && !missing.is_empty() {
-            problems.push(Problem::at(
-                "api_listen",
-                format!("serving the API over TCP needs a certificate; missing: {}", missing.join(", ")),
-            ));
+
+        // Pre-shared keys only work for the mover protocol.
+        if self.api_listen.is_some() && !has_certificate {
+            let text = format!("serving the API over TCP needs a certificate; missing: {missing}");
+            problems.push(Problem::at("api_listen", text));
         }
-        if !self.observers.is_empty() && !missing.is_empty() {
-            let text =
-                format!("reading from the observers needs a certificate; missing: {}", missing.join(", "));
+        if !self.observers.is_empty() && !has_certificate {
+            let text = format!("reading from the observers needs a certificate; missing: {missing}");
             problems.push(Problem::at("observers", text));
         }
+
         if !self.plain && !self.tls {
             let text = "plain: with `plain off`, movers cannot connect unless you set `tls on`";
             problems.push(Problem::at(&self.plain_place, text));
@@ -202,7 +214,7 @@ impl SecuritySettings {
 
 /// Parses an absolute path. An empty value means none, so that an environment variable can unset a path from
 /// the file.
-fn path(value: &str) -> Result<Option<PathBuf>, String> {
+fn path(value: &str) -> Result<Option<PathBuf>, ValueError> {
     if value.is_empty() { Ok(None) } else { values::absolute(value).map(Some) }
 }
 

@@ -3,10 +3,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
+
 use std::time::{Duration, SystemTime};
 
 use coordinatool_system::rate_limited_log::RateLimitedLog;
@@ -21,11 +22,11 @@ use tokio_rustls::LazyConfigAcceptor;
 
 use super::credentials::Credentials;
 use super::policy::Principal;
-use crate::listener::accept;
+use crate::listener::accept_each;
 
 /// Maximum number of concurrent handshakes. A low open file limit reduces it. At the maximum, a new handshake
 /// aborts the oldest one, because legitimate handshakes take only milliseconds.
-pub const MOST: usize = 512;
+pub const MAX_HANDSHAKES: usize = 512;
 /// Maximum number of authenticated connections queued for the main loop.
 const MAX_QUEUED_ARRIVALS: usize = 64;
 /// Timeout of a handshake, unless `handshake_timeout_ms` is lower.
@@ -66,39 +67,28 @@ impl TlsListener {
         let (arrived, arrivals) = channel(MAX_QUEUED_ARRIVALS);
         let handshake_timeout =
             if handshake.is_zero() { HANDSHAKE_TIMEOUT } else { HANDSHAKE_TIMEOUT.min(handshake) };
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("tls".into()).spawn(move || {
-            let local = tokio::task::LocalSet::new();
-            runtime.block_on(local.run_until(async move {
-                let listener = match tokio::net::TcpListener::from_std(listener) {
-                    Ok(listener) => listener,
-                    Err(error) => return tracing::error!("TLS: cannot listen: {error}"),
-                };
-                let watched = credentials.clone();
-                let handshakes = Handshakes {
-                    credentials,
-                    handshake_timeout,
-                    max_handshakes,
-                    arrived,
-                    under_way: Rc::default(),
-                    checking_files: Rc::default(),
-                    warnings: Rc::default(),
-                    flood: RateLimitedLog::default(),
-                    last: 0.into(),
-                };
-                tokio::select! {
-                    () = accept(listener, |stream, address| handshakes.start_handshake(stream, address)) => {}
-                    () = warn(watched) => {}
-                    _ = stopped => {}
-                }
-            }));
+            let handshakes = Handshakes {
+                credentials,
+                handshake_timeout,
+                max_handshakes,
+                arrived,
+                in_progress: RefCell::default(),
+                checking_files: Rc::default(),
+                warnings: RateLimitedLog::default(),
+                flood: RateLimitedLog::default(),
+                last: Cell::new(0),
+            };
+            tokio::task::LocalSet::new().block_on(&runtime, Rc::new(handshakes).serve(listener, stopped));
         })?;
         Ok((Self { _stop: stop }, arrivals))
     }
 }
 
 /// Logs a daily warning about certificates that expire soon.
-async fn warn(credentials: Credentials) {
+async fn warn_about_expiry(credentials: Credentials) {
     loop {
         tokio::time::sleep(Duration::from_secs(86_400)).await;
         for warning in credentials.warnings(SystemTime::now()) {
@@ -114,20 +104,35 @@ struct Handshakes {
     max_handshakes: usize,
     arrived: Sender<Arrival>,
     /// Keyed by sequence number, so the first entry is the oldest.
-    under_way: Rc<RefCell<BTreeMap<u64, AbortHandle>>>,
+    in_progress: RefCell<BTreeMap<u64, AbortHandle>>,
     /// A check of the credential files is in progress.
     checking_files: Rc<Cell<bool>>,
-    warnings: Rc<RateLimitedLog>,
+    warnings: RateLimitedLog,
     flood: RateLimitedLog,
     last: Cell<u64>,
 }
 
 impl Handshakes {
-    fn start_handshake(&self, stream: TcpStream, address: SocketAddr) -> Result<(), String> {
-        let number = self.last.get() + 1;
-        self.last.set(number);
-        if self.under_way.borrow().len() >= self.max_handshakes
-            && let Some((_, oldest)) = self.under_way.borrow_mut().pop_first()
+    async fn serve(self: Rc<Self>, listener: std::net::TcpListener, stopped: oneshot::Receiver<()>) {
+        let listener = match tokio::net::TcpListener::from_std(listener) {
+            Ok(listener) => listener,
+            Err(error) => return tracing::error!("TLS: cannot listen: {error}"),
+        };
+
+        let accepting = accept_each(listener, |stream, address| {
+            self.start_handshake(stream, address);
+            Ok::<(), Infallible>(())
+        });
+        tokio::select! {
+            () = accepting => {}
+            () = warn_about_expiry(self.credentials.clone()) => {}
+            _ = stopped => {}
+        }
+    }
+
+    fn start_handshake(self: &Rc<Self>, stream: TcpStream, address: SocketAddr) {
+        if self.in_progress.borrow().len() >= self.max_handshakes
+            && let Some((_, oldest)) = self.in_progress.borrow_mut().pop_first()
         {
             oldest.abort();
             let max_handshakes = self.max_handshakes;
@@ -135,40 +140,34 @@ impl Handshakes {
                 "TLS: more than {max_handshakes} concurrent handshakes; aborting the oldest"
             ));
         }
-        let credentials = self.credentials.clone();
+
+        let number = self.last.get() + 1;
+        self.last.set(number);
+        let task = tokio::task::spawn_local(Rc::clone(self).run_handshake(number, stream, address));
+        self.in_progress.borrow_mut().insert(number, task.abort_handle());
+    }
+
+    async fn run_handshake(self: Rc<Self>, number: u64, stream: TcpStream, address: SocketAddr) {
         let handshake_timeout = self.handshake_timeout;
-        let arrived = self.arrived.clone();
-        let warnings = Rc::clone(&self.warnings);
-        let under_way = Rc::clone(&self.under_way);
-        let checking_files = Rc::clone(&self.checking_files);
-        let task = tokio::task::spawn_local(async move {
-            let outcome = tokio::time::timeout(
-                handshake_timeout,
-                handshake(stream, address, &credentials, &checking_files),
-            )
-            .await;
-            if matches!(outcome, Ok(Ok(_))) {
-                under_way.borrow_mut().remove(&number);
+        let handshake = handshake(stream, address, &self.credentials, &self.checking_files);
+
+        match tokio::time::timeout(handshake_timeout, handshake).await {
+            Ok(Ok(arrival)) => {
+                // An authenticated peer must not be aborted while it waits for room in the main loop's queue.
+                self.in_progress.borrow_mut().remove(&number);
+                let _ = self.arrived.send(arrival).await;
             }
-            match outcome {
-                // Waits while the queue to the main loop is full.
-                Ok(Ok(arrival)) => drop(arrived.send(arrival).await),
-                Ok(Err((error, stream))) => {
-                    warnings.log(format_args!("TLS: {address} refused: {}", explain(&error)));
-                    if let Some(stream) = stream {
-                        close_gracefully(stream).await;
-                    }
-                }
-                Err(_) => {
-                    warnings.log(format_args!(
-                        "TLS: {address} refused: the handshake did not finish within {handshake_timeout:?}"
-                    ));
+            Ok(Err(Failure { error, stream })) => {
+                self.warnings.log(format_args!("TLS: {address} refused: {}", explain(&error)));
+                if let Some(stream) = stream {
+                    close_gracefully(stream).await;
                 }
             }
-            under_way.borrow_mut().remove(&number);
-        });
-        self.under_way.borrow_mut().insert(number, task.abort_handle());
-        Ok(())
+            Err(_) => self.warnings.log(format_args!(
+                "TLS: {address} refused: the handshake did not finish within {handshake_timeout:?}"
+            )),
+        }
+        self.in_progress.borrow_mut().remove(&number);
     }
 }
 
@@ -185,42 +184,56 @@ fn explain(error: &io::Error) -> String {
     }
 }
 
-/// Performs the handshake and authenticates the peer. On failure, returns the error to log, and the stream if
-/// the peer still has to read a TLS alert.
+/// A handshake that has failed.
+struct Failure {
+    error: io::Error,
+    /// The connection, if the peer still has to read a TLS alert.
+    stream: Option<TcpStream>,
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self { error, stream: None }
+    }
+}
+
+/// Performs the handshake and authenticates the peer.
 async fn handshake(
     stream: TcpStream,
     address: SocketAddr,
     credentials: &Credentials,
     checking_files: &Rc<Cell<bool>>,
-) -> Result<Arrival, (io::Error, Option<TcpStream>)> {
+) -> Result<Arrival, Failure> {
     refresh_credentials(credentials, checking_files).await;
-    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|error| (error, None))?;
-    let config = credentials.config(start.client_hello().alpn());
-    let Some(config) = config else {
+
+    // The client's ALPN name selects the certificate or one of the pre-shared keys.
+    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    let Some(config) = credentials.config(start.client_hello().alpn()) else {
+        let error = io::Error::other(unsupported_alpn_message(start.client_hello().alpn()));
         // Continue with any configuration, so that the handshake fails with the correct alert.
-        let nothing = credentials.any_config();
-        let unsupported_alpn_message = unsupported_alpn_message(start.client_hello().alpn());
-        let stream = match nothing {
+        let stream = match credentials.any_config() {
             Some(config) => start.into_stream(config).into_fallible().await.err().map(|(_, stream)| stream),
             None => None,
         };
-        return Err((io::Error::other(unsupported_alpn_message), stream));
+        return Err(Failure { error, stream });
     };
-    let stream = match start.into_stream(Arc::clone(&config)).into_fallible().await {
-        Ok(stream) => stream,
-        Err((error, stream)) => return Err((error, Some(stream))),
+
+    let (stream, session) = match start.into_stream(config).into_fallible().await {
+        Ok(stream) => stream.into_inner(),
+        Err((error, stream)) => return Err(Failure { error, stream: Some(stream) }),
     };
-    let (stream, session) = stream.into_inner();
-    let arrive = || {
-        let shown = session.peer_certificates().and_then(|shown| shown.first());
-        let shown = shown.ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
-        let principal = credentials.principal(session.alpn_protocol(), shown).map_err(io::Error::other)?;
-        credentials.policy().access(&principal).map_err(io::Error::other)?;
-        Ok(principal)
-    };
-    let principal = arrive().map_err(|error| (error, None))?;
-    let stream = stream.into_std().map_err(|error| (error, None))?;
-    Ok(Arrival { stream, session: Box::new(session), address, principal })
+    let principal = authenticate(&session, credentials)?;
+    Ok(Arrival { stream: stream.into_std()?, session: Box::new(session), address, principal })
+}
+
+/// Identifies the peer of a completed handshake. Fails if it has no access at all.
+fn authenticate(session: &ServerConnection, credentials: &Credentials) -> io::Result<Principal> {
+    let certificate = session.peer_certificates().and_then(|chain| chain.first());
+    let certificate = certificate.ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
+
+    let principal = credentials.principal(session.alpn_protocol(), certificate).map_err(io::Error::other)?;
+    credentials.policy().access_of(&principal).map_err(io::Error::other)?;
+    Ok(principal)
 }
 
 /// Reloads the credential files if they have changed. If the file system hangs, handshakes continue with the
@@ -231,12 +244,12 @@ async fn refresh_credentials(credentials: &Credentials, checking_files: &Rc<Cell
     }
     let files = credentials.clone();
     let checking_files = Rc::clone(checking_files);
-    let look = tokio::task::spawn_local(async move {
+    let check = tokio::task::spawn_local(async move {
         // The task only fails if it panics, and a panic terminates the daemon.
         let _ = tokio::task::spawn_blocking(move || files.refresh()).await;
         checking_files.set(false);
     });
-    let _ = tokio::time::timeout(FILE_CHECK_TIMEOUT, look).await;
+    let _ = tokio::time::timeout(FILE_CHECK_TIMEOUT, check).await;
 }
 
 /// Closes a rejected connection gracefully. Closing with unread input would reset the connection, and the

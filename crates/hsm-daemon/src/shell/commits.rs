@@ -3,8 +3,8 @@
 use coordinatool_hsm_core::{Effect, Event};
 use coordinatool_hsm_store::{Health, Snapshot};
 
-use super::Shell;
 use super::routing::MAX_IMMEDIATE_SENDS;
+use super::{Inner, Shell};
 use crate::committer;
 
 /// Above this many unsynced operations, reading from peers pauses. Further messages would only add to the
@@ -55,34 +55,7 @@ impl Shell {
     /// Handles a report from the store thread.
     pub fn store_report(&self, report: committer::Report) {
         match report {
-            committer::Report::Done { upto, failed } => {
-                let mut inner = self.inner.borrow_mut();
-                inner.gate.stored(upto);
-                while inner.unstored.front().is_some_and(|(commit, _)| *commit <= upto) {
-                    let ops = inner.unstored.pop_front().map_or(0, |(_, ops)| ops);
-                    inner.unstored_ops -= ops;
-                }
-                let later = inner.waiting.split_off(&(upto + 1));
-                let ready = std::mem::replace(&mut inner.waiting, later);
-                let mut at_once = MAX_IMMEDIATE_SENDS;
-                for (commit, conns) in ready {
-                    let errno = failed.iter().find(|(number, _)| *number == commit).map(|(_, errno)| *errno);
-                    // Iterate in reverse, so that a mover receives a request before the client that queued it
-                    // receives its reply, which was added first.
-                    for conn in conns.into_iter().rev() {
-                        let Some(connection) = inner.connections.get(&conn) else { continue };
-                        if let Some(errno) = errno {
-                            connection.outbox.borrow_mut().fail(commit, errno);
-                        }
-                        connection.send_soon(inner.gate.durable(), &mut at_once);
-                    }
-                }
-                drop(inner);
-                if !self.store_is_behind() {
-                    self.stored.notify_waiters();
-                }
-                self.release();
-            }
+            committer::Report::Done { upto, failed } => self.commits_processed(upto, &failed),
             committer::Report::Full(full) => self.handle(Event::StoreFull(full)),
             committer::Report::WantsSnapshot(number) => {
                 self.inner.borrow_mut().snapshot = Some((number, 0));
@@ -92,6 +65,19 @@ impl Shell {
             committer::Report::Health(health) => self.inner.borrow_mut().store_health = health,
             committer::Report::Closed(_) => {}
         }
+    }
+
+    /// Releases everything that was waiting for the commits up to `upto`, also for those that have `failed`.
+    fn commits_processed(&self, upto: u64, failed: &[(u64, i32)]) {
+        let mut inner = self.inner.borrow_mut();
+        inner.mark_stored(upto);
+        inner.send_waiting_output(upto, failed);
+        drop(inner);
+
+        if !self.store_is_behind() {
+            self.stored.notify_waiters();
+        }
+        self.release();
     }
 
     /// Returns the health that the store last reported.
@@ -107,7 +93,10 @@ impl Shell {
     /// Sends the next snapshot part to the store. The part reflects all commits sent so far.
     fn send_snapshot_part(&self, number: u64) {
         let mut inner = self.inner.borrow_mut();
-        let Some((_, from)) = inner.snapshot.filter(|(wanted, _)| *wanted == number) else { return };
+        let Some((wanted, from)) = inner.snapshot else { return };
+        if wanted != number {
+            return;
+        }
         let mut requests = Vec::new();
         let next = inner.core.stored_slice(from, SNAPSHOT_PART, &mut requests);
         inner.snapshot = next.map(|next| (number, next));
@@ -119,44 +108,88 @@ impl Shell {
 
     /// Carries out the effects whose commits are durable.
     pub(super) fn release(&self) {
-        loop {
-            let mut inner = self.inner.borrow_mut();
-            // A recovered request can complete before the mount is ready. Such effects must wait for the
-            // mount.
-            let mounted = inner.mount.is_some();
-            let Some(effect) = inner.gate.release(|effect| mounted || !needs_mount(effect)) else { break };
-            match effect {
-                // The change is only on the local disk, and the next term may not have it.
-                Effect::Operator { ask, .. } if !self.may_act() => drop(inner.operators.remove(&ask)),
-                _ if !self.may_act() => {}
-                Effect::Operator { ask, reply } => {
-                    // The operator may have disconnected in the meantime.
-                    if let Some(waiting) = inner.operators.remove(&ask) {
-                        let _ = waiting.send(reply);
-                    }
+        while let Some(effect) = self.next_released_effect() {
+            if self.may_act() {
+                self.carry_out(effect);
+            } else if let Effect::Operator { ask, .. } = effect {
+                // The change is only on the local disk, and the next term may not have it. Dropping the reply
+                // channel tells the operator that the daemon is stopping.
+                self.inner.borrow_mut().operators.remove(&ask);
+            }
+        }
+    }
+
+    fn next_released_effect(&self) -> Option<Effect> {
+        let mut inner = self.inner.borrow_mut();
+        // A recovered request can complete before the mount is ready. Such effects must wait for the mount.
+        let is_mounted = inner.mount.is_some();
+        inner.gate.release(|effect| is_mounted || !needs_mount(effect))
+    }
+
+    fn carry_out(&self, effect: Effect) {
+        match effect {
+            Effect::Operator { ask, reply } => {
+                // The operator may have disconnected in the meantime.
+                if let Some(waiting) = self.inner.borrow_mut().operators.remove(&ask) {
+                    let _ = waiting.send(reply);
                 }
-                Effect::Report { name, line } => {
-                    if let Some(reporting) = &mut inner.reporting {
-                        reporting.line(name, line);
-                    }
+            }
+            Effect::Report { name, line } => {
+                if let Some(reporting) = &mut self.inner.borrow_mut().reporting {
+                    reporting.line(name, line);
                 }
-                Effect::RemoveReport { name } => {
-                    if let Some(reporting) = &mut inner.reporting {
-                        reporting.remove(name);
-                    }
+            }
+            Effect::RemoveReport { name } => {
+                if let Some(reporting) = &mut self.inner.borrow_mut().reporting {
+                    reporting.remove(name);
                 }
-                Effect::Terminate => self.terminate.notify_one(),
-                call => {
-                    let Some((lustre, files)) = inner.mount.clone() else { continue };
-                    drop(inner);
-                    match call {
-                        Effect::EndAtLustre { item, errno } => lustre.end(*item, errno),
-                        Effect::AskLustre(call) => lustre.ask(call),
-                        Effect::Locate(sought) => files.locate(sought),
-                        Effect::LookUp { keys, wanted } => files.look_up(keys, wanted),
-                        other => unreachable!("{other:?} should have been routed to a connection"),
-                    }
+            }
+            Effect::Terminate => self.terminate.notify_one(),
+            call => self.call_lustre(call),
+        }
+    }
+
+    fn call_lustre(&self, call: Effect) {
+        // Do not keep `inner` borrowed during the call, so that the callee may use this shell.
+        let Some((lustre, files)) = self.inner.borrow().mount.clone() else { return };
+        match call {
+            Effect::EndAtLustre { item, errno } => lustre.end(*item, errno),
+            Effect::AskLustre(call) => lustre.ask(call),
+            Effect::Locate(requests) => files.locate(requests),
+            Effect::LookUp { keys, wanted } => files.look_up(keys, wanted),
+            other => unreachable!("{other:?} should have been routed to a connection"),
+        }
+    }
+}
+
+impl Inner {
+    fn mark_stored(&mut self, upto: u64) {
+        self.gate.stored(upto);
+        while let Some(&(commit, ops)) = self.unstored.front()
+            && commit <= upto
+        {
+            self.unstored.pop_front();
+            self.unstored_ops -= ops;
+        }
+    }
+
+    /// Sends the output that was waiting for the commits up to `upto`.
+    fn send_waiting_output(&mut self, upto: u64, failed: &[(u64, i32)]) {
+        let later = self.waiting.split_off(&(upto + 1));
+        let ready = std::mem::replace(&mut self.waiting, later);
+
+        let mut immediate_sends_left = MAX_IMMEDIATE_SENDS;
+        for (commit, conns) in ready {
+            let errno = failed.iter().find(|(number, _)| *number == commit).map(|(_, errno)| *errno);
+            // Iterate in reverse, so that a mover receives a request before the client that queued it
+            // receives its reply, which was added first.
+            for conn in conns.into_iter().rev() {
+                let Some(connection) = self.connections.get(&conn) else { continue };
+                // A client must not be told that its requests are stored if they are not.
+                if let Some(errno) = errno {
+                    connection.outbox.borrow_mut().fail(commit, errno);
                 }
+                connection.send_soon(self.gate.durable(), &mut immediate_sends_left);
             }
         }
     }

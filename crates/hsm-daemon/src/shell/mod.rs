@@ -41,7 +41,7 @@ const EVENT_BUFFER_CAPACITY: usize = 8192;
 
 /// A message from a peer, after the access check.
 #[derive(Debug)]
-pub enum Said {
+pub enum PeerMessage {
     /// A permitted message for the core.
     Message(Message),
     /// The error reply to a message that the peer may not send.
@@ -103,7 +103,7 @@ struct Inner {
     mount: Option<(Rc<dyn LustreCalls>, Rc<dyn FileCalls>)>,
     /// Reply channels of the operator commands in progress.
     operators: BTreeMap<AskId, oneshot::Sender<OperatorReply>>,
-    asks: u64,
+    last_query_id: u64,
     reporting: Option<Reporting>,
     record: Option<Record>,
     /// The number of the requested snapshot, and the position of its next part.
@@ -112,7 +112,7 @@ struct Inner {
     snapshot_complete: bool,
     store_health: Health,
     /// Broadcasts events while there are subscribers.
-    followers: Option<broadcast::Sender<Happening>>,
+    subscribers: Option<broadcast::Sender<Happening>>,
 }
 
 impl std::fmt::Debug for Shell {
@@ -144,14 +144,15 @@ impl Shell {
             waiting: BTreeMap::new(),
             mount: None,
             operators: BTreeMap::new(),
-            asks: 0,
+            last_query_id: 0,
             reporting,
             record: None,
             snapshot: None,
             snapshot_complete: false,
             store_health: Health::default(),
-            followers: None,
+            subscribers: None,
         };
+
         Self {
             clock,
             inner: RefCell::new(inner),
@@ -204,17 +205,19 @@ impl Shell {
         }
     }
 
-    /// Lets `feed` pass events to the core, and then carries out their effects. Output for `asker` is left to
-    /// that connection's own task.
-    fn step<R>(&self, asker: Option<ConnId>, feed: impl FnOnce(&mut Inner, Now) -> R) -> R {
+    /// Lets `feed` pass events to the core, and then carries out their effects. Output for `sender` is left
+    /// to that connection's own task.
+    fn step<R>(&self, sender: Option<ConnId>, feed: impl FnOnce(&mut Inner, Now) -> R) -> R {
         let mut inner = self.inner.borrow_mut();
-        let before = inner.core.next_deadline();
+        let deadline_before = inner.core.next_deadline();
         let result = feed(&mut inner, self.clock.now());
+
         inner.publish_events();
-        inner.dispatch(self.max_client_buffer, asker);
-        if inner.core.next_deadline() != before {
+        inner.dispatch(self.max_client_buffer, sender);
+        if inner.core.next_deadline() != deadline_before {
             self.timer.notify_one();
         }
+
         drop(inner);
         self.release();
         result
@@ -225,13 +228,13 @@ impl Shell {
     ///
     /// Movers report completions in bursts, so consecutive `done` messages and the message after them are
     /// handled in one step.
-    pub fn hear(&self, conn: ConnId, mut next: impl FnMut() -> Option<Said>) -> Option<Message> {
-        while let Some(received_input) = next() {
+    pub fn receive(&self, conn: ConnId, mut next: impl FnMut() -> Option<PeerMessage>) -> Option<Message> {
+        while let Some(peer_message) = next() {
             if self.closed.get() {
                 continue;
             }
             let held =
-                self.step(Some(conn), |inner, now| inner.handle_burst(now, conn, received_input, &mut next));
+                self.step(Some(conn), |inner, now| inner.handle_burst(now, conn, peer_message, &mut next));
             if held.is_some() {
                 return held;
             }
@@ -254,9 +257,9 @@ impl Shell {
     }
 
     /// Passes an operator command to the core. The reply arrives once the command's effects are durable.
-    pub fn operator(&self, who: String, order: Order) -> oneshot::Receiver<OperatorReply> {
+    pub fn operator(&self, who: String, command: Order) -> oneshot::Receiver<OperatorReply> {
         let (ask, reply) = self.inner.borrow_mut().new_reply_channel();
-        self.handle(Event::Operator { ask, who, order });
+        self.handle(Event::Operator { ask, who, order: command });
         reply
     }
 
@@ -273,9 +276,9 @@ impl Shell {
     }
 
     /// Runs a read-only query on the core.
-    pub fn look<R>(&self, look: impl FnOnce(&Coordinator, Now) -> R) -> R {
+    pub fn query<R>(&self, query: impl FnOnce(&Coordinator, Now) -> R) -> R {
         let now = self.clock.now();
-        look(&self.inner.borrow().core, now)
+        query(&self.inner.borrow().core, now)
     }
 
     /// Subscribes to future events. A subscriber that reads too slowly misses events and receives their count
@@ -283,7 +286,7 @@ impl Shell {
     pub fn follow(&self) -> broadcast::Receiver<Happening> {
         let mut inner = self.inner.borrow_mut();
         inner.core.watch(true);
-        inner.followers.get_or_insert_with(|| broadcast::channel(EVENT_BUFFER_CAPACITY).0).subscribe()
+        inner.subscribers.get_or_insert_with(|| broadcast::channel(EVENT_BUFFER_CAPACITY).0).subscribe()
     }
 
     /// Returns when the core needs its next tick.
@@ -360,7 +363,7 @@ impl Shell {
         self.closed.set(true);
         let mut inner = self.inner.borrow_mut();
         // Closing the channel notifies the subscribers of the shutdown.
-        inner.followers = None;
+        inner.subscribers = None;
         (inner.committer.take(), inner.reporting.take())
     }
 }
@@ -368,8 +371,8 @@ impl Shell {
 impl Inner {
     fn new_reply_channel(&mut self) -> (AskId, oneshot::Receiver<OperatorReply>) {
         let (send, reply) = oneshot::channel();
-        self.asks += 1;
-        let ask = AskId(self.asks);
+        self.last_query_id += 1;
+        let ask = AskId(self.last_query_id);
         self.operators.insert(ask, send);
         (ask, reply)
     }
@@ -380,15 +383,15 @@ impl Inner {
         if let (Some(record), Some(ended)) = (&self.record, self.core.unrecorded()) {
             record.add(ended);
         }
-        let Some(followers) = &self.followers else { return };
-        if followers.receiver_count() == 0 {
+        let Some(subscribers) = &self.subscribers else { return };
+        if subscribers.receiver_count() == 0 {
             self.core.watch(false);
-            self.followers = None;
+            self.subscribers = None;
             return;
         }
         for happening in self.core.take_happened() {
             // The send fails if the last subscriber has just disconnected.
-            let _ = followers.send(happening);
+            let _ = subscribers.send(happening);
         }
     }
 
@@ -398,22 +401,23 @@ impl Inner {
         &mut self,
         now: Now,
         conn: ConnId,
-        first: Said,
-        next: &mut impl FnMut() -> Option<Said>,
+        first: PeerMessage,
+        next: &mut impl FnMut() -> Option<PeerMessage>,
     ) -> Option<Message> {
-        let mut received_input = Some(first);
-        while let Some(one) = received_input {
-            let message = match one {
-                Said::Message(message) if self.core.takes_now(&message) => message,
-                Said::Message(message) => return Some(message),
-                Said::Refused(reply) => {
+        let mut peer_message = Some(first);
+        while let Some(current) = peer_message {
+            let message = match current {
+                PeerMessage::Message(message) if self.core.takes_now(&message) => message,
+                PeerMessage::Message(message) => return Some(message),
+                PeerMessage::Refused(reply) => {
                     self.effects.visible.push(Effect::Reply { conn, reply });
                     return None;
                 }
             };
-            let is_end = matches!(message, Message::Done(_));
+
+            let is_completion = matches!(message, Message::Done(_));
             self.core.handle(now, Event::Message { conn, message }, &mut self.effects);
-            received_input = if is_end { next() } else { None };
+            peer_message = if is_completion { next() } else { None };
         }
         None
     }

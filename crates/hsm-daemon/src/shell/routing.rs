@@ -20,15 +20,15 @@ struct Outboxes<'a> {
     waiting: &'a mut BTreeMap<u64, Vec<ConnId>>,
     durable: u64,
     /// The connection whose message caused these effects.
-    asker: Option<ConnId>,
+    sender: Option<ConnId>,
     max_client_buffer: usize,
     /// Remaining number of peers that may be written to in this step.
-    at_once: usize,
+    immediate_sends_left: usize,
     /// The recipient of the previous effect.
-    to: Option<Addressee<'a>>,
+    to: Option<Recipient<'a>>,
 }
 
-struct Addressee<'a> {
+struct Recipient<'a> {
     connection: &'a Connection,
     /// The latest commit that any of the added output waits for.
     last: u64,
@@ -37,9 +37,9 @@ struct Addressee<'a> {
 }
 
 impl Inner {
-    /// Sends the store operations to the committer and routes all other effects. The task of `asker` sends
+    /// Sends the store operations to the committer and routes all other effects. The task of `sender` sends
     /// its own output.
-    pub(super) fn dispatch(&mut self, max_client_buffer: usize, asker: Option<ConnId>) {
+    pub(super) fn dispatch(&mut self, max_client_buffer: usize, sender: Option<ConnId>) {
         if self.effects.is_empty() {
             return;
         }
@@ -48,9 +48,9 @@ impl Inner {
             connections: &self.connections,
             waiting: &mut self.waiting,
             durable: self.gate.durable(),
-            asker,
+            sender,
             max_client_buffer,
-            at_once: MAX_IMMEDIATE_SENDS,
+            immediate_sends_left: MAX_IMMEDIATE_SENDS,
             to: None,
         };
         for effect in self.effects.visible.drain(..) {
@@ -86,7 +86,7 @@ impl Peers for Outboxes<'_> {
         if self.to.as_ref().is_none_or(|to| to.connection.id != conn) {
             self.finish();
             let Some(connection) = self.connections.get(&conn) else { return false };
-            self.to = Some(Addressee { connection, last: 0, some_ready: false });
+            self.to = Some(Recipient { connection, last: 0, some_ready: false });
         }
         let Some(to) = &mut self.to else { return false };
         push(&mut to.connection.outbox.borrow_mut());
@@ -106,7 +106,7 @@ impl Outboxes<'_> {
     /// Finishes a run of consecutive effects for one peer: enforces the buffer limit, and sends the output or
     /// registers it as waiting for its commit.
     fn finish(&mut self) {
-        let Some(Addressee { connection, last, some_ready }) = self.to.take() else { return };
+        let Some(Recipient { connection, last, some_ready }) = self.to.take() else { return };
         let bytes = connection.outbox.borrow().bytes();
         if bytes > self.max_client_buffer {
             connection.overflow(bytes, self.max_client_buffer);
@@ -114,8 +114,8 @@ impl Outboxes<'_> {
         if last > self.durable {
             self.waiting.entry(last).or_default().push(connection.id);
         }
-        if some_ready && self.asker != Some(connection.id) {
-            connection.send_soon(self.durable, &mut self.at_once);
+        if some_ready && self.sender != Some(connection.id) {
+            connection.send_soon(self.durable, &mut self.immediate_sends_left);
         }
     }
 }

@@ -75,9 +75,9 @@ fn received(peer: &mut TcpStream) -> String {
     String::from_utf8_lossy(&buffer[..read]).into_owned()
 }
 
-fn hear(shell: &Shell, conn: u64, said: Vec<Said>) -> Option<Message> {
-    let mut said = said.into_iter();
-    shell.hear(ConnId(conn), || said.next())
+fn receive(shell: &Shell, conn: u64, messages: Vec<PeerMessage>) -> Option<Message> {
+    let mut messages = messages.into_iter();
+    shell.receive(ConnId(conn), || messages.next())
 }
 
 fn mover_messages() -> (Message, Message, Message) {
@@ -94,9 +94,9 @@ async fn idle_mover_gets_the_request_before_the_client_gets_its_reply() {
     let (mover, mut peer) = connect(&shell, 1).await;
     let (queuer, _) = connect(&shell, 2).await;
     let (ehlo, recv, _) = mover_messages();
-    hear(&shell, 1, vec![Said::Message(ehlo), Said::Message(recv)]);
+    receive(&shell, 1, vec![PeerMessage::Message(ehlo), PeerMessage::Message(recv)]);
     let queue = Queue { fsname: None, items: Some(vec![item()]), bad_items: 0 };
-    hear(&shell, 2, vec![Said::Message(Message::Queue(queue))]);
+    receive(&shell, 2, vec![PeerMessage::Message(Message::Queue(queue))]);
     let got = received(&mut peer);
     assert!(got.contains("hsm_action_list"), "{got}");
     assert!(mover.outbox.borrow().is_empty());
@@ -116,10 +116,10 @@ async fn a_step_sends_to_few_and_leaves_the_others_to_their_tasks() {
         let recv =
             Recv { max_archive: Some(1), max_restore: Some(0), max_remove: Some(0), max_bytes: 1 << 20 };
         let ehlo = Ehlo { id: Some(format!("m{number}")), ..Ehlo::default() };
-        hear(
+        receive(
             &shell,
             number.into(),
-            vec![Said::Message(Message::Ehlo(ehlo)), Said::Message(Message::Recv(recv))],
+            vec![PeerMessage::Message(Message::Ehlo(ehlo)), PeerMessage::Message(Message::Recv(recv))],
         );
         mover.send_soon(0, &mut 1);
         assert!(mover.outbox.borrow().is_empty());
@@ -144,15 +144,15 @@ async fn consecutive_completions_share_one_commit() {
     let before = shell.inner.borrow().gate.last();
     let refusal = Reply::Error { command: "lock", status: 1, error: "no" };
     let other = Message::Done(Done { cookie: 2, dfid: item().fid, status: 0 });
-    let said = vec![
-        Said::Message(ehlo),
-        Said::Message(recv.clone()),
-        Said::Message(done),
-        Said::Message(other),
-        Said::Refused(refusal),
-        Said::Message(recv),
+    let messages = vec![
+        PeerMessage::Message(ehlo),
+        PeerMessage::Message(recv.clone()),
+        PeerMessage::Message(done),
+        PeerMessage::Message(other),
+        PeerMessage::Refused(refusal),
+        PeerMessage::Message(recv),
     ];
-    assert_eq!(hear(&shell, 1, said), None);
+    assert_eq!(receive(&shell, 1, messages), None);
     // One commit for the assignment and one for the completions.
     assert_eq!(shell.inner.borrow().gate.last(), before + 2);
     shell.store_report(committer::Report::Done { upto: before + 2, failed: Vec::new() });

@@ -10,8 +10,8 @@ use crate::record::{FIRST_FRAME, FRAME_HEAD, FrameAt, Kind, frame_len};
 use crate::segments::Segments;
 use crate::{StoreError, record};
 
-/// Minimum and maximum number of bytes that one cleaning step processes.
-pub(super) const CLEAN_STEP_BYTES: (usize, usize) = (64 << 10, 4 << 20);
+const MIN_CLEAN_STEP_BYTES: usize = 64 << 10;
+pub(super) const MAX_CLEAN_STEP_BYTES: usize = 4 << 20;
 
 /// Progress of cleaning the oldest segment.
 #[derive(Debug)]
@@ -24,9 +24,14 @@ pub(super) struct Cleaner {
 impl<S: Segments> Journal<S> {
     /// Runs one cleaning step. All appended frames must have been synced.
     pub(super) fn clean(&mut self) {
-        let budget = (4 * std::mem::take(&mut self.appended)).clamp(CLEAN_STEP_BYTES.0, CLEAN_STEP_BYTES.1);
+        let budget =
+            (4 * std::mem::take(&mut self.appended)).clamp(MIN_CLEAN_STEP_BYTES, MAX_CLEAN_STEP_BYTES);
         if let Err(error) = self.clean_step(budget) {
-            warn!(store = self.describe(), %error, "cannot clean the oldest journal segment; retrying at the next sync");
+            warn!(
+                store = self.describe(),
+                %error,
+                "cannot clean the oldest journal segment; retrying at the next sync"
+            );
         }
     }
 
@@ -45,22 +50,30 @@ impl<S: Segments> Journal<S> {
     }
 
     pub(super) fn wants_cleaning(&self) -> bool {
-        let Some(oldest) = self.segments.front().filter(|_| self.segments.len() > 1) else { return false };
+        // The last segment receives the new records, so it is never cleaned.
+        if self.segments.len() < 2 {
+            return false;
+        }
+        let oldest = &self.segments[0];
         if oldest.live == 0 {
             return true;
         }
-        let live: u64 = self.segments.iter().map(|s| s.live_bytes).sum();
-        let used: u64 = self.segments.iter().map(|s| u64::from(s.size) - FIRST_FRAME as u64).sum();
-        let segment = u64::from(self.options.segment_bytes) - FIRST_FRAME as u64;
-        if self.spares.len() < SPARE_SEGMENTS {
-            // The disk is full. Clean only if there is space to copy to, and the live records are certain to
-            // fit into one segment fewer. A weaker condition would copy the same records forever. The
-            // estimate allows for the frames that end batches.
-            let room = !self.spares.is_empty() || oldest.live_bytes <= self.free() as u64;
-            let lost = self.segments.len() * (END_RESERVE_BYTES + self.max_frame_bytes) + used as usize / 64;
-            return room && used >= live + segment + lost as u64;
+
+        let live_bytes: u64 = self.segments.iter().map(|segment| segment.live_bytes).sum();
+        let used_bytes: u64 =
+            self.segments.iter().map(|segment| u64::from(segment.size) - FIRST_FRAME as u64).sum();
+        let segment_bytes = u64::from(self.options.segment_bytes) - FIRST_FRAME as u64;
+        if self.spares.len() >= SPARE_SEGMENTS {
+            return used_bytes > 2 * live_bytes + 3 * segment_bytes;
         }
-        used > 2 * live + 3 * segment
+
+        // The disk is full. Clean only if there is space to copy to, and the live records are certain to
+        // fit into one segment fewer. A weaker condition would copy the same records forever. The
+        // estimate allows for the frames that end batches.
+        let can_copy = !self.spares.is_empty() || oldest.live_bytes <= self.free() as u64;
+        let overhead =
+            self.segments.len() * (END_RESERVE_BYTES + self.max_frame_bytes) + used_bytes as usize / 64;
+        can_copy && used_bytes >= live_bytes + segment_bytes + overhead as u64
     }
 
     fn start_cleaning(&mut self) -> Result<Option<Cleaner>, StoreError> {
@@ -76,37 +89,42 @@ impl<S: Segments> Journal<S> {
     /// Copies about `budget` bytes of live records to the end of the journal.
     fn move_records(&mut self, cleaner: &mut Cleaner, budget: usize) -> Result<(), StoreError> {
         let Some(oldest) = self.segments.front().copied() else { return Ok(()) };
-        let mut done = 0;
-        while let Some(frame) = cleaner.frames.get(cleaner.next).filter(|_| done < budget) {
+        let mut spent = 0;
+        while spent < budget
+            && let Some(frame) = cleaner.frames.get(cleaner.next)
+        {
             // Skipping a dead record also counts against the budget.
-            done += FRAME_HEAD;
+            spent += FRAME_HEAD;
+
             let payload = frame.payload_in(&cleaner.bytes);
-            let location = Location::of(oldest.head.id, frame);
-            let entry = record::key_of(payload).and_then(|key| Some((key, self.index.get(&key)?)));
-            let alive = entry.filter(|(_, entry)| match frame.kind {
-                Kind::Put => entry.put == Some(location),
-                Kind::Assign => entry.assign == Some(location),
-                _ => false,
-            });
-            if let Some((key, entry)) = alive {
-                if self.free() < frame_len(payload.len()) {
-                    self.make_spares(1)?;
-                    self.rotate()?;
-                    if self.free() < frame_len(payload.len()) {
-                        // The record is larger than a normal segment.
-                        self.reserve_space(frame_len(payload.len()), false)?;
-                    }
-                }
-                let moved = self.push(frame.kind, payload);
+            if let Some(key) = record::key_of(payload)
+                && let Some(entry) = self.index.get(&key)
+                && entry.refers_to(frame.kind, Location::of(oldest.head.id, frame))
+            {
+                self.make_room_for_copy(frame_len(payload.len()))?;
+                let copy = self.push(frame.kind, payload);
                 match frame.kind {
-                    Kind::Put => self.note_put(key, entry.sequence, moved),
-                    _ => self.note_assign(&key, Some(moved)),
+                    Kind::Put => self.index_put(key, entry.sequence, copy),
+                    _ => self.index_assignment(&key, Some(copy)),
                 }
-                done += payload.len();
+                spent += payload.len();
             }
             cleaner.next += 1;
         }
         Ok(())
+    }
+
+    /// Makes room for a frame in the last segment. Unlike a new request, a copy may use the last spare
+    /// segment.
+    fn make_room_for_copy(&mut self, frame_bytes: usize) -> Result<(), StoreError> {
+        if self.free() >= frame_bytes {
+            return Ok(());
+        }
+        self.make_spares(1)?;
+        self.rotate()?;
+
+        // This does nothing unless the record is larger than a normal segment.
+        self.reserve_space(frame_bytes)
     }
 
     fn drop_oldest(&mut self) -> Result<(), StoreError> {

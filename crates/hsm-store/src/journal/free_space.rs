@@ -4,7 +4,7 @@ use std::io;
 
 use tracing::{info, warn};
 
-use super::cleaning::CLEAN_STEP_BYTES;
+use super::cleaning::MAX_CLEAN_STEP_BYTES;
 use super::{END_RESERVE_BYTES, Journal, Segment};
 use crate::StoreError;
 use crate::record::{FIRST_FRAME, Kind, SegmentHead};
@@ -22,26 +22,29 @@ impl<S: Segments> Journal<S> {
         self.segments.back().map_or(0, |s| ((s.size - s.end) as usize).saturating_sub(END_RESERVE_BYTES))
     }
 
-    pub(super) fn reserve_space(&mut self, bytes: usize, new_requests: bool) -> Result<(), StoreError> {
-        if new_requests {
-            self.make_spares(SPARE_SEGMENTS)?;
-        }
+    /// Makes sure that the last segment has room for `bytes`, and switches to another segment if it has not.
+    pub(super) fn reserve_space(&mut self, bytes: usize) -> Result<(), StoreError> {
         if self.free() >= bytes {
             return Ok(());
         }
+
         let size = FIRST_FRAME + bytes + END_RESERVE_BYTES;
         let size = u32::try_from(size).map_err(|_| StoreError::Io {
             store: self.describe(),
             context: "the batch is too large for one journal segment".to_owned(),
             source: io::ErrorKind::InvalidInput.into(),
         })?;
-        while let Some(spare) = self.spares.front().filter(|spare| spare.size < size) {
-            // Remove this small spare. Its number is lower than that of the larger segment to be created, so
-            // it could not be used afterwards.
+
+        // Remove the spares that are too small. Their numbers are lower than that of the larger segment to be
+        // created, so they could not be used afterwards.
+        while let Some(spare) = self.spares.front()
+            && spare.size < size
+        {
             let id = spare.head.id;
             self.disk.remove(id).map_err(self.io("cannot remove an empty segment"))?;
             self.spares.pop_front();
         }
+
         if self.spares.is_empty() {
             let larger = self.create(size.max(self.options.segment_bytes))?;
             self.spares.push_back(larger);
@@ -95,6 +98,7 @@ impl<S: Segments> Journal<S> {
         self.next_id = id.saturating_add(1);
         Ok(Segment { head, size, end: FIRST_FRAME as u32, live: 0, live_bytes: 0 })
     }
+
     /// Returns whether new requests can be stored. If the disk is full, first tries to free space by
     /// cleaning.
     pub fn has_room(&mut self) -> bool {
@@ -104,7 +108,7 @@ impl<S: Segments> Journal<S> {
                 return true;
             }
             let idle = self.cleaner.is_none() && !self.wants_cleaning();
-            if idle || self.flush_pending().is_err() || self.clean_step(CLEAN_STEP_BYTES.1).is_err() {
+            if idle || self.flush_pending().is_err() || self.clean_step(MAX_CLEAN_STEP_BYTES).is_err() {
                 return false;
             }
         }

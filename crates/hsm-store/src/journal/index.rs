@@ -9,6 +9,8 @@ use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::index::{Index, Near};
 use rustc_hash::FxHashMap;
 
+use crate::record::Kind;
+
 /// The location and payload length of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Location {
@@ -31,6 +33,22 @@ pub(super) struct Entry {
     pub(super) put: Option<Location>,
     pub(super) assign: Option<Location>,
 }
+
+impl Entry {
+    /// Returns whether the frame at `location` is the current record of its kind, which means that it is
+    /// live.
+    pub(super) fn refers_to(&self, kind: Kind, location: Location) -> bool {
+        match kind {
+            Kind::Put => self.put == Some(location),
+            Kind::Assign => self.assign == Some(location),
+            _ => false,
+        }
+    }
+}
+
+/// The index has no entry for the request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct NotIndexed;
 
 /// The compact form of an entry, without the assignment.
 #[derive(Debug, Clone, Copy)]
@@ -97,15 +115,14 @@ impl Requests {
         new
     }
 
-    /// Sets or clears the location of a request's assignment. Returns the previous value, or `None` if the
-    /// request is not indexed.
+    /// Sets or clears the location of a request's assignment. Returns the previous one.
     pub(super) fn set_assign(
         &mut self,
         key: &RequestKey,
         assign: Option<Location>,
-    ) -> Option<Option<Location>> {
-        let number = self.number(key)?;
-        Some(match assign {
+    ) -> Result<Option<Location>, NotIndexed> {
+        let number = self.number(key).ok_or(NotIndexed)?;
+        Ok(match assign {
             Some(location) => self.assigned.insert(number, location),
             None => self.assigned.remove(&number),
         })
@@ -183,7 +200,7 @@ mod tests {
             assert_eq!(requests.set_put(key(number), u64::from(number), location(number * 8)), None);
         }
         for number in (0..10_000).step_by(2) {
-            assert_eq!(requests.set_assign(&key(number), Some(location(7))), Some(None));
+            assert_eq!(requests.set_assign(&key(number), Some(location(7))), Ok(None));
             let entry = Entry {
                 sequence: u64::from(number),
                 put: Some(location(number * 8)),
@@ -208,16 +225,16 @@ mod tests {
     #[test]
     fn assignment_may_precede_put_and_updates_replace_locations() {
         let mut requests = Requests::new();
-        assert_eq!(requests.set_assign(&key(1), Some(location(8))), None);
+        assert_eq!(requests.set_assign(&key(1), Some(location(8))), Err(NotIndexed));
         assert_eq!(requests.get(&key(1)), None);
         assert!(requests.add_unknown(key(1)) && !requests.add_unknown(key(1)));
-        assert_eq!(requests.set_assign(&key(1), Some(location(16))), Some(None));
+        assert_eq!(requests.set_assign(&key(1), Some(location(16))), Ok(None));
         let assign = Some(location(16));
         assert_eq!(requests.get(&key(1)), Some(Entry { sequence: 0, put: None, assign }));
         assert_eq!(requests.set_put(key(1), 5, location(24)), None);
         assert_eq!(requests.set_put(key(1), 6, location(32)), Some(location(24)));
         assert_eq!(requests.get(&key(1)), Some(Entry { sequence: 6, put: Some(location(32)), assign }));
-        assert_eq!(requests.set_assign(&key(1), None), Some(assign));
-        assert_eq!(requests.set_assign(&key(1), None), Some(None));
+        assert_eq!(requests.set_assign(&key(1), None), Ok(assign));
+        assert_eq!(requests.set_assign(&key(1), None), Ok(None));
     }
 }

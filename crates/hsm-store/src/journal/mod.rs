@@ -21,6 +21,7 @@ use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use self::cleaning::Cleaner;
+use self::free_space::SPARE_SEGMENTS;
 use self::index::{Location, Requests};
 use super::record::{FIRST_FRAME, FRAME_HEAD, FrameAt, Kind, SegmentHead, frame_len};
 use super::segments::Segments;
@@ -150,40 +151,46 @@ impl<S: Segments> Journal<S> {
 
     // Maintenance of the index and of each segment's live counts.
 
-    fn account(&mut self, location: &Location, alive: bool) {
-        let Ok(at) = self.segments.binary_search_by_key(&location.segment, |s| s.head.id) else { return };
-        let segment = &mut self.segments[at];
-        if alive {
-            self.max_frame_bytes = self.max_frame_bytes.max(location.bytes() as usize);
-            segment.live += 1;
-            segment.live_bytes += location.bytes();
-        } else {
-            segment.live -= 1;
-            segment.live_bytes -= location.bytes();
-        }
+    fn segment_of(&mut self, location: &Location) -> Option<&mut Segment> {
+        let position =
+            self.segments.binary_search_by_key(&location.segment, |segment| segment.head.id).ok()?;
+        self.segments.get_mut(position)
     }
 
-    fn note_put(&mut self, key: RequestKey, sequence: u64, put: Location) {
-        self.account(&put, true);
+    fn count_as_live(&mut self, location: &Location) {
+        let Some(segment) = self.segment_of(location) else { return };
+        segment.live += 1;
+        segment.live_bytes += location.bytes();
+        self.max_frame_bytes = self.max_frame_bytes.max(location.bytes() as usize);
+    }
+
+    fn count_as_dead(&mut self, location: &Location) {
+        let Some(segment) = self.segment_of(location) else { return };
+        segment.live -= 1;
+        segment.live_bytes -= location.bytes();
+    }
+
+    fn index_put(&mut self, key: RequestKey, sequence: u64, put: Location) {
+        self.count_as_live(&put);
         if let Some(old) = self.index.set_put(key, sequence, put) {
-            self.account(&old, false);
+            self.count_as_dead(&old);
         }
     }
 
-    fn note_assign(&mut self, key: &RequestKey, assign: Option<Location>) {
-        let Some(old) = self.index.set_assign(key, assign) else { return };
+    fn index_assignment(&mut self, key: &RequestKey, assign: Option<Location>) {
+        let Ok(old) = self.index.set_assign(key, assign) else { return };
         if let Some(location) = &assign {
-            self.account(location, true);
+            self.count_as_live(location);
         }
         if let Some(location) = &old {
-            self.account(location, false);
+            self.count_as_dead(location);
         }
     }
 
     fn forget(&mut self, key: &RequestKey) {
         let Some(entry) = self.index.remove(key) else { return };
         for location in [entry.put, entry.assign].iter().flatten() {
-            self.account(location, false);
+            self.count_as_dead(location);
         }
     }
 
@@ -192,8 +199,9 @@ impl<S: Segments> Journal<S> {
     /// Appends all of the operations or none of them. Operations on a request that is not stored, because it
     /// was rejected for lack of space, are skipped.
     pub fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
-        let new_requests = ops.iter().any(|op| matches!(op, StoreOp::Put(_)));
-        let mut needed = 0;
+        // Check and measure all operations first, so that nothing can fail after the first one is written.
+        let has_new_requests = ops.iter().any(|op| matches!(op, StoreOp::Put(_)));
+        let mut needed_bytes = 0;
         for op in ops {
             let key = key_of(op);
             let payload = record::payload_len(op);
@@ -201,18 +209,25 @@ impl<S: Segments> Journal<S> {
                 let reason = format!("its record of {payload} bytes exceeds the maximum record size");
                 return Err(StoreError::Unstorable { store: self.describe(), key, reason });
             }
-            if new_requests || self.index.contains(&key) {
-                needed += frame_len(payload);
+            if has_new_requests || self.index.contains(&key) {
+                needed_bytes += frame_len(payload);
             }
         }
-        if needed == 0 {
+        if needed_bytes == 0 {
             return Ok(());
         }
-        self.reserve_space(needed, new_requests)?;
+
+        // New requests must leave the last free space to cleaning and to the updates of stored requests.
+        if has_new_requests {
+            self.make_spares(SPARE_SEGMENTS)?;
+        }
+        self.reserve_space(needed_bytes)?;
+
         for op in ops {
             self.write_op(op);
         }
-        self.appended += needed;
+        self.appended += needed_bytes;
+
         if self.pending.len() > MAX_PENDING_BYTES {
             // The append has succeeded even if this flush fails. The next sync retries it.
             let _ = self.flush(Kind::Commit);
@@ -229,17 +244,21 @@ impl<S: Segments> Journal<S> {
         if matches!(op, StoreOp::Unassign { .. }) && known.is_some_and(|entry| entry.assign.is_none()) {
             return;
         }
+
+        // A request that is stored again keeps its position in the order of arrival.
         let sequence = known.map_or(self.next_sequence, |entry| entry.sequence);
         self.next_sequence = self.next_sequence.max(sequence + 1);
+
         let mut payload = std::mem::take(&mut self.payload);
         payload.clear();
         let kind = record::push_payload(op, sequence, &mut payload);
         let location = self.push(kind, &payload);
         self.payload = payload;
+
         match kind {
-            Kind::Put => self.note_put(key, sequence, location),
-            Kind::Assign => self.note_assign(&key, Some(location)),
-            Kind::Unassign => self.note_assign(&key, None),
+            Kind::Put => self.index_put(key, sequence, location),
+            Kind::Assign => self.index_assignment(&key, Some(location)),
+            Kind::Unassign => self.index_assignment(&key, None),
             _ => self.forget(&key),
         }
     }
@@ -268,16 +287,19 @@ impl<S: Segments> Journal<S> {
         let Some(before) = self.segments.back().copied() else { return Ok(()) };
         let kept = self.pending.len();
         self.push(end, &[]);
+
         let start = before.end - kept as u32;
         let id = before.head.id;
         let written = self.disk.write(id, start, &self.pending).and_then(|()| self.disk.sync(id));
         if let Err(error) = written {
+            // Take back only the end frame. The next flush writes the other frames to the same offsets again.
             self.pending.truncate(kept);
             if let Some(segment) = self.segments.back_mut() {
                 segment.end = before.end;
             }
             return Err(self.io(&format!("cannot write segment {id}"))(error));
         }
+
         self.pending.clear();
         self.pending.shrink_to(1 << 20);
         Ok(())

@@ -41,13 +41,13 @@ enum Tail {
 
 /// A read-ahead buffer.
 #[derive(Default)]
-struct Window {
+struct ReadAhead {
     segment: u32,
     start: u32,
     bytes: Vec<u8>,
 }
 
-impl Window {
+impl ReadAhead {
     fn get(&self, location: &Location, len: usize) -> Option<&[u8]> {
         if self.segment != location.segment {
             return None;
@@ -65,20 +65,26 @@ impl<S: Segments> Journal<S> {
     ) -> Result<Recovery, StoreError> {
         let mut recovery = Recovery::default();
         let mut replay = Replay::default();
+
         let ids = self.disk.list().map_err(self.io("cannot list segments"))?;
         for id in ids {
             self.next_id = id.saturating_add(1);
             self.replay(id, &mut replay, &mut recovery)?;
         }
+
         for key in &replay.orphans {
             // Drop an assignment whose request record was lost to corruption.
             if self.index.get(key).is_some_and(|entry| entry.put.is_none()) {
                 self.forget(key);
             }
         }
+
         self.select_active_segment(&replay.tails)?;
+
+        // Sorting by sequence number restores the order of arrival, which cleaning does not keep.
         replay.puts.sort_unstable();
         self.deliver_requests(&replay.puts, &mut recovery, found)?;
+
         let store = self.describe();
         let clean_stop = replay.last.is_none_or(|kind| kind == Kind::CleanStop);
         info!(store, requests = recovery.requests, clean_stop, "journal recovered");
@@ -102,16 +108,19 @@ impl<S: Segments> Journal<S> {
                 });
             }
             HeadFound::Bad => {
+                // Delete the segment only if a copy of its bytes exists.
                 if self.set_aside(id, 0, &bytes, recovery) {
                     self.disk.remove(id).map_err(self.io("cannot remove a damaged segment"))?;
                 }
                 return Ok(());
             }
         };
+
         let scan = record::scan(&head, &bytes);
         for (start, end) in &scan.damaged {
             self.set_aside(id, *start, &bytes[*start..*end], recovery);
         }
+
         let size = bytes.len() as u32;
         self.segments.push_back(Segment { head, size, end: scan.end as u32, live: 0, live_bytes: 0 });
         replay.tails.push(match (readable, scan.clean_rest) {
@@ -119,6 +128,7 @@ impl<S: Segments> Journal<S> {
             (true, false) => Tail::Unfinished,
             (true, true) => Tail::Empty,
         });
+
         for frame in &scan.frames {
             self.apply(id, frame, frame.payload_in(&bytes), replay);
             replay.last = Some(frame.kind);
@@ -143,20 +153,23 @@ impl<S: Segments> Journal<S> {
                 let Some(sequence) = record::sequence_of(payload) else { return };
                 // A different sequence number means a new request with the same key. Otherwise the record was
                 // only moved or updated.
-                if self.index.get(&key).is_some_and(|e| e.put.is_some() && e.sequence != sequence) {
+                if self.index.get(&key).is_some_and(|entry| entry.put.is_some() && entry.sequence != sequence)
+                {
                     self.forget(&key);
                 }
+
                 self.next_sequence = self.next_sequence.max(sequence.saturating_add(1));
-                self.note_put(key, sequence, location);
+                self.index_put(key, sequence, location);
                 replay.puts.push((sequence, location));
             }
             Kind::Assign => {
+                // Cleaning may have moved the request's record behind its assignment.
                 if self.index.add_unknown(key) {
                     replay.orphans.push(key);
                 }
-                self.note_assign(&key, Some(location));
+                self.index_assignment(&key, Some(location));
             }
-            Kind::Unassign => self.note_assign(&key, None),
+            Kind::Unassign => self.index_assignment(&key, None),
             Kind::Remove => self.forget(&key),
             _ => {}
         }
@@ -189,29 +202,39 @@ impl<S: Segments> Journal<S> {
     /// follows those frames: that data must never be mistaken for frames written later. `tails` has this
     /// state for each segment.
     fn select_active_segment(&mut self, tails: &[Tail]) -> Result<(), StoreError> {
+        // The unused segments at the end are the spares of the previous run.
         while self.segments.back().is_some_and(|s| s.end as usize == FIRST_FRAME)
             && tails.get(self.segments.len() - 1) == Some(&Tail::Empty)
         {
             self.spares.extend(self.segments.pop_back());
         }
         self.spares.make_contiguous().reverse();
+
         let tail = self.segments.len().checked_sub(1).and_then(|last| tails.get(last));
         if tail == Some(&Tail::Empty) {
             return Ok(());
         }
+
+        // A new segment is needed, in addition to the spares.
         match self.make_spares(SPARE_SEGMENTS + 1) {
             Ok(()) | Err(StoreError::Full { .. }) => {}
             Err(error) => return Err(error),
         }
+
         // If there is no space for another segment, erase the torn write instead of using up a spare.
         if self.spares.len() <= SPARE_SEGMENTS && tail == Some(&Tail::Unfinished) && self.zero_tail().is_ok()
         {
             return Ok(());
         }
+
         match self.spares.pop_front() {
             Some(spare) => self.segments.push_back(spare),
-            // Mark the last segment as full. Nothing can be written until space is freed.
-            None => self.segments.back_mut().into_iter().for_each(|last| last.size = last.end),
+            None => {
+                // Mark the last segment as full. Nothing can be written until space is freed.
+                if let Some(last) = self.segments.back_mut() {
+                    last.size = last.end;
+                }
+            }
         }
         Ok(())
     }
@@ -227,61 +250,79 @@ impl<S: Segments> Journal<S> {
         wiped.map_err(self.io(&format!("cannot write segment {id}")))
     }
 
+    /// Passes the unfinished requests among `puts` to `found`, each with its mover.
     fn deliver_requests(
         &mut self,
         puts: &[(u64, Location)],
         recovery: &mut Recovery,
         found: &mut dyn FnMut(ActionItem, Option<String>),
     ) -> Result<(), StoreError> {
-        let mut put_window = Window::default();
-        let mut assign_window = Window::default();
+        let mut put_buffer = ReadAhead::default();
+        let mut assign_buffer = ReadAhead::default();
         for (_, location) in puts {
-            let put = self.fetch(location, &mut put_window)?;
-            let Some(key) = record::key_of(put) else { continue };
-            let Some(entry) = self.index.get(&key).filter(|entry| entry.put == Some(*location)) else {
+            // Skip the records of completed requests, and those that a later record has replaced.
+            let payload = self.fetch(location, &mut put_buffer)?;
+            let Some(key) = record::key_of(payload) else { continue };
+            let Some(entry) = self.index.get(&key) else { continue };
+            if !entry.refers_to(Kind::Put, *location) {
                 continue;
-            };
-            let Ok(Record { op: StoreOp::Put(item), .. }) = record::decode(Kind::Put, put) else {
-                self.set_aside(location.segment, location.offset as usize, put, recovery);
+            }
+
+            let Ok(Record { op: StoreOp::Put(item), .. }) = record::decode(Kind::Put, payload) else {
+                self.set_aside(location.segment, location.offset as usize, payload, recovery);
                 self.forget(&key);
                 continue;
             };
-            let mut mover = None;
-            if let Some(assign) = entry.assign {
-                let payload = self.fetch(&assign, &mut assign_window)?;
-                match record::decode(Kind::Assign, payload) {
-                    Ok(Record { op: StoreOp::Assign { mover: name, .. }, .. }) => mover = Some(name),
-                    _ => {
-                        self.set_aside(assign.segment, assign.offset as usize, payload, recovery);
-                        self.note_assign(&key, None);
-                    }
-                }
-            }
+            let mover = match entry.assign {
+                Some(assignment) => self.read_mover(&key, &assignment, &mut assign_buffer, recovery)?,
+                None => None,
+            };
+
             recovery.requests += 1;
             found(item, mover);
         }
         Ok(())
     }
 
+    /// Returns the mover of an assignment. A record that cannot be decoded is set aside, and the request then
+    /// counts as unassigned.
+    fn read_mover(
+        &mut self,
+        key: &RequestKey,
+        assignment: &Location,
+        buffer: &mut ReadAhead,
+        recovery: &mut Recovery,
+    ) -> Result<Option<String>, StoreError> {
+        let payload = self.fetch(assignment, buffer)?;
+        if let Ok(Record { op: StoreOp::Assign { mover, .. }, .. }) = record::decode(Kind::Assign, payload) {
+            return Ok(Some(mover));
+        }
+
+        self.set_aside(assignment.segment, assignment.offset as usize, payload, recovery);
+        self.index_assignment(key, None);
+        Ok(None)
+    }
+
     /// Returns the payload at `location`, or an empty slice if the segment is too short.
-    fn fetch<'w>(&mut self, location: &Location, window: &'w mut Window) -> Result<&'w [u8], StoreError> {
+    fn fetch<'w>(&mut self, location: &Location, buffer: &'w mut ReadAhead) -> Result<&'w [u8], StoreError> {
         let len = FRAME_HEAD + location.payload as usize;
-        if window.get(location, len).is_none() {
+        if buffer.get(location, len).is_none() {
             let context = format!("cannot read segment {}", location.segment);
             let read_ahead = READ_AHEAD_BYTES.min(self.options.segment_bytes as usize);
-            window.bytes = vec![0; len.max(read_ahead)];
-            let mut read = self.disk.read(location.segment, location.offset, &mut window.bytes);
+            buffer.bytes = vec![0; len.max(read_ahead)];
+            let mut read = self.disk.read(location.segment, location.offset, &mut buffer.bytes);
             if read.is_err() {
                 // The read-ahead may have hit a bad sector. The frame itself was readable during replay, so
                 // retry with only the frame.
-                window.bytes.truncate(len);
-                read = self.disk.read(location.segment, location.offset, &mut window.bytes);
+                buffer.bytes.truncate(len);
+                read = self.disk.read(location.segment, location.offset, &mut buffer.bytes);
             }
             let count = read.map_err(self.io(&context))?;
-            window.bytes.truncate(count);
-            (window.segment, window.start) = (location.segment, location.offset);
+            buffer.bytes.truncate(count);
+            buffer.segment = location.segment;
+            buffer.start = location.offset;
         }
-        Ok(window.get(location, len).and_then(|frame| frame.get(FRAME_HEAD..)).unwrap_or_default())
+        Ok(buffer.get(location, len).and_then(|frame| frame.get(FRAME_HEAD..)).unwrap_or_default())
     }
 
     /// Reads a whole segment, and returns whether all of it was readable. Unreadable pages are returned as
@@ -296,9 +337,15 @@ impl<S: Segments> Journal<S> {
                 return Ok((bytes, true));
             }
             Err(error) => {
-                error!(store = self.describe(), id, %error, "cannot read a journal segment; retrying page by page")
+                error!(
+                    store = self.describe(),
+                    id,
+                    %error,
+                    "cannot read a journal segment; retrying page by page"
+                )
             }
         }
+
         for (i, page) in bytes.chunks_mut(PAGE).enumerate() {
             if self.disk.read(id, (i * PAGE) as u32, page).is_err() {
                 page.fill(0);

@@ -33,6 +33,22 @@ impl fmt::Display for Address {
     }
 }
 
+const URL_FORM: &str = "expected redis://[USER@]HOST[:PORT][/DATABASE], or rediss://... for TLS";
+
+/// A defect of a URL. No message quotes the URL, which may contain a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum UrlError {
+    #[error("the URL is not valid; {URL_FORM}")]
+    Invalid,
+    #[error(
+        "the URL contains a password, which would appear in logs; remove it, and put it in the file that \
+         `redis_password_file` names"
+    )]
+    HasPassword,
+    #[error("options after `?` or `#` are not supported in the URL; {URL_FORM}")]
+    HasOptions,
+}
+
 /// The parts of `redis://[USER@]HOST[:PORT][/DATABASE]`, or of the same URL with `rediss://` for TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Url {
@@ -47,35 +63,33 @@ impl Url {
     /// Parses a URL.
     ///
     /// # Errors
-    /// Describes the defect without quoting the URL, which may contain a password. A password is rejected,
-    /// because configuration values appear in logs and process lists.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        const FORM: &str = "expected redis://[USER@]HOST[:PORT][/DATABASE], or rediss://... for TLS";
-        let invalid = || format!("the URL is not valid; {FORM}");
-        let url = redis::parse_redis_url(text).ok_or_else(invalid)?;
+    /// Also rejects a URL with a password, because configuration values appear in logs and process lists.
+    pub fn parse(text: &str) -> Result<Self, UrlError> {
+        let url = redis::parse_redis_url(text).ok_or(UrlError::Invalid)?;
         if !matches!(url.scheme(), "redis" | "rediss") {
-            return Err(invalid());
+            return Err(UrlError::Invalid);
         }
         if url.password().is_some() {
-            return Err("the URL contains a password, which would appear in logs; remove it, and put it in \
-                        the file that `redis_password_file` names"
-                .to_owned());
+            return Err(UrlError::HasPassword);
         }
         if url.query().is_some() || url.fragment().is_some() {
-            return Err(format!("options after `?` or `#` are not supported in the URL; {FORM}"));
+            return Err(UrlError::HasOptions);
         }
+
+        // Read the port first, because the conversion replaces a missing one with the default.
         let port = url.port();
-        let info = url.into_connection_info().map_err(|_| invalid())?;
+        let info = url.into_connection_info().map_err(|_| UrlError::Invalid)?;
         let (host, tls) = match info.addr() {
             ConnectionAddr::Tcp(host, _) => (host.clone(), false),
             ConnectionAddr::TcpTls { host, .. } => (host.clone(), true),
-            _ => return Err(invalid()),
+            _ => return Err(UrlError::Invalid),
         };
         if host.is_empty() {
-            return Err(invalid());
+            return Err(UrlError::Invalid);
         }
+
         let settings = info.redis_settings();
-        let database = u32::try_from(settings.db()).map_err(|_| invalid())?;
+        let database = u32::try_from(settings.db()).map_err(|_| UrlError::Invalid)?;
         Ok(Self { host, port, user: settings.username().map(str::to_owned), database, tls })
     }
 }
@@ -113,7 +127,7 @@ mod tests {
             ("redis://h/x", "not valid"),
         ];
         for (text, want) in cases {
-            let error = Url::parse(text).unwrap_err();
+            let error = Url::parse(text).unwrap_err().to_string();
             assert!(error.contains(want) && !error.contains("secret"), "{text}: {error}");
         }
     }

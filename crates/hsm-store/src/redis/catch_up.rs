@@ -15,11 +15,11 @@ use super::error::RedisError;
 use super::eviction::{EVICTED, hash_lengths};
 use super::link::{Connecting, Link};
 use super::link_threads::SENTINEL_POLL_INTERVAL;
-use super::meta::{self, Meta};
+use super::meta::{self, Meta, Stamp};
 use super::names::Hash;
 use super::replay::Plan;
 use super::spill::SpillFile;
-use super::store::RedisStore;
+use super::store::{KeySet, RedisStore};
 use crate::{Snapshot, StoreError};
 
 /// Interval between connection attempts.
@@ -35,6 +35,39 @@ const STEP_BYTES: usize = 1 << 20;
 /// A spill that exceeds both this size and three times the size of its last snapshot is replaced by a new
 /// snapshot.
 const COMPACT_BYTES: u64 = 256 << 20;
+
+/// Why redis falls behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// The store cannot write to redis. Redis may still have everything that it has confirmed.
+    Unavailable,
+    /// Redis is reachable, but does not have the expected data.
+    WrongData,
+}
+
+/// The result of one step of catching up.
+enum Progress {
+    UpToDate,
+    ContinueAfter(Duration),
+}
+
+/// A spill file cannot be replayed, so a new snapshot must replace the spill after this delay.
+struct UnusableSpill {
+    snapshot_delay: Duration,
+}
+
+/// Why this daemon must not write to the keys.
+#[derive(Debug, thiserror::Error)]
+enum ForeignKeys {
+    #[error(transparent)]
+    Incompatible(#[from] StoreError),
+    #[error(
+        "another coordinatool has taken over the keys `{namespace}_...` (its stamp is {theirs}, this \
+         daemon's is {ours}), so this daemon no longer writes to redis; stop one of the two daemons, and \
+         restart this one if it should keep running"
+    )]
+    TakenOver { namespace: String, theirs: Stamp, ours: Stamp },
+}
 
 /// Progress of rebuilding redis, or compacting the spill, from a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,21 +86,21 @@ enum Rebuild {
 
 /// The state of catching up while redis is out of date.
 #[derive(Debug)]
-pub struct Behind {
+pub(super) struct CatchUp {
     reason: String,
     last_logged: Instant,
     connecting: Option<Connecting>,
     next_try: Instant,
     rebuild: Rebuild,
     /// Whether the server's metadata has been checked on the current connection and allows writing.
-    checked: bool,
+    is_server_checked: bool,
     replay: Option<Replay>,
     replayed: u64,
     /// Size of the spill after its last snapshot, in bytes.
     snapshot_bytes: u64,
 }
 
-impl Behind {
+impl CatchUp {
     pub(super) fn wants_snapshot(&self) -> Option<u64> {
         match self.rebuild {
             Rebuild::Wanted(number) => Some(number),
@@ -77,10 +110,10 @@ impl Behind {
 
     /// Schedules a new snapshot because the spill is unusable. The coordinator still has all requests in
     /// memory.
-    fn schedule_snapshot(&mut self, wait: Duration) -> Option<Duration> {
-        self.rebuild = Rebuild::Due(Instant::now() + wait);
+    fn schedule_snapshot(&mut self, UnusableSpill { snapshot_delay }: UnusableSpill) -> Progress {
+        self.rebuild = Rebuild::Due(Instant::now() + snapshot_delay);
         self.replay = None;
-        Some(wait.max(CONNECT_POLL_INTERVAL))
+        Progress::ContinueAfter(snapshot_delay.max(CONNECT_POLL_INTERVAL))
     }
 
     pub(super) fn trouble(&self, server: &Endpoint) -> String {
@@ -98,9 +131,8 @@ struct Replay {
 }
 
 impl RedisStore {
-    /// Starts writing changes to the spill instead of redis. `lost` means that redis is reachable but does
-    /// not have the expected data.
-    pub(super) fn fall_behind(&mut self, reason: &str, lost: bool) {
+    /// Starts writing changes to the spill instead of redis.
+    pub(super) fn fall_behind(&mut self, reason: &str, fault: Fault) {
         let spill = self.spill.path().display();
         if let Some(tenure) = &self.tenure {
             // This must precede the report that the changes in the spill are durable.
@@ -112,17 +144,21 @@ impl RedisStore {
                 self.server
             );
         }
-        let now = Instant::now();
-        if !lost {
+
+        if fault == Fault::Unavailable {
             self.link = None;
         }
-        self.behind = Some(Behind {
+
+        // A failover term always saves a snapshot: see the module `term`.
+        let needs_snapshot = fault == Fault::WrongData || self.tenure.is_some();
+        let now = Instant::now();
+        self.behind = Some(CatchUp {
             reason: reason.to_owned(),
             last_logged: now,
             connecting: None,
             next_try: now,
-            rebuild: if lost || self.tenure.is_some() { Rebuild::Due(now) } else { Rebuild::No },
-            checked: lost && self.other_daemon.is_none(),
+            rebuild: if needs_snapshot { Rebuild::Due(now) } else { Rebuild::No },
+            is_server_checked: fault == Fault::WrongData && self.other_daemon.is_none(),
             replay: None,
             replayed: 0,
             snapshot_bytes: 0,
@@ -131,7 +167,7 @@ impl RedisStore {
 
     /// Like [`RedisStore::fall_behind`], but at startup, when redis rejects the spill of a previous run.
     pub(super) fn fall_behind_at_startup(&mut self, reason: &str, plan: Plan) {
-        self.fall_behind(reason, false);
+        self.fall_behind(reason, Fault::Unavailable);
         if let Some(behind) = &mut self.behind {
             behind.rebuild = match plan {
                 Plan::Rebuild(_) => Rebuild::Done,
@@ -152,72 +188,85 @@ impl RedisStore {
                 behind.trouble(&self.server)
             );
         }
-        match self.step(&mut behind, now) {
-            Ok(None) => {
+
+        let wait = match self.step(&mut behind, now) {
+            Ok(Progress::UpToDate) => {
                 tracing::warn!(
                     "{} has all requests again ({} changes replayed)",
                     self.server,
                     behind.replayed
                 );
-                Duration::ZERO
+                return Duration::ZERO;
             }
-            Ok(Some(wait)) => {
-                self.behind = Some(behind);
-                wait
-            }
-            Err(error) => {
-                // The next attempt may reach a newly promoted master.
-                let failover = self.server.uses_sentinels() && !behind.checked;
-                let wait = if failover { SENTINEL_POLL_INTERVAL } else { RECONNECT_INTERVAL };
-                let error = error.to_string();
-                if error != behind.reason {
-                    tracing::warn!("{}: {error}", self.server);
-                    behind.reason = error;
-                }
-                self.link = None;
-                self.places.take_back();
-                (behind.checked, behind.replay) = (false, None);
-                behind.next_try = now + wait;
-                self.behind = Some(behind);
-                wait
-            }
-        }
+            Ok(Progress::ContinueAfter(wait)) => wait,
+            Err(error) => self.abandon_attempt(&mut behind, &error, now),
+        };
+        self.behind = Some(behind);
+        wait
     }
 
-    fn step(&mut self, behind: &mut Behind, now: Instant) -> Result<Option<Duration>, RedisError> {
-        let full = COMPACT_BYTES.max(3 * behind.snapshot_bytes);
+    /// Drops the connection and the progress of the replay. Returns the delay until the next attempt.
+    fn abandon_attempt(&mut self, behind: &mut CatchUp, error: &RedisError, now: Instant) -> Duration {
+        let reason = error.to_string();
+        if reason != behind.reason {
+            tracing::warn!("{}: {reason}", self.server);
+            behind.reason = reason;
+        }
+
+        // The next attempt may reach a newly promoted master.
+        let awaits_new_master = self.server.uses_sentinels() && !behind.is_server_checked;
+        let wait = if awaits_new_master { SENTINEL_POLL_INTERVAL } else { RECONNECT_INTERVAL };
+
+        self.link = None;
+        self.places.take_back();
+        behind.is_server_checked = false;
+        behind.replay = None;
+        behind.next_try = now + wait;
+        wait
+    }
+
+    /// Advances the first unfinished stage: taking a snapshot, connecting, checking the server, replaying.
+    fn step(&mut self, behind: &mut CatchUp, now: Instant) -> Result<Progress, RedisError> {
+        const IDLE: Progress = Progress::ContinueAfter(RECONNECT_INTERVAL);
+
+        // Compact the spill, which would otherwise grow for as long as the outage lasts.
+        let max_spill_bytes = COMPACT_BYTES.max(3 * behind.snapshot_bytes);
         if behind.replay.is_none()
             && matches!(behind.rebuild, Rebuild::No | Rebuild::Done)
-            && self.spill.bytes() > full
+            && self.spill.bytes() > max_spill_bytes
         {
             behind.rebuild = Rebuild::Due(now);
         }
+
         match behind.rebuild {
             Rebuild::Due(at) if now >= at => {
                 self.snapshots += 1;
                 behind.rebuild = Rebuild::Wanted(self.snapshots);
-                return Ok(Some(RECONNECT_INTERVAL));
+                return Ok(IDLE);
             }
             // Wait for the coordinator to send the snapshot parts.
-            Rebuild::Wanted(_) | Rebuild::Running(..) => return Ok(Some(RECONNECT_INTERVAL)),
+            Rebuild::Wanted(_) | Rebuild::Running(..) => return Ok(IDLE),
             Rebuild::Due(_) | Rebuild::No | Rebuild::Done => {}
         }
+
+        // The keys may belong to the next term by now.
         if self.term_has_ended() {
-            return Ok(Some(RECONNECT_INTERVAL));
+            return Ok(IDLE);
         }
+
         if self.link.is_none() {
-            return self.connect_again(behind, now).map(Some);
+            return self.connect_again(behind, now).map(Progress::ContinueAfter);
         }
-        if !behind.checked {
-            return self.check_server(behind, now).map(Some);
+        if !behind.is_server_checked {
+            return self.check_server(behind, now).map(Progress::ContinueAfter);
         }
         if matches!(behind.rebuild, Rebuild::Due(_)) {
-            return Ok(Some(RECONNECT_INTERVAL));
+            return Ok(IDLE);
         }
         self.replay(behind)
     }
 
-    fn connect_again(&mut self, behind: &mut Behind, now: Instant) -> Result<Duration, RedisError> {
+    fn connect_again(&mut self, behind: &mut CatchUp, now: Instant) -> Result<Duration, RedisError> {
         let Some(connecting) = &behind.connecting else {
             if now < behind.next_try {
                 return Ok(behind.next_try - now);
@@ -229,28 +278,20 @@ impl RedisStore {
         let Some(result) = connecting.poll() else { return Ok(CONNECT_POLL_INTERVAL) };
         behind.connecting = None;
         self.link = Some(result?);
-        behind.checked = false;
+        behind.is_server_checked = false;
         Ok(Duration::ZERO)
     }
 
     /// Checks whether the server still has the expected data and whether another daemon has written to it.
-    fn check_server(&mut self, behind: &mut Behind, now: Instant) -> Result<Duration, RedisError> {
+    fn check_server(&mut self, behind: &mut CatchUp, now: Instant) -> Result<Duration, RedisError> {
         let Some(link) = &mut self.link else { return Ok(RECONNECT_INTERVAL) };
         let found = Meta::read(link, &self.names)?;
-        self.other_daemon =
-            self.other_daemon.or(found.stamp.filter(|stamp| stamp.is_strange_to(self.confirmed)));
-        let refused = match (found.check(&self.server, &self.names, &self.fsname), self.other_daemon) {
-            (Err(error), _) => Some(error.to_string()),
-            (Ok(()), Some(stamp)) => Some(format!(
-                "another coordinatool has taken over the keys `{}_...` (its stamp is {stamp}, this \
-                     daemon's is {}), so this daemon no longer writes to redis; stop one of the two \
-                     daemons, and restart this one if it should keep running",
-                self.names.namespace(),
-                self.confirmed
-            )),
-            (Ok(()), None) => None,
-        };
-        if let Some(reason) = refused {
+        if self.other_daemon.is_none() {
+            self.other_daemon = found.stamp.filter(|stamp| stamp.is_strange_to(self.confirmed));
+        }
+
+        if let Err(refusal) = self.check_ownership(&found) {
+            let reason = refusal.to_string();
             if reason != behind.reason {
                 tracing::error!("{}: {reason}", self.server);
                 behind.reason = reason;
@@ -259,6 +300,7 @@ impl RedisStore {
             behind.next_try = now + SLOW_RETRY_INTERVAL;
             return Ok(SLOW_RETRY_INTERVAL);
         }
+
         if behind.rebuild == Rebuild::No
             && let Some(reason) = self.loss_during_outage(&found)?
         {
@@ -266,8 +308,21 @@ impl RedisStore {
             tracing::error!("{}: {reason}", self.server);
             behind.rebuild = Rebuild::Due(now);
         }
-        behind.checked = true;
+        behind.is_server_checked = true;
         Ok(Duration::ZERO)
+    }
+
+    /// Checks that catching up would not overwrite the requests of another daemon.
+    fn check_ownership(&self, found: &Meta) -> Result<(), ForeignKeys> {
+        found.check(&self.server, &self.names, &self.fsname)?;
+        match self.other_daemon {
+            Some(theirs) => Err(ForeignKeys::TakenOver {
+                namespace: self.names.namespace().to_owned(),
+                theirs,
+                ours: self.confirmed,
+            }),
+            None => Ok(()),
+        }
     }
 
     /// Returns the reason why replaying the spill would not restore all data, if any.
@@ -280,73 +335,85 @@ impl RedisStore {
             return Ok(Some(EVICTED));
         }
         // Changes whose replies were lost make the expected number inexact, so it could hide an eviction.
-        if may_evict(self.linked()?)? {
+        if may_evict(self.usable_link()?)? {
             return Ok(Some("redis may have evicted keys during the outage; rewriting all requests"));
         }
         self.fields.expected = fields;
         Ok(None)
     }
 
-    /// Replays part of the spill. Returns the delay until the next step, or `None` when redis is up to date.
-    fn replay(&mut self, behind: &mut Behind) -> Result<Option<Duration>, RedisError> {
-        let rebuild = behind.rebuild == Rebuild::Done;
-        let Some(first) = self.spill.files().first().copied() else {
-            self.finish(rebuild)?;
-            return Ok(None);
+    /// Replays the next [`STEP_BYTES`] of the spill, and completes the catch-up if nothing is left.
+    fn replay(&mut self, behind: &mut CatchUp) -> Result<Progress, RedisError> {
+        // A snapshot goes to temporary keys, so that redis never shows a part of it as the whole queue.
+        let keys = if behind.rebuild == Rebuild::Done { KeySet::Temporary } else { KeySet::Live };
+        let Some(first_file) = self.spill.files().first().copied() else {
+            self.finish(keys)?;
+            return Ok(Progress::UpToDate);
         };
-        if rebuild && behind.replay.is_none() {
+
+        // An abandoned attempt may have left data in the temporary keys.
+        if keys == KeySet::Temporary && behind.replay.is_none() {
             self.places.clear();
-            self.unlink_all(true)?;
+            self.unlink_all(KeySet::Temporary)?;
         }
-        let mut replay = match behind.replay.take().map_or_else(|| self.read_spill(first, 0), Ok) {
-            Ok(replay) => replay,
-            Err(wait) => return Ok(behind.schedule_snapshot(wait)),
+        let mut replay = match behind.replay.take() {
+            Some(replay) => replay,
+            None => match self.read_spill(first_file, 0) {
+                Ok(replay) => replay,
+                Err(unusable) => return Ok(behind.schedule_snapshot(unusable)),
+            },
         };
-        let mut batch = self.batch(rebuild);
-        loop {
+
+        let mut batch = self.batch(keys);
+        while batch.bytes() < STEP_BYTES {
             if replay.next < replay.file.len() {
                 if let Some(op) = replay.file.op(replay.next) {
                     batch.add(&op, &mut self.places);
                     behind.replayed += 1;
                 }
                 replay.next += 1;
-                if batch.bytes() >= STEP_BYTES {
-                    break;
-                }
                 continue;
             }
-            // Read the file again to get frames that were appended in the meantime.
-            let mut more = self.read_spill(replay.number, replay.next);
-            if more.as_ref().is_ok_and(|more| more.next >= more.file.len()) {
-                let Some(next) = self.spill.files().into_iter().find(|number| *number > replay.number) else {
+
+            match self.read_more_frames(&replay) {
+                Ok(Some(more)) => replay = more,
+                Ok(None) => {
                     self.write(&mut batch)?;
-                    self.finish(rebuild)?;
-                    return Ok(None);
-                };
-                more = self.read_spill(next, 0);
+                    self.finish(keys)?;
+                    return Ok(Progress::UpToDate);
+                }
+                Err(unusable) => return Ok(behind.schedule_snapshot(unusable)),
             }
-            replay = match more {
-                Ok(more) => more,
-                Err(wait) => return Ok(behind.schedule_snapshot(wait)),
-            };
         }
+
         self.write(&mut batch)?;
         behind.replay = Some(replay);
-        Ok(Some(Duration::ZERO))
+        Ok(Progress::ContinueAfter(Duration::ZERO))
     }
 
-    /// Reads a spill file for replay from frame `next`. On failure, returns the delay before a new snapshot
-    /// should be taken.
-    fn read_spill(&self, number: u32, next: usize) -> Result<Replay, Duration> {
+    /// Continues a replay that has reached the end of its file. Returns `None` at the end of the spill.
+    fn read_more_frames(&self, replay: &Replay) -> Result<Option<Replay>, UnusableSpill> {
+        // Read the file again to get frames that were appended in the meantime.
+        let same_file = self.read_spill(replay.number, replay.next)?;
+        if same_file.next < same_file.file.len() {
+            return Ok(Some(same_file));
+        }
+
+        let next_file = self.spill.files().into_iter().find(|number| *number > replay.number);
+        next_file.map(|number| self.read_spill(number, 0)).transpose()
+    }
+
+    /// Reads a spill file for replay from frame `next`.
+    fn read_spill(&self, number: u32, next: usize) -> Result<Replay, UnusableSpill> {
         match self.spill.read(number) {
             Ok(file) if file.damaged.is_empty() => Ok(Replay { number, file, next }),
             Ok(_) => {
                 self.spill.set_aside(number);
-                Err(Duration::ZERO)
+                Err(UnusableSpill { snapshot_delay: Duration::ZERO })
             }
             Err(error) => {
                 tracing::error!("{}", self.spill_error(error));
-                Err(SLOW_RETRY_INTERVAL)
+                Err(UnusableSpill { snapshot_delay: SLOW_RETRY_INTERVAL })
             }
         }
     }
@@ -361,48 +428,63 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Completes the catch-up: activates the rebuilt hashes if there are any, writes the new stamp, and
-    /// deletes the spill.
-    fn finish(&mut self, rebuild: bool) -> Result<(), RedisError> {
+    /// Completes the catch-up, after the whole spill has been written to `keys`.
+    fn finish(&mut self, keys: KeySet) -> Result<(), RedisError> {
         let stamp = self.confirmed.at(self.attempted + 1);
-        let mut pipe = redis::pipe();
-        pipe.atomic();
-        if rebuild {
-            let names = self.names.clone();
-            let lengths = hash_lengths(self.linked()?, |hash| names.hash_in_the_making(hash))?;
-            if lengths.iter().sum::<i64>() < self.fields.expected {
-                let why = "redis evicted keys while they were being rewritten; raise `maxmemory` and set \
-                           `maxmemory-policy noeviction` in redis";
-                return Err(std::io::Error::other(why).into());
-            }
-            for (hash, length) in Hash::ALL.into_iter().zip(lengths) {
-                let new = self.names.hash_in_the_making(hash);
-                let old = self.names.hash(hash);
-                if length > 0 {
-                    pipe.cmd("RENAME").arg(new).arg(old);
-                } else {
-                    pipe.cmd("UNLINK").arg(old);
-                }
-            }
-            meta::write_all(&self.names, &self.fsname, stamp, &mut pipe);
-            self.execute(&pipe)?;
-        } else {
-            meta::read_stamp_of_all(&self.names, &mut pipe);
-            meta::write_stamp(&self.names, stamp, &mut pipe);
-            let before = meta::stamp_of_all_read(self.execute(&pipe)?);
-            if !self.spill_head().follows(before) {
-                // Delete the stamp just written, because it would hide the data loss.
-                let key = self.names.meta();
-                self.linked()?.query::<()>(redis::cmd("DEL").arg(key))?;
-                let why = "redis lost its data while buffered changes were being replayed";
-                return Err(std::io::Error::other(why).into());
-            }
+        match keys {
+            KeySet::Temporary => self.activate_rebuilt_hashes(stamp)?,
+            KeySet::Live => self.confirm_replayed_changes(stamp)?,
         }
+
+        // Only now does redis have everything that the spill has.
         self.attempted += 1;
         self.confirmed = stamp;
         self.places.confirm(self.places.now());
         self.clear_spill();
         Ok(())
+    }
+
+    /// Replaces the live hashes with the temporary ones and writes the metadata, in one transaction.
+    fn activate_rebuilt_hashes(&mut self, stamp: Stamp) -> Result<(), RedisError> {
+        let names = self.names.clone();
+        let lengths = hash_lengths(self.usable_link()?, |hash| names.hash_in_the_making(hash))?;
+        if lengths.iter().sum::<i64>() < self.fields.expected {
+            let reason = "redis evicted keys while they were being rewritten; raise `maxmemory` and set \
+                          `maxmemory-policy noeviction` in redis";
+            return Err(std::io::Error::other(reason).into());
+        }
+
+        let mut transaction = redis::pipe();
+        transaction.atomic();
+        for (hash, length) in Hash::ALL.into_iter().zip(lengths) {
+            // An empty hash has no key in redis, so there is nothing to rename.
+            if length > 0 {
+                transaction.cmd("RENAME").arg(names.hash_in_the_making(hash)).arg(names.hash(hash));
+            } else {
+                transaction.cmd("UNLINK").arg(names.hash(hash));
+            }
+        }
+        meta::write_all(&names, &self.fsname, stamp, &mut transaction);
+        self.execute(&transaction).map(drop)
+    }
+
+    /// Writes the stamp after a replay into the live hashes, and checks that redis has kept its data
+    /// meanwhile.
+    fn confirm_replayed_changes(&mut self, stamp: Stamp) -> Result<(), RedisError> {
+        let mut transaction = redis::pipe();
+        transaction.atomic();
+        meta::read_stamp_of_all(&self.names, &mut transaction);
+        meta::write_stamp(&self.names, stamp, &mut transaction);
+        let replaced_stamp = meta::stamp_of_all_read(self.execute(&transaction)?);
+        if self.spill_head().follows(replaced_stamp) {
+            return Ok(());
+        }
+
+        // Delete the stamp just written, because it would hide the data loss.
+        let key = self.names.meta();
+        self.usable_link()?.query::<()>(redis::cmd("DEL").arg(key))?;
+        let reason = "redis lost its data while buffered changes were being replayed";
+        Err(std::io::Error::other(reason).into())
     }
 
     /// Writes a part of the requested snapshot to the spill.
@@ -416,18 +498,19 @@ impl RedisStore {
         taken.map_err(|error| self.spill_error(error))
     }
 
-    fn write_snapshot(&mut self, behind: &mut Behind, part: &Snapshot) -> std::io::Result<()> {
-        let begun = match behind.rebuild {
+    fn write_snapshot(&mut self, behind: &mut CatchUp, part: &Snapshot) -> std::io::Result<()> {
+        let first_file = match behind.rebuild {
             Rebuild::Wanted(number) if number == part.number => {
                 self.spill.begin(&self.spill_head(), true)?;
-                let begun = self.spill.current().unwrap_or_default();
-                behind.rebuild = Rebuild::Running(number, begun);
-                begun
+                let first_file = self.spill.current().unwrap_or_default();
+                behind.rebuild = Rebuild::Running(number, first_file);
+                first_file
             }
-            Rebuild::Running(number, begun) if number == part.number => begun,
+            Rebuild::Running(number, first_file) if number == part.number => first_file,
             // The part belongs to an abandoned snapshot.
             _ => return Ok(()),
         };
+
         let mut ops = Vec::with_capacity(2 * part.requests.len());
         for (item, mover) in &part.requests {
             ops.push(StoreOp::Put(item.clone()));
@@ -436,15 +519,15 @@ impl RedisStore {
             }
         }
         if part.last {
-            let note = |(name, value): (&String, &String)| StoreOp::Note {
-                name: name.clone(),
-                value: Some(value.clone()),
-            };
-            ops.extend(self.notes.iter().map(note));
+            for (name, value) in &self.notes {
+                ops.push(StoreOp::Note { name: name.clone(), value: Some(value.clone()) });
+            }
         }
         self.spill.append(&ops)?;
+
+        // The earlier files are deleted only now, when the snapshot can replace them.
         if part.last {
-            self.spill.end_snapshot(begun)?;
+            self.spill.end_snapshot(first_file)?;
             behind.rebuild = Rebuild::Done;
             behind.replay = None;
             behind.snapshot_bytes = self.spill.bytes();

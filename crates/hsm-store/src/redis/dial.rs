@@ -66,35 +66,38 @@ pub(super) struct Dial<'a> {
 }
 
 impl Dial<'_> {
-    pub fn open(&self) -> Result<(Connection, ServerKind), ConnectError> {
+    pub(super) fn open(&self) -> Result<(Connection, ServerKind), ConnectError> {
         let mut connection = self.connect()?;
-        let prefix = self.key_prefix;
-        // The crate can log in by itself, but then it discards the server's reason for a rejection.
         if let Some(password) = &self.login.password {
-            match run_command(&mut connection, redis::cmd("AUTH").arg(&self.login.user).arg(password)) {
-                Ok(()) => {}
-                Err(error) if error.is_io_error() || error.code() == Some("DENIED") => {
-                    return Err(self.explain(error));
-                }
-                Err(error) => {
-                    // A server that does not know the command quotes its arguments.
-                    let reply = error.to_string();
-                    let reply = reply.split(", with args").next().unwrap_or_default().to_owned();
-                    return Err(ConnectError::LoginRejected { reply, prefix });
-                }
+            self.log_in(&mut connection, password)?;
+        }
+        let kind = self.query_kind(&mut connection)?;
+        Ok((connection, kind))
+    }
+
+    /// The crate can log in by itself, but then it discards the server's reason for a rejection.
+    fn log_in(&self, connection: &mut Connection, password: &str) -> Result<(), ConnectError> {
+        match run_command(connection, redis::cmd("AUTH").arg(&self.login.user).arg(password)) {
+            Ok(()) => Ok(()),
+            Err(error) if error.is_io_error() || error.code() == Some("DENIED") => Err(self.explain(error)),
+            Err(error) => {
+                // A server that does not know the command quotes its arguments, which include the password.
+                let reply = error.to_string();
+                let reply = reply.split(", with args").next().unwrap_or_default().to_owned();
+                Err(ConnectError::LoginRejected { reply, prefix: self.key_prefix })
             }
         }
-        let kind = match run_command(&mut connection, &redis::cmd("INFO")) {
-            Ok(info) => ServerKind::of(&info),
+    }
+
+    fn query_kind(&self, connection: &mut Connection) -> Result<ServerKind, ConnectError> {
+        match run_command(connection, &redis::cmd("INFO")) {
+            Ok(info) => Ok(ServerKind::of(&info)),
             Err(error) if error.code() == Some("NOAUTH") => {
-                return Err(ConnectError::PasswordRequired { reply: error.to_string(), prefix });
+                Err(ConnectError::PasswordRequired { reply: error.to_string(), prefix: self.key_prefix })
             }
-            Err(error) if error.is_io_error() || error.code() == Some("DENIED") => {
-                return Err(self.explain(error));
-            }
-            Err(_) => ServerKind::Unknown,
-        };
-        Ok((connection, kind))
+            Err(error) if error.is_io_error() || error.code() == Some("DENIED") => Err(self.explain(error)),
+            Err(_) => Ok(ServerKind::Unknown),
+        }
     }
 
     fn connect(&self) -> Result<Connection, ConnectError> {

@@ -12,6 +12,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval at which unchanged warnings are logged again.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
+const APPEND_ONLY_OFF: &str =
+    "`appendonly` is off, so a redis crash loses everything stored since the last dump; set `appendonly yes`";
+const FSYNC_OFF: &str = "`appendfsync` is `no`, so a crash of the redis host loses up to 30 seconds of \
+    changes; set `appendfsync always`, or `everysec` to lose at most one second";
+const APPEND_FAILED: &str =
+    "the last write to the redis append-only file failed; check whether its disk is full";
+const IS_REPLICA: &str = "the server is a replica, so data stored on it is lost at the next \
+    resynchronization; connect to the master instead";
+
 /// The result of the periodic check of the server's persistence settings.
 #[derive(Debug, Default)]
 pub struct Durability {
@@ -40,9 +49,10 @@ impl Durability {
             return Ok(());
         }
         self.checked = Some(now);
-        let warnings = ask(link)?;
-        let again = self.warned.is_none_or(|at| now >= at + WARNING_INTERVAL);
-        if !warnings.is_empty() && (again || warnings != self.warnings) {
+
+        let warnings = query_warnings(link)?;
+        let is_reminder_due = self.warned.is_none_or(|at| now >= at + WARNING_INTERVAL);
+        if !warnings.is_empty() && (is_reminder_due || warnings != self.warnings) {
             for warning in &warnings {
                 tracing::warn!("{server}: {warning}");
             }
@@ -56,7 +66,7 @@ impl Durability {
     }
 }
 
-fn ask(link: &mut Link) -> Result<Vec<String>, RedisError> {
+fn query_warnings(link: &mut Link) -> Result<Vec<String>, RedisError> {
     // On a shared server, the user may not be permitted to run `INFO`.
     let info: String = match link.query(&redis::cmd("INFO")) {
         Ok(info) => info,
@@ -92,36 +102,27 @@ pub(super) fn may_evict(link: &mut Link) -> Result<bool, RedisError> {
 /// Returns a warning for each setting that can cause data loss.
 fn settings_warnings(info: &HashMap<&str, &str>, config: Option<&HashMap<String, String>>) -> Vec<String> {
     let mut warnings = Vec::new();
-    let is = |key: &str, value: &str| info.get(key).copied() == Some(value);
-    let mut warn = |text: &str| warnings.push(text.to_owned());
-    if is("aof_enabled", "0") {
-        warn(
-            "`appendonly` is off, so a redis crash loses everything stored since the last dump; \
-                 set `appendonly yes`",
-        );
+
+    if info.get("aof_enabled") == Some(&"0") {
+        warnings.push(APPEND_ONLY_OFF.to_owned());
     } else {
-        let fsync = config.and_then(|config| config.get("appendfsync")).map(String::as_str);
-        if fsync == Some("no") {
-            warn(
-                "`appendfsync` is `no`, so a crash of the redis host loses up to 30 seconds of \
-                     changes; set `appendfsync always`, or `everysec` to lose at most one second",
-            );
+        let fsync = config.and_then(|config| config.get("appendfsync"));
+        if fsync.is_some_and(|fsync| fsync == "no") {
+            warnings.push(FSYNC_OFF.to_owned());
         }
-        if is("aof_last_write_status", "err") {
-            warn("the last write to the redis append-only file failed; check whether its disk is full");
+        if info.get("aof_last_write_status") == Some(&"err") {
+            warnings.push(APPEND_FAILED.to_owned());
         }
     }
+
     if let Some(policy) = evicting_policy(info) {
-        warn(&format!(
+        warnings.push(format!(
             "`maxmemory-policy` is `{policy}`, so redis may evict requests when its memory is \
-                 full; set `noeviction`"
+             full; set `noeviction`"
         ));
     }
-    if is("role", "slave") {
-        warn(
-            "the server is a replica, so data stored on it is lost at the next resynchronization; \
-                 connect to the master instead",
-        );
+    if info.get("role") == Some(&"slave") {
+        warnings.push(IS_REPLICA.to_owned());
     }
     warnings
 }

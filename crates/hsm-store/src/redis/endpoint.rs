@@ -119,6 +119,7 @@ impl Endpoint {
         let Access { login, database, tls } = &self.access;
         let dial = Dial { address, login, key_prefix: "redis", tls: tls.as_ref(), timeout };
         let (mut connection, kind) = dial.open()?;
+
         match kind {
             ServerKind::Sentinel => {
                 let masters = monitored_masters(&mut connection);
@@ -129,6 +130,7 @@ impl Endpoint {
             // A replica at a direct address counts as a server that rejects writes.
             ServerKind::Master | ServerKind::Replica | ServerKind::Unknown => {}
         }
+
         if *database != 0 {
             run_command::<()>(&mut connection, redis::cmd("SELECT").arg(*database)).map_err(|error| {
                 match error {

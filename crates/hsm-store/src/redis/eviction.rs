@@ -28,11 +28,11 @@ pub(super) struct FieldCount {
 }
 
 impl FieldCount {
-    pub fn new(names: &Names) -> Self {
+    pub(super) fn new(names: &Names) -> Self {
         Self { expected: 0, uncounted_keys: [names.meta(), names.quarantine()] }
     }
 
-    pub fn signs(&self, pipeline: &Pipeline) -> Signs {
+    pub(super) fn signs(&self, pipeline: &Pipeline) -> Signs {
         Signs(pipeline.cmd_iter().map(|command| self.sign(command)).collect())
     }
 
@@ -50,7 +50,7 @@ impl FieldCount {
     }
 
     /// Adds the changes that redis has confirmed with `results`.
-    pub fn apply(&mut self, signs: &Signs, results: &[Value]) {
+    pub(super) fn apply(&mut self, signs: &Signs, results: &[Value]) {
         for (sign, result) in signs.0.iter().zip(results) {
             if let Value::Int(fields) = result {
                 self.expected = self.expected.saturating_add(fields.saturating_mul(*sign));

@@ -39,14 +39,14 @@ impl From<&Cmd> for Request {
 }
 
 impl Request {
-    pub fn send(&self, connection: &mut Connection) -> Result<(), RedisError> {
+    pub(super) fn send(&self, connection: &mut Connection) -> Result<(), RedisError> {
         if !self.bytes.is_empty() {
             connection.send_packed_command(&self.bytes)?;
         }
         Ok(())
     }
 
-    pub fn receive(&self, connection: &mut Connection) -> Reply {
+    pub(super) fn receive(&self, connection: &mut Connection) -> Reply {
         let count = self.commands + if self.is_transaction { 2 } else { 0 };
         let mut replies = Vec::with_capacity(count);
         for _ in 0..count {
@@ -69,7 +69,7 @@ impl Request {
     ///
     /// Stopping and continuing the process interrupts a read that has a timeout (signal(7)). The crate then
     /// discards that reply, so a repeatable request is sent again.
-    pub fn receive_alone(&self, connection: &mut Connection) -> Reply {
+    pub(super) fn receive_alone(&self, connection: &mut Connection) -> Reply {
         loop {
             match self.receive(connection) {
                 Err(RedisError::Io(error))

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
+use super::catch_up::Fault;
 use super::error::{RedisError, not_connected, timed_out};
 use super::eviction::Signs;
 use super::link::REPLY_TIMEOUT;
@@ -58,22 +59,22 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.syncs.is_empty()
     }
 
     /// Returns whether no further transaction should be sent for now.
-    pub fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.sent.len() >= MAX_IN_FLIGHT || self.lost
     }
 
     /// Returns the number of syncs in flight.
-    pub fn begun(&self) -> usize {
+    pub(super) fn begun(&self) -> usize {
         self.syncs.len()
     }
 
     /// Registers a new sync with these operations.
-    pub fn begin(&mut self, ops: Vec<Arc<Vec<StoreOp>>>) {
+    pub(super) fn begin(&mut self, ops: Vec<Arc<Vec<StoreOp>>>) {
         if self.sent.is_empty() {
             self.last_activity = Some(Instant::now());
         }
@@ -82,7 +83,7 @@ impl InFlight {
     }
 
     /// Registers a transaction of the most recent sync.
-    pub fn add(&mut self, stamp: Stamp, places: u64, signs: Signs) {
+    pub(super) fn add(&mut self, stamp: Stamp, places: u64, signs: Signs) {
         self.sent.push_back(Sent { stamp, places, signs });
         if let Some(sync) = self.syncs.back_mut() {
             sync.left += 1;
@@ -90,7 +91,7 @@ impl InFlight {
     }
 
     /// Removes the oldest transaction after its reply, and any sync that this completes.
-    fn answered(&mut self) {
+    fn remove_oldest(&mut self) {
         self.sent.pop_front();
         if let Some(sync) = self.syncs.front_mut() {
             sync.left -= 1;
@@ -111,7 +112,7 @@ impl RedisStore {
     /// Returns whether a transaction may be sent now. When the periodic stamp check is due, the pipeline must
     /// drain first.
     pub(super) fn may_send(&self) -> bool {
-        self.in_flight.is_empty() || !self.in_flight.is_full() && !self.watch_is_due()
+        self.in_flight.is_empty() || !self.in_flight.is_full() && !self.stamp_check_is_due()
     }
 
     /// Decides whether to delay a sync. Each transaction has a fixed cost, so under high load it pays to wait
@@ -142,37 +143,39 @@ impl RedisStore {
         Some(UnderWay { descriptor: link.descriptor(), until, enough })
     }
 
-    /// Processes the available replies, blocking for input first if `wait` is set. Returns the number of
-    /// syncs that finished.
-    pub(super) fn process_replies(&mut self, wait: bool) -> Result<usize, StoreError> {
+    /// Processes the available replies, after waiting up to `timeout` for the first one. Returns the number
+    /// of syncs that finished.
+    pub(super) fn process_replies(&mut self, timeout: Duration) -> Result<usize, StoreError> {
         if let Some(link) = &self.link {
             link.clear_wakeup();
         }
-        let before = self.in_flight.begun();
-        if before == 0 {
+        let syncs_before = self.in_flight.begun();
+        if syncs_before == 0 {
             return Ok(0);
         }
-        match self.try_process_replies(wait) {
+
+        match self.try_process_replies(timeout) {
             Ok(StampCheck::Intact) => {}
             Ok(found @ (StampCheck::DataLost | StampCheck::Evicted)) => {
-                self.fall_behind(found.as_reason(), true)
+                self.fall_behind(found.as_reason(), Fault::WrongData)
             }
             Ok(found @ StampCheck::OtherDaemon) => self.spill_in_flight(found.as_reason())?,
             Err(error) => self.spill_in_flight(&error.to_string())?,
         }
-        Ok(before - self.in_flight.begun())
+        Ok(syncs_before - self.in_flight.begun())
     }
 
     /// Drops the connection and writes the in-flight operations to the spill, because redis may not have
     /// them. Later operations also go to the spill.
     pub(super) fn spill_in_flight(&mut self, reason: &str) -> Result<(), StoreError> {
-        let lost = self.in_flight.lost;
-        let all = self.in_flight.take();
+        let fault = if self.in_flight.lost { Fault::WrongData } else { Fault::Unavailable };
+        let ops = self.in_flight.take();
         self.places.take_back();
         self.link = None;
-        self.fall_behind(reason, lost);
+        self.fall_behind(reason, fault);
+
         // Some of these operations may have reached redis. Replaying them is idempotent.
-        let spilled = self.sync_to_spill(&all);
+        let spilled = self.sync_to_spill(&ops);
         if spilled.is_err() {
             // After the error, the caller appends all operations that are not durable again.
             self.pending.clear();
@@ -181,33 +184,35 @@ impl RedisStore {
         spilled
     }
 
-    fn try_process_replies(&mut self, wait: bool) -> Result<StampCheck, RedisError> {
+    fn try_process_replies(&mut self, mut timeout: Duration) -> Result<StampCheck, RedisError> {
         let Some(link) = &mut self.link else { return Err(not_connected()) };
         let in_flight = &mut self.in_flight;
-        let mut wait = if wait { REPLY_TIMEOUT } else { Duration::ZERO };
         while let Some(sent) = in_flight.sent.front() {
-            let stamp = sent.stamp;
-            let places = sent.places;
-            let Some(results) = link.next_reply(std::mem::take(&mut wait))? else {
-                let late = in_flight
-                    .last_activity
-                    .is_some_and(|last_activity| last_activity.elapsed() >= REPLY_TIMEOUT);
-                return if late { Err(timed_out()) } else { Ok(StampCheck::Intact) };
+            let Some(results) = link.next_reply(timeout)? else {
+                let is_overdue = in_flight.last_activity.is_some_and(|at| at.elapsed() >= REPLY_TIMEOUT);
+                return if is_overdue { Err(timed_out()) } else { Ok(StampCheck::Intact) };
             };
+            timeout = Duration::ZERO;
             in_flight.last_activity = Some(Instant::now());
             self.fields.apply(&sent.signs, &results);
-            let found = meta::stamp_read(results);
-            let ours = self.confirmed;
-            if let Some(other_daemon) = found.filter(|found| found.is_strange_to(ours)) {
+
+            // Each transaction returns the stamp that it has replaced, which must be that of the previous
+            // one.
+            let replaced_stamp = meta::stamp_read(results);
+            if replaced_stamp.is_some_and(|stamp| stamp.is_strange_to(self.confirmed)) {
                 // The other daemon will find this daemon's stamp and rewrite all of its own requests.
-                self.other_daemon = Some(other_daemon);
+                self.other_daemon = replaced_stamp;
                 return Ok(StampCheck::OtherDaemon);
             }
-            in_flight.lost |= found != Some(ours);
-            self.confirmed = stamp;
-            self.places.confirm(places);
-            in_flight.answered();
+            if replaced_stamp != Some(self.confirmed) {
+                in_flight.lost = true;
+            }
+
+            self.confirmed = sent.stamp;
+            self.places.confirm(sent.places);
+            in_flight.remove_oldest();
         }
+
         // Report a data loss only after all replies have arrived, when redis has executed every in-flight
         // transaction.
         Ok(if std::mem::take(&mut in_flight.lost) { StampCheck::DataLost } else { StampCheck::Intact })
@@ -308,7 +313,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (mut store, _stream) = open(directory.path());
         // Postpone the periodic stamp check, which would otherwise take priority.
-        store.watched = Some(Instant::now() + Duration::from_secs(3600));
+        store.last_stamp_check = Some(Instant::now() + Duration::from_secs(3600));
         let now = Instant::now();
         let later = now + Duration::from_secs(3600);
         let earlier = now.checked_sub(Duration::from_secs(1)).unwrap();
@@ -369,7 +374,7 @@ mod tests {
             }
             while !store.in_flight.is_empty() {
                 assert!(store.under_way().is_some());
-                done += store.process_replies(true).unwrap();
+                done += store.process_replies(REPLY_TIMEOUT).unwrap();
                 // Unless the store is spilling, a sync only finishes when redis has confirmed it.
                 assert!(store.behind.is_some() || done as u64 == store.confirmed.sequence);
             }

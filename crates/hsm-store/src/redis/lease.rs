@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use coordinatool_hsm_protocol::failover::{Exchange, Observation, Swap};
+use coordinatool_hsm_protocol::failover::{Exchange, Observation};
 use redis::{Connection, Value};
 
 use super::connect_error::ConnectError;
@@ -84,10 +84,12 @@ impl LeaseClient {
         let names = Names::new(namespace);
         let mut session = Session::open(&endpoint, JOIN_TIMEOUT)?;
         Meta::read_owner(&mut session.connection, &names)?.check(&endpoint, &names, fsname)?;
+
         let mut pipe = redis::pipe();
         pipe.cmd("HSETNX").arg(names.lease()).arg(FIELD_GROUP).arg(format!("{random:08x}"));
         pipe.cmd("HGET").arg(names.lease()).arg(FIELD_GROUP);
         let (_, group): (Value, String) = parse(run_pipeline(&mut session.connection, &pipe)?)?;
+
         // The id becomes part of file names.
         if group.len() != 8 || !group.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             let text = format!("the field `{FIELD_GROUP}` of `{}` is not valid; delete it", names.lease());
@@ -110,10 +112,12 @@ impl LeaseClient {
             Some(session) => session,
             None => Session::open(&self.endpoint, self.timeout)?,
         };
-        let mut observation = self.read(&mut session, exchange)?;
-        let applies =
-            |swap: &&Swap| swap.process == observation.process && swap.expected == observation.lease;
-        if let Some(swap) = exchange.swap.as_ref().filter(applies)
+        let mut observation = self.update_and_read(&mut session, exchange)?;
+
+        // The swap applies only to the master and the lease that the election has based it on.
+        if let Some(swap) = &exchange.swap
+            && swap.process == observation.process
+            && swap.expected == observation.lease
             && self.write_lease(&mut session.connection, &swap.new)?
         {
             observation.swapped = true;
@@ -137,7 +141,7 @@ impl LeaseClient {
     }
 
     /// Updates the member records and reads all keys. A swap's `WATCH` precedes the read of the lease.
-    fn read(&self, session: &mut Session, exchange: &Exchange) -> Result<Observation, LeaseError> {
+    fn update_and_read(&self, session: &mut Session, exchange: &Exchange) -> Result<Observation, LeaseError> {
         let names = &self.names;
         let mut pipe = redis::pipe();
         if exchange.swap.is_some() {
@@ -154,6 +158,7 @@ impl LeaseClient {
         if exchange.swap.is_some() {
             pipe.cmd("WATCH").arg(names.lease());
         }
+
         let first_read = pipe.len();
         pipe.cmd("INFO").arg("replication");
         pipe.cmd("HGET").arg(names.lease()).arg(FIELD_LEASE);
@@ -161,11 +166,14 @@ impl LeaseClient {
         meta::read_stamp(names, &mut pipe);
         let results = run_pipeline(&mut session.connection, &pipe)?.split_off(first_read);
         let (replication, lease, members, stamp): ReadResults = parse(results)?;
+
+        // A replica may return an outdated lease.
         if info_field(&replication, "role") != Some("master") {
             return Err(LeaseError::NotMaster);
         }
-        // A replica that is promoted gets a new replication id (`shiftReplicationId` in redis's `replication.c`),
-        // so the id also changes if the same process was a replica in between.
+
+        // A replica that is promoted gets a new replication id (`shiftReplicationId` in redis's
+        // `replication.c`), so the id also changes if the same process was a replica in between.
         let replication_id = info_field(&replication, "master_replid").unwrap_or_default();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ok(Observation {
@@ -207,7 +215,7 @@ impl Session {
         };
         let run_id =
             info_field(&info, "run_id").ok_or_else(|| unexpected_reply("INFO returned no run_id"))?;
-        let master = endpoint.uses_sentinels().then(|| master.to_string());
+        let master = if endpoint.uses_sentinels() { Some(master.to_string()) } else { None };
         Ok(Self { connection, run_id: run_id.to_owned(), master, master_checked: Instant::now() })
     }
 }

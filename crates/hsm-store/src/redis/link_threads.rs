@@ -51,13 +51,13 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub fn new() -> io::Result<Self> {
+    pub(super) fn new() -> io::Result<Self> {
         let wakeup = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         Ok(Self { closed: AtomicBool::new(false), wakeup })
     }
 
     /// Stops the threads after their current step. Queued requests are not sent.
-    pub fn close(&self) {
+    pub(super) fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
     }
 
@@ -142,6 +142,7 @@ impl Context {
     fn serve(&self, mut connection: Connection, jobs: &Receiver<Job>) -> Result<(), RedisError> {
         let mut sent = VecDeque::new();
         loop {
+            // Block for the next job only if no reply is outstanding.
             let next = if sent.is_empty() { jobs.recv().ok() } else { jobs.try_recv().ok() };
             if self.shared.is_closed() {
                 return Ok(());
@@ -151,6 +152,7 @@ impl Context {
                 sent.push_back(job);
                 continue;
             }
+
             let Some(Job { request, close_on_error }) = sent.pop_front() else { return Ok(()) };
             let reply = if sent.is_empty() {
                 request.receive_alone(&mut connection)

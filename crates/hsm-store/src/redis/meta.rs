@@ -115,7 +115,7 @@ impl Meta {
     /// recognized by the missing version and file system name, which are only written at the start of a run.
     /// Later commits restore only the stamp.
     pub fn stamp_of_all(&self) -> Option<Stamp> {
-        self.stamp.filter(|_| self.version.is_some() && self.fsname.is_some())
+        if self.version.is_some() && self.fsname.is_some() { self.stamp } else { None }
     }
 
     /// Checks that this daemon may use the namespace.
@@ -123,18 +123,20 @@ impl Meta {
     /// # Errors
     /// Fails if the namespace has a newer format or belongs to another file system.
     pub fn check(&self, server: &dyn fmt::Display, names: &Names, fsname: &str) -> Result<(), StoreError> {
-        let no = |reason: String| Err(StoreError::Incompatible { store: server.to_string(), reason });
+        let incompatible =
+            |reason: String| Err(StoreError::Incompatible { store: server.to_string(), reason });
         if let Some(version) = &self.version
             && version.parse::<u64>().map_or(true, |version| version > VERSION)
         {
-            return no(format!(
+            return incompatible(format!(
                 "`{}` has version {version}, but this program supports only versions up to \
                      {VERSION}; use the newer program",
                 names.meta()
             ));
         }
+
         match &self.fsname {
-            Some(other) if other != fsname => no(format!(
+            Some(other) if other != fsname => incompatible(format!(
                 "the keys `{}_...` hold requests of the file system `{other}`, not of `{fsname}`; \
                      give each file system its own `redis_namespace` (or, if the file system was \
                      renamed, run `HDEL {} fsname` in redis)",
@@ -151,8 +153,8 @@ impl Meta {
     /// `process` is the server's current id from [`process`]. A restarted server may have lost later writes,
     /// including the record that another run started.
     pub fn is_clean(&self, process: Option<&str>) -> bool {
-        let same = process.is_some() && self.clean_on.as_deref() == process;
-        self.canary && self.clean.is_some() && self.clean == self.stamp && same
+        let is_same_process = process.is_some() && self.clean_on.as_deref() == process;
+        self.canary && self.clean.is_some() && self.clean == self.stamp && is_same_process
     }
 }
 
@@ -167,7 +169,7 @@ pub fn process(link: &mut Link) -> Result<Option<String>, RedisError> {
 
 fn run_id(info: &str) -> Option<String> {
     let id = info.lines().find_map(|line| line.trim_end().strip_prefix("run_id:"))?;
-    (!id.is_empty()).then(|| id.to_owned())
+    if id.is_empty() { None } else { Some(id.to_owned()) }
 }
 
 /// Adds the command that reads the stamp.
@@ -191,9 +193,8 @@ pub fn read_stamp_of_all(names: &Names, pipe: &mut Pipeline) {
 
 /// Parses the results of the commands from [`read_stamp_of_all`].
 pub fn stamp_of_all_read(results: Vec<Value>) -> Option<Stamp> {
-    let is_there = |value: &Value| matches!(value, Value::Int(1));
-    let all = results.get(1..3).is_some_and(|fields| fields.iter().all(is_there));
-    stamp_read(results).filter(|_| all)
+    let has_version_and_fsname = matches!(results.get(1..3), Some([Value::Int(1), Value::Int(1)]));
+    if has_version_and_fsname { stamp_read(results) } else { None }
 }
 
 /// Adds the command that writes the stamp.

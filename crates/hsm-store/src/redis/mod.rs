@@ -31,14 +31,14 @@ mod term;
 mod tls;
 pub mod values;
 
-pub use address::{Address, Url};
+pub use address::{Address, Url, UrlError};
 pub use connect_error::ConnectError;
 pub use dial::Login;
 pub use endpoint::{Access, Endpoint, Server};
 pub use error::{RedisError, nobody_listens};
 pub use exchange::run_pipeline;
 pub use lease::{LeaseClient, LeaseError};
-pub use names::{C_NAMESPACE, check_namespace};
+pub use names::{C_NAMESPACE, NamespaceError, validate_namespace};
 pub use sentinel::SentinelSettings;
 pub use store::{Options, RedisStore};
 pub use tls::{TlsFileError, TlsFiles};

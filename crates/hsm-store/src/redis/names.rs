@@ -11,9 +11,9 @@ use lustreapi_sys::Fid;
 /// The namespace that the C coordinatool uses.
 pub const C_NAMESPACE: &str = "coordinatool";
 
-/// A dummy field that a clean shutdown and each failover term write to the shared assignments hash. The C coordinatool removes it
-/// at startup, like any assignment without a request. If it is missing afterwards, the C version
-/// has run in between.
+/// A dummy field that a clean shutdown and each failover term write to the shared assignments hash. The C
+/// coordinatool removes it at startup, like any assignment without a request. If it is missing afterwards,
+/// the C version has run in between.
 pub const CANARY: &str = "ffffffffffffffffffffffffffffffffffffffffffffffff";
 
 /// The hashes that hold requests, assignments and notes.
@@ -43,7 +43,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// Creates the key names for a namespace that has passed [`check_namespace`].
+    /// Creates the key names for a namespace that has passed [`validate_namespace`].
     pub fn new(namespace: &str) -> Self {
         Self { namespace: namespace.to_owned() }
     }
@@ -98,25 +98,37 @@ impl Names {
     }
 }
 
+const MAX_NAMESPACE_BYTES: usize = 64;
+
+/// A name that cannot be a namespace.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NamespaceError {
+    #[error(
+        "`{0}` is not a namespace: expected 1 to {MAX_NAMESPACE_BYTES} letters, digits, `_`, `-`, `.` or \
+         `:` (the default is `{C_NAMESPACE}`, which the C coordinatool uses)"
+    )]
+    Malformed(String),
+    #[error(
+        "`{0}` is not a namespace: it must not contain `_rs_` or end in `_rs`, which is reserved for \
+         internal keys"
+    )]
+    Reserved(String),
+}
+
 /// Validates a namespace.
 ///
 /// # Errors
-/// Describes why the name is not allowed.
-pub fn check_namespace(name: &str) -> Result<(), String> {
-    const MAX_NAMESPACE_BYTES: usize = 64;
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | ':');
-    if name.is_empty() || name.len() > MAX_NAMESPACE_BYTES || !name.chars().all(good) {
-        return Err(format!(
-            "`{name}` is not a namespace: expected 1 to {MAX_NAMESPACE_BYTES} letters, digits, `_`, `-`, `.` or \
-                 `:` (the default is `{C_NAMESPACE}`, which the C coordinatool uses)"
-        ));
+/// Fails if the name is not allowed.
+pub fn validate_namespace(name: &str) -> Result<(), NamespaceError> {
+    let has_valid_characters =
+        name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | ':'));
+    if name.is_empty() || name.len() > MAX_NAMESPACE_BYTES || !has_valid_characters {
+        return Err(NamespaceError::Malformed(name.to_owned()));
     }
+
     // Its keys would collide with the `_rs_` keys of another namespace.
     if name.ends_with("_rs") || name.contains("_rs_") {
-        return Err(format!(
-            "`{name}` is not a namespace: it must not contain `_rs_` or end in `_rs`, which is \
-             reserved for internal keys"
-        ));
+        return Err(NamespaceError::Reserved(name.to_owned()));
     }
     Ok(())
 }
@@ -147,21 +159,24 @@ pub fn field(cookie: u64, fid: Fid) -> String {
 /// Parses a field name into its cookie and FID.
 pub fn parse_field(field: &[u8]) -> Option<(u64, Fid)> {
     let field: &[u8; FIELD_BYTES] = field.try_into().ok()?;
-    // Parse by hand, because `from_str_radix` accepts a sign.
-    let number = |digits: &[u8]| {
-        let mut value = 0_u64;
-        for byte in digits {
-            let digit = match byte {
-                b'0'..=b'9' => byte - b'0',
-                b'a'..=b'f' => byte - b'a' + 10,
-                _ => return None,
-            };
-            value = value << 4 | u64::from(digit);
-        }
-        Some(value)
-    };
-    let tail = number(&field[32..])?;
-    Some((number(&field[..16])?, Fid::new(number(&field[16..32])?, (tail >> 32) as u32, tail as u32)))
+    let cookie = parse_hex(&field[..16])?;
+    let sequence = parse_hex(&field[16..32])?;
+    let oid_and_version = parse_hex(&field[32..])?;
+    Some((cookie, Fid::new(sequence, (oid_and_version >> 32) as u32, oid_and_version as u32)))
+}
+
+/// Parses lower-case hexadecimal digits. `from_str_radix` would also accept a sign.
+fn parse_hex(digits: &[u8]) -> Option<u64> {
+    let mut value = 0_u64;
+    for byte in digits {
+        let digit = match byte {
+            b'0'..=b'9' => byte - b'0',
+            b'a'..=b'f' => byte - b'a' + 10,
+            _ => return None,
+        };
+        value = value << 4 | u64::from(digit);
+    }
+    Some(value)
 }
 
 /// Returns the field name of a request that the C coordinatool cannot read. It uses the FID instead of the
@@ -207,10 +222,10 @@ mod tests {
         both.dedup();
         assert_eq!(both.len(), 24);
         for good in ["coordinatool", "a", "fs:scratch.1-x_y", "x_rsync"] {
-            assert_eq!(check_namespace(good), Ok(()), "{good}");
+            assert_eq!(validate_namespace(good), Ok(()), "{good}");
         }
         for bad in ["", "a b", "coordinatool_rs", "a_rs_new", "\u{e9}", &"x".repeat(65)] {
-            assert!(check_namespace(bad).is_err(), "{bad}");
+            assert!(validate_namespace(bad).is_err(), "{bad}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
-use super::replay::{Plan, Refused};
+use super::replay::{Plan, RejectedSpill};
 use super::requests::Requests;
 use super::store::RedisStore;
 use crate::{Recovery, StoreError};
@@ -38,24 +38,42 @@ impl MergedRequests {
             *assigned = mover;
         }
     }
+
+    /// Passes the requests to `found` in order of arrival.
+    fn deliver(self, found: &mut dyn FnMut(ActionItem, Option<String>)) {
+        let mut movers = BTreeMap::new();
+        let mut requests = Requests::default();
+        for (key, (item, mover)) in self.requests {
+            requests.push(item);
+            movers.extend(mover.map(|mover| (key, mover)));
+        }
+
+        for item in requests.in_order() {
+            let mover = movers.remove(&item.key());
+            found(item, mover);
+        }
+    }
 }
 
 impl RedisStore {
     /// Recovers the requests in redis with the spilled changes applied, and continues to spill.
     pub(super) fn start_read_only(
         &mut self,
-        refused: &Refused,
+        rejected: &RejectedSpill,
         recovery: &mut Recovery,
         found: &mut dyn FnMut(ActionItem, Option<String>),
     ) -> Result<(), StoreError> {
-        let Refused { about, numbers, plan, reason } = refused;
+        let RejectedSpill { head, numbers, plan, reason } = rejected;
         let mut merged = MergedRequests::default();
+
+        // A snapshot supersedes the data in redis.
         if !matches!(plan, Plan::Rebuild(_)) {
-            let take =
-                &mut |item: ActionItem, mover, _| drop(merged.requests.insert(item.key(), (item, mover)));
-            let handed = self.deliver_requests(false, recovery, take);
-            handed.map_err(|error| self.error("cannot read the stored requests", error))?;
+            self.deliver_requests(recovery, &mut |item, mover, _| {
+                merged.requests.insert(item.key(), (item, mover));
+            })
+            .map_err(|error| self.error("cannot read the stored requests", error))?;
         }
+
         for number in &numbers[plan.skip()..] {
             let file = self.spill.read(*number).map_err(|error| self.spill_error(error))?;
             for op in file.ops() {
@@ -70,18 +88,11 @@ impl RedisStore {
         }
 
         recovery.requests = merged.requests.len() as u64;
-        let mut movers = BTreeMap::new();
-        let mut requests = Requests::default();
-        for (key, (item, mover)) in merged.requests {
-            requests.push(item);
-            movers.extend(mover.map(|mover| (key, mover)));
-        }
-        for item in requests.in_order() {
-            let mover = movers.remove(&item.key());
-            found(item, mover);
-        }
+        merged.deliver(found);
+
         // Continue with the previous run's stamp, so that the spill still matches the stamp in redis.
-        (self.confirmed, self.attempted) = (about.confirmed, about.attempted);
+        self.confirmed = head.confirmed;
+        self.attempted = head.attempted;
         self.fall_behind_at_startup(reason, *plan);
         Ok(())
     }

@@ -5,14 +5,15 @@ use std::collections::HashMap;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::SETTLING;
 
+use super::catch_up::Fault;
 use super::error::{RedisError, not_connected, once_loaded, takes_nothing};
 use super::meta::{self, Meta, Stamp};
 use super::names::{CANARY, Hash, parse_field};
-use super::replay::Earlier;
+use super::replay::SpillReplay;
 use super::requests::Requests;
 use super::scan::Page;
 use super::store::RedisStore;
-use super::values::Place;
+use super::values::{Place, ValueError};
 use crate::redis::values;
 use crate::{Recovery, StoreError};
 
@@ -21,30 +22,68 @@ const DELETE_BATCH_SIZE: usize = 2000;
 /// Maximum number of invalid values that are logged individually.
 const MAX_LOGGED_VALUES: u64 = 100;
 
+/// The fields that a recovery has found in redis and that belong to no request.
+pub(super) struct Leftovers {
+    /// Second copies of requests.
+    stale: Vec<(RequestKey, Place)>,
+    assignments: Assignments,
+}
+
+/// The mover ids in the two assignment hashes, by field name.
+struct Assignments {
+    shared: HashMap<String, String>,
+    own: HashMap<String, String>,
+}
+
+fn take_mover(movers: &mut HashMap<String, String>, place: Place, key: &RequestKey) -> Option<String> {
+    // There are usually few assignments, so avoid formatting the field name when none is left.
+    if movers.is_empty() { None } else { movers.remove(&place.field(key)) }
+}
+
 impl RedisStore {
     /// Reads all data and takes over the namespace. The third argument of `found` is [`Recovery::suspect`].
     pub(super) fn recover_all(
         &mut self,
         found: &mut dyn FnMut(ActionItem, Option<String>, bool),
     ) -> Result<Recovery, StoreError> {
-        let read = |error| self.server.error("cannot read the metadata", error);
-        let link = self.link.as_mut().ok_or_else(not_connected).map_err(read)?;
-        let meta = once_loaded(|| Meta::read(link, &self.names)).map_err(read)?;
-        meta.check(&self.server, &self.names, &self.fsname)?;
-        let process = meta::process(link).map_err(read)?;
-        self.check_master_of_lease(process.as_deref()).map_err(read)?;
+        let (meta, process) = self.read_checked_metadata()?;
+
         let mut recovery = Recovery::default();
-        let earlier = self.replay_earlier(&meta, &mut recovery)?;
-        if let Earlier::Refused(refused) = earlier {
-            self.start_read_only(&refused, &mut recovery, &mut |item, mover| found(item, mover, true))?;
-            return Ok(recovery);
-        }
-        let spilled = if let Earlier::Written(generation) = earlier { Some(generation) } else { None };
-        let intact = meta.is_clean(process.as_deref()) || self.previous_term_is_intact(&meta);
-        recovery.suspect = !intact || spilled.is_some();
-        let handed = self.deliver_requests(true, &mut recovery, found);
-        handed.map_err(|error| self.error("cannot read the stored requests", error))?;
-        self.take_over(&meta, spilled)?;
+        let spill_generation = match self.replay_previous_spill(&meta, &mut recovery)? {
+            SpillReplay::Nothing => None,
+            SpillReplay::Written(generation) => Some(generation),
+            SpillReplay::Rejected(spill) => {
+                self.start_read_only(&spill, &mut recovery, &mut |item, mover| found(item, mover, true))?;
+                return Ok(recovery);
+            }
+        };
+
+        // Unless redis is known to have every assignment, a request without one may still run on a mover.
+        let is_intact = meta.is_clean(process.as_deref()) || self.previous_term_is_intact(&meta);
+        recovery.suspect = !is_intact || spill_generation.is_some();
+
+        self.deliver_requests(&mut recovery, found)
+            .and_then(|leftovers| self.delete_leftovers(leftovers))
+            .map_err(|error| self.error("cannot read the stored requests", error))?;
+        self.take_over(&meta, spill_generation)?;
+        self.log_recovery(&recovery);
+        Ok(recovery)
+    }
+
+    /// Returns the metadata and the server's `run_id`. Fails unless this daemon may use the keys.
+    fn read_checked_metadata(&mut self) -> Result<(Meta, Option<String>), StoreError> {
+        let cannot_read = |error| self.server.error("cannot read the metadata", error);
+        let link = self.link.as_mut().ok_or_else(not_connected).map_err(cannot_read)?;
+
+        let meta = once_loaded(|| Meta::read(link, &self.names)).map_err(cannot_read)?;
+        meta.check(&self.server, &self.names, &self.fsname)?;
+
+        let process = meta::process(link).map_err(cannot_read)?;
+        self.check_master_of_lease(process.as_deref()).map_err(cannot_read)?;
+        Ok((meta, process))
+    }
+
+    fn log_recovery(&self, recovery: &Recovery) {
         let store = format!("{} ({}_...)", self.server, self.names.namespace());
         tracing::info!(
             store,
@@ -55,42 +94,45 @@ impl RedisStore {
         if self.places.own() > 0 {
             tracing::warn!(
                 "{store}: {} requests are stored in a form that the C version cannot read; it \
-                     would not recover them after a downgrade",
+                 would not recover them after a downgrade",
                 self.places.own()
             );
         }
-        Ok(recovery)
     }
 
     /// Marks the namespace as owned by this run. If the server rejects writes, the store starts spilling and
     /// catches up later.
-    fn take_over(&mut self, meta: &Meta, spilled: Option<u64>) -> Result<(), StoreError> {
-        let generation = meta.stamp.map_or(0, |stamp| stamp.generation).max(spilled.unwrap_or(0)) + 1;
-        let generation = generation.max(self.first_generation());
+    fn take_over(&mut self, meta: &Meta, spill_generation: Option<u64>) -> Result<(), StoreError> {
+        // An earlier run that is still alive stops writing when it finds a higher generation.
+        let stored_generation = meta.stamp.map_or(0, |stamp| stamp.generation);
+        let last_generation = stored_generation.max(spill_generation.unwrap_or(0));
+        let generation = (last_generation + 1).max(self.first_generation());
         let stamp = Stamp { generation, sequence: 0, ..self.confirmed };
-        let mut pipe = redis::pipe();
-        pipe.atomic();
-        meta::read_stamp(&self.names, &mut pipe);
-        meta::write_all(&self.names, &self.fsname, stamp, &mut pipe);
+
+        let mut transaction = redis::pipe();
+        transaction.atomic();
+        meta::read_stamp(&self.names, &mut transaction);
+        meta::write_all(&self.names, &self.fsname, stamp, &mut transaction);
         if self.tenure.is_some() {
-            meta::write_canary(&self.names, stamp, &mut pipe);
+            meta::write_canary(&self.names, stamp, &mut transaction);
         }
-        match self.execute(&pipe) {
-            Ok(found) => {
-                (self.confirmed, self.attempted) = (stamp, 0);
+
+        match self.execute(&transaction) {
+            Ok(results) => {
+                self.confirmed = stamp;
+                self.attempted = 0;
                 // A transaction from a killed daemon may have been executed during the recovery.
-                if meta::stamp_read(found) != meta.stamp {
-                    self.fall_behind(
-                        "the data in redis changed during recovery; rewriting all requests",
-                        true,
-                    );
+                if meta::stamp_read(results) != meta.stamp {
+                    let reason = "the data in redis changed during recovery; rewriting all requests";
+                    self.fall_behind(reason, Fault::WrongData);
                 }
             }
             Err(error) if takes_nothing(&error) => {
                 // Continue with the previous run's stamp, because that is the one in redis.
                 self.confirmed = meta.stamp.unwrap_or(self.confirmed);
                 self.attempted = self.confirmed.sequence;
-                self.fall_behind(&error.to_string(), meta.stamp.is_none());
+                let fault = if meta.stamp.is_some() { Fault::Unavailable } else { Fault::WrongData };
+                self.fall_behind(&error.to_string(), fault);
             }
             Err(error) => return Err(self.error("cannot write the metadata", error)),
         }
@@ -99,62 +141,76 @@ impl RedisStore {
 
     /// Passes all requests in redis to `found` in order of arrival, each with its mover and the `suspect`
     /// flag.
-    ///
-    /// Set `clean_up` only if redis has the complete state. Stale copies and assignments without a request
-    /// are then deleted.
     pub(super) fn deliver_requests(
         &mut self,
-        clean_up: bool,
         recovery: &mut Recovery,
         found: &mut dyn FnMut(ActionItem, Option<String>, bool),
-    ) -> Result<(), RedisError> {
+    ) -> Result<Leftovers, RedisError> {
         self.fields.expected = self.count_fields()?;
-        let mut movers = self.read_assigned(recovery, Hash::Assigned)?;
-        let mut own = self.read_assigned(recovery, Hash::OwnAssigned)?;
+        let mut assignments = Assignments {
+            shared: self.read_assigned(recovery, Hash::Assigned)?,
+            own: self.read_assigned(recovery, Hash::OwnAssigned)?,
+        };
         let requests = self.read_all_requests(recovery)?;
         self.read_notes(recovery)?;
+
+        // The previous run stopped before the movers had claimed the requests that they were running.
         recovery.suspect |= self.notes.contains_key(SETTLING);
+
         // A request can be stored twice, if redis rejected the transaction that removed it from its old place
         // but executed the one that stored it in the new place.
-        let suspect = recovery.suspect;
         let mut stale = Vec::new();
-        let mut last = None;
+        let mut previous_key = None;
         for item in requests.in_order() {
             let key = item.key();
             let place = values::place_of(&item);
+
             // `HSCAN` may return a field more than once.
-            if last.replace(key) == Some(key) {
+            if previous_key.replace(key) == Some(key) {
                 if place != self.places.of(&key) {
                     stale.push((key, place));
                 }
                 continue;
             }
-            let before = self.places.set(key, place);
-            if place != before && suspect {
-                stale.push((key, before));
+            let previous_place = self.places.set(key, place);
+            if place != previous_place && recovery.suspect {
+                stale.push((key, previous_place));
             }
-            // There are usually few assignments, so avoid formatting the field name when none is left.
-            let taken = |movers: &mut HashMap<String, String>, place: Place| {
-                if movers.is_empty() { None } else { movers.remove(&place.field(&key)) }
-            };
-            let kept_apart = taken(&mut own, Place::Own);
-            if kept_apart.is_some() && place != Place::Own {
-                self.places.set_odd_mover(key);
-            }
-            let mover = match place {
-                Place::Shared(_) => taken(&mut movers, place).or(kept_apart),
-                Place::Own => kept_apart,
-            };
+
+            let mover = self.take_assignment(&mut assignments, key, place);
             recovery.requests += 1;
             found(item, mover, recovery.suspect);
         }
+
         self.places.confirm(self.places.now());
-        if !clean_up {
-            return Ok(());
+        Ok(Leftovers { stale, assignments })
+    }
+
+    /// Removes the assignment of a request from `assignments`, and returns its mover.
+    fn take_assignment(
+        &mut self,
+        assignments: &mut Assignments,
+        key: RequestKey,
+        place: Place,
+    ) -> Option<String> {
+        let own_mover = take_mover(&mut assignments.own, Place::Own, &key);
+        if place == Place::Own {
+            return own_mover;
         }
+
+        // The assignment of a shared request is stored apart if the C coordinatool cannot read the mover id.
+        if own_mover.is_some() {
+            self.places.set_odd_mover(key);
+        }
+        take_mover(&mut assignments.shared, place, &key).or(own_mover)
+    }
+
+    /// Call this only if redis has the complete state. Otherwise the spill may have the request of an
+    /// assignment that looks orphaned.
+    fn delete_leftovers(&mut self, Leftovers { stale, assignments }: Leftovers) -> Result<(), RedisError> {
         self.drop_stale(&stale)?;
-        self.drop_orphans(Hash::Assigned, movers)?;
-        self.drop_orphans(Hash::OwnAssigned, own)
+        self.drop_orphans(Hash::Assigned, assignments.shared)?;
+        self.drop_orphans(Hash::OwnAssigned, assignments.own)
     }
 
     /// Deletes stale copies of requests from places where they no longer belong.
@@ -210,10 +266,10 @@ impl RedisStore {
             }
             match (parse_field(field), std::str::from_utf8(field)) {
                 (Some(_), Ok(name)) => {
-                    movers.insert(name.to_owned(), values::read_mover(value)?.to_owned());
+                    movers.insert(name.to_owned(), values::parse_mover_id(value)?.to_owned());
                     Ok(())
                 }
-                _ => Err("the field name is not a cookie followed by a FID".to_owned()),
+                _ => Err(ValueError::MalformedFieldName),
             }
         })?;
         Ok(movers)
@@ -226,13 +282,13 @@ impl RedisStore {
         requests: &mut Requests,
     ) -> Result<(), RedisError> {
         let key = self.names.hash(hash);
-        requests.expect(self.linked()?.query(redis::cmd("HLEN").arg(key))?);
+        requests.expect(self.usable_link()?.query(redis::cmd("HLEN").arg(key))?);
         self.scan(recovery, hash, |field, value| {
-            let item = values::read_item(hash == Hash::OwnRequests, field, value)?;
+            let item = values::parse_request(hash, field, value)?;
             // A request in the wrong hash could never be found for removal. An earlier version may have
             // stored it there, or it is a value that the C coordinatool could not have written.
             if (values::place_of(&item) == Place::Own) != (hash == Hash::OwnRequests) {
-                return Err("the request is stored in the wrong hash".to_owned());
+                return Err(ValueError::WrongHash);
             }
             requests.push(item);
             Ok(())
@@ -251,14 +307,14 @@ impl RedisStore {
     /// because spilled changes do not record the place.
     pub(super) fn learn_places(&mut self, recovery: &mut Recovery) -> Result<(), RedisError> {
         let requests = self.read_all_requests(recovery)?;
-        let kept_apart = self.read_assigned(recovery, Hash::OwnAssigned)?;
+        let own_assignments = self.read_assigned(recovery, Hash::OwnAssigned)?;
         for item in requests.in_order() {
             let key = item.key();
             let place = values::place_of(&item);
             self.places.set(key, place);
-            if !kept_apart.is_empty()
+            if !own_assignments.is_empty()
                 && place != Place::Own
-                && kept_apart.contains_key(&Place::Own.field(&key))
+                && own_assignments.contains_key(&Place::Own.field(&key))
             {
                 self.places.set_odd_mover(key);
             }
@@ -269,8 +325,7 @@ impl RedisStore {
     fn read_notes(&mut self, recovery: &mut Recovery) -> Result<(), RedisError> {
         let mut notes = Vec::new();
         self.scan(recovery, Hash::Notes, |field, value| {
-            let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|error| error.to_string());
-            notes.push((text(field)?, text(value)?));
+            notes.push((String::from_utf8(field.to_vec())?, String::from_utf8(value.to_vec())?));
             Ok(())
         })?;
         self.notes.extend(notes);
@@ -283,38 +338,41 @@ impl RedisStore {
         &mut self,
         recovery: &mut Recovery,
         hash: Hash,
-        mut take: impl FnMut(&[u8], &[u8]) -> Result<(), String>,
+        mut take: impl FnMut(&[u8], &[u8]) -> Result<(), ValueError>,
     ) -> Result<(), RedisError> {
         let key = self.names.hash(hash);
-        let mut next = Some(Page::first(self.linked()?, &key)?);
+        let mut next = Some(Page::first(self.usable_link()?, &key)?);
         while let Some(page) = next {
-            let mut bad = Vec::new();
-            next = page.read(self.linked()?, &key, |field, value| {
+            let mut invalid = Vec::new();
+            next = page.read(self.usable_link()?, &key, |field, value| {
                 if let Err(reason) = take(field, value) {
-                    bad.push((field.to_vec(), value.to_vec(), reason));
+                    invalid.push((field.to_vec(), value.to_vec(), reason));
                 }
             })?;
-            for part in bad.chunks(DELETE_BATCH_SIZE) {
+            for part in invalid.chunks(DELETE_BATCH_SIZE) {
                 self.set_aside(&key, part, recovery)?;
             }
         }
         Ok(())
     }
 
+    /// Moves invalid fields of the hash `key` to the quarantine hash, each with its value and in one
+    /// transaction.
     fn set_aside(
         &mut self,
         key: &str,
-        bad: &[(Vec<u8>, Vec<u8>, String)],
+        invalid: &[(Vec<u8>, Vec<u8>, ValueError)],
         recovery: &mut Recovery,
     ) -> Result<(), RedisError> {
         let quarantine = self.names.quarantine();
         let mut pipe = redis::pipe();
         pipe.atomic();
-        for (field, value, reason) in bad {
+        for (field, value, reason) in invalid {
             let mut name = format!("{key}:").into_bytes();
             name.extend_from_slice(field);
             pipe.cmd("HSET").arg(&quarantine).arg(&name).arg(value);
             pipe.cmd("HDEL").arg(key).arg(field);
+
             self.quarantined += 1;
             if self.quarantined <= MAX_LOGGED_VALUES {
                 let field: String = String::from_utf8_lossy(field).chars().take(64).collect();
@@ -327,6 +385,7 @@ impl RedisStore {
         if self.quarantined > MAX_LOGGED_VALUES {
             tracing::error!("{}: moved {} invalid values to `{quarantine}`", self.server, self.quarantined);
         }
+
         match self.execute(&pipe) {
             // The values stay in place, and the next start finds them again.
             Err(error) if takes_nothing(&error) => tracing::error!("{}: {error}", self.server),

@@ -1,10 +1,11 @@
-//! Deprecated wrappers around the `redis` crate, which keep the names of the former built-in client working.
-//! The store does not use them.
+//! Keeps released names working: deprecated wrappers around the `redis` crate for the former built-in client,
+//! and functions that return their error as text. The store does not use them.
 #![allow(deprecated)]
 
 use std::collections::HashMap;
 use std::io::{self, Read};
 
+use coordinatool_hsm_protocol::action::ActionItem;
 use redis::{Cmd, Pipeline};
 
 use super::batch::Batch;
@@ -14,7 +15,9 @@ use super::error::{RedisError, reply_text};
 use super::exchange::Request;
 use super::link::{Connecting, Link};
 use super::meta::{self, Stamp};
-use super::names::Names;
+use super::names::{Hash, Names, validate_namespace};
+use super::spill::SpillFile;
+use super::values::{parse_mover_id, parse_request};
 use crate::StoreError;
 
 /// A reply from redis.
@@ -331,6 +334,41 @@ pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipe) {
 #[deprecated(note = "only `RedisStore` should write the metadata")]
 pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mut Pipe) {
     pipe.extend(|pipeline| meta::write_clean(names, stamp, process, pipeline));
+}
+
+/// Validates a namespace.
+///
+/// # Errors
+/// Describes why the name is not allowed.
+pub fn check_namespace(name: &str) -> Result<(), String> {
+    validate_namespace(name).map_err(|error| error.to_string())
+}
+
+/// Parses a request and checks that it is stored under the correct field name.
+///
+/// # Errors
+/// Describes why the value is invalid.
+pub fn read_item(own: bool, field: &[u8], text: &[u8]) -> Result<ActionItem, String> {
+    let hash = if own { Hash::OwnRequests } else { Hash::Requests };
+    parse_request(hash, field, text).map_err(|error| error.to_string())
+}
+
+/// Parses a mover id.
+///
+/// # Errors
+/// Fails if the id is empty, too long or not UTF-8.
+pub fn read_mover(text: &[u8]) -> Result<&str, String> {
+    parse_mover_id(text).map_err(|error| error.to_string())
+}
+
+impl SpillFile {
+    /// Parses the content of file `number`.
+    ///
+    /// # Errors
+    /// Fails if the header is damaged or has a newer version.
+    pub fn parse(number: u32, bytes: Vec<u8>) -> Result<Self, String> {
+        Self::decode(number, bytes).map_err(|error| error.to_string())
+    }
 }
 
 #[cfg(test)]

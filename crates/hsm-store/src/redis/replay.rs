@@ -3,27 +3,40 @@
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::error::{RedisError, takes_nothing};
-use super::meta::Meta;
+use super::meta::{Meta, Stamp};
 use super::spill::{SpillFile, SpillHead};
-use super::store::{BATCH_BYTES, RedisStore};
+use super::store::{BATCH_BYTES, KeySet, RedisStore};
 use crate::{Recovery, StoreError};
 
 /// The result of replaying a previous run's spill.
 #[derive(Debug)]
-pub(super) enum Earlier {
+pub(super) enum SpillReplay {
     /// There was no spill.
     Nothing,
     /// Redis now has the changes. The value is the generation of that run.
     Written(u64),
     /// Redis rejects writes, so the spill is kept.
-    Refused(Refused),
+    Rejected(RejectedSpill),
+}
+
+/// What the files of a previous run's spill contain.
+struct PreviousSpill {
+    head: SpillHead,
+    /// The index of the file in which the last complete snapshot starts.
+    snapshot_start: Option<usize>,
+}
+
+/// Why a replay has stopped.
+enum ReplayError {
+    Spill(StoreError),
+    Redis(RedisError),
 }
 
 /// A previous run's spill that redis rejected.
 #[derive(Debug)]
-pub(super) struct Refused {
+pub(super) struct RejectedSpill {
     /// The header of the spill.
-    pub about: SpillHead,
+    pub head: SpillHead,
     /// Numbers of the spill files.
     pub numbers: Vec<u32>,
     /// How the spill was to be replayed.
@@ -48,129 +61,160 @@ pub(super) enum Plan {
 }
 
 impl Plan {
+    /// Chooses the plan from the spill and from the stamp in redis.
+    fn choose(spill: &PreviousSpill, stamp: Option<Stamp>) -> Self {
+        let head = &spill.head;
+        if let Some(stamp) = stamp {
+            // Redis has later commits from the same run, so the spill is obsolete.
+            if stamp.at(0) == head.confirmed.at(0) && stamp.sequence > head.attempted + 1 {
+                return Self::Nothing;
+            }
+            if stamp.generation > head.confirmed.generation {
+                return Self::Merge;
+            }
+        }
+
+        match spill.snapshot_start {
+            Some(start) => Self::Rebuild(start),
+            None if head.follows(stamp) => Self::Changes,
+            None => Self::Incomplete,
+        }
+    }
     /// Returns the number of leading spill files that are obsolete.
-    pub fn skip(self) -> usize {
+    pub(super) fn skip(self) -> usize {
         if let Self::Rebuild(begin) = self { begin } else { 0 }
     }
 }
 
 impl RedisStore {
     /// Writes a previous run's spill to redis.
-    pub(super) fn replay_earlier(
+    pub(super) fn replay_previous_spill(
         &mut self,
         meta: &Meta,
         recovery: &mut Recovery,
-    ) -> Result<Earlier, StoreError> {
+    ) -> Result<SpillReplay, StoreError> {
         let numbers = self.spill.files();
-        let mut files = Vec::new();
-        let mut about = None;
-        for number in &numbers {
-            let file = self.spill.read(*number).map_err(|error| self.spill_error(error))?;
-            if !file.damaged.is_empty() {
-                self.spill.set_aside(*number);
-            }
-            about = file.about.clone().or(about);
-            files.push((file.snapshot, file.snapshot_end));
-        }
-        let Some(about) = about else {
+        let Some(spill) = self.inspect_spill(&numbers)? else {
             if !numbers.is_empty() {
                 self.spill.clear();
             }
-            return Ok(Earlier::Nothing);
+            return Ok(SpillReplay::Nothing);
         };
-        if about.namespace != self.names.namespace() || about.fsname != self.fsname {
-            return Err(StoreError::Incompatible {
-                store: self.server.to_string(),
-                reason: format!(
-                    "{} contains buffered changes for the keys `{}_...` of the file system `{}`; \
-                         start once with that namespace and file system, or move the directory away",
-                    self.spill.path().display(),
-                    about.namespace,
-                    about.fsname
-                ),
-            });
-        }
-        // Find the last complete snapshot.
-        let end = files.iter().rposition(|(_, end)| *end);
-        let begin = end.and_then(|end| files[..=end].iter().rposition(|(begin, _)| *begin));
-        let plan = match (begin, meta.stamp_of_all()) {
-            // Redis has later commits from the same run, so the spill is obsolete.
-            (_, Some(stamp))
-                if stamp.at(0) == about.confirmed.at(0) && stamp.sequence > about.attempted + 1 =>
-            {
-                tracing::warn!(
-                    "discarding the buffered changes in {}: redis already has them",
-                    self.spill.path().display()
-                );
-                Plan::Nothing
-            }
-            (_, Some(stamp)) if stamp.generation > about.confirmed.generation => Plan::Merge,
-            (Some(begin), _) => Plan::Rebuild(begin),
-            (None, stamp) if about.follows(stamp) => Plan::Changes,
-            (None, _) => Plan::Incomplete,
-        };
+        self.check_owner_of_spill(&spill.head)?;
+
+        // Another failover daemon has served the queue since, and may have completed the spilled requests.
+        let plan = Plan::choose(&spill, meta.stamp_of_all());
         if plan == Plan::Merge && self.tenure.is_some() {
             self.spill.discard_as_outdated();
-            return Ok(Earlier::Nothing);
+            return Ok(SpillReplay::Nothing);
         }
-        if matches!(plan, Plan::Merge | Plan::Incomplete) {
-            tracing::error!(
-                "{}: the data has changed since {} was written; merging the buffered changes into \
-                     the current data",
-                self.server,
-                self.spill.path().display()
-            );
-        }
+        self.log_plan(plan);
+
         if plan != Plan::Nothing {
-            let written = self.replay_all(&numbers[plan.skip()..], plan, recovery)?;
+            let replayed = self.replay_files(&numbers[plan.skip()..], plan, recovery);
             self.places.clear();
-            match written {
+            match replayed {
                 Ok(count) => {
                     tracing::warn!("{}: replayed {count} buffered changes from a previous run", self.server)
                 }
-                // The result of a merge with another run's changes cannot be computed without writing to
-                // redis.
-                Err(error) if takes_nothing(&error) && plan != Plan::Merge => {
-                    return Ok(Earlier::Refused(Refused { about, numbers, plan, reason: error.to_string() }));
+                // The daemon can start from a merge in memory, unless another run's changes are involved.
+                // That result cannot be computed without writing to redis.
+                Err(ReplayError::Redis(error)) if takes_nothing(&error) && plan != Plan::Merge => {
+                    let rejected =
+                        RejectedSpill { head: spill.head, numbers, plan, reason: error.to_string() };
+                    return Ok(SpillReplay::Rejected(rejected));
                 }
-                Err(error) => {
+                Err(ReplayError::Redis(error)) => {
                     return Err(self.error(
                         "cannot send redis the queue changes that the previous run kept in local spill files",
                         error,
                     ));
                 }
+                Err(ReplayError::Spill(error)) => return Err(error),
             }
         }
+
         self.clear_spill();
-        Ok(Earlier::Written(about.confirmed.generation))
+        Ok(SpillReplay::Written(spill.head.confirmed.generation))
     }
 
-    fn replay_all(
+    /// Reads all spill files and saves a copy of each damaged one. Returns `None` if no file has a header.
+    fn inspect_spill(&self, numbers: &[u32]) -> Result<Option<PreviousSpill>, StoreError> {
+        let mut head = None;
+        let mut last_started_snapshot = None;
+        let mut snapshot_start = None;
+
+        for (index, number) in numbers.iter().enumerate() {
+            let file = self.spill.read(*number).map_err(|error| self.spill_error(error))?;
+            if !file.damaged.is_empty() {
+                self.spill.set_aside(*number);
+            }
+            if file.snapshot {
+                last_started_snapshot = Some(index);
+            }
+            if file.snapshot_end {
+                snapshot_start = last_started_snapshot;
+            }
+            head = file.about.or(head);
+        }
+        Ok(head.map(|head| PreviousSpill { head, snapshot_start }))
+    }
+
+    fn check_owner_of_spill(&self, head: &SpillHead) -> Result<(), StoreError> {
+        if head.namespace == self.names.namespace() && head.fsname == self.fsname {
+            return Ok(());
+        }
+        Err(StoreError::Incompatible {
+            store: self.server.to_string(),
+            reason: format!(
+                "{} contains buffered changes for the keys `{}_...` of the file system `{}`; \
+                 start once with that namespace and file system, or move the directory away",
+                self.spill.path().display(),
+                head.namespace,
+                head.fsname
+            ),
+        })
+    }
+
+    fn log_plan(&self, plan: Plan) {
+        let spill = self.spill.path().display();
+        match plan {
+            Plan::Nothing => {
+                tracing::warn!("discarding the buffered changes in {spill}: redis already has them")
+            }
+            Plan::Merge | Plan::Incomplete => tracing::error!(
+                "{}: the data has changed since {spill} was written; merging the buffered changes into \
+                 the current data",
+                self.server
+            ),
+            Plan::Changes | Plan::Rebuild(_) => {}
+        }
+    }
+
+    /// Writes these spill files to the live hashes. Returns the number of changes.
+    fn replay_files(
         &mut self,
         numbers: &[u32],
         plan: Plan,
         recovery: &mut Recovery,
-    ) -> Result<Result<u64, RedisError>, StoreError> {
+    ) -> Result<u64, ReplayError> {
         let prepared = match plan {
-            Plan::Rebuild(_) => self.unlink_all(false),
+            Plan::Rebuild(_) => self.unlink_all(KeySet::Live),
             _ => self.learn_places(recovery),
         };
-        if let Err(error) = prepared {
-            return Ok(Err(error));
-        }
-        let mut count = 0_u64;
+        prepared.map_err(ReplayError::Redis)?;
+
+        let mut count = 0;
         for number in numbers {
-            let file = self.spill.read(*number).map_err(|error| self.spill_error(error))?;
-            match self.replay_file(&file, plan) {
-                Ok(changes) => count += changes,
-                Err(error) => return Ok(Err(error)),
-            }
+            let file =
+                self.spill.read(*number).map_err(|error| ReplayError::Spill(self.spill_error(error)))?;
+            count += self.replay_file(&file, plan).map_err(ReplayError::Redis)?;
         }
-        Ok(Ok(count))
+        Ok(count)
     }
 
     fn replay_file(&mut self, file: &SpillFile, plan: Plan) -> Result<u64, RedisError> {
-        let mut batch = self.batch(false);
+        let mut batch = self.batch(KeySet::Live);
         let mut count = 0;
         for op in file.ops() {
             // The later run has more recent assignments.

@@ -31,13 +31,13 @@ fn by_age<'a>(items: &'a [ActionItem]) -> impl Fn(&Key, &Key) -> std::cmp::Order
 
 impl Requests {
     /// Reserves capacity for `count` more requests.
-    pub fn expect(&mut self, count: usize) {
+    pub(super) fn expect(&mut self, count: usize) {
         self.items.reserve(count.min(MAX_RESERVED_REQUESTS));
         self.keys.reserve(count.min(MAX_RESERVED_REQUESTS));
     }
 
     /// Adds a request.
-    pub fn push(&mut self, item: ActionItem) {
+    pub(super) fn push(&mut self, item: ActionItem) {
         let at = u32::try_from(self.items.len()).unwrap_or(u32::MAX);
         self.keys.push(Key { timestamp: item.timestamp, cookie: item.cookie, at });
         self.items.push(item);
@@ -48,7 +48,7 @@ impl Requests {
     }
 
     /// Returns all requests in the order in which the coordinator first received them.
-    pub fn in_order(mut self) -> impl Iterator<Item = ActionItem> {
+    pub(super) fn in_order(mut self) -> impl Iterator<Item = ActionItem> {
         // The stable sort takes advantage of the runs that are already sorted.
         self.keys.sort_by(by_age(&self.items));
         let mut items: Vec<_> = self.items.into_iter().map(Some).collect();

@@ -19,14 +19,14 @@ pub(super) struct Page {
 
 impl Page {
     /// Reads the first page of a hash.
-    pub fn first(link: &mut Link, key: &str) -> Result<Self, RedisError> {
+    pub(super) fn first(link: &mut Link, key: &str) -> Result<Self, RedisError> {
         request(link, key, START);
         Self::parse(link.finish()?)
     }
 
     /// Passes each field and its value to `take` while redis prepares the next page. Returns that page, or
     /// `None` after the last one.
-    pub fn read(
+    pub(super) fn read(
         self,
         link: &mut Link,
         key: &str,

@@ -65,7 +65,7 @@ impl std::fmt::Debug for Sentinels {
 }
 
 impl Sentinels {
-    pub fn new(settings: SentinelSettings, tls: Option<TlsFiles>) -> Self {
+    pub(super) fn new(settings: SentinelSettings, tls: Option<TlsFiles>) -> Self {
         let peers = settings.addresses.iter().map(|_| Mutex::default()).collect();
         Self { settings, tls, peers }
     }
@@ -76,7 +76,7 @@ impl Sentinels {
 
     /// Returns the master with the highest epoch. A report that arrives too late for this call counts for
     /// the next one.
-    pub fn master(self: &Arc<Self>, timeout: Duration) -> Result<Address, ConnectError> {
+    pub(super) fn master(self: &Arc<Self>, timeout: Duration) -> Result<Address, ConnectError> {
         let count = self.peers.len();
         let (sender, results) = mpsc::channel();
         for index in 0..count {
@@ -87,27 +87,7 @@ impl Sentinels {
         }
         drop(sender);
 
-        let mut errors: Vec<ConnectError> = (0..count).map(|_| timed_out().into()).collect();
-        let mut reported = 0;
-        // Without any report, wait for the errors of all Sentinels, because they name the causes.
-        let mut deadline: Option<Instant> = None;
-        loop {
-            let next = match deadline {
-                Some(at) => results.recv_timeout(at.saturating_duration_since(Instant::now())).ok(),
-                None => results.recv().ok(),
-            };
-            match next {
-                Some((_, Ok(()))) => {
-                    reported += 1;
-                    let wait =
-                        if reported > count / 2 { WAIT_AFTER_MAJORITY } else { WAIT_AFTER_FIRST_REPORT };
-                    let at = Instant::now() + wait.min(timeout);
-                    deadline = Some(deadline.map_or(at, |earlier| earlier.min(at)));
-                }
-                Some((index, Err(error))) => errors[index] = error,
-                None => break,
-            }
-        }
+        let (reported, errors) = wait_for_reports(&results, count, timeout);
         let reports: Vec<_> = (0..count).filter_map(|index| self.peer(index).last_report.clone()).collect();
         match newest(&reports, reported > count / 2, Instant::now()) {
             Some(report) if reported > 0 => Ok(report.master.clone()),
@@ -126,6 +106,7 @@ impl Sentinels {
             // The Sentinel may have restarted since the last query.
             Some(Err(_)) | None => {}
         }
+
         let dial = Dial {
             address: &self.settings.addresses[index],
             login: &self.settings.login,
@@ -154,6 +135,36 @@ impl Sentinels {
         };
         *self.peer(index) = Peer { idle_connection: Some(connection), last_report: Some(report) };
         Ok(())
+    }
+}
+
+/// Waits for the queries of `count` Sentinels, but only briefly once one of them has succeeded. Returns the
+/// number of successes, and the error of each Sentinel in case there is none.
+fn wait_for_reports(
+    results: &mpsc::Receiver<(usize, Result<(), ConnectError>)>,
+    count: usize,
+    timeout: Duration,
+) -> (usize, Vec<ConnectError>) {
+    let mut errors: Vec<ConnectError> = (0..count).map(|_| timed_out().into()).collect();
+    let mut reported = 0;
+    // Without any report, wait for the errors of all Sentinels, because they name the causes.
+    let mut deadline: Option<Instant> = None;
+
+    loop {
+        let next = match deadline {
+            Some(at) => results.recv_timeout(at.saturating_duration_since(Instant::now())).ok(),
+            None => results.recv().ok(),
+        };
+        match next {
+            Some((_, Ok(()))) => {
+                reported += 1;
+                let wait = if reported > count / 2 { WAIT_AFTER_MAJORITY } else { WAIT_AFTER_FIRST_REPORT };
+                let at = Instant::now() + wait.min(timeout);
+                deadline = Some(deadline.map_or(at, |earlier| earlier.min(at)));
+            }
+            Some((index, Err(error))) => errors[index] = error,
+            None => return (reported, errors),
+        }
     }
 }
 

@@ -95,6 +95,7 @@ impl Spill {
     /// Fails on an I/O error or if another daemon holds the lock.
     pub fn open(path: &Path, seed: u64) -> io::Result<Self> {
         let (_, lock) = disk::open_private(path)?;
+
         let mut files = Vec::new();
         let mut complete_bytes = 0;
         for entry in fs::read_dir(path)? {
@@ -107,6 +108,7 @@ impl Spill {
             }
         }
         files.sort_unstable();
+
         let next = files.last().map_or(1, |last| last.saturating_add(1));
         Ok(Self {
             path: path.to_owned(),
@@ -162,6 +164,7 @@ impl Spill {
             push(Kind::Snapshot, &[]);
         }
         push(Kind::Commit, &[]);
+
         let file = RecordsFile::create(&self.name(id), &bytes)?;
         if let Some((.., old)) = self.current.take() {
             self.complete_bytes += old.length();
@@ -265,8 +268,8 @@ impl Spill {
     pub fn discard_as_outdated(&mut self) {
         if !self.is_empty() {
             tracing::warn!(
-                "deleting the outdated queue changes in {}; the active daemon recovers any missing request from \
-                 the MDTs' lists",
+                "deleting the outdated queue changes in {}; the active daemon recovers any missing request \
+                 from the MDTs' lists",
                 self.path.display()
             );
             self.clear();
@@ -284,9 +287,9 @@ impl Spill {
     /// Fails if the file cannot be read or has no valid header.
     pub fn read(&self, number: u32) -> io::Result<SpillFile> {
         let path = self.name(number);
-        let wrong =
-            |text: String| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {text}", path.display()));
-        SpillFile::parse(number, fs::read(&path)?).map_err(wrong)
+        SpillFile::decode(number, fs::read(&path)?).map_err(|error| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", path.display()))
+        })
     }
 
     /// Preserves a damaged file under another name for manual inspection.
@@ -298,6 +301,15 @@ impl Spill {
             Err(error) => tracing::error!("{} is damaged, and saving a copy failed: {error}", name.display()),
         }
     }
+}
+
+/// Why the header of a spill file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HeaderError {
+    #[error("written by a newer program (version {0})")]
+    Newer(u32),
+    #[error("the file header is damaged")]
+    Damaged,
 }
 
 /// A parsed spill file.
@@ -317,17 +329,13 @@ pub struct SpillFile {
 
 impl SpillFile {
     /// Parses the content of file `number`.
-    ///
-    /// # Errors
-    /// Fails if the header is damaged or has a newer version.
-    pub fn parse(number: u32, bytes: Vec<u8>) -> Result<Self, String> {
+    pub(super) fn decode(number: u32, bytes: Vec<u8>) -> Result<Self, HeaderError> {
         let head = match SegmentHead::decode(number, &bytes) {
             HeadFound::Good(head) => head,
-            HeadFound::Newer(version) => {
-                return Err(format!("written by a newer program (version {version})"));
-            }
-            HeadFound::Bad => return Err("the file header is damaged".to_owned()),
+            HeadFound::Newer(version) => return Err(HeaderError::Newer(version)),
+            HeadFound::Bad => return Err(HeaderError::Damaged),
         };
+
         let scan = record::scan(&head, &bytes);
         let has = |kind| scan.frames.iter().any(|frame| frame.kind == kind);
         let about = scan.frames.iter().rfind(|frame| frame.kind == Kind::Spill);
@@ -360,9 +368,10 @@ impl SpillFile {
         let frame = self.frames.get(frame)?;
         match record::decode(frame.kind, frame.payload_in(&self.bytes)).ok()?.op {
             StoreOp::Put(item) => {
-                let forgotten = item.flags & NOTE_DELETED_FLAG != 0;
+                let is_deleted = item.flags & NOTE_DELETED_FLAG != 0;
                 Some(match notes::from_item(item) {
-                    Ok((name, value)) => StoreOp::Note { name, value: (!forgotten).then_some(value) },
+                    Ok((name, _)) if is_deleted => StoreOp::Note { name, value: None },
+                    Ok((name, value)) => StoreOp::Note { name, value: Some(value) },
                     Err(item) => StoreOp::Put(item),
                 })
             }

@@ -10,7 +10,7 @@ use coordinatool_hsm_protocol::store_op::StoreOp;
 use redis::Pipeline;
 
 use super::batch::{Batch, Places};
-use super::catch_up::Behind;
+use super::catch_up::{CatchUp, Fault};
 use super::connect_error::ConnectError;
 use super::durability::Durability;
 use super::endpoint::{Endpoint, Server};
@@ -18,7 +18,7 @@ use super::error::{RedisError, not_connected};
 use super::eviction::{EVICTED, FieldCount, hash_lengths};
 use super::exchange::Reply;
 use super::in_flight::{InFlight, OPS_PER_TRANSACTION};
-use super::link::Link;
+use super::link::{Link, REPLY_TIMEOUT};
 use super::link_threads::SENTINEL_POLL_INTERVAL;
 use super::meta::{self, Stamp};
 use super::names::{Hash, Names};
@@ -67,16 +67,25 @@ pub struct RedisStore {
     pub(super) notes: BTreeMap<String, String>,
     pub(super) spill: Spill,
     /// Set while redis is out of date.
-    pub(super) behind: Option<Behind>,
+    pub(super) behind: Option<CatchUp>,
     pub(super) snapshots: u64,
     pub(super) quarantined: u64,
     pub(super) durability: Durability,
     /// When the stamp in redis was last checked.
-    pub(super) watched: Option<Instant>,
+    pub(super) last_stamp_check: Option<Instant>,
     /// The stamp of another daemon that has taken over the keys. Only a restart clears this.
     pub(super) other_daemon: Option<Stamp>,
     /// Set in a failover term. See [`super::term`].
     pub(super) tenure: Option<Tenure>,
+}
+
+/// The keys that a write goes to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeySet {
+    /// The hashes that a recovery reads.
+    Live,
+    /// The hashes in which a snapshot is rebuilt, before they replace the live ones.
+    Temporary,
 }
 
 /// How the stamp in redis compares with the expected one.
@@ -130,9 +139,12 @@ impl RedisStore {
             Ok(link) => link,
             Err(error) => return Ok(Err(error)),
         };
-        let store = || format!("spill directory {} of {server}", spill.display());
-        let failed = |source| StoreError::from_io(store(), "cannot open the directory", source);
-        let spill = Spill::open(spill, run).map_err(failed)?;
+
+        let spill = Spill::open(spill, run).map_err(|source| {
+            let store = format!("spill directory {} of {server}", spill.display());
+            StoreError::from_io(store, "cannot open the directory", source)
+        })?;
+
         let names = Names::new(namespace);
         Ok(Ok(Self {
             fields: FieldCount::new(&names),
@@ -152,7 +164,7 @@ impl RedisStore {
             snapshots: 0,
             quarantined: 0,
             durability: Durability::default(),
-            watched: None,
+            last_stamp_check: None,
             other_daemon: None,
             tenure: None,
             server,
@@ -168,7 +180,7 @@ impl RedisStore {
         StoreError::from_io(store, "cannot access the spill files", source)
     }
 
-    pub(super) fn linked(&mut self) -> Result<&mut Link, RedisError> {
+    pub(super) fn usable_link(&mut self) -> Result<&mut Link, RedisError> {
         if self.term_has_ended() {
             return Err(std::io::Error::other(TERM_ENDED).into());
         }
@@ -177,7 +189,7 @@ impl RedisStore {
 
     /// Runs a pipeline that changes the hashes, and updates their expected number of fields.
     pub(super) fn execute(&mut self, pipeline: &Pipeline) -> Reply {
-        let results = self.linked()?.run(pipeline)?;
+        let results = self.usable_link()?.run(pipeline)?;
         self.fields.apply(&self.fields.signs(pipeline), &results);
         Ok(results)
     }
@@ -205,30 +217,30 @@ impl RedisStore {
         }
     }
 
-    /// Returns the key of a hash, or its temporary key if `rebuild` is set.
-    fn key(&self, hash: Hash, rebuild: bool) -> String {
-        if rebuild { self.names.hash_in_the_making(hash) } else { self.names.hash(hash) }
+    fn key(&self, hash: Hash, keys: KeySet) -> String {
+        match keys {
+            KeySet::Live => self.names.hash(hash),
+            KeySet::Temporary => self.names.hash_in_the_making(hash),
+        }
     }
 
-    /// Creates a batch for the real hashes, or for the temporary ones if `rebuild` is set.
-    pub(super) fn batch(&self, rebuild: bool) -> Batch {
-        Batch::new(|hash| self.key(hash, rebuild))
+    pub(super) fn batch(&self, keys: KeySet) -> Batch {
+        Batch::new(|hash| self.key(hash, keys))
     }
 
-    /// Deletes the real hashes, or the temporary ones if `rebuild` is set.
-    pub(super) fn unlink_all(&mut self, rebuild: bool) -> Result<(), RedisError> {
+    pub(super) fn unlink_all(&mut self, keys: KeySet) -> Result<(), RedisError> {
         let mut unlink = redis::cmd("UNLINK");
         for hash in Hash::ALL {
-            unlink.arg(self.key(hash, rebuild));
+            unlink.arg(self.key(hash, keys));
         }
-        self.linked()?.query::<()>(&unlink)?;
+        self.usable_link()?.query::<()>(&unlink)?;
         self.fields.expected = 0;
         Ok(())
     }
 
     /// Sends operations in one or more transactions, without waiting for the replies.
     fn send(&mut self, ops: &[Arc<Vec<StoreOp>>]) -> Result<(), RedisError> {
-        let mut batch = self.spare_batch.take().unwrap_or_else(|| self.batch(false));
+        let mut batch = self.spare_batch.take().unwrap_or_else(|| self.batch(KeySet::Live));
         let mut rest = ops.iter().flat_map(|ops| ops.iter()).peekable();
         while rest.peek().is_some() {
             while batch.bytes() < BATCH_BYTES
@@ -236,37 +248,40 @@ impl RedisStore {
             {
                 batch.add(op, &mut self.places);
             }
+
             self.attempted += 1;
             let stamp = self.confirmed.at(self.attempted);
             let mut transaction = redis::pipe();
             meta::read_stamp(&self.names, transaction.atomic());
             batch.move_to(&mut transaction);
             meta::write_stamp(&self.names, stamp, &mut transaction);
+
             self.in_flight.add(stamp, self.places.now(), self.fields.signs(&transaction));
-            self.linked()?.begin((&transaction).into());
+            self.usable_link()?.begin((&transaction).into());
         }
         self.spare_batch = Some(batch);
         Ok(())
     }
 
     /// Returns whether the periodic stamp check is due. It runs once no transaction is in flight.
-    pub(super) fn watch_is_due(&self) -> bool {
-        self.watched.is_none_or(|at| at.elapsed() >= STAMP_CHECK_INTERVAL)
+    pub(super) fn stamp_check_is_due(&self) -> bool {
+        self.last_stamp_check.is_none_or(|at| at.elapsed() >= STAMP_CHECK_INTERVAL)
     }
 
-    /// Periodically checks the stamp, the number of fields and the server's settings, so that data loss is also detected while the
-    /// store is idle.
-    fn watch(&mut self, now: Instant) -> Result<StampCheck, RedisError> {
-        self.linked()?.check_master()?;
-        if self.watched.is_some_and(|at| now < at + STAMP_CHECK_INTERVAL) {
+    /// Periodically checks the stamp, the number of fields and the server's settings, so that data loss is
+    /// also detected while the store is idle.
+    fn check_data(&mut self, now: Instant) -> Result<StampCheck, RedisError> {
+        self.usable_link()?.check_master()?;
+        if self.last_stamp_check.is_some_and(|at| now < at + STAMP_CHECK_INTERVAL) {
             return Ok(StampCheck::Intact);
         }
-        self.watched = Some(now);
+        self.last_stamp_check = Some(now);
+
         // Count first. If another daemon has removed fields, the stamp that is read afterwards is its stamp.
         let fields = self.count_fields()?;
         let mut pipe = redis::pipe();
         meta::read_stamp(&self.names, &mut pipe);
-        let found = meta::stamp_read(self.linked()?.run(&pipe)?);
+        let found = meta::stamp_read(self.usable_link()?.run(&pipe)?);
         if found != Some(self.confirmed) {
             self.other_daemon = found.filter(|found| found.is_strange_to(self.confirmed));
             return Ok(if self.other_daemon.is_some() {
@@ -275,14 +290,42 @@ impl RedisStore {
                 StampCheck::DataLost
             });
         }
+
         if fields < self.fields.expected {
             return Ok(StampCheck::Evicted);
         }
         self.fields.expected = fields;
+
         if let Some(link) = &mut self.link {
             self.durability.check(now, &self.server, link)?;
         }
         Ok(StampCheck::Intact)
+    }
+
+    /// Returns how long an idle store may sleep before it checks the stamp, the tenure or the master again.
+    fn time_until_next_check(&self, now: Instant) -> Duration {
+        let next_stamp_check = self.last_stamp_check.unwrap_or(now) + STAMP_CHECK_INTERVAL;
+        let mut wait = next_stamp_check.saturating_duration_since(now);
+        if self.tenure.is_some() {
+            wait = wait.min(TENURE_CHECK_INTERVAL);
+        }
+        if self.server.uses_sentinels() {
+            wait = wait.min(SENTINEL_POLL_INTERVAL);
+        }
+        wait
+    }
+
+    fn record_clean_shutdown(&mut self) -> Result<(), RedisError> {
+        // The next run trusts a clean store to have all assignments.
+        if self.count_fields()? < self.fields.expected {
+            let reason = "redis has evicted stored keys; reconcile with the MDTs after the next start";
+            return Err(std::io::Error::other(reason).into());
+        }
+
+        let process = meta::process(self.usable_link()?)?;
+        let mut pipe = redis::pipe();
+        meta::write_clean(&self.names, self.confirmed, process.as_deref(), pipe.atomic());
+        self.execute(&pipe).map(drop)
     }
 
     pub(super) fn remember_note(&mut self, name: &str, value: Option<&str>) {
@@ -313,15 +356,18 @@ impl Store for RedisStore {
         take: &mut dyn FnMut(Vec<Recovered>, bool) -> bool,
     ) -> Result<Recovery, StoreError> {
         let mut part = Vec::with_capacity(PART);
-        let mut wanted = true;
+        let mut is_wanted = true;
         let recovery = self.recover_all(&mut |item, mover, suspect| {
             part.push((item, mover));
             if part.len() == PART {
-                let part = std::mem::replace(&mut part, Vec::with_capacity(PART));
-                wanted = wanted && take(part, suspect);
+                let full_part = std::mem::replace(&mut part, Vec::with_capacity(PART));
+                if is_wanted {
+                    is_wanted = take(full_part, suspect);
+                }
             }
         })?;
-        if wanted && !part.is_empty() {
+
+        if is_wanted && !part.is_empty() {
             take(part, recovery.suspect);
         }
         Ok(recovery)
@@ -341,6 +387,7 @@ impl Store for RedisStore {
                 return Err(StoreError::Unstorable { store: self.describe(), key, reason });
             }
         }
+
         for op in ops.iter() {
             if let StoreOp::Note { name, value } = op {
                 self.remember_note(name, value.as_deref());
@@ -356,7 +403,7 @@ impl Store for RedisStore {
     fn sync(&mut self) -> Result<(), StoreError> {
         self.begin_sync()?;
         while !self.in_flight.is_empty() {
-            self.process_replies(true)?;
+            self.process_replies(REPLY_TIMEOUT)?;
         }
         Ok(())
     }
@@ -381,9 +428,9 @@ impl Store for RedisStore {
 
     fn wants_sync(&self, more: bool) -> bool {
         // A small batch waits for more operations while a transaction is in flight.
-        let few = self.pending_ops < OPS_PER_TRANSACTION;
-        let waits = more || !self.in_flight.is_empty() || self.batching_delay().is_some();
-        !(few && waits) && self.may_send()
+        let is_small = self.pending_ops < OPS_PER_TRANSACTION;
+        let may_grow = more || !self.in_flight.is_empty() || self.batching_delay().is_some();
+        !(is_small && may_grow) && self.may_send()
     }
 
     fn under_way(&self) -> Option<UnderWay<'_>> {
@@ -391,7 +438,7 @@ impl Store for RedisStore {
     }
 
     fn go_on(&mut self) -> Result<usize, StoreError> {
-        self.process_replies(false)
+        self.process_replies(Duration::ZERO)
     }
 
     fn has_room(&mut self) -> bool {
@@ -407,33 +454,26 @@ impl Store for RedisStore {
         if self.behind.is_some() {
             return Some(self.catch_up(now));
         }
+        // The check needs the connection for itself, and each reply in flight is checked anyway.
         if !self.in_flight.is_empty() {
             return Some(STAMP_CHECK_INTERVAL);
         }
+
         if self.term_has_ended() {
-            self.fall_behind(TERM_ENDED, false);
+            self.fall_behind(TERM_ENDED, Fault::Unavailable);
             return Some(Duration::ZERO);
         }
-        match self.watch(now) {
-            Ok(StampCheck::Intact) => {
-                let next_check = self.watched.unwrap_or(now) + STAMP_CHECK_INTERVAL;
-                let wait = next_check.saturating_duration_since(now);
-                let wait = if self.tenure.is_some() { wait.min(TENURE_CHECK_INTERVAL) } else { wait };
-                Some(if self.server.uses_sentinels() { wait.min(SENTINEL_POLL_INTERVAL) } else { wait })
-            }
-            Ok(found) => {
-                self.fall_behind(found.as_reason(), true);
-                Some(Duration::ZERO)
-            }
-            Err(error) => {
-                self.fall_behind(&error.to_string(), false);
-                Some(Duration::ZERO)
-            }
+
+        match self.check_data(now) {
+            Ok(StampCheck::Intact) => return Some(self.time_until_next_check(now)),
+            Ok(found) => self.fall_behind(found.as_reason(), Fault::WrongData),
+            Err(error) => self.fall_behind(&error.to_string(), Fault::Unavailable),
         }
+        Some(Duration::ZERO)
     }
 
     fn wants_snapshot(&self) -> Option<u64> {
-        self.behind.as_ref().and_then(Behind::wants_snapshot)
+        self.behind.as_ref().and_then(CatchUp::wants_snapshot)
     }
 
     fn snapshot(&mut self, part: &Snapshot) -> Result<(), StoreError> {
@@ -451,6 +491,7 @@ impl Store for RedisStore {
     }
 
     fn close(&mut self) -> Result<(), StoreError> {
+        // The keys may belong to the next term by now.
         if self.term_has_ended() {
             return Ok(());
         }
@@ -462,17 +503,8 @@ impl Store for RedisStore {
             );
             return Ok(());
         }
-        let mut note = || {
-            if self.count_fields()? < self.fields.expected {
-                let why = "redis has evicted stored keys; reconcile with the MDTs after the next start";
-                return Err(std::io::Error::other(why).into());
-            }
-            let process = meta::process(self.linked()?)?;
-            let mut pipe = redis::pipe();
-            meta::write_clean(&self.names, self.confirmed, process.as_deref(), pipe.atomic());
-            self.execute(&pipe)
-        };
-        if let Err(error) = note() {
+
+        if let Err(error) = self.record_clean_shutdown() {
             // The next run delays dispatching briefly, as after a crash.
             tracing::warn!("{}: cannot record the clean shutdown: {error}", self.server);
         }

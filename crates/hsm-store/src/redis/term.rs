@@ -1,8 +1,9 @@
 //! The rules for the redis store of a failover term.
 //!
-//! A successor can read only redis, so a term must not act on changes that are only on its local disk. The term
-//! therefore ends as soon as redis falls behind. The store then saves a snapshot of all requests in the spill
-//! and does not write to redis again. If the same daemon serves the next term, that term replays the snapshot.
+//! A successor can read only redis, so a term must not act on changes that are only on its local disk. The
+//! term therefore ends as soon as redis falls behind. The store then saves a snapshot of all requests in the
+//! spill and does not write to redis again. If the same daemon serves the next term, that term replays the
+//! snapshot.
 
 use std::time::Duration;
 
@@ -28,8 +29,8 @@ impl RedisStore {
         self.tenure.as_ref().is_some_and(|tenure| !tenure.is_valid())
     }
 
-    /// Ends the term unless the server with this `run_id` granted its lease. The store has its own connection, which
-    /// can lead to a new master while the lease is still on the old one.
+    /// Ends the term unless the server with this `run_id` granted its lease. The store has its own
+    /// connection, which can lead to a new master while the lease is still on the old one.
     pub(super) fn check_master_of_lease(&self, run_id: Option<&str>) -> Result<(), RedisError> {
         match &self.tenure {
             Some(tenure) if !run_id.is_some_and(|run_id| tenure.was_granted_by(run_id)) => {
@@ -40,13 +41,14 @@ impl RedisStore {
         }
     }
 
-    /// Returns whether redis has every assignment of the previous term, even if that term did not end cleanly.
+    /// Returns whether redis has every assignment of the previous term, even if that term did not end
+    /// cleanly.
     pub(super) fn previous_term_is_intact(&self, meta: &Meta) -> bool {
         meta.canary && self.tenure.as_ref().is_some_and(Tenure::began_intact)
     }
 
-    /// Returns the lowest generation that this run may use. A failover term uses its epoch, so that an outdated
-    /// term always gives way to it.
+    /// Returns the lowest generation that this run may use. A failover term uses its epoch, so that an
+    /// outdated term always gives way to it.
     pub(super) fn first_generation(&self) -> u64 {
         self.tenure.as_ref().map_or(0, |tenure| tenure.epoch().0)
     }

@@ -1,6 +1,7 @@
 //! The certificate files for TLS connections to redis and the Sentinels.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -30,7 +31,22 @@ pub struct TlsFileError {
     /// The configuration key that names the file.
     pub key: &'static str,
     path: PathBuf,
-    reason: String,
+    #[source]
+    reason: FileDefect,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum FileDefect {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error("the file does not contain certificates in PEM format")]
+    NoCertificates,
+    #[error("the file is accessible to other users (mode {mode:o}); run chmod 600 on it")]
+    KeyNotPrivate { mode: u32 },
+    #[error("the file does not contain an unencrypted private key in PEM format")]
+    NoKey,
+    #[error("the key does not work with the certificate in `redis_tls_cert`: {0}")]
+    KeyMismatch(#[source] rustls::Error),
 }
 
 impl TlsFiles {
@@ -58,42 +74,36 @@ impl TlsFiles {
     }
 }
 
-fn file_error(key: &'static str, path: &Path) -> impl FnOnce(String) -> TlsFileError {
+fn file_error(key: &'static str, path: &Path) -> impl FnOnce(FileDefect) -> TlsFileError {
     move |reason| TlsFileError { key, path: path.to_owned(), reason }
 }
 
 /// Returns the content and the mode of a file.
-fn read(path: &Path) -> Result<(Vec<u8>, u32), String> {
-    let read = || {
-        let file = File::open(path)?;
-        let mode = file.metadata()?.mode();
-        std::io::Result::Ok((read_up_to(file, MAX_FILE_BYTES)?, mode))
-    };
-    read().map_err(|error| error.to_string())
+fn read(path: &Path) -> io::Result<(Vec<u8>, u32)> {
+    let file = File::open(path)?;
+    let mode = file.metadata()?.mode();
+    Ok((read_up_to(file, MAX_FILE_BYTES)?, mode))
 }
 
-fn read_certificates(path: &Path) -> Result<(Vec<u8>, Vec<CertificateDer<'static>>), String> {
+fn read_certificates(path: &Path) -> Result<(Vec<u8>, Vec<CertificateDer<'static>>), FileDefect> {
     let (pem, _) = read(path)?;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     match chain {
         Ok(chain) if !chain.is_empty() => Ok((pem, chain)),
-        _ => Err("the file does not contain certificates in PEM format".to_owned()),
+        _ => Err(FileDefect::NoCertificates),
     }
 }
 
-fn read_key(path: &Path, chain: Vec<CertificateDer<'static>>) -> Result<Vec<u8>, String> {
+fn read_key(path: &Path, chain: Vec<CertificateDer<'static>>) -> Result<Vec<u8>, FileDefect> {
     let (pem, mode) = read(path)?;
     if mode & FORBIDDEN_KEY_MODE != 0 {
-        let mode = mode & 0o777;
-        return Err(format!("the file is accessible to other users (mode {mode:o}); run chmod 600 on it"));
+        return Err(FileDefect::KeyNotPrivate { mode: mode & 0o777 });
     }
-    let key = PrivateKeyDer::from_pem_slice(&pem)
-        .map_err(|_| "the file does not contain an unencrypted private key in PEM format")?;
+    let key = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| FileDefect::NoKey)?;
+
     // rustls deprecates ring for its lack of post-quantum key exchange, but all programs use it.
     #[allow(deprecated)]
     let provider = rustls::crypto::ring::default_provider();
-    CertifiedKey::from_der(chain, key, &provider).map_err(|error| {
-        format!("the key does not work with the certificate in `redis_tls_cert`: {error}")
-    })?;
+    CertifiedKey::from_der(chain, key, &provider).map_err(FileDefect::KeyMismatch)?;
     Ok(pem)
 }

@@ -1,11 +1,40 @@
 //! Encodes requests in the format of the C coordinatool, and decides which of them that version can read.
 
+use std::string::FromUtf8Error;
+
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::wire::fast_path;
+use coordinatool_hsm_protocol::wire::item::ItemError;
 use coordinatool_hsm_protocol::wire::item::{Accept, ItemStyle, parse_item, write_item};
 use lustreapi_sys::Fid;
 
 use super::names::Hash;
 use crate::redis::names;
+
+const MAX_MOVER_ID_BYTES: usize = 1024;
+
+/// Why a field of a redis hash cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ValueError {
+    #[error("not JSON: {0}")]
+    NotJson(#[source] serde_json::Error),
+    #[error(transparent)]
+    NotARequest(ItemError),
+    #[error("the field name does not match the request; expected {expected}")]
+    WrongFieldName { expected: String },
+    #[error("the field name is not a cookie followed by a FID")]
+    MalformedFieldName,
+    #[error("the request is stored in the wrong hash")]
+    WrongHash,
+    #[error("the mover id is empty")]
+    EmptyMoverId,
+    #[error("the mover id is too long ({bytes} bytes)")]
+    MoverIdTooLong { bytes: usize },
+    #[error("the mover id is not valid UTF-8")]
+    MoverIdNotText,
+    #[error(transparent)]
+    NoteNotText(#[from] FromUtf8Error),
+}
 
 /// Where a request is stored in redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,42 +106,29 @@ pub fn mover_is_readable(mover: &str) -> bool {
     !mover.contains('\0')
 }
 
-/// Parses a request and checks that it is stored under the correct field name.
-///
-/// # Errors
-/// Describes why the value is invalid.
-pub fn read_item(own: bool, field: &[u8], text: &[u8]) -> Result<ActionItem, String> {
-    let item = match coordinatool_hsm_protocol::wire::fast_path::item::stored(text) {
+/// Parses a request from one of the two request hashes, and checks that it has the correct field name.
+pub(super) fn parse_request(hash: Hash, field: &[u8], text: &[u8]) -> Result<ActionItem, ValueError> {
+    let item = match fast_path::item::stored(text) {
         Some(item) => item,
-        None => match parse_item(text, Accept::Requests) {
-            Ok(Ok(item)) => item,
-            Ok(Err(error)) => return Err(error.to_string()),
-            Err(error) => return Err(format!("not JSON: {error}")),
-        },
+        None => parse_item(text, Accept::Requests)
+            .map_err(ValueError::NotJson)?
+            .map_err(ValueError::NotARequest)?,
     };
-    let fid = if own { item.fid } else { item.dfid };
+
+    let fid = if hash == Hash::OwnRequests { item.fid } else { item.dfid };
     if field != names::field_bytes(item.cookie, fid) {
-        return Err(format!(
-            "the field name does not match the request; expected {}",
-            names::field(item.cookie, fid)
-        ));
+        return Err(ValueError::WrongFieldName { expected: names::field(item.cookie, fid) });
     }
     Ok(item)
 }
 
-/// Parses a mover id.
-///
-/// # Errors
-/// Fails if the id is empty, too long or not UTF-8.
-pub fn read_mover(text: &[u8]) -> Result<&str, String> {
-    const MAX_MOVER_ID_BYTES: usize = 1024;
+/// Parses the value of an assignment.
+pub(super) fn parse_mover_id(text: &[u8]) -> Result<&str, ValueError> {
     match std::str::from_utf8(text) {
-        Ok("") => Err("the mover id is empty".to_owned()),
-        Ok(id) if id.len() > MAX_MOVER_ID_BYTES => {
-            Err(format!("the mover id is too long ({} bytes)", id.len()))
-        }
+        Ok("") => Err(ValueError::EmptyMoverId),
+        Ok(id) if id.len() > MAX_MOVER_ID_BYTES => Err(ValueError::MoverIdTooLong { bytes: id.len() }),
         Ok(id) => Ok(id),
-        Err(_) => Err("the mover id is not valid UTF-8".to_owned()),
+        Err(_) => Err(ValueError::MoverIdNotText),
     }
 }
 
@@ -121,6 +137,7 @@ mod tests {
     use coordinatool_hsm_protocol::action::Action;
 
     use super::*;
+    use crate::redis::released::{read_item, read_mover};
 
     /// Captured from a real redis, written by the C coordinatool 0.4.
     const FIELD: &str = "000000006b00d66600000002000004020000000600000000";

@@ -1,0 +1,77 @@
+//! Keeps released functions working that the daemon no longer calls. The crate `coordinatool` has the
+//! released names of the types.
+
+use coordinatool_base::time::Now;
+use coordinatool_hsm_core::config::Limits;
+use coordinatool_hsm_core::{ConnId, Coordinator, OperatorReply, Order};
+use coordinatool_hsm_protocol::message::Message;
+use coordinatool_http::access::Access;
+
+use crate::config::ValueError;
+use crate::config::work_limits;
+use crate::handle::{CoreHandle, Stopping};
+use crate::security::settings::SecuritySettings;
+use crate::security::{Policy, Principal};
+use crate::shell::{PeerMessage, Shell};
+
+impl Shell {
+    /// The released name of [`Self::receive`].
+    pub fn hear(&self, conn: ConnId, next: impl FnMut() -> Option<PeerMessage>) -> Option<Message> {
+        self.receive(conn, next)
+    }
+
+    /// The released name of [`Self::query`].
+    pub fn look<R>(&self, query: impl FnOnce(&Coordinator, Now) -> R) -> R {
+        self.query(query)
+    }
+}
+
+impl CoreHandle {
+    /// The released name of [`Self::query`].
+    pub async fn look<R: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Coordinator, Now) -> R + Send + 'static,
+    ) -> Result<R, Stopping> {
+        self.query(query).await
+    }
+
+    /// The released name of [`Self::execute`].
+    pub async fn order(&self, who: String, command: Order) -> Result<OperatorReply, Stopping> {
+        self.execute(who, command).await
+    }
+}
+
+impl Policy {
+    /// Returns the access of a principal.
+    ///
+    /// # Errors
+    /// Returns the reason if the principal has no access at all.
+    pub fn access(&self, principal: &Principal) -> Result<Access, String> {
+        self.access_of(principal).map_err(|denied| denied.to_string())
+    }
+}
+
+impl SecuritySettings {
+    /// Parses a key. Returns `None` if it is not a security key.
+    pub fn set(&mut self, key: &str, value: &str, place: &str) -> Option<Result<(), String>> {
+        match self.set_key(key, value, place) {
+            Err(ValueError::UnknownKey(_)) => None,
+            result => Some(result.map_err(|error| error.to_string())),
+        }
+    }
+}
+
+/// Parses `limit_mover ID ...` and adds it to `limits`.
+pub fn limit_mover(value: &str, limits: &mut Limits) -> Result<(), String> {
+    work_limits::add_mover_limit(value, limits).map_err(|error| error.to_string())
+}
+
+/// Parses `limit_hint NAME=VALUE ...` and adds it to `limits`.
+pub fn limit_hint(value: &str, limits: &mut Limits) -> Result<(), String> {
+    work_limits::add_hint_limit(value, limits).map_err(|error| error.to_string())
+}
+
+/// Parses `limit_user UID ...` and adds it to `limits`.
+pub fn limit_user(value: &str, limits: &mut Limits) -> Result<(), String> {
+    work_limits::add_user_limit(value, limits).map_err(|error| error.to_string())
+}
