@@ -1,16 +1,22 @@
 //! Finds the conditions in a [`Status`] that need an administrator. `docs/policy/alerts.md` lists them.
 
+mod action;
+mod json;
 #[cfg(test)]
 mod tests;
 
-use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::alert::{self, AlertId};
 use coordinatool_base::duration::span;
 use serde::{Deserialize, Serialize};
 
+pub use self::action::SuggestedAction;
+pub use self::json::{Alert, Severity, StatusAlert};
 use crate::documents::{Blocked, Mode, RunEnd};
 use crate::probe::{ChangelogFault, MissingRecords};
+use crate::protections::EmptyProtection;
 use crate::runner::MAX_DEFERRAL;
 use crate::status::{ChangelogStatus, EngineStatus, IndexStatus, MAX_INDEX_LAG, Problem, RuleStatus, Status};
 use crate::survey::Headline;
@@ -21,32 +27,7 @@ const MAX_READER_LAG: Duration = Duration::from_secs(900);
 /// How long a new engine waits for an MDT's first record.
 const MAX_SILENCE: Duration = Duration::from_secs(900);
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Alert {
-    pub kind: AlertKind,
-    pub severity: Severity,
-    /// The rule, MDT or worker. Empty if the alert concerns the whole engine. With the kind, it identifies the
-    /// alert while the numbers in the message change.
-    pub subject: String,
-    /// The condition and its fix.
-    pub message: String,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    Warning,
-    Error,
-}
-
-impl Severity {
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::Warning => "WARNING",
-            Self::Error => "ERROR",
-        }
-    }
-}
+pub type PolicyAlert = alert::Alert<AlertKind, SuggestedAction>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -77,12 +58,25 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    fn warning(self, subject: &str, message: String) -> Alert {
-        Alert { kind: self, severity: Severity::Warning, subject: subject.to_owned(), message }
+    fn id(self, subject: &str) -> AlertId {
+        AlertId::new(&self.to_string(), subject)
     }
 
-    fn error(self, subject: &str, message: String) -> Alert {
-        Alert { severity: Severity::Error, ..self.warning(subject, message) }
+    /// [`find`] sets the start time.
+    fn warning(self, subject: &str, text: String, suggested_action: Option<SuggestedAction>) -> PolicyAlert {
+        PolicyAlert {
+            id: self.id(subject),
+            kind: self,
+            severity: alert::Severity::Warning,
+            subject: subject.to_owned(),
+            started_ms: 0,
+            text,
+            suggested_action,
+        }
+    }
+
+    fn critical(self, subject: &str, text: String, suggested_action: Option<SuggestedAction>) -> PolicyAlert {
+        PolicyAlert { severity: alert::Severity::Critical, ..self.warning(subject, text, suggested_action) }
     }
 }
 
@@ -93,76 +87,109 @@ impl std::fmt::Display for AlertKind {
     }
 }
 
-/// Returns the errors first.
-pub fn find(status: &Status) -> Vec<Alert> {
-    let mut alerts: Vec<_> = status.engine.problems.iter().filter_map(engine).collect();
+/// Remembers when each current alert was first seen, in milliseconds since the Unix epoch.
+#[derive(Debug, Default)]
+pub struct StartTimes(BTreeMap<AlertId, i64>);
+
+impl StartTimes {
+    /// Gives each alert of `status` the start time that it had in earlier calls, and forgets the alerts that have ended.
+    pub fn apply_to(&mut self, status: &mut Status) {
+        if status.has_all_alerts() {
+            self.0.retain(|id, _| status.alerts.iter().any(|alert| alert.common.id == *id));
+        }
+
+        for StatusAlert { common: alert, .. } in &mut status.alerts {
+            alert.started_ms = *self.0.entry(alert.id.clone()).or_insert(alert.started_ms);
+        }
+    }
+}
+
+/// Returns the critical alerts first. Each starts at the time of `status`; see [`StartTimes`].
+pub fn find(status: &Status) -> Vec<StatusAlert> {
+    let mut alerts: Vec<_> = status.engine.problems.iter().filter_map(engine_alert).collect();
     if let Some(index) = &status.index {
-        alerts.extend(status.changelogs.iter().filter_map(|log| changelog(log, &status.engine, index)));
+        alerts.extend(status.changelogs.iter().filter_map(|log| changelog_alert(log, &status.engine, index)));
         alerts.extend(index_behind(index, &status.changelogs));
         alerts.extend(unreadable(index));
     }
     for rule in &status.rules {
         alerts.extend(blocked(rule));
         alerts.extend(failed_run(rule));
-        alerts.extend(watermark(rule, status.paused));
+        alerts.extend(watermark_alert(rule, status.paused));
     }
     alerts.extend(status.headline.as_ref().and_then(unarchived));
-    alerts.sort_by_key(|alert| Reverse(alert.severity));
-    alerts
+    alerts.sort_by_key(|alert| alert.severity);
+
+    let started_ms = status.time.0.saturating_mul(1000);
+    alerts.into_iter().map(|alert| PolicyAlert { started_ms, ..alert }.into()).collect()
 }
 
 fn seconds(seconds: u64) -> String {
     span(Duration::from_secs(seconds))
 }
 
-fn engine(problem: &Problem) -> Option<Alert> {
-    Some(match problem {
-        Problem::WorkerFailed { worker, error } => {
-            let message =
-                format!("{worker} failed: {error}; fix the cause, and the engine continues by itself");
-            AlertKind::WorkerFailed.error(worker, message)
-        }
-        Problem::WorkerHung { worker, seconds: time } => {
-            let message = format!(
-                "{worker} has made no progress for {}; check Lustre (`lfs check servers`), the archives and \
-                 the storage of the index",
-                seconds(*time)
-            );
-            AlertKind::WorkerHung.error(worker, message)
-        }
-        Problem::JournalFailed { error } => {
-            let message = format!(
-                "the journal of deleted files is not current: {error}; check `journal_dir`, because undelete \
-                 needs the journal if the index is lost"
-            );
-            AlertKind::JournalFailed.warning("", message)
-        }
-        Problem::ReloadFailed { error } => {
-            let message = format!(
-                "the reload failed, and the previous policy still applies: {error}; run `ctool policy check`, \
-                 fix the file and reload again"
-            );
-            AlertKind::ReloadFailed.warning("", message)
-        }
-        Problem::RulesInvalid { error } => {
-            let message = format!(
-                "no rule runs, because the rules are invalid: {error}; the changelogs are still read; run \
-                 `ctool policy check`, and fix the file or the name service"
-            );
-            AlertKind::RulesInvalid.error("", message)
-        }
-        Problem::EmptyProtection(protection) => {
-            let subject =
-                format!("{}: {}", protection.rule.as_deref().unwrap_or("exclude"), protection.condition);
-            AlertKind::EmptyProtection.error(&subject, protection.to_string())
-        }
-        Problem::ChangelogFault(fault) => match fault.missing {
-            MissingRecords::Types(_) => AlertKind::ChangelogMask.error(&fault.mdt, fault.to_string()),
-            // `changelog` ranks this among the other signs of a missing user.
-            MissingRecords::All => return None,
-        },
-        Problem::Unknown => return None,
-    })
+fn engine_alert(problem: &Problem) -> Option<PolicyAlert> {
+    match problem {
+        Problem::WorkerFailed { worker, error } => Some(worker_failed(worker, error)),
+        Problem::WorkerHung { worker, seconds } => Some(worker_hung(worker, *seconds)),
+        Problem::JournalFailed { error } => Some(journal_failed(error)),
+        Problem::ReloadFailed { error } => Some(reload_failed(error)),
+        Problem::RulesInvalid { error } => Some(rules_invalid(error)),
+        Problem::EmptyProtection(protection) => Some(empty_protection(protection)),
+        Problem::ChangelogFault(fault) => incomplete_mask(fault),
+        Problem::Unknown => None,
+    }
+}
+
+fn worker_failed(worker: &str, error: &str) -> PolicyAlert {
+    let text = format!("{worker} failed: {error}; fix the cause, and the engine continues by itself");
+    AlertKind::WorkerFailed.critical(worker, text, None)
+}
+
+fn worker_hung(worker: &str, hung_seconds: u64) -> PolicyAlert {
+    let text = format!(
+        "{worker} has made no progress for {}; check Lustre (`lfs check servers`), the archives and the \
+         storage of the index",
+        seconds(hung_seconds)
+    );
+    AlertKind::WorkerHung.critical(worker, text, Some(SuggestedAction::CheckServers))
+}
+
+fn journal_failed(error: &str) -> PolicyAlert {
+    let text = format!(
+        "the journal of deleted files is not current: {error}; check `journal_dir`, because undelete needs \
+         the journal if the index is lost"
+    );
+    AlertKind::JournalFailed.warning("", text, None)
+}
+
+fn reload_failed(error: &str) -> PolicyAlert {
+    let text = format!(
+        "the reload failed, and the previous policy still applies: {error}; run `ctool policy check`, fix \
+         the file and reload again"
+    );
+    AlertKind::ReloadFailed.warning("", text, Some(SuggestedAction::CheckPolicy))
+}
+
+fn rules_invalid(error: &str) -> PolicyAlert {
+    let text = format!(
+        "no rule runs, because the rules are invalid: {error}; the changelogs are still read; run \
+         `ctool policy check`, and fix the file or the name service"
+    );
+    AlertKind::RulesInvalid.critical("", text, Some(SuggestedAction::CheckPolicy))
+}
+
+fn empty_protection(protection: &EmptyProtection) -> PolicyAlert {
+    let subject = format!("{}: {}", protection.rule.as_deref().unwrap_or("exclude"), protection.condition);
+    AlertKind::EmptyProtection.critical(&subject, protection.to_string(), Some(SuggestedAction::CheckPolicy))
+}
+
+fn incomplete_mask(fault: &ChangelogFault) -> Option<PolicyAlert> {
+    // `changelog_alert` ranks a probe without any record among the other signs of a missing user.
+    let MissingRecords::Types(types) = &fault.missing else { return None };
+
+    let action = SuggestedAction::AddChangelogTypes { mdt: fault.mdt.clone(), types: types.clone() };
+    Some(AlertKind::ChangelogMask.critical(&fault.mdt, fault.to_string(), Some(action)))
 }
 
 /// Returns the result of the last probe if it found no record at all.
@@ -176,98 +203,120 @@ fn silent_probe<'a>(engine: &'a EngineStatus, mdt: &str) -> Option<&'a Changelog
 }
 
 /// Returns only the most urgent alert, because a lost user also causes a gap and silence.
-fn changelog(log: &ChangelogStatus, engine: &EngineStatus, index: &IndexStatus) -> Option<Alert> {
+fn changelog_alert(log: &ChangelogStatus, engine: &EngineStatus, index: &IndexStatus) -> Option<PolicyAlert> {
     let mdt = &engine.mdt_name(log.mdt);
     let user = &log.user;
-    let check_user = format!(
-        "if `lctl get_param mdd.{mdt}.changelog_users` on the MDS lists {user}, create a file on this MDT; \
-         otherwise run `lctl --device {mdt} changelog_register` and update `changelog_user`"
-    );
+    let list_users = Some(SuggestedAction::ListChangelogUsers { mdt: mdt.clone() });
+
     if log.user_lost {
-        let message = format!(
+        let text = format!(
             "{mdt} has dropped the changelog user {user}, or its changelog was cleared by hand, so no copies \
-             are removed; {check_user}"
+             are removed; {}",
+            changelog_user_advice(mdt, user)
         );
-        Some(AlertKind::ChangelogUserLost.error(mdt, message))
-    } else if log.lag_seconds > MAX_READER_LAG.as_secs() {
-        let message = format!(
+        return Some(AlertKind::ChangelogUserLost.critical(mdt, text, list_users));
+    }
+
+    if log.lag_seconds > MAX_READER_LAG.as_secs() {
+        let text = format!(
             "the changelog of {mdt} was last read to its end {} ago, and unread records fill the MDT; check \
              the MDT (`lfs check mdts`) and the storage of the index",
             seconds(log.lag_seconds)
         );
-        Some(AlertKind::ChangelogStalled.error(mdt, message))
-    } else if let Some(fault) = silent_probe(engine, mdt) {
-        Some(AlertKind::ChangelogSilent.error(mdt, fault.to_string()))
-    } else if let Some(gap) = &log.gap {
-        let message = format!(
+        return Some(AlertKind::ChangelogStalled.critical(mdt, text, Some(SuggestedAction::CheckMdts)));
+    }
+
+    if let Some(fault) = silent_probe(engine, mdt) {
+        return Some(AlertKind::ChangelogSilent.critical(mdt, fault.to_string(), list_users));
+    }
+
+    if let Some(gap) = &log.gap {
+        let text = format!(
             "changelog records of {mdt} may be missing: {}; no copies are removed until the automatic scan \
              has finished; check that no other program uses {user}",
             gap.cause
         );
-        Some(AlertKind::ChangelogGap.warning(mdt, message))
-    } else if log.last_record.is_none() && index.uptime_seconds > MAX_SILENCE.as_secs() {
-        let message = format!("{mdt} has never delivered a changelog record; {check_user}");
-        Some(AlertKind::ChangelogSilent.warning(mdt, message))
-    } else {
-        None
+        return Some(AlertKind::ChangelogGap.warning(mdt, text, list_users));
     }
+
+    // Without a failed probe, the MDT may just be idle, so this is only a warning.
+    if log.last_record.is_none() && index.uptime_seconds > MAX_SILENCE.as_secs() {
+        let advice = changelog_user_advice(mdt, user);
+        let text = format!("{mdt} has never delivered a changelog record; {advice}");
+        return Some(AlertKind::ChangelogSilent.warning(mdt, text, list_users));
+    }
+    None
 }
 
-fn index_behind(index: &IndexStatus, changelogs: &[ChangelogStatus]) -> Option<Alert> {
+fn changelog_user_advice(mdt: &str, user: &str) -> String {
+    format!(
+        "if `lctl get_param mdd.{mdt}.changelog_users` on the MDS lists {user}, create a file on this MDT; \
+         otherwise run `lctl --device {mdt} changelog_register` and update `changelog_user`"
+    )
+}
+
+fn index_behind(index: &IndexStatus, changelogs: &[ChangelogStatus]) -> Option<PolicyAlert> {
     // A stalled reader has its own alert.
     let reader_lag = changelogs.iter().map(|log| log.lag_seconds).max().unwrap_or(0);
     if index.backlog == 0 || index.lag_seconds.saturating_sub(reader_lag) <= MAX_INDEX_LAG.as_secs() {
         return None;
     }
-    let message = format!(
+    let text = format!(
         "the index has been behind for {}, with a backlog of {} changes; raise `scan_threads`, or move the \
          index to faster storage",
         seconds(index.lag_seconds),
         index.backlog
     );
-    Some(AlertKind::IndexBehind.warning("", message))
+    Some(AlertKind::IndexBehind.warning("", text, None))
 }
 
-fn unreadable(index: &IndexStatus) -> Option<Alert> {
+fn unreadable(index: &IndexStatus) -> Option<PolicyAlert> {
     let error = index.last_error.as_ref()?;
-    let message = format!(
+    let text = format!(
         "files or directories cannot be indexed ({} to retry): {error}; check that all targets are available \
          (`lfs check servers`) and that root is not squashed",
         index.unreadable
     );
-    Some(AlertKind::UnreadableFiles.warning("", message))
+    Some(AlertKind::UnreadableFiles.warning("", text, Some(SuggestedAction::CheckServers)))
 }
 
-fn unarchived(headline: &Headline) -> Option<Alert> {
+fn unarchived(headline: &Headline) -> Option<PolicyAlert> {
     let oldest = headline.overdue.oldest?;
     let files = match headline.overdue.amount.files {
         1 => "1 file that an archive rule covers has".to_owned(),
         count => format!("{count} files that an archive rule covers have"),
     };
-    let message = format!(
+    let text = format!(
         "{files} had no current copy for up to {}{}; check the movers, and run `ctool policy explain '{}'` \
          for the oldest file",
         span(headline.time.since(oldest.since)),
         if headline.complete { "" } else { " (the index is incomplete)" },
         oldest.fid
     );
-    Some(AlertKind::UnarchivedData.warning("", message))
+    let action = SuggestedAction::ExplainFile { fid: oldest.fid.to_string() };
+    Some(AlertKind::UnarchivedData.warning("", text, Some(action)))
 }
 
-fn blocked(rule: &RuleStatus) -> Option<Alert> {
+fn blocked(rule: &RuleStatus) -> Option<PolicyAlert> {
     let reason = rule.state.blocked.as_ref()?;
-    let (kind, fix) = match reason {
+    let (kind, advice, action) = match reason {
         // These are part of normal operation.
         Blocked::IndexIncomplete | Blocked::SlotsReserved => return None,
-        Blocked::ClockJump | Blocked::ClockAhead => (AlertKind::ClockJump, ""),
-        Blocked::Undelivered => (AlertKind::RuleBlocked, ""),
-        Blocked::ArchivePaused | Blocked::NotDispatching => (AlertKind::RuleBlocked, "; see `ctool status`"),
-        Blocked::Error(_) => (AlertKind::RuleBlocked, "; fix the cause, and the rule continues by itself"),
+        Blocked::ClockJump | Blocked::ClockAhead => {
+            (AlertKind::ClockJump, "", Some(SuggestedAction::CheckClock))
+        }
+        Blocked::Undelivered => (AlertKind::RuleBlocked, "", Some(SuggestedAction::ShowHsmStatus)),
+        Blocked::ArchivePaused | Blocked::NotDispatching => {
+            (AlertKind::RuleBlocked, "; see `ctool status`", Some(SuggestedAction::ShowHsmStatus))
+        }
+        Blocked::Error(_) => {
+            (AlertKind::RuleBlocked, "; fix the cause, and the rule continues by itself", None)
+        }
     };
-    Some(kind.warning(&rule.name, format!("rule {} is blocked: {reason}{fix}", rule.name)))
+    Some(kind.warning(&rule.name, format!("rule {} is blocked: {reason}{advice}", rule.name), action))
 }
 
-fn failed_run(rule: &RuleStatus) -> Option<Alert> {
+fn failed_run(rule: &RuleStatus) -> Option<PolicyAlert> {
     // Failed files are deferred, so a later run that attempts nothing does not show that the fault has passed.
     let mut runs = rule.state.history.iter();
     let run = runs.find(|run| run.done.files > 0 || run.failed > 0)?;
@@ -275,49 +324,71 @@ fn failed_run(rule: &RuleStatus) -> Option<Alert> {
     if rule.mode != Mode::Active || is_outdated || run.end != Some(RunEnd::TooManyErrors) {
         return None;
     }
+
     let name = &rule.name;
-    let message = format!(
+    let text = format!(
         "rule {name} stopped after too many errors ({}); the last was {}; fix the cause, then run \
          `ctool policy run {name}`",
         run.failed,
         run.last_error.as_deref().unwrap_or("not recorded")
     );
-    Some(AlertKind::RunFailed.error(name, message))
+    Some(AlertKind::RunFailed.critical(name, text, Some(SuggestedAction::RunRule { rule: name.clone() })))
 }
 
-fn watermark(rule: &RuleStatus, all_paused: bool) -> Option<Alert> {
+/// Returns an alert if OSTs are too full, and the rule will not free their space by itself.
+fn watermark_alert(rule: &RuleStatus, all_paused: bool) -> Option<PolicyAlert> {
     if rule.state.full_osts.is_empty() {
         return None;
     }
+
     let name = &rule.name;
-    let inactive = |cause: &str| {
-        let message = format!("usage has passed the high watermark of rule {name}, but {cause}");
-        AlertKind::WatermarkRuleInactive.error(name, message)
+    let (cause, action) = match rule.mode {
+        Mode::Active => return space_not_freed(rule).or_else(|| watermark_unreachable(rule)),
+        Mode::DryRun => (
+            format!(
+                "the rule is a dry run; check `ctool policy preview`, then run `ctool policy enable {name}`"
+            ),
+            SuggestedAction::PreviewPolicy,
+        ),
+        Mode::Paused if all_paused => {
+            ("all rules are paused; run `ctool policy resume`".to_owned(), SuggestedAction::ResumeAllRules)
+        }
+        Mode::Paused => (
+            format!("the rule is paused; run `ctool policy resume {name}`"),
+            SuggestedAction::ResumeRule { rule: name.clone() },
+        ),
     };
-    match rule.mode {
-        Mode::DryRun => Some(inactive(&format!(
-            "the rule is a dry run; check `ctool policy preview`, then run `ctool policy enable {name}`"
-        ))),
-        Mode::Paused if all_paused => Some(inactive("all rules are paused; run `ctool policy resume`")),
-        Mode::Paused => Some(inactive(&format!("the rule is paused; run `ctool policy resume {name}`"))),
-        Mode::Active if !rule.state.unfreed.is_empty() => {
-            let osts = rule.state.unfreed.iter().flat_map(|space| &space.osts);
-            let osts: Vec<_> = osts.map(|ost| format!("OST{:04x}", ost.0)).collect();
-            let message = format!(
-                "rule {name} has stopped taking files from {}, because that freed no space; destroy the snapshots \
-                 that keep the data, or check that the MDTs can reach the OSTs; the rule continues when the usage \
-                 falls, or after `ctool policy run {name}`",
-                osts.join(", ")
-            );
-            Some(AlertKind::SpaceNotFreed.error(name, message))
-        }
-        Mode::Active if rule.state.last.as_ref()?.end == Some(RunEnd::OutOfCandidates) => {
-            let message = format!(
-                "rule {name} has too few eligible files to reach its low watermark; archive files sooner, \
-                 widen the rule's conditions, or add capacity"
-            );
-            Some(AlertKind::WatermarkUnreachable.warning(name, message))
-        }
-        Mode::Active => None,
+
+    let text = format!("usage has passed the high watermark of rule {name}, but {cause}");
+    Some(AlertKind::WatermarkRuleInactive.critical(name, text, Some(action)))
+}
+
+fn space_not_freed(rule: &RuleStatus) -> Option<PolicyAlert> {
+    if rule.state.unfreed.is_empty() {
+        return None;
     }
+
+    let name = &rule.name;
+    let osts = rule.state.unfreed.iter().flat_map(|space| &space.osts);
+    let osts: Vec<_> = osts.map(|ost| format!("OST{:04x}", ost.0)).collect();
+    let text = format!(
+        "rule {name} has stopped taking files from {}, because that freed no space; destroy the snapshots \
+         that keep the data, or check that the MDTs can reach the OSTs; the rule continues when the usage \
+         falls, or after `ctool policy run {name}`",
+        osts.join(", ")
+    );
+    Some(AlertKind::SpaceNotFreed.critical(name, text, None))
+}
+
+fn watermark_unreachable(rule: &RuleStatus) -> Option<PolicyAlert> {
+    if rule.state.last.as_ref()?.end != Some(RunEnd::OutOfCandidates) {
+        return None;
+    }
+
+    let name = &rule.name;
+    let text = format!(
+        "rule {name} has too few eligible files to reach its low watermark; archive files sooner, widen the \
+         rule's conditions, or add capacity"
+    );
+    Some(AlertKind::WatermarkUnreachable.warning(name, text, Some(SuggestedAction::PreviewPolicy)))
 }

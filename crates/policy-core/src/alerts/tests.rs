@@ -183,3 +183,64 @@ fn problems_are_reported_without_an_index() {
         assert_alert(&status, expected);
     }
 }
+
+fn status_with_failed_worker(seconds: i64, error: &str) -> Status {
+    let mut status = Status { time: Timestamp(seconds), ..healthy() };
+    status.engine.problems.push(Problem::WorkerFailed { worker: "survey".into(), error: error.into() });
+    Status { alerts: find(&status), ..status }
+}
+
+#[test]
+fn an_alert_keeps_its_start_time_until_it_has_ended() {
+    let mut starts = StartTimes::default();
+    let mut start_of = |mut status: Status| {
+        starts.apply_to(&mut status);
+        status.alerts.first().map(|alert| alert.common.started_ms)
+    };
+
+    assert_eq!(start_of(status_with_failed_worker(10, "EIO")), Some(10_000));
+    assert_eq!(start_of(status_with_failed_worker(20, "ENOSPC")), Some(10_000));
+
+    // A status without the index does not show that an alert has ended.
+    assert_eq!(start_of(Status::default()), None);
+    assert_eq!(start_of(status_with_failed_worker(30, "EIO")), Some(10_000));
+
+    assert_eq!(start_of(healthy()), None);
+    assert_eq!(start_of(status_with_failed_worker(40, "EIO")), Some(40_000));
+}
+
+#[test]
+fn the_json_of_an_alert_has_the_common_and_the_released_fields() {
+    let mut status = Status { time: Timestamp(7), ..healthy() };
+    status.rules[0].mode = Mode::Paused;
+    status.rules[0].state.full_osts.insert(OstIndex(0));
+    let alert = find(&status).remove(0);
+
+    let json = serde_json::to_value(&alert).unwrap();
+    let expected = serde_json::json!({
+        "kind": "watermark_rule_inactive",
+        "severity": "error",
+        "subject": "cold",
+        "message": alert.common.text,
+        "id": "watermark_rule_inactive/cold",
+        "level": "critical",
+        "started_ms": 7000,
+        "text": alert.common.text,
+        "suggested_action": { "kind": "resume_rule", "rule": "cold" },
+    });
+    assert_eq!(json, expected);
+    assert_eq!(serde_json::from_value::<PolicyAlert>(json).unwrap(), alert.common);
+    assert_eq!(alert.common.suggested_action.unwrap().to_string(), "ctool policy resume cold");
+}
+
+#[test]
+fn the_alerts_of_older_and_newer_engines_are_read() {
+    let mut json =
+        serde_json::json!({ "kind": "run_failed", "severity": "error", "subject": "cold", "message": "m" });
+    let old: StatusAlert = serde_json::from_value(json.clone()).unwrap();
+    assert_eq!(old.common, AlertKind::RunFailed.critical("cold", "m".into(), None));
+
+    json["suggested_action"] = serde_json::json!({ "kind": "of_a_newer_version", "pool": "flash" });
+    let new: StatusAlert = serde_json::from_value(json).unwrap();
+    assert_eq!(new.common.suggested_action, Some(SuggestedAction::ShowPolicyStatus));
+}

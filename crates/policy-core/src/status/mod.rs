@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alerts::{self, Alert};
+use crate::alerts::{self, StatusAlert};
 use crate::documents::{self, Controls, Cursors, Gap, IndexerState, MdtIndex, Mode, RuleState, Scan};
 use crate::policy::Policy;
 use crate::ports::{Index, Queue, Result};
@@ -33,7 +33,7 @@ pub struct Status {
     pub paused: bool,
     pub rules: Vec<RuleStatus>,
     /// Errors first.
-    pub alerts: Vec<Alert>,
+    pub alerts: Vec<StatusAlert>,
 }
 
 /// The part of the status that is not in the index.
@@ -132,7 +132,7 @@ impl Status {
         Self { time, engine, ..Self::default() }.with_alerts()
     }
 
-    /// `mdts` are the MDTs that have a reader.
+    /// Reads the status from the documents that the workers store. `mdts` are the MDTs that have a reader.
     pub fn load(
         engine: EngineStatus,
         policy: &Policy,
@@ -143,14 +143,16 @@ impl Status {
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
         let controls: Controls = documents::load(index, Controls::KEY)?;
         let cursors = Cursors::load(index, mdts)?;
-        let changelogs = changelogs(&indexer, &cursors);
+        let changelogs = changelog_statuses(&indexer, &cursors);
         let index_status = IndexStatus::new(indexer, &cursors, index)?;
+
         let mut headline = Usage::load(index)?.map(|usage| usage.headline);
         if let Some(headline) = &mut headline {
-            // A gap is noticed only after it has begun, which may be before the survey.
+            // A changelog gap is noticed only after it has begun, so it can also affect a survey that seemed complete.
             headline.complete &= index_status.complete;
         }
-        let rules = rules(policy, &controls, index)?;
+
+        let rules = rule_statuses(policy, &controls, index)?;
         let status = Self {
             time,
             engine,
@@ -162,6 +164,11 @@ impl Status {
             alerts: Vec::new(),
         };
         Ok(status.with_alerts())
+    }
+
+    /// Returns whether an alert that this status lacks has ended. Without the index, most alerts cannot be found.
+    pub fn has_all_alerts(&self) -> bool {
+        self.index.is_some() || self.engine.standby.is_some()
     }
 
     fn with_alerts(self) -> Self {
@@ -190,13 +197,13 @@ impl IndexStatus {
             uptime_seconds: indexer.uptime.0,
             unlisted_directories: length(Queue::Directories)?,
             unreadable,
-            last_error: indexer.last_error.filter(|_| unreadable > 0),
+            last_error: if unreadable > 0 { indexer.last_error } else { None },
             refreshed: indexer.refreshed,
         })
     }
 }
 
-fn changelogs(indexer: &IndexerState, cursors: &Cursors) -> Vec<ChangelogStatus> {
+fn changelog_statuses(indexer: &IndexerState, cursors: &Cursors) -> Vec<ChangelogStatus> {
     let statuses = cursors.0.iter().map(|(mdt, cursor)| {
         let scanned_gaps = indexer.completed_scan.as_ref().and_then(|scan| scan.gaps.get(mdt));
         ChangelogStatus {
@@ -211,7 +218,7 @@ fn changelogs(indexer: &IndexerState, cursors: &Cursors) -> Vec<ChangelogStatus>
     statuses.collect()
 }
 
-fn rules(policy: &Policy, controls: &Controls, index: &dyn Index) -> Result<Vec<RuleStatus>> {
+fn rule_statuses(policy: &Policy, controls: &Controls, index: &dyn Index) -> Result<Vec<RuleStatus>> {
     let statuses = policy.rules.iter().map(|rule| {
         let stored = documents::load(index, &RuleState::key(&rule.name))?;
         Ok(RuleStatus {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use coordinatool_policy_core::alerts::StartTimes;
 use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Clock, Error};
@@ -47,6 +48,7 @@ pub struct Engine {
     pub empty_protections: Mutex<Vec<EmptyProtection>>,
     /// The changelogs whose last probe has failed.
     pub changelog_faults: Mutex<BTreeMap<MdtIndex, ChangelogFault>>,
+    pub alert_starts: Mutex<StartTimes>,
     pub queries: IndexCalls,
     /// Commands read, change and write one document, so they must not overlap.
     pub commands: IndexCalls,
@@ -68,6 +70,7 @@ impl Engine {
             rules_error: Mutex::default(),
             empty_protections: Mutex::default(),
             changelog_faults: Mutex::default(),
+            alert_starts: Mutex::default(),
             queries: IndexCalls::new(QUERY_TIMEOUT),
             commands: IndexCalls::new(COMMAND_TIMEOUT),
             config: Mutex::new(Arc::new(config)),

@@ -1,12 +1,14 @@
 //! Collects the status, and reports its alerts to the log and to systemd.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use coordinatool_base::alert::{AlertId, Severity};
 use coordinatool_base::text::one_line;
-use coordinatool_policy_core::alerts::{Alert, Severity};
-use coordinatool_policy_core::ports::Clock;
+use coordinatool_policy_core::alerts::{PolicyAlert, StatusAlert};
+use coordinatool_policy_core::ports::{self, Clock};
 use coordinatool_policy_core::status::{EngineStatus, Problem, Status};
+use coordinatool_policy_core::time::Timestamp;
 use coordinatool_system::{hostname, supervisor as systemd};
 
 use super::engine::{Engine, Role};
@@ -14,79 +16,107 @@ use super::term::Term;
 
 const ALERT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// An index that fails or hangs results in an alert, not in an error.
+/// Returns the current status. An index that fails or hangs results in an alert, not in an error.
 pub async fn gather(engine: &Engine) -> Status {
     let now = engine.clock.now().into();
-    let mut own = EngineStatus {
+    let mut engine_status = engine_status(engine);
+
+    let mut status = match engine.role() {
+        Role::Inactive => Status::without_index(engine_status, now),
+        Role::Standby(reason) => {
+            engine_status.standby = Some(reason);
+            Status::without_index(engine_status, now)
+        }
+        Role::Active(term) => match query_index(engine, term, engine_status.clone(), now).await {
+            Ok(status) => status,
+            Err(error) => {
+                let worker = "status query".to_owned();
+                engine_status.problems.push(Problem::WorkerFailed { worker, error: error.to_string() });
+                Status::without_index(engine_status, now)
+            }
+        },
+    };
+
+    engine.alert_starts.lock().apply_to(&mut status);
+    status
+}
+
+/// Returns the part of the status that needs no index.
+fn engine_status(engine: &Engine) -> EngineStatus {
+    let mut problems = engine.health.problems(Instant::now());
+    problems.extend(engine.reload_error.lock().clone().map(|error| Problem::ReloadFailed { error }));
+    problems.extend(engine.rules_error.lock().clone().map(|error| Problem::RulesInvalid { error }));
+
+    EngineStatus {
         fsname: engine.lustre.fsname().to_owned(),
         host: hostname(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started: engine.started,
-        problems: engine.health.problems(Instant::now()),
+        problems,
         ..EngineStatus::default()
-    };
-    own.problems.extend(engine.reload_error.lock().clone().map(|error| Problem::ReloadFailed { error }));
-    own.problems.extend(engine.rules_error.lock().clone().map(|error| Problem::RulesInvalid { error }));
-    match engine.role() {
-        Role::Inactive => {}
-        Role::Standby(reason) => own.standby = Some(reason),
-        Role::Active(term) => {
-            let config = engine.config();
-            let mut active = own.clone();
-            let empty_protections = engine.empty_protections.lock().clone();
-            active.problems.extend(empty_protections.into_iter().map(Problem::EmptyProtection));
-            let mut changelog_faults = engine.changelog_faults.lock().clone();
-            let load = move |term: &Term| {
-                active.index_bytes = Some(term.index.size_bytes()?);
-                active.problems.extend(term.journal.error().map(|error| Problem::JournalFailed { error }));
-
-                let mdts = term.changelogs(&config);
-                let faults = mdts.iter().filter_map(|mdt| changelog_faults.remove(mdt));
-                active.problems.extend(faults.map(Problem::ChangelogFault));
-                Status::load(active, &config.policy, &mdts, &term.index, now)
-            };
-            match engine.queries.run(term, load).await {
-                Ok(status) => return status,
-                Err(error) => {
-                    own.problems.push(Problem::WorkerFailed {
-                        worker: "status query".to_owned(),
-                        error: error.to_string(),
-                    });
-                }
-            }
-        }
     }
-    Status::without_index(own, now)
 }
 
+/// Completes the status of an active engine.
+async fn query_index(
+    engine: &Engine,
+    term: Weak<Term>,
+    mut engine_status: EngineStatus,
+    now: Timestamp,
+) -> ports::Result<Status> {
+    let config = engine.config();
+    let empty_protections = engine.empty_protections.lock().clone();
+    engine_status.problems.extend(empty_protections.into_iter().map(Problem::EmptyProtection));
+    let mut changelog_faults = engine.changelog_faults.lock().clone();
+
+    let query = engine.queries.run(term, move |term| {
+        engine_status.index_bytes = Some(term.index.size_bytes()?);
+        engine_status.problems.extend(term.journal.error().map(|error| Problem::JournalFailed { error }));
+
+        // The fault of a changelog that is no longer read does not matter.
+        let mdts = term.changelogs(&config);
+        let faults = mdts.iter().filter_map(|mdt| changelog_faults.remove(mdt));
+        engine_status.problems.extend(faults.map(Problem::ChangelogFault));
+
+        Status::load(engine_status, &config.policy, &mdts, &term.index, now)
+    });
+    query.await
+}
+
+/// Logs each alert once when it is raised, and once when it clears.
 pub async fn log_alerts(engine: Arc<Engine>) {
-    let mut raised: Vec<Alert> = Vec::new();
+    let mut raised: Vec<PolicyAlert> = Vec::new();
     loop {
         tokio::time::sleep(ALERT_INTERVAL).await;
         let status = gather(&engine).await;
         systemd::status(&one_line(&summary(&status)));
+
         // An alert that is missing only because the index is unreadable has not ended.
-        if status.index.is_some() || status.engine.standby.is_some() {
-            for alert in raised.extract_if(.., |alert| !contains(&status.alerts, alert)) {
-                tracing::info!("alert {} cleared; it was: {}", alert.kind, one_line(&alert.message));
+        if status.has_all_alerts() {
+            for alert in raised.extract_if(.., |alert| !has_alert(&status, &alert.id)) {
+                tracing::info!("alert {} cleared; it was: {}", alert.kind, one_line(&alert.text));
             }
         }
-        for alert in status.alerts {
-            if contains(&raised, &alert) {
-                continue;
+
+        for StatusAlert { common: alert, .. } in status.alerts {
+            if !raised.iter().any(|earlier| earlier.id == alert.id) {
+                log_raised(&alert);
+                raised.push(alert);
             }
-            let line = format!("alert {} raised: {}", alert.kind, one_line(&alert.message));
-            match alert.severity {
-                Severity::Warning => tracing::warn!("{line}"),
-                Severity::Error => tracing::error!("{line}"),
-            }
-            raised.push(alert);
         }
     }
 }
 
-fn contains(alerts: &[Alert], wanted: &Alert) -> bool {
-    alerts.iter().any(|alert| alert.kind == wanted.kind && alert.subject == wanted.subject)
+fn log_raised(alert: &PolicyAlert) {
+    let line = format!("alert {} raised: {}", alert.kind, one_line(&alert.text));
+    match alert.severity {
+        Severity::Critical => tracing::error!("{line}"),
+        Severity::Warning | Severity::Info => tracing::warn!("{line}"),
+    }
+}
+
+fn has_alert(status: &Status, id: &AlertId) -> bool {
+    status.alerts.iter().any(|alert| alert.common.id == *id)
 }
 
 fn summary(status: &Status) -> String {
@@ -96,5 +126,5 @@ fn summary(status: &Status) -> String {
         None if status.paused => "paused",
         None => "active",
     };
-    format!("{role}; {}", status.alerts.first().map_or("no alerts", |alert| &alert.message))
+    format!("{role}; {}", status.alerts.first().map_or("no alerts", |alert| &alert.common.text))
 }

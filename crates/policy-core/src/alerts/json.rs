@@ -1,0 +1,124 @@
+//! An alert in the status: the common alert, and the fields that the engine had before it in the same JSON object.
+
+use std::ops::Deref;
+
+use coordinatool_base::alert::{AlertId, Severity as Level};
+use serde::{Deserialize, Serialize};
+
+use super::{AlertKind, PolicyAlert, SuggestedAction};
+
+/// Dereferences to the released fields.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "AlertJson", into = "AlertJson")]
+pub struct StatusAlert {
+    /// Its `started_ms` is 0 if the engine is too old to report a start time.
+    pub common: PolicyAlert,
+    released: Alert,
+}
+
+/// The fields that every version of the engine reports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Alert {
+    pub kind: AlertKind,
+    pub severity: Severity,
+    /// The rule, MDT or worker. Empty if the alert concerns the whole engine.
+    pub subject: String,
+    /// The condition and its fix.
+    pub message: String,
+}
+
+/// The values of the JSON field `severity` and of the metrics' label.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    Warning,
+    Error,
+}
+
+impl Severity {
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Warning => "WARNING",
+            Self::Error => "ERROR",
+        }
+    }
+}
+
+impl From<Level> for Severity {
+    fn from(level: Level) -> Self {
+        match level {
+            Level::Critical => Self::Error,
+            Level::Warning | Level::Info => Self::Warning,
+        }
+    }
+}
+
+impl From<Severity> for Level {
+    fn from(severity: Severity) -> Self {
+        match severity {
+            Severity::Error => Self::Critical,
+            Severity::Warning => Self::Warning,
+        }
+    }
+}
+
+impl From<PolicyAlert> for StatusAlert {
+    fn from(common: PolicyAlert) -> Self {
+        let released = Alert {
+            kind: common.kind,
+            severity: common.severity.into(),
+            subject: common.subject.clone(),
+            message: common.text.clone(),
+        };
+        Self { common, released }
+    }
+}
+
+impl Deref for StatusAlert {
+    type Target = Alert;
+
+    fn deref(&self) -> &Alert {
+        &self.released
+    }
+}
+
+/// An older engine sends only the released fields.
+#[derive(Serialize, Deserialize)]
+struct AlertJson {
+    #[serde(flatten)]
+    released: Alert,
+    id: Option<AlertId>,
+    level: Option<Level>,
+    started_ms: Option<i64>,
+    text: Option<String>,
+    suggested_action: Option<SuggestedAction>,
+}
+
+impl From<StatusAlert> for AlertJson {
+    fn from(StatusAlert { common, released }: StatusAlert) -> Self {
+        Self {
+            released,
+            id: Some(common.id),
+            level: Some(common.severity),
+            started_ms: Some(common.started_ms),
+            text: Some(common.text),
+            suggested_action: common.suggested_action,
+        }
+    }
+}
+
+impl From<AlertJson> for StatusAlert {
+    fn from(json: AlertJson) -> Self {
+        let released = json.released;
+        let common = PolicyAlert {
+            id: json.id.unwrap_or_else(|| released.kind.id(&released.subject)),
+            kind: released.kind,
+            severity: json.level.unwrap_or(released.severity.into()),
+            subject: released.subject.clone(),
+            started_ms: json.started_ms.unwrap_or(0),
+            text: json.text.unwrap_or_else(|| released.message.clone()),
+            suggested_action: json.suggested_action,
+        };
+        Self { common, released }
+    }
+}
