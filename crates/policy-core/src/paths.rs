@@ -32,7 +32,9 @@ impl Paths {
         Ok(Some(&self.result))
     }
 
+    /// Caches the paths of `directory` and of its ancestors.
     fn load(&mut self, directory: Fid, index: &dyn Index) -> Result<()> {
+        // Walk up to the first ancestor whose path is known, or cannot be found.
         let mut uncached: Vec<(Fid, Vec<u8>)> = Vec::new();
         let mut ancestor = directory;
         let mut path = loop {
@@ -42,15 +44,20 @@ impl Paths {
             if let Some(path) = self.directories.get(&ancestor) {
                 break path.clone();
             }
-            if uncached.len() == MAX_DEPTH || uncached.iter().any(|(fid, _)| *fid == ancestor) {
+            let is_cycle = uncached.iter().any(|(fid, _)| *fid == ancestor);
+            if is_cycle || uncached.len() == MAX_DEPTH {
                 break None;
             }
+
+            // A deleted directory has no row, but its record can have its last path.
             let Some(row) = index.row(ancestor)? else {
                 break index.deleted_file(ancestor)?.and_then(|deleted| deleted.path);
             };
             uncached.push((ancestor, row.entry.name));
             ancestor = row.entry.parent;
         };
+
+        // Walk down again, and append one name per level.
         self.cache(ancestor, path.clone());
         for (fid, name) in uncached.into_iter().rev() {
             if let Some(path) = &mut path {

@@ -12,7 +12,9 @@ use coordinatool_base::time::Mono;
 use crate::Step;
 use crate::documents::{self, Cursor, Gap, IndexerState, MdtIndex};
 use crate::mdt_clock::MdtClock;
-use crate::ports::{Changelog, Clearing, Clock, FormerName, Index, Queue, Record, Result, Transaction};
+use crate::ports::{
+    Changelog, Clearing, Clock, FormerName, Index, Position, Queue, Record, Result, Transaction,
+};
 use crate::time::{Timestamp, Uptime};
 
 /// Clearing also resets the idle time after which an MDT deregisters a user (`mdd_changelog_clear_cb`).
@@ -54,11 +56,14 @@ impl Reader {
         let now = clock.now();
         let stored = self.cursor.clone();
         let mut transaction = Transaction::default();
+
         if self.opened_at.is_none() {
             self.mdt_clock.start_pass(now.mono);
         }
         let step = self.read(changelog, index, now.into(), &mut transaction)?;
         self.cursor.is_engine_clock_ahead = self.mdt_clock.is_engine_ahead(now);
+
+        // The commit comes before the clear, so that a crash cannot lose records that the MDT no longer has.
         if self.cursor != stored {
             self.commit(index, transaction)?;
         }
@@ -69,6 +74,7 @@ impl Reader {
         Ok(step)
     }
 
+    /// Reads the next records of the current pass over the log, and starts a pass if there is none.
     fn read(
         &mut self,
         changelog: &mut dyn Changelog,
@@ -77,49 +83,68 @@ impl Reader {
         transaction: &mut Transaction,
     ) -> Result<Step> {
         if self.cursor.user != self.user {
-            if !self.cursor.user.is_empty() {
-                self.record_gap(now, format!("the changelog user has changed to {}", self.user));
-            }
-            self.cursor.user.clone_from(&self.user);
-            self.cursor.user_lost = false;
-            self.cursor.position = None;
+            self.switch_user(now);
         }
+
+        // A pass starts at the last record of the previous pass, which this reader has not cleared.
         let mut expected_first = None;
         if self.opened_at.is_none() {
             self.opened_at = Some(documents::load::<IndexerState>(index, IndexerState::KEY)?.uptime);
             expected_first = self.cursor.position;
             changelog.open(expected_first.map_or(0, |position| position.index))?;
         }
+
         let records = changelog.read()?;
         match (expected_first, records.as_slice()) {
+            // The record is still there, so the MDT has lost nothing that the previous pass has read.
             (Some(expected), [first, rest @ ..]) if first.position == expected => {
                 self.cursor.confirmed = self.cursor.drained;
                 self.accept(rest, now, transaction);
             }
-            (Some(expected), _) => {
-                self.record_gap(
-                    now,
-                    format!("the last record read, {}, was purged or replaced", expected.index),
-                );
-                self.cursor.position = None;
-                // An MDT that drops its last user purges the log and stops recording. Only a new record can tell
-                // that apart from a manual clear.
-                self.cursor.user_lost |= records.is_empty();
-                self.opened_at = None;
-                self.first_end = None;
-            }
+            (Some(expected), _) => self.restart_after_gap(expected, &records, now),
             (None, []) => {
-                self.cursor.drained = self.opened_at.take().unwrap_or_default();
-                if self.cursor.position.is_none() {
-                    self.cursor.confirmed = self.cursor.drained;
-                }
-                self.mdt_clock.reach_end();
-                self.first_end.get_or_insert(self.last_index());
+                self.finish_pass();
                 return Ok(Step::Idle);
             }
             (None, records) => self.accept(records, now, transaction),
         }
         Ok(Step::Busy)
+    }
+
+    /// The MDT may have purged records before the new user was registered, so a change of the user counts as a gap.
+    fn switch_user(&mut self, now: Timestamp) {
+        let is_first_user = self.cursor.user.is_empty();
+        if !is_first_user {
+            self.record_gap(now, format!("the changelog user has changed to {}", self.user));
+        }
+
+        self.cursor.user.clone_from(&self.user);
+        self.cursor.user_lost = false;
+        self.cursor.position = None;
+    }
+
+    /// Makes the next pass read the whole log, because this one has found `records` in place of `expected`.
+    fn restart_after_gap(&mut self, expected: Position, records: &[Record], now: Timestamp) {
+        self.record_gap(now, format!("the last record read, {}, was purged or replaced", expected.index));
+        self.cursor.position = None;
+        self.opened_at = None;
+        self.first_end = None;
+
+        // An MDT that drops its last user purges the log and stops recording. Only a new record can tell that apart
+        // from a manual clear.
+        self.cursor.user_lost |= records.is_empty();
+    }
+
+    /// Records that all changes from before the start of this pass have been read.
+    fn finish_pass(&mut self) {
+        self.cursor.drained = self.opened_at.take().unwrap_or_default();
+        // Without any record, the next pass has nothing to confirm.
+        if self.cursor.position.is_none() {
+            self.cursor.confirmed = self.cursor.drained;
+        }
+
+        self.mdt_clock.reach_end();
+        self.first_end.get_or_insert(self.last_index());
     }
 
     fn accept(&mut self, records: &[Record], now: Timestamp, transaction: &mut Transaction) {

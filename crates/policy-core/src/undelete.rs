@@ -199,29 +199,30 @@ impl Undeleter<'_> {
         Ok(LinkedFile::Lost)
     }
 
+    /// Recreates `name`, which was a hard link of the file `fid`.
     fn restore_link(&self, name: &Deleted, fid: Fid, path: &[u8]) -> Result<Undeleted> {
-        let (holder, result) = match self.linked_file(fid)? {
+        let (linked_fid, result) = match self.linked_file(fid)? {
             LinkedFile::Lost => return Ok(Undeleted::Refused(Refusal::NoCopy)),
-            LinkedFile::Living(holder) => match self.rebuilder.link(holder, path)? {
+            LinkedFile::Living(living_fid) => match self.rebuilder.link(living_fid, path)? {
                 Creation::NameInUse => return Ok(Undeleted::Refused(Refusal::NameInUse)),
-                Creation::Created => (holder, Undeleted::Current),
+                Creation::Created => (living_fid, Undeleted::Current),
             },
-            // The file comes back under this name. Its own record then stands only for the name that it had last.
             LinkedFile::Deleted(file) => {
+                // All names of the file are deleted, so the file itself comes back under this name.
                 let result = self.undelete(&file, path)?;
                 if matches!(result, Undeleted::Refused(_)) {
                     return Ok(result);
                 }
-                let Some(state @ CopyState::Undeleted(new)) =
-                    self.index.deleted_file(file.fid)?.map(|file| file.copy)
-                else {
-                    return Ok(result);
-                };
+
+                // The name that it had last is still missing. Its record now stands for that hard link.
+                let state = self.index.deleted_file(file.fid)?.map(|record| record.copy);
+                let Some(state @ CopyState::Undeleted(new)) = state else { return Ok(result) };
                 self.index.swap_copy_state(file.fid, state, Some(CopyState::OtherName(new)))?;
                 (new, result)
             }
         };
-        self.index.swap_copy_state(name.fid, name.copy, Some(CopyState::Undeleted(holder)))?;
+
+        self.index.swap_copy_state(name.fid, name.copy, Some(CopyState::Undeleted(linked_fid)))?;
         Ok(result)
     }
 
@@ -255,10 +256,14 @@ impl Undeleter<'_> {
         let mut hidden = paths::split(path).0.to_vec();
         paths::push(&mut hidden, format!("{HIDDEN_PREFIX}{}", file.fid.file_name()).as_bytes());
         let new = self.rebuilder.create_placeholder(&hidden)?;
+
+        // A remove rule swaps the same state, so only one of the two gets the copy.
         if !self.index.swap_copy_state(file.fid, file.copy, Some(CopyState::Undeleting(new)))? {
             self.rebuilder.discard_placeholder(new, &hidden)?;
             return Ok(Undeleted::Refused(Refusal::Changed));
         }
+
+        // The file gets its real name only after its copy, so that no user can open it without its data.
         if let Err(error) = self.archives.rebind(copy.archive, file.fid, new, &file.attributes) {
             self.abandon(file, copy, new, &hidden)?;
             return Err(error);
@@ -276,9 +281,12 @@ impl Undeleter<'_> {
         Ok(())
     }
 
+    /// Completes an undelete that was interrupted after it had created the placeholder `new`. The place of the copy
+    /// and the placeholder's names show how far it got.
     fn resume(&self, file: &Deleted, new: Fid, path: &[u8]) -> Result<Undeleted> {
         let archive = file.attributes.hsm.archive;
         let moved_copy = self.archives.find(new, archive, &file.attributes)?;
+
         let names = match self.file_system.inspect(&[new], &[]).pop().transpose()? {
             Some(Lookup::Found(details)) => details.paths,
             Some(Lookup::Gone) => {
@@ -291,17 +299,20 @@ impl Undeleter<'_> {
             _ => None,
         };
         let Some(names) = names else { return Ok(Undeleted::Refused(Refusal::StillExists)) };
+
         let unmoved_copy = self.archives.find(file.fid, archive, &file.attributes)?;
-        match (names.iter().find(|name| is_hidden_name(paths::split(name).1)), unmoved_copy.or(moved_copy)) {
-            (_, None) => Ok(Undeleted::Refused(Refusal::NoCopy)),
-            (Some(hidden), Some(copy)) => {
+        let Some(copy) = unmoved_copy.or(moved_copy) else { return Ok(Undeleted::Refused(Refusal::NoCopy)) };
+
+        match names.iter().find(|name| is_hidden_name(paths::split(name).1)) {
+            // The placeholder is still hidden. Both steps can be repeated.
+            Some(hidden) => {
                 self.archives.rebind(copy.archive, file.fid, new, &file.attributes)?;
                 self.publish(file, copy, new, hidden, path)
             }
             // A user has renamed the placeholder before the copy was bound to it.
-            (None, Some(_)) if unmoved_copy.is_some() => self.start(file, path),
+            None if unmoved_copy.is_some() => self.start(file, path),
             // The file was published, or a user has renamed it, possibly before the import.
-            (None, Some(copy)) => {
+            None => {
                 self.import(file, copy, new)?;
                 self.finish(file, copy, new)
             }

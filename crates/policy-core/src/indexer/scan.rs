@@ -17,6 +17,7 @@ impl Indexer {
         if self.state.running_scan.is_some() || cursors.0.values().any(|cursor| cursor.user.is_empty()) {
             return Ok(());
         }
+
         let requests = documents::load::<Controls>(ports.index, Controls::KEY)?.scan_requests;
         let is_due = self.state.completed_scan.as_ref().is_none_or(|last| {
             let age = self.state.uptime.since(last.ended_uptime);
@@ -27,11 +28,13 @@ impl Indexer {
         if !is_due {
             return Ok(());
         }
+
         let number = ScanNumber(self.state.scan_number().0 + 1);
         tracing::info!(scan = number.0, "scanning the file system");
         let gaps = cursors.0.iter().map(|(mdt, cursor)| (*mdt, cursor.gaps)).collect();
         let started = ports.clock.now().into();
         self.state.running_scan = Some(Scan { number, started, gaps, requests, ..Scan::default() });
+
         let transaction = self.refresh(&[Change::Touched(ports.file_system.root())], ports)?;
         self.commit(ports, transaction)
     }
@@ -59,6 +62,7 @@ impl Indexer {
         if let Some(scan) = &mut self.state.running_scan {
             scan.entries += entries.len() as u64;
         }
+
         // During the first scan, files have no history that is worth a query.
         let is_first_scan = self.state.completed_scan.is_none();
         let needs_previous =
@@ -66,6 +70,7 @@ impl Indexer {
         let fids: Vec<_> =
             entries.iter().filter(|entry| needs_previous(entry)).map(|entry| entry.fid).collect();
         let mut previous_rows = ports.index.rows(&fids)?.into_iter();
+
         let mut rows = NewRows::new(self.state.scan_number(), ports.clock.now().into());
         for entry in entries {
             let previous = if needs_previous(&entry) { previous_rows.next().flatten() } else { None };
@@ -76,9 +81,16 @@ impl Indexer {
         self.commit(ports, transaction)
     }
 
+    /// Looks up the next rows that the scan has not seen, and completes the scan at the end of the index.
     pub(super) fn sweep(&mut self, all_listed: bool, ports: Ports<'_>) -> Result<()> {
         let Some(mut scan) = self.state.running_scan.clone() else { return Ok(()) };
-        let Some(mut swept) = scan.swept.or(all_listed.then(Fid::default)) else { return Ok(()) };
+        let mut swept = match scan.swept {
+            Some(last_fid) => last_fid,
+            None if all_listed => Fid::default(),
+            None => return Ok(()),
+        };
+
+        // A row that this scan has seen carries the scan's number.
         let mut page = Vec::new();
         let mut unseen = Vec::new();
         for _ in 0..SWEEP_PAGES {
@@ -91,10 +103,13 @@ impl Indexer {
                 break;
             }
         }
+
         // A scan also misses files that were being moved, so only the MDT can confirm a deletion.
         let transaction = self.refresh(&unseen, ports)?;
         scan.swept = Some(swept);
-        if page.is_empty() {
+
+        let has_reached_end = page.is_empty();
+        if has_reached_end {
             tracing::info!(scan = scan.number.0, entries = scan.entries, "the scan has finished");
             scan.ended = Some(ports.clock.now().into());
             scan.ended_uptime = self.uptime(ports);

@@ -36,7 +36,7 @@ use crate::{Fid, Step};
 
 const HISTORY_RUNS: usize = 20;
 /// How long destructive rules wait after a jump, so that the clock can be corrected.
-const CLOCK_JUMP_HOLD: Duration = Duration::from_secs(3600);
+const CLOCK_JUMP_WAIT: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy)]
 pub struct Ports<'a> {
@@ -54,6 +54,7 @@ struct Context<'a> {
     decider: Decider<'a>,
 }
 
+/// Each action confirms the claim first, so that an engine that was replaced changes no further file.
 impl Context<'_> {
     fn perform(&self, operations: &[(Fid, Operation)]) -> Result<Vec<Result<Outcome>>> {
         self.ports.actions.confirm_claim()?;
@@ -91,7 +92,8 @@ pub struct Runner {
     phase: Phase,
     next_run: Mono,
     last_step: Now,
-    held_until: Mono,
+    /// The end of the wait after a clock jump.
+    clock_jump_wait_end: Mono,
     next_idle_measurement: Mono,
 }
 
@@ -100,6 +102,7 @@ impl Runner {
         let key = RuleState::key(&rule.name);
         let state: RuleState = documents::load(ports.index, &key)?;
         let now = ports.clock.now();
+
         // Restarts keep the schedule. Otherwise each would allow a destructive rule another full run.
         let next_run = now.mono + state.next_run.since(now.into()).min(rule.every);
         let mut runner = Self {
@@ -108,16 +111,22 @@ impl Runner {
             phase: Phase::Idle,
             next_run,
             last_step: now,
-            held_until: now.mono,
+            clock_jump_wait_end: now.mono,
             next_idle_measurement: now.mono,
         };
+
+        // The end of the wait after a clock jump is not stored, so a restart begins that wait again.
         if runner.state.blocked == Some(Blocked::ClockJump) {
-            runner.held_until = now.mono + CLOCK_JUMP_HOLD;
+            runner.clock_jump_wait_end = now.mono + CLOCK_JUMP_WAIT;
         }
+
+        // The candidates of an interrupted run were only in memory. A rule that deletes nothing selects them again now.
         if runner.state.current.is_some() && !rule.action.is_destructive() {
             runner.next_run = now.mono;
         }
         runner.end_run(rule, RunEnd::Interrupted, now.into());
+
+        // The schedule, the measurements and the deferred files of another definition do not apply to this one.
         let mut transaction = Transaction::default();
         let definition = policy.definition(rule);
         if runner.state.definition != definition {
@@ -127,6 +136,7 @@ impl Runner {
             runner.next_run = now.mono;
             transaction.clear_deferrals.push(rule.name.clone());
         }
+
         documents::commit(ports.index, &key, &runner.state, transaction)?;
         Ok(runner)
     }
@@ -140,33 +150,42 @@ impl Runner {
     pub fn step(&mut self, policy: &Policy, rule: &Rule, ports: Ports<'_>) -> Result<Step> {
         let now = ports.clock.now();
         let context = Context { ports, decider: Decider { policy, rule, now: now.into() } };
-        let stored = self.state.clone();
+        let stored_state = self.state.clone();
         let mut transaction = Transaction::default();
+
         let progress = match self.advance(&context, now, &mut transaction) {
             Ok(progress) => progress,
+            // After these errors, this runner cannot store its state. Its successor continues from the index.
             Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
+            // The status shows any other error, and the next step tries again.
             Err(error) => Progress::Blocked(Blocked::Error(error.to_string())),
         };
-        let step =
-            if matches!(progress, Progress::Busy | Progress::Settling(_)) { Step::Busy } else { Step::Idle };
+        let step = match progress {
+            Progress::Busy | Progress::Settling(_) => Step::Busy,
+            Progress::Waiting | Progress::Blocked(_) | Progress::Ended(_) => Step::Idle,
+        };
+
         self.state.blocked = None;
         match progress {
             Progress::Busy | Progress::Waiting => {}
             Progress::Settling(settling) => self.phase = Phase::Settling(settling),
             Progress::Ended(end) => self.end_run(rule, end, now.into()),
             Progress::Blocked(reason) => {
-                if stored.blocked.as_ref() != Some(&reason) {
+                if stored_state.blocked.as_ref() != Some(&reason) {
                     tracing::info!(rule = rule.name, "the rule is waiting: {reason}");
                 }
                 self.state.blocked = Some(reason);
             }
         }
-        if self.state != stored || transaction != Transaction::default() {
+
+        let has_changes = self.state != stored_state || transaction != Transaction::default();
+        if has_changes {
             documents::commit(ports.index, &RuleState::key(&rule.name), &self.state, transaction)?;
         }
         Ok(step)
     }
 
+    /// Checks whether the rule may act at all, and then does the next piece of work of the current phase.
     fn advance(
         &mut self,
         context: &Context<'_>,
@@ -174,50 +193,60 @@ impl Runner {
         transaction: &mut Transaction,
     ) -> Result<Progress> {
         let Decider { policy, rule, .. } = context.decider;
-        let index = context.ports.index;
-        let controls: Controls = documents::load(index, Controls::KEY)?;
+        let controls: Controls = documents::load(context.ports.index, Controls::KEY)?;
         let run_requests = controls.run_requests.get(&rule.name).copied().unwrap_or(0);
+
+        // A wrong clock makes files look older than they are, so destructive rules wait after a jump.
         if self.has_clock_jumped(now) {
-            self.held_until = now.mono + CLOCK_JUMP_HOLD;
-            // Only a later command may end the hold.
+            self.clock_jump_wait_end = now.mono + CLOCK_JUMP_WAIT;
+            // Only a `ctool policy run` from after the jump may end the wait.
             self.state.run_requests = run_requests;
             self.end_run(rule, RunEnd::ClockJump, now.into());
         }
+        self.last_step = now;
         let is_requested = run_requests != self.state.run_requests;
-        if rule.action.is_destructive() && now.mono < self.held_until && !is_requested {
+        if rule.action.is_destructive() && now.mono < self.clock_jump_wait_end && !is_requested {
             self.measure_while_stopped(context, now);
             return Ok(Progress::Blocked(Blocked::ClockJump));
         }
+
+        // Pausing or disabling a rule also stops its current run.
         let mode = controls.mode(policy, rule);
         if mode == Mode::Paused || (mode == Mode::DryRun && matches!(self.phase, Phase::Acting(_))) {
             self.measure_while_stopped(context, now);
             return Ok(Progress::Ended(RunEnd::Stopped));
         }
+
         if self.must_wait_for_scan(context)? {
             return Ok(Progress::Blocked(Blocked::IndexIncomplete));
         }
         if self.would_release_early(context)? {
             return Ok(Progress::Blocked(Blocked::ClockAhead));
         }
-        match &mut self.phase {
-            Phase::Idle if !is_requested && now.mono < self.next_run => Ok(Progress::Waiting),
-            Phase::Idle => {
-                if is_requested {
-                    self.state.unfreed.clear();
-                }
-                if matches!(rule.action, Action::Release { .. }) {
-                    // A crash or an error can have left files unchecked.
-                    second_check::run(context, transaction)?;
-                }
 
-                let progress = self.start_run(context, now)?;
-                if is_requested {
-                    self.state.run_requests = run_requests;
-                    self.held_until = now.mono;
-                    transaction.clear_deferrals.push(rule.name.clone());
-                }
-                Ok(progress)
-            }
+        if !matches!(self.phase, Phase::Idle) {
+            self.continue_run(context, mode, now, transaction)
+        } else if is_requested {
+            self.start_requested_run(context, run_requests, now, transaction)
+        } else if now.mono >= self.next_run {
+            self.start_run(context, now, transaction)
+        } else {
+            Ok(Progress::Waiting)
+        }
+    }
+
+    /// A run goes through the phases `Selecting`, `Acting` and, if it has a watermark, `Settling`.
+    fn continue_run(
+        &mut self,
+        context: &Context<'_>,
+        mode: Mode,
+        now: Now,
+        transaction: &mut Transaction,
+    ) -> Result<Progress> {
+        let rule = context.decider.rule;
+        let index = context.ports.index;
+        match &mut self.phase {
+            Phase::Idle => Ok(Progress::Waiting),
             Phase::Selecting(selection) => {
                 let step = selection.advance(&context.decider, index)?;
                 let expired = selection.take_expired_deferrals();
@@ -225,6 +254,8 @@ impl Runner {
                 if step == Step::Busy {
                     return Ok(Progress::Busy);
                 }
+
+                // The whole index has been read. A dry run only reports the amount that it has selected.
                 let selected = std::mem::take(selection).finish(&rule.limits, index)?;
                 self.state.current.get_or_insert_default().selected = selected.amount;
                 if mode == Mode::DryRun {
@@ -237,6 +268,7 @@ impl Runner {
                 let report = self.state.current.get_or_insert_default();
                 let mut results = Results::new(rule, now.into(), report, transaction);
                 let progress = run.advance(context, &mut results);
+                // Even a step that fails can have changed files, which the indexer must read again.
                 results.finish();
                 progress
             }
@@ -244,6 +276,7 @@ impl Runner {
             Phase::Settling(settling) => {
                 let osts = context.ports.file_system.osts()?;
                 let Some(end) = settling.update(&osts, now.mono) else { return Ok(Progress::Waiting) };
+
                 self.state.full_osts = settling.pressure.full_osts();
                 self.state.unfreed.extend(settling.pressure.unfreed_space(now.into()));
                 Ok(Progress::Ended(end))
@@ -251,8 +284,9 @@ impl Runner {
         }
     }
 
-    fn has_clock_jumped(&mut self, now: Now) -> bool {
-        let expected = std::mem::replace(&mut self.last_step, now).wall_at(now.mono);
+    /// Compares the wall clock with the monotonic clock since the last step.
+    fn has_clock_jumped(&self, now: Now) -> bool {
+        let expected = self.last_step.wall_at(now.mono);
         Duration::from_nanos(expected.0.abs_diff(now.wall.0)) > MAX_CLOCK_STEP
     }
 
@@ -298,25 +332,61 @@ impl Runner {
         }
     }
 
-    fn start_run(&mut self, context: &Context<'_>, now: Now) -> Result<Progress> {
+    /// Starts the run of `ctool policy run`. It overrides every wait: that for OSTs that have freed no space, that
+    /// after a clock jump, and that of deferred files.
+    fn start_requested_run(
+        &mut self,
+        context: &Context<'_>,
+        run_requests: u64,
+        now: Now,
+        transaction: &mut Transaction,
+    ) -> Result<Progress> {
+        self.state.unfreed.clear();
+        let progress = self.start_run(context, now, transaction)?;
+
+        // After an error, the request stays pending for the next step.
+        self.state.run_requests = run_requests;
+        self.clock_jump_wait_end = now.mono;
+        transaction.clear_deferrals.push(context.decider.rule.name.clone());
+        Ok(progress)
+    }
+
+    fn start_run(
+        &mut self,
+        context: &Context<'_>,
+        now: Now,
+        transaction: &mut Transaction,
+    ) -> Result<Progress> {
         let rule = context.decider.rule;
+        if matches!(rule.action, Action::Release { .. }) {
+            // A crash or an error can have left released files without their second check.
+            second_check::run(context, transaction)?;
+        }
+
         let pressure = self.measure(context)?;
         self.next_run = now.mono + rule.every;
         self.state.next_run = context.decider.now.plus(rule.every);
         self.state.current = Some(RunReport { started: context.decider.now, ..RunReport::default() });
+
+        // A watermark rule with no space to free does not need to read the index.
         if pressure.as_ref().is_some_and(Pressure::is_relieved) {
             let end =
                 if self.state.unfreed.is_empty() { RunEnd::BelowWatermark } else { RunEnd::SpaceNotFreed };
             return Ok(Progress::Ended(end));
         }
+
         self.phase = Phase::Selecting(Selection::new(pressure));
         Ok(Progress::Busy)
     }
 
+    /// Does nothing if no run is in progress.
     fn end_run(&mut self, rule: &Rule, end: RunEnd, now: Timestamp) {
         self.phase = Phase::Idle;
         let Some(mut report) = self.state.current.take() else { return };
-        // A fault needs time to pass.
+        report.end = Some(end);
+        report.ended = Some(now);
+
+        // After a long run, the next one would be due at once. Wait a full interval, so that the fault can pass.
         if end == RunEnd::TooManyErrors {
             self.next_run = self.last_step.mono + rule.every;
             self.state.next_run = now.plus(rule.every);
@@ -324,11 +394,16 @@ impl Runner {
         if end == RunEnd::BelowWatermark {
             self.state.unfreed.clear();
         }
-        report.end = Some(end);
-        report.ended = Some(now);
+
+        self.record_report(rule, end, report);
+    }
+
+    fn record_report(&mut self, rule: &Rule, end: RunEnd, report: RunReport) {
         self.state.total_done.files += report.done.files;
         self.state.total_done.bytes = self.state.total_done.bytes.saturating_add(report.done.bytes);
         self.state.total_failed += report.failed;
+
+        // Runs without any file would push the others out of the history.
         if report.selected.files > 0 {
             tracing::info!(
                 rule = rule.name,

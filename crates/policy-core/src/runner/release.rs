@@ -51,6 +51,7 @@ pub(super) fn release(
     Ok(released)
 }
 
+/// Returns the files that may be released: their copies exist, and no request is about to replace or remove them.
 fn with_safe_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,
@@ -58,9 +59,12 @@ fn with_safe_copies(
 ) -> Result<Vec<Inspected>> {
     let ports = context.ports;
     let (files, checks): (Vec<_>, Vec<_>) = check_copies(context, files, results)?.into_iter().unzip();
+
     // The daemon is queried last, to keep the time short in which a remove request can arrive unnoticed.
     let load = ports.coordinator.load()?;
-    let requests = ports.coordinator.requests(&files.iter().map(|(_, file)| file.fid).collect::<Vec<_>>())?;
+    let fids: Vec<_> = files.iter().map(|(_, file)| file.fid).collect();
+    let requests = ports.coordinator.requests(&fids)?;
+
     let mut safe = Vec::new();
     for (((candidate, file), check), requests) in files.into_iter().zip(checks).zip(requests) {
         if load.is_paused(file.attributes.hsm.archive) {
@@ -71,6 +75,7 @@ fn with_safe_copies(
             archive_again(context, &candidate, "a remove request may have deleted the copy", results);
         } else {
             match check {
+                // The engine cannot read the archives of other copytools, so it relies on Lustre's flags there.
                 Ok(CopyCheck::Good | CopyCheck::NotSupported) => safe.push((candidate, file)),
                 Ok(CopyCheck::Bad(problem)) => archive_again(context, &candidate, &problem, results),
                 Err(error) => results.fail(&candidate, error),
@@ -89,6 +94,7 @@ fn check_copies(
     let started = ports.clock.now().mono;
     let checks = ports.archives.check(&files.iter().map(|(_, file)| file).collect::<Vec<_>>());
     let mut checked: Vec<_> = files.into_iter().zip(checks).collect();
+
     if ports.clock.now().mono.since(started) > MAX_CHECK_TIME {
         let candidates: Vec<_> = checked.iter().map(|((candidate, _), _)| *candidate).collect();
         let still_due = recheck::living(context, &candidates, results)?;
@@ -107,10 +113,12 @@ fn archive_again(context: &Context<'_>, file: &Candidate, problem: &str, results
         Some(Err(error)) => return results.fail(file, format!("{problem}; {error}")),
         _ => return results.skip(file, crate::decision::Reason::Deleted),
     };
+
     // The file may have been written, protected or released since it was inspected.
     if let Some(reason) = obstacle(&context.decider.rule.action, &entry.attributes) {
         return results.skip(file, reason);
     }
+
     match context.mark_dirty(file.fid) {
         Ok(()) => {
             results.fail(file, format!("{problem}; marked the file as dirty, so that it is archived again"))

@@ -3,6 +3,8 @@
 use super::Context;
 use super::results::Results;
 use super::selection::Candidate;
+use crate::Fid;
+use crate::decision::Reason;
 use crate::file::Details;
 use crate::placement::{can_drop, next_operation};
 use crate::ports::{Lookup, Operation, Outcome, Result};
@@ -14,33 +16,19 @@ pub(super) fn relocate(
     files: Vec<(Candidate, Details)>,
     results: &mut Results<'_>,
 ) -> Result<Vec<Details>> {
-    let action = &context.decider.rule.action;
-    let mut osts = if action.is_destructive() { context.ports.file_system.osts()? } else { Vec::new() };
-    osts.sort_unstable_by_key(|ost| ost.index);
-    let mut operations = Vec::new();
-    let mut planned = Vec::new();
-    for (candidate, file) in files {
-        let Some(layout) = &file.attributes.layout else { continue };
-        match next_operation(action, layout) {
-            Some(Operation::DropMirror(id)) if !can_drop(layout, id, &osts) => {
-                results.postpone(&candidate, "no other mirror is fresh and on healthy OSTs");
-            }
-            Some(operation) => {
-                operations.push((file.fid, operation));
-                planned.push((candidate, file));
-            }
-            None => {}
-        }
-    }
+    let (planned, operations) = plan(context, files, results)?;
     let outcomes = context.perform(&operations)?;
+
     // Some versions of `lfs` exit with 0 after a failure, so the layouts are read again.
-    let lookups =
-        context.ports.file_system.look_up(&operations.iter().map(|(fid, _)| *fid).collect::<Vec<_>>());
+    let fids: Vec<_> = operations.iter().map(|(fid, _)| *fid).collect();
+    let lookups = context.ports.file_system.look_up(&fids);
+
     let mut changed = Vec::new();
     for (((candidate, before), outcome), lookup) in planned.into_iter().zip(outcomes).zip(lookups) {
         match (outcome, lookup) {
+            // A deletion explains any error of `lfs`, and must not count as a failure of the rule.
             (_, Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal)) => {
-                results.skip(&candidate, crate::decision::Reason::Deleted);
+                results.skip(&candidate, Reason::Deleted);
             }
             (Err(error), _) | (_, Err(error)) => results.fail(&candidate, error),
             (Ok(Outcome::InUse), _) => results.skip(&candidate, "the file is in use"),
@@ -54,4 +42,32 @@ pub(super) fn relocate(
         }
     }
     Ok(changed)
+}
+
+/// The files that need an operation, and their operations in the same order.
+type Plan = (Vec<(Candidate, Details)>, Vec<(Fid, Operation)>);
+
+fn plan(context: &Context<'_>, files: Vec<(Candidate, Details)>, results: &mut Results<'_>) -> Result<Plan> {
+    // The health of the OSTs matters only for dropping a mirror, which only a destructive rule does.
+    let action = &context.decider.rule.action;
+    let mut osts = if action.is_destructive() { context.ports.file_system.osts()? } else { Vec::new() };
+    osts.sort_unstable_by_key(|ost| ost.index);
+
+    let mut planned = Vec::new();
+    let mut operations = Vec::new();
+    for (candidate, file) in files {
+        let Some(layout) = &file.attributes.layout else { continue };
+        match next_operation(action, layout) {
+            // The mirror may hold the only readable version of the data.
+            Some(Operation::DropMirror(id)) if !can_drop(layout, id, &osts) => {
+                results.postpone(&candidate, "no other mirror is fresh and on healthy OSTs");
+            }
+            Some(operation) => {
+                operations.push((file.fid, operation));
+                planned.push((candidate, file));
+            }
+            None => {}
+        }
+    }
+    Ok((planned, operations))
 }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use super::results::Results;
 use super::selection::{Candidate, fids_of};
-use super::submitted::{End, Submitted};
+use super::submitted::{RequestOutcome, Submitted};
 use super::{Context, recheck};
 use crate::Fid;
 use crate::decision::Reason;
 use crate::deleted::CopyState;
 use crate::documents::Blocked;
-use crate::file::{Details, HsmState};
+use crate::file::{ArchiveId, Details, HsmState};
+use crate::hints::Hints;
 use crate::policy::Action;
 use crate::ports::{Load, Lookup, Request, RequestKind, Result};
 
@@ -34,28 +35,16 @@ impl Requests {
         if self.is_empty() {
             return Ok(());
         }
-        let kind = kind(context);
+
         let now = context.ports.clock.now().mono;
         let fids: Vec<_> = self.0.iter().map(|request| request.file.fid).collect();
         let states = context.ports.coordinator.requests(&fids)?;
+
         for (mut request, state) in std::mem::take(&mut self.0).into_iter().zip(states) {
             let file = request.file;
             match request.update(state, now, || result_from_file(context, file.fid)) {
+                Some(outcome) => record_result(context, &file, outcome, results)?,
                 None => self.0.push(request),
-                Some(End::Succeeded) => {
-                    if kind == RequestKind::Remove {
-                        context.ports.index.swap_copy_state(file.fid, CopyState::Removing, None)?;
-                    }
-                    results.done(&file);
-                }
-                Some(End::Failed(error)) => results.fail(&file, error),
-                Some(End::FileDeleted) => results.skip(&file, Reason::Deleted),
-                Some(End::ResultLost) => {
-                    results.postpone(&file, "the HSM daemon has no record of the request's result");
-                }
-                Some(End::NeverDelivered) => {
-                    results.fail(&file, "the MDT has not delivered the request to the HSM daemon");
-                }
             }
         }
         Ok(())
@@ -70,28 +59,35 @@ impl Requests {
         if matches!(rule.action, Action::Archive { archive, .. } if load.is_paused(archive)) {
             return Err(Blocked::ArchivePaused);
         }
+
         let now = context.ports.clock.now().mono;
         // Submitting continues if a later request was delivered: the MDT drops requests that it considers done.
         if self.0.last().is_some_and(|last| last.is_overdue(now)) {
             return Err(Blocked::Undelivered);
         }
+
+        // The rule's own limit on unfinished requests.
         let mut parallel = rule.limits.parallel;
         if load.queued_restores > 0 {
             parallel = parallel.min(PARALLEL_DURING_RESTORES);
         }
         let capacity = parallel.saturating_sub(self.0.len()).min(BATCH_FILES);
+
         let Some(mdt_limit) = load.mdt_limit else { return Ok(capacity) };
-        // Half of the MDT's slots stay free for restores. The daemon cannot count undelivered requests, so each
-        // rule takes only its part of the others.
-        let free = (mdt_limit / 2).max(1).saturating_sub(load.background_requests) as usize;
-        if free == 0 && self.is_empty() {
+        // Half of the MDT's slots stay free for restores.
+        let free_slots = (mdt_limit / 2).max(1).saturating_sub(load.background_requests) as usize;
+        if free_slots == 0 && self.is_empty() {
             return Err(Blocked::SlotsReserved);
         }
-        let rules = context.decider.policy.rules.iter().filter(|rule| rule.action.needs_mover()).count();
+
+        // The daemon cannot count undelivered requests, so each rule takes only its share of the free slots.
+        let rule_count = context.decider.policy.rules.iter().filter(|rule| rule.action.needs_mover()).count();
         let undelivered = self.0.iter().filter(|request| !request.is_delivered()).count();
-        Ok(capacity.min(free.div_ceil(rules.max(1)).saturating_sub(undelivered)))
+        let own_slots = free_slots.div_ceil(rule_count.max(1));
+        Ok(capacity.min(own_slots.saturating_sub(undelivered)))
     }
 
+    /// Checks the candidates in Lustre, and submits a request for each one that is still due and has none yet.
     pub fn submit(
         &mut self,
         context: &Context<'_>,
@@ -100,17 +96,26 @@ impl Requests {
         results: &mut Results<'_>,
     ) -> Result<()> {
         let ports = context.ports;
+
         // The daemon is queried first. Otherwise a request that completes in between would go unnoticed, and the
         // run would wait for a duplicate that the MDT has silently dropped.
         let fids = fids_of(batch);
         let mut states: BTreeMap<_, _> = fids.iter().zip(ports.coordinator.requests(&fids)?).collect();
-        let requests = prepare(context, batch, load, results)?;
+
+        let requests = match &context.decider.rule.action {
+            Action::Archive { archive, hints, .. } => {
+                archive_requests(context, batch, *archive, hints, load, results)?
+            }
+            _ => remove_requests(context, batch, results)?,
+        };
+        // The checks can take long, and another engine may have taken over meanwhile.
         ports.actions.confirm_claim()?;
+
+        // The run adopts a pending request, which comes from a user or from before a restart.
         let mut new_files = Vec::new();
         let mut new_requests = Vec::new();
         for (file, request) in requests {
             let state = states.remove(&file.fid).unwrap_or_default();
-            // A request from a user or from before a restart counts like a new one.
             if state.is_pending(request.kind) {
                 self.0.push(Submitted::new(file, request.kind, state, ports.clock.now().mono));
             } else {
@@ -118,11 +123,12 @@ impl Requests {
                 new_requests.push(request);
             }
         }
+
         let submissions = ports.actions.submit(&new_requests);
         let now = ports.clock.now().mono;
         for ((file, state), submission) in new_files.into_iter().zip(submissions) {
             match submission {
-                Ok(()) => self.0.push(Submitted::new(file, kind(context), state, now)),
+                Ok(()) => self.0.push(Submitted::new(file, request_kind(context), state, now)),
                 Err(error) => results.fail(&file, error),
             }
         }
@@ -130,47 +136,86 @@ impl Requests {
     }
 }
 
-/// Checks the candidates, and builds a request for each one that passes.
-fn prepare(
+/// Checks the candidates of an archive rule, and builds a request for each one that passes.
+fn archive_requests(
     context: &Context<'_>,
     batch: &[Candidate],
+    rule_archive: ArchiveId,
+    hints: &Hints,
     load: &Load,
     results: &mut Results<'_>,
 ) -> Result<Vec<(Candidate, Request)>> {
-    let kind = kind(context);
     let mut requests = Vec::new();
-    if let Action::Archive { archive, hints, .. } = &context.decider.rule.action {
-        for (candidate, file) in recheck::living(context, batch, results)? {
-            // The MDT refuses a second archive for a file that has a copy (`mdt_hsm_is_action_compat`).
-            let hsm = file.attributes.hsm;
-            let archive = if hsm.may_have_copy() { hsm.archive } else { *archive };
-            if load.is_paused(archive) {
-                results.postpone(&candidate, Blocked::ArchivePaused);
-                continue;
-            }
-            match (hints.render(&file), allow_archive(context, &file)) {
-                (Ok(data), Ok(())) => {
-                    requests.push((candidate, Request { kind, fid: file.fid, archive, data }))
-                }
-                (Err(error), _) => results.fail(&candidate, error),
-                (_, Err(error)) => results.fail(&candidate, error),
-            }
+    for (candidate, file) in recheck::living(context, batch, results)? {
+        // The MDT refuses a second archive for a file that has a copy (`mdt_hsm_is_action_compat`).
+        let hsm = file.attributes.hsm;
+        let archive = if hsm.may_have_copy() { hsm.archive } else { rule_archive };
+        if load.is_paused(archive) {
+            results.postpone(&candidate, Blocked::ArchivePaused);
+            continue;
         }
-    } else {
-        for (candidate, file) in recheck::deleted(context, batch, results)? {
-            let archive = file.attributes.hsm.archive;
-            requests.push((candidate, Request { kind, fid: file.fid, archive, data: Vec::new() }));
+
+        match (hints.render(&file), mark_dirty_if_lost(context, &file)) {
+            (Ok(data), Ok(())) => {
+                let request = Request { kind: RequestKind::Archive, fid: file.fid, archive, data };
+                requests.push((candidate, request));
+            }
+            (Err(error), _) => results.fail(&candidate, error),
+            (_, Err(error)) => results.fail(&candidate, error),
         }
     }
     Ok(requests)
 }
 
+/// Checks the candidates of a remove rule, and builds a request for each one that passes.
+fn remove_requests(
+    context: &Context<'_>,
+    batch: &[Candidate],
+    results: &mut Results<'_>,
+) -> Result<Vec<(Candidate, Request)>> {
+    let mut requests = Vec::new();
+    for (candidate, file) in recheck::deleted(context, batch, results)? {
+        let archive = file.attributes.hsm.archive;
+        requests.push((
+            candidate,
+            Request { kind: RequestKind::Remove, fid: file.fid, archive, data: Vec::new() },
+        ));
+    }
+    Ok(requests)
+}
+
+fn record_result(
+    context: &Context<'_>,
+    file: &Candidate,
+    outcome: RequestOutcome,
+    results: &mut Results<'_>,
+) -> Result<()> {
+    match outcome {
+        RequestOutcome::Succeeded => {
+            // Without its copy, a deleted file no longer needs its record.
+            if request_kind(context) == RequestKind::Remove {
+                context.ports.index.swap_copy_state(file.fid, CopyState::Removing, None)?;
+            }
+            results.done(file);
+        }
+        RequestOutcome::Failed(error) => results.fail(file, error),
+        RequestOutcome::FileDeleted => results.skip(file, Reason::Deleted),
+        RequestOutcome::ResultLost => {
+            results.postpone(file, "the HSM daemon has no record of the request's result")
+        }
+        RequestOutcome::NeverDelivered => {
+            results.fail(file, "the MDT has not delivered the request to the HSM daemon")
+        }
+    }
+    Ok(())
+}
+
 /// The MDT ignores the archive request of a file whose copy is lost, unless it is dirty (`hsm_action_is_needed`).
-fn allow_archive(context: &Context<'_>, file: &Details) -> Result<()> {
+fn mark_dirty_if_lost(context: &Context<'_>, file: &Details) -> Result<()> {
     if file.attributes.hsm.state() == HsmState::Lost { context.mark_dirty(file.fid) } else { Ok(()) }
 }
 
-fn kind(context: &Context<'_>) -> RequestKind {
+fn request_kind(context: &Context<'_>) -> RequestKind {
     match context.decider.rule.action {
         Action::Remove { .. } => RequestKind::Remove,
         _ => RequestKind::Archive,
@@ -178,13 +223,15 @@ fn kind(context: &Context<'_>) -> RequestKind {
 }
 
 /// Returns the result of a request if the file shows it. The file of a remove request no longer exists.
-fn result_from_file(context: &Context<'_>, fid: Fid) -> Option<End> {
-    if kind(context) == RequestKind::Remove {
+fn result_from_file(context: &Context<'_>, fid: Fid) -> Option<RequestOutcome> {
+    if request_kind(context) == RequestKind::Remove {
         return None;
     }
     match context.ports.file_system.look_up(&[fid]).pop()? {
-        Ok(Lookup::Found(entry)) => entry.attributes.hsm.has_current_copy().then_some(End::Succeeded),
-        Ok(Lookup::Gone) => Some(End::FileDeleted),
+        Ok(Lookup::Found(entry)) => {
+            entry.attributes.hsm.has_current_copy().then_some(RequestOutcome::Succeeded)
+        }
+        Ok(Lookup::Gone) => Some(RequestOutcome::FileDeleted),
         Ok(Lookup::Unlinked | Lookup::Internal) | Err(_) => None,
     }
 }

@@ -45,6 +45,7 @@ impl Run {
     pub fn advance(&mut self, context: &Context<'_>, results: &mut Results<'_>) -> Result<Progress> {
         self.requests.poll(context, results)?;
         self.measure(context)?;
+
         if results.has_too_many_errors() {
             Ok(Progress::Ended(RunEnd::TooManyErrors))
         } else if let Some(settling) = self.start_settling(context) {
@@ -104,6 +105,7 @@ impl Run {
         Ok(Progress::Busy)
     }
 
+    /// Releases or relocates the next batch. These actions need no mover, so they are complete when this returns.
     fn operate(&mut self, context: &Context<'_>, results: &mut Results<'_>) -> Result<Progress> {
         let rule = context.decider.rule;
         let is_release = matches!(rule.action, Action::Release { .. });
@@ -111,6 +113,8 @@ impl Run {
             // A release needs the daemon. While it is down, do not inspect the same files again and again.
             context.ports.coordinator.load()?;
         }
+
+        // The rows in the index can be outdated, so Lustre decides which files are still due.
         let (batch, consumed) = self.next_useful_candidates(context)?;
         let mut files = recheck::living(context, &batch, results)?;
         if let Some(pressure) = &self.pressure {
@@ -118,14 +122,21 @@ impl Run {
                 results.postpone(&candidate, "the file has moved to other OSTs");
             }
         }
+
         let moved = if is_release {
             release::release(context, files, results)?
         } else {
             relocate::relocate(context, files, results)?
         };
+
+        // OSTs report freed space late, so the run keeps its own estimate.
         if let Some(pressure) = &mut self.pressure {
-            moved.iter().for_each(|file| pressure.subtract_allocated(file));
+            for file in &moved {
+                pressure.subtract_allocated(file);
+            }
         }
+
+        // Only now, so that an error above leaves the batch in the run.
         self.candidates.drain(..consumed);
         Ok(Progress::Busy)
     }
@@ -140,6 +151,7 @@ impl Run {
         let next = self.next_candidates(context.decider.rule.limits.parallel);
         let count = next.len();
         let Some(pressure) = &self.pressure else { return Ok((next, count)) };
+
         let mut after_batch = pressure.clone();
         let mut batch = Vec::new();
         for (position, row) in context.ports.index.rows(&fids_of(&next))?.into_iter().enumerate() {
@@ -147,6 +159,8 @@ impl Run {
             else {
                 continue;
             };
+
+            // The batch may free enough on this file's OSTs. If it does not, the next batch starts with this file.
             if !after_batch.concerns(&file) {
                 return Ok((batch, position));
             }

@@ -84,28 +84,37 @@ impl Selection {
 
     /// Reads one page of the index. Returns [`Step::Idle`] at the end.
     pub fn advance(&mut self, decider: &Decider<'_>, index: &dyn Index) -> Result<Step> {
-        let is_remove = matches!(decider.rule.action, Action::Remove { .. });
         let mut found = Vec::new();
-        let last = match self.table {
+        let last_fid = match self.table {
             Table::Living => self.read_living(decider, index, &mut found)?,
             Table::Deleted => self.read_deleted(decider, index, &mut found)?,
         };
-        if is_remove && self.table == Table::Living {
-            // The living files only count toward the share, so stop when the share no longer limits the run.
+
+        // A remove rule takes only deleted files. It counts the living ones for `max_share`, and stops counting when
+        // that share no longer limits the run.
+        if matches!(decider.rule.action, Action::Remove { .. }) && self.table == Table::Living {
             let limits = &decider.rule.limits;
-            match last {
-                Some(last) if self.max_files(limits) < limits.max_files => self.after = last,
-                _ => (self.table, self.after) = (Table::Deleted, Fid::default()),
+            match last_fid {
+                Some(last_fid) if self.max_files(limits) < limits.max_files => self.after = last_fid,
+                _ => {
+                    self.table = Table::Deleted;
+                    self.after = Fid::default();
+                }
             }
             return Ok(Step::Busy);
         }
-        let Some(last) = last else { return Ok(Step::Idle) };
-        let deferrals = index.deferrals(&decider.rule.name, self.after, last)?;
-        self.after = last;
+        let Some(last_fid) = last_fid else { return Ok(Step::Idle) };
+
+        // One query returns the deferrals of the whole page, sorted by FID.
+        let deferrals = index.deferrals(&decider.rule.name, self.after, last_fid)?;
+        self.after = last_fid;
         for (candidate, verdict) in found {
-            let deferral = deferrals.binary_search_by_key(&candidate.fid, |deferral| deferral.fid);
-            self.nominate(candidate, verdict, deferral.ok().map(|at| &deferrals[at]), decider);
+            let position = deferrals.binary_search_by_key(&candidate.fid, |deferral| deferral.fid);
+            let deferral = position.ok().map(|position| &deferrals[position]);
+            self.nominate(candidate, verdict, deferral, decider);
         }
+
+        // A deferral outlasts its end for a while, because its count of attempts sets the next delay.
         let expired = deferrals.iter().filter(|deferral| deferral.until.plus(MAX_DEFERRAL) < decider.now);
         self.expired_deferrals.extend(expired.map(|deferral| deferral.fid));
         Ok(Step::Busy)
@@ -115,6 +124,7 @@ impl Selection {
         std::mem::take(&mut self.expired_deferrals)
     }
 
+    /// Adds the candidates in the next page of living files to `found`. Returns the page's last FID.
     fn read_living(
         &mut self,
         decider: &Decider<'_>,
@@ -124,23 +134,35 @@ impl Selection {
         index.rows_after(self.after, &mut self.page)?;
         for row in &self.page {
             let file = &row.entry.attributes;
-            self.indexed_files += u64::from(file.file_type == FileType::File);
-            let verdict = decider.indexed(&row.entry, &mut self.paths, index)?;
-            if let Verdict::NotBefore(_) = verdict {
-                self.nominated.waiting.add_file(file.size);
-            } else if verdict >= Verdict::Unknown
-                && self.pressure.as_ref().is_none_or(|pressure| pressure.concerns(file))
-            {
-                let since = match decider.rule.action {
-                    Action::Release { .. } | Action::Migrate { .. } => file.last_access(),
-                    _ => row.lacks_copy_since.unwrap_or(file.ctime),
-                };
-                found.push((Candidate::new(since, row.entry.fid, file.size), verdict));
+            if file.file_type == FileType::File {
+                self.indexed_files += 1;
             }
+
+            // An unknown verdict also makes a candidate: the check in Lustre before the action has all attributes.
+            let verdict = decider.indexed(&row.entry, &mut self.paths, index)?;
+            match verdict {
+                Verdict::Due | Verdict::Unknown => {}
+                Verdict::NotBefore(_) => {
+                    self.nominated.waiting.add_file(file.size);
+                    continue;
+                }
+                Verdict::No(_) => continue,
+            }
+            if self.pressure.as_ref().is_some_and(|pressure| !pressure.concerns(file)) {
+                continue;
+            }
+
+            // Rules that free space start with the least recently used file, and the others with the oldest change.
+            let since = match decider.rule.action {
+                Action::Release { .. } | Action::Migrate { .. } => file.last_access(),
+                _ => row.lacks_copy_since.unwrap_or(file.ctime),
+            };
+            found.push((Candidate::new(since, row.entry.fid, file.size), verdict));
         }
         Ok(self.page.last().map(|row| row.entry.fid))
     }
 
+    /// Like [`Self::read_living`], for the records of deleted files.
     fn read_deleted(
         &mut self,
         decider: &Decider<'_>,
@@ -150,7 +172,10 @@ impl Selection {
         let settled = documents::load::<IndexerState>(index, IndexerState::KEY)?.settled;
         let page = index.deleted_after(self.after)?;
         for file in &page {
-            self.indexed_files += u64::from(file.attributes.file_type == FileType::File);
+            if file.attributes.file_type == FileType::File {
+                self.indexed_files += 1;
+            }
+
             // An unknown attribute of a deleted file stays unknown.
             let verdict = decider.deleted(file, settled);
             if let Verdict::NotBefore(_) = verdict {
@@ -178,6 +203,7 @@ impl Selection {
             }
             candidate.attempts = deferral.attempts;
         }
+
         candidate.is_doubtful = verdict == Verdict::Unknown
             && (candidate.attempts > 0 || matches!(decider.rule.action, Action::Archive { .. }));
         match verdict {
@@ -192,10 +218,12 @@ impl Selection {
         limits.max_files.min(share.max(MIN_SHARE_FILES))
     }
 
-    /// Applies the caps.
+    /// Keeps the oldest candidates that fit the rule's limits on files and bytes.
     pub fn finish(self, limits: &Limits, index: &dyn Index) -> Result<Selected> {
         let max_files = self.max_files(limits);
         let mut candidates = self.oldest.into_sorted(limits.max_files);
+
+        // The file that reaches `max_bytes` is included. Otherwise a larger file than that would never be taken.
         let mut amount = Amount::default();
         for candidate in candidates.iter().take(max_files) {
             amount.add_file(candidate.size);
@@ -204,6 +232,7 @@ impl Selection {
             }
         }
         candidates.truncate(amount.files as usize);
+
         let end = if amount.files < self.nominated.due.files + self.nominated.uncertain.files {
             RunEnd::Capped
         } else if self.pressure.is_some() {
@@ -211,11 +240,14 @@ impl Selection {
         } else {
             RunEnd::Completed
         };
-        // The run keeps the other candidates, to replace those that it has to skip.
+
+        // A watermark run reports only the amount that it needs. It keeps the other candidates, to replace those that
+        // it has to skip.
         if let Some(pressure) = &self.pressure {
             amount = Amount::default();
-            relieve(pressure.clone(), &candidates, index, |file| amount.add_file(file.size))?;
+            take_until_relieved(pressure.clone(), &candidates, index, |file| amount.add_file(file.size))?;
         }
+
         Ok(Selected { nominated: self.nominated, candidates, amount, end, pressure: self.pressure })
     }
 }
@@ -225,13 +257,13 @@ impl Selected {
     pub fn into_expected(self, index: &dyn Index) -> Result<Vec<Candidate>> {
         let Some(pressure) = self.pressure else { return Ok(self.candidates) };
         let mut expected = Vec::new();
-        relieve(pressure, &self.candidates, index, |candidate| expected.push(*candidate))?;
+        take_until_relieved(pressure, &self.candidates, index, |candidate| expected.push(*candidate))?;
         Ok(expected)
     }
 }
 
 /// Passes the candidates that are needed to reach the low watermark to `take`.
-fn relieve(
+fn take_until_relieved(
     mut pressure: Pressure,
     candidates: &[Candidate],
     index: &dyn Index,

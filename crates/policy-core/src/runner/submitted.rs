@@ -17,7 +17,7 @@ const DELIVERY_TIME: Duration = Duration::from_secs(30);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum RequestOutcome {
     Succeeded,
     Failed(String),
     FileDeleted,
@@ -78,21 +78,28 @@ impl Submitted {
         &mut self,
         state: FileRequests,
         now: Mono,
-        check_file: impl FnOnce() -> Option<End>,
-    ) -> Option<End> {
+        check_file: impl FnOnce() -> Option<RequestOutcome>,
+    ) -> Option<RequestOutcome> {
         if state.is_pending(self.kind) {
             self.delivery = Delivery::Confirmed;
             return None;
         }
+
+        // A completion that the daemon did not have before the submission belongs to this request.
         if let Some(last) = state.last
             && last.kind == self.kind
             && self.earlier.as_ref() != Some(&last)
         {
             match last.result {
-                RequestResult::Succeeded => return Some(End::Succeeded),
-                // A user who deletes a tree during a run must not stop the run with too many errors.
+                RequestResult::Succeeded => return Some(RequestOutcome::Succeeded),
                 RequestResult::Failed(error) => {
-                    return check_file().filter(|end| *end == End::FileDeleted).or(Some(End::Failed(error)));
+                    // A user who deletes a tree during a run must not stop the run with too many errors.
+                    let is_deleted = check_file() == Some(RequestOutcome::FileDeleted);
+                    return Some(if is_deleted {
+                        RequestOutcome::FileDeleted
+                    } else {
+                        RequestOutcome::Failed(error)
+                    });
                 }
                 RequestResult::Forgotten => {
                     self.earlier = Some(last);
@@ -100,21 +107,33 @@ impl Submitted {
                 }
             }
         }
+
+        // The daemon has restarted, and its former history may have had the result.
         if state.history != self.history && matches!(self.delivery, Delivery::Awaited { .. }) {
             self.become_uncertain(now);
         }
-        let end = match self.delivery {
-            Delivery::Awaited { since } => {
-                (now.since(since) >= DELIVERY_TIMEOUT).then_some(End::NeverDelivered)
-            }
-            Delivery::Uncertain { since } => (now.since(since) >= DELIVERY_TIME).then_some(End::ResultLost),
-            Delivery::Confirmed => Some(End::ResultLost),
-        };
-        if end.is_none() && now < self.next_file_check {
+
+        // The daemon has no trace of the request. Check the file from time to time, and once more before giving up.
+        let timeout_outcome = self.timeout_outcome(now);
+        if timeout_outcome.is_none() && now < self.next_file_check {
             return None;
         }
         self.next_file_check = now + DELIVERY_TIME;
-        check_file().or(end)
+        check_file().or(timeout_outcome)
+    }
+
+    /// Returns the outcome of a request that the daemon does not list, or `None` if it can still appear there.
+    fn timeout_outcome(&self, now: Mono) -> Option<RequestOutcome> {
+        match self.delivery {
+            Delivery::Awaited { since } if now.since(since) >= DELIVERY_TIMEOUT => {
+                Some(RequestOutcome::NeverDelivered)
+            }
+            Delivery::Uncertain { since } if now.since(since) >= DELIVERY_TIME => {
+                Some(RequestOutcome::ResultLost)
+            }
+            Delivery::Awaited { .. } | Delivery::Uncertain { .. } => None,
+            Delivery::Confirmed => Some(RequestOutcome::ResultLost),
+        }
     }
 
     fn become_uncertain(&mut self, now: Mono) {
@@ -135,7 +154,11 @@ mod tests {
     }
 
     /// Polls once per second. Returns the result, its time in seconds, and the number of calls to the MDT.
-    fn follow(before: &FileRequests, after: &FileRequests, from_file: Option<End>) -> (End, u64, u32) {
+    fn follow(
+        before: &FileRequests,
+        after: &FileRequests,
+        from_file: Option<RequestOutcome>,
+    ) -> (RequestOutcome, u64, u32) {
         let file = Candidate::new(Timestamp(0), Fid::new(1, 1, 0), 1);
         let mut request = Submitted::new(file, RequestKind::Archive, before.clone(), Mono::default());
         let mut file_checks = 0;
@@ -158,17 +181,53 @@ mod tests {
         let failed = completed(2, RequestResult::Failed("EIO".to_owned()));
         let forgotten = completed(2, RequestResult::Forgotten);
         for (case, before, after, from_file, expected) in [
-            ("completed", &idle, &succeeded, None, (End::Succeeded, 1, 0)),
-            ("failed", &idle, &failed, None, (End::Failed("EIO".to_owned()), 1, 1)),
-            ("deleted in the queue", &idle, &failed, Some(End::FileDeleted), (End::FileDeleted, 1, 1)),
-            ("completed, then a restart", &idle, &restarted, Some(End::Succeeded), (End::Succeeded, 1, 1)),
-            ("failed, then a restart", &idle, &restarted, None, (End::ResultLost, 31, 2)),
-            ("listed, then a restart", &listed, &restarted, Some(End::Succeeded), (End::Succeeded, 1, 1)),
-            ("listed, then evicted", &listed, &idle, None, (End::ResultLost, 1, 1)),
-            ("deleted before the delivery", &idle, &idle, Some(End::FileDeleted), (End::FileDeleted, 30, 1)),
-            ("archived by another copytool", &idle, &idle, Some(End::Succeeded), (End::Succeeded, 30, 1)),
-            ("forgotten, and not resubmitted", &listed, &forgotten, None, (End::ResultLost, 31, 2)),
-            ("stuck in the MDT", &idle, &idle, None, (End::NeverDelivered, 600, 20)),
+            ("completed", &idle, &succeeded, None, (RequestOutcome::Succeeded, 1, 0)),
+            ("failed", &idle, &failed, None, (RequestOutcome::Failed("EIO".to_owned()), 1, 1)),
+            (
+                "deleted in the queue",
+                &idle,
+                &failed,
+                Some(RequestOutcome::FileDeleted),
+                (RequestOutcome::FileDeleted, 1, 1),
+            ),
+            (
+                "completed, then a restart",
+                &idle,
+                &restarted,
+                Some(RequestOutcome::Succeeded),
+                (RequestOutcome::Succeeded, 1, 1),
+            ),
+            ("failed, then a restart", &idle, &restarted, None, (RequestOutcome::ResultLost, 31, 2)),
+            (
+                "listed, then a restart",
+                &listed,
+                &restarted,
+                Some(RequestOutcome::Succeeded),
+                (RequestOutcome::Succeeded, 1, 1),
+            ),
+            ("listed, then evicted", &listed, &idle, None, (RequestOutcome::ResultLost, 1, 1)),
+            (
+                "deleted before the delivery",
+                &idle,
+                &idle,
+                Some(RequestOutcome::FileDeleted),
+                (RequestOutcome::FileDeleted, 30, 1),
+            ),
+            (
+                "archived by another copytool",
+                &idle,
+                &idle,
+                Some(RequestOutcome::Succeeded),
+                (RequestOutcome::Succeeded, 30, 1),
+            ),
+            (
+                "forgotten, and not resubmitted",
+                &listed,
+                &forgotten,
+                None,
+                (RequestOutcome::ResultLost, 31, 2),
+            ),
+            ("stuck in the MDT", &idle, &idle, None, (RequestOutcome::NeverDelivered, 600, 20)),
         ] {
             assert_eq!(follow(before, after, from_file), expected, "{case}");
         }

@@ -119,16 +119,21 @@ impl Pass {
         Ok(Step::Busy)
     }
 
+    /// Adds the next page of living files to the sums. Returns the page's last FID.
     fn count_living(&mut self, config: &Config, index: &dyn Index) -> Result<Option<Fid>> {
         index.rows_after(self.after, &mut self.page)?;
         let now = self.sums.headline.time;
+        // Data that has lacked a copy since this time is overdue.
         let deadline =
             config.unarchived_alert.map(|age| Timestamp(now.0.saturating_sub_unsigned(age.as_secs())));
+
         for Row { entry, lacks_copy_since, .. } in &self.page {
             let file = &entry.attributes;
             if file.file_type == FileType::File {
                 self.sums.add_file(file);
             }
+
+            // Each of the three sums is a part of the one before: without a copy, covered by a rule, overdue.
             let Some(since) = *lacks_copy_since else { continue };
             let headline = &mut self.sums.headline;
             headline.unarchived.add_file(entry.fid, file.size, since);
@@ -136,7 +141,9 @@ impl Pass {
                 continue;
             }
             headline.covered.add_file(entry.fid, file.size, since);
-            // A rule with a condition on an age covers a file only long after it was written.
+
+            // A rule with a condition on an age covers a file only long after it was written, so the file must have
+            // been covered at the deadline too.
             if let Some(deadline) = deadline
                 && since <= deadline
                 && is_covered(&config.policy, entry, deadline, &mut self.paths, index)?
