@@ -5,6 +5,7 @@ use hyper::Method;
 use hyper::body::Bytes;
 use object_store::Attributes as Headers;
 
+use crate::OpenError;
 use crate::client::{Client, Retry};
 use crate::evidence::{Digests, Receipt};
 use crate::failure::if_found;
@@ -29,8 +30,9 @@ pub struct BucketTest {
 
 impl BucketTest {
     /// Parses the URL and reads the credentials. Does not contact the server.
-    pub fn new(url: &str, fsname: &str) -> std::result::Result<Self, String> {
-        let settings = Settings::parse(url, fsname, &|name| std::env::var(name).ok())?;
+    pub fn new(url: &str, fsname: &str) -> std::result::Result<Self, OpenError> {
+        let settings =
+            Settings::parse(url, fsname, &|name| std::env::var(name).ok()).map_err(OpenError::InvalidUrl)?;
         Ok(Self { client: Client::new(settings)? })
     }
 

@@ -12,11 +12,13 @@ use object_store::{Attributes as Headers, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
+use crate::credentials::CredentialsError;
 use crate::evidence::{Digester, Digests, Receipt};
 use crate::failure::{Attempt, Failure, if_found};
 use crate::request::{S3Request, receipt_of};
 use crate::session::Session;
-use crate::settings::{OldVersions, Settings};
+use crate::settings::{OldVersions, Settings, SettingsError};
+use crate::tls::TlsError;
 use crate::versions::{self, Versions};
 use crate::{credentials, keys, tls};
 
@@ -70,8 +72,22 @@ pub struct Client {
     idle_sessions: Mutex<Vec<Session>>,
 }
 
+/// Why a destination or a bucket test cannot be set up. Finding these errors needs no server.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error("invalid S3 destination: {0}")]
+    InvalidDestination(#[source] SettingsError),
+    /// The URL of a bucket test, whose report already names the destination.
+    #[error(transparent)]
+    InvalidUrl(SettingsError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+}
+
 impl Client {
-    pub fn new(settings: Settings) -> std::result::Result<Self, String> {
+    pub fn new(settings: Settings) -> std::result::Result<Self, OpenError> {
         let tls = tls::client_config(settings.ca.as_deref())?;
         let credentials = credentials::provider(&settings, &tls)?;
         Ok(Self { settings, tls, credentials, idle_sessions: Mutex::default() })
@@ -85,16 +101,20 @@ impl Client {
         key: &str,
         mut work: impl AsyncFnMut(&Session) -> Attempt<T>,
     ) -> Result<T> {
+        // The time limit of a transfer starts at its first failure, because the transfer itself can take longer.
         let (control, mut deadline) = match retry {
             Retry::Briefly => (None, Some(Instant::now() + BRIEF_RETRY_TIME)),
             Retry::Transfer(control) => (Some(control), None),
         };
+
         let mut back_off = BackOff::default();
         loop {
             let failure = match self.attempt(control, &mut work) {
                 Ok(value) => return Ok(value),
                 Err(failure) => failure,
             };
+
+            // Give up if a retry cannot help, or would start after the deadline.
             let operation = format!("{verb} {}", self.settings.location(key));
             let now = Instant::now();
             let deadline = *deadline.get_or_insert(now + self.settings.timeout);
@@ -102,6 +122,7 @@ impl Client {
             if !failure.is_transient() || now + delay > deadline {
                 return Err(failure.into_error(&operation));
             }
+
             tracing::debug!("cannot {operation}: {failure}; retrying");
             match control {
                 Some(control) => control.sleep(delay)?,
@@ -123,11 +144,14 @@ impl Client {
         let idle = self.idle_sessions.lock().pop();
         let session = idle.map_or_else(|| Session::new(&self.settings, &self.tls, &self.credentials), Ok)?;
         let result = work(&session);
+
+        // Only a session that has just succeeded is kept for the next request.
         let mut idle = self.idle_sessions.lock();
         if result.is_ok() && idle.len() < MAX_IDLE_SESSIONS {
             idle.push(session);
             return result;
         }
+
         if result.as_ref().is_err_and(|failure| failure.is_transient()) {
             // After a restart of the server all connections are dead, and each would use up one retry.
             idle.drain(..).for_each(Session::close);
@@ -147,9 +171,9 @@ impl Client {
         let pages = std::iter::from_fn(move || {
             Some(match self.list_page(start, &next.take()?) {
                 Ok((objects, page_token)) => {
-                    next = page_token
-                        .is_some()
-                        .then(|| PaginatedListOptions { page_token, ..Default::default() });
+                    if page_token.is_some() {
+                        next = Some(PaginatedListOptions { page_token, ..Default::default() });
+                    }
                     objects.into_iter().map(Ok).collect()
                 }
                 Err(error) => vec![Err(error)],

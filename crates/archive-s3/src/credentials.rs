@@ -1,6 +1,7 @@
 //! The keys that sign requests.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,27 +33,51 @@ pub(crate) enum Source {
     InstanceMetadata(String),
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialsError {
+    #[error("cannot read the S3 credentials in {}: {source}", path.display())]
+    File { path: PathBuf, source: FileError },
+    #[error(transparent)]
+    InstanceMetadata(#[from] object_store::Error),
+}
+
+/// No variant quotes the file, because it holds secrets.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error("line {line}: expected NAME = VALUE")]
+    Syntax { line: usize },
+    /// A file has the names of the variables in lower case.
+    #[error("profile {profile}: {}", source.to_string().to_lowercase())]
+    Profile { profile: String, source: VariableError },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum VariableError {
+    #[error("{0} is not set")]
+    Missing(&'static str),
+    #[error("{0} contains a space or an invalid character")]
+    InvalidCharacter(&'static str),
+}
+
+/// Returns the source of the keys for each request. A file is read at once, so that a mover with a wrong one does not
+/// start.
 pub(crate) fn provider(
     settings: &Settings,
     tls: &Arc<ClientConfig>,
-) -> Result<AwsCredentialProvider, String> {
+) -> Result<AwsCredentialProvider, CredentialsError> {
     match &settings.credentials {
         Source::Keys(keys) => Ok(Arc::new(StaticCredentialProvider::new(AwsCredential {
             key_id: keys.key_id.clone(),
             secret_key: keys.secret_key.clone(),
             token: keys.token.clone(),
         }))),
-        Source::File { path, profile } => {
-            let loaded = Mutex::new((Instant::now(), Arc::new(read_file(path, profile)?)));
-            if path.metadata().is_ok_and(|stat| stat.mode() & libc::S_IROTH != 0) {
-                tracing::warn!("all users can read the S3 credentials in {}; run chmod 600", path.display());
-            }
-            Ok(Arc::new(ReloadedFile { path: path.clone(), profile: profile.clone(), loaded }))
-        }
+        Source::File { path, profile } => Ok(Arc::new(ReloadedFile::open(path, profile)?)),
         Source::InstanceMetadata(url) => {
             // object_store creates its provider for instance metadata only for a store without credentials.
             let builder = store_builder(settings, Transport::to_instance_metadata(url, tls));
-            let store = builder.with_metadata_endpoint(url).build().map_err(|error| error.to_string())?;
+            let store = builder.with_metadata_endpoint(url).build()?;
             Ok(Arc::clone(store.credentials()))
         }
     }
@@ -64,6 +89,16 @@ struct ReloadedFile {
     path: PathBuf,
     profile: String,
     loaded: Mutex<(Instant, Arc<AwsCredential>)>,
+}
+
+impl ReloadedFile {
+    fn open(path: &Path, profile: &str) -> Result<Self, CredentialsError> {
+        let loaded = Mutex::new((Instant::now(), Arc::new(read_file(path, profile)?)));
+        if path.metadata().is_ok_and(|stat| stat.mode() & libc::S_IROTH != 0) {
+            tracing::warn!("all users can read the S3 credentials in {}; run chmod 600", path.display());
+        }
+        Ok(Self { path: path.to_owned(), profile: profile.to_owned(), loaded })
+    }
 }
 
 #[async_trait::async_trait]
@@ -83,15 +118,15 @@ impl CredentialProvider for ReloadedFile {
     }
 }
 
-fn read_file(path: &Path, profile: &str) -> Result<AwsCredential, String> {
+fn read_file(path: &Path, profile: &str) -> Result<AwsCredential, CredentialsError> {
     read_whole(path, MAX_FILE_BYTES)
-        .map_err(|error| error.to_string())
+        .map_err(FileError::from)
         .and_then(|bytes| parse_file(&String::from_utf8_lossy(&bytes), profile))
-        .map_err(|error| format!("cannot read the S3 credentials in {}: {error}", path.display()))
+        .map_err(|source| CredentialsError::File { path: path.to_owned(), source })
 }
 
 /// Parses the format of `~/.aws/credentials`. Lines before the first section belong to the profile `default`.
-pub fn parse_file(text: &str, profile: &str) -> Result<AwsCredential, String> {
+pub fn parse_file(text: &str, profile: &str) -> Result<AwsCredential, FileError> {
     let mut section = "default";
     let mut values = BTreeMap::new();
     for (index, line) in text.trim_start_matches('\u{feff}').lines().map(str::trim).enumerate() {
@@ -102,31 +137,34 @@ pub fn parse_file(text: &str, profile: &str) -> Result<AwsCredential, String> {
             section = name.trim();
             continue;
         }
-        let (name, value) =
-            line.split_once('=').ok_or_else(|| format!("line {}: expected NAME = VALUE", index + 1))?;
+
+        let (name, value) = line.split_once('=').ok_or(FileError::Syntax { line: index + 1 })?;
         if section == profile && !value.is_empty() {
             values.insert(name.trim().to_uppercase(), value.trim().to_owned());
         }
     }
+
     from_variables(&|name| values.get(name).cloned())
-        .map_err(|error| format!("profile {profile}: {}", error.to_lowercase()))
+        .map_err(|source| FileError::Profile { profile: profile.to_owned(), source })
 }
 
-pub(crate) fn from_variables(variable: Environment<'_>) -> Result<AwsCredential, String> {
-    // object_store panics on a value that is not valid in an HTTP header.
-    let optional = |name| match variable(name) {
-        Some(value) if !value.bytes().all(|byte| byte.is_ascii_graphic()) => {
-            Err(format!("{name} contains a space or an invalid character"))
-        }
-        value => Ok(value),
-    };
-    let required = |name| optional(name)?.ok_or_else(|| format!("{name} is not set"));
+pub(crate) fn from_variables(environment: Environment<'_>) -> Result<AwsCredential, VariableError> {
     let [key_id, secret_key, token] = VARIABLES;
     Ok(AwsCredential {
-        key_id: required(key_id)?,
-        secret_key: required(secret_key)?,
-        token: optional(token)?,
+        key_id: read_variable(environment, key_id)?.ok_or(VariableError::Missing(key_id))?,
+        secret_key: read_variable(environment, secret_key)?.ok_or(VariableError::Missing(secret_key))?,
+        token: read_variable(environment, token)?,
     })
+}
+
+fn read_variable(environment: Environment<'_>, name: &'static str) -> Result<Option<String>, VariableError> {
+    match environment(name) {
+        // object_store panics on a value that is not valid in an HTTP header.
+        Some(value) if !value.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            Err(VariableError::InvalidCharacter(name))
+        }
+        value => Ok(value),
+    }
 }
 
 #[cfg(test)]
@@ -139,16 +177,20 @@ mod tests {
                     aws_access_key_id = c\r\naws_secret_access_key = d\r\naws_session_token = e\r\nregion = r";
         let read =
             |profile| parse_file(text, profile).map(|keys| (keys.key_id + &keys.secret_key, keys.token));
-        assert_eq!(read("default"), Ok(("ab=".into(), None)));
-        assert_eq!(read("site"), Ok(("cd".into(), Some("e".into()))));
-        assert_eq!(read("other"), Err("profile other: aws_access_key_id is not set".into()));
+        assert_eq!(read("default").unwrap(), ("ab=".into(), None));
+        assert_eq!(read("site").unwrap(), ("cd".into(), Some("e".into())));
+        let missing = VariableError::Missing("AWS_ACCESS_KEY_ID");
+        assert!(matches!(read("other"), Err(FileError::Profile { source, .. }) if source == missing));
     }
 
     #[test]
     fn errors_do_not_quote_the_file() {
-        assert_eq!(parse_file("\nid:secret", "default").unwrap_err(), "line 2: expected NAME = VALUE");
         assert_eq!(
-            parse_file("aws_access_key_id = a\0b", "default").unwrap_err(),
+            parse_file("\nid:secret", "default").unwrap_err().to_string(),
+            "line 2: expected NAME = VALUE"
+        );
+        assert_eq!(
+            parse_file("aws_access_key_id = a\0b", "default").unwrap_err().to_string(),
             "profile default: aws_access_key_id contains a space or an invalid character"
         );
     }

@@ -11,6 +11,7 @@ use coordinatool_archive::{
 };
 use parking_lot::Mutex;
 
+use crate::OpenError;
 use crate::client::{Client, Listed, Object, Retry};
 use crate::download::{self, Download};
 use crate::keys::{self, COPIES, Key, MARKER, OWNER};
@@ -46,9 +47,9 @@ pub struct S3 {
 
 impl S3 {
     /// Parses the URL and reads the credentials. Does not contact the server.
-    pub fn open(url: &str, fsname: &str) -> std::result::Result<Self, String> {
+    pub fn open(url: &str, fsname: &str) -> std::result::Result<Self, OpenError> {
         let settings = Settings::parse(url, fsname, &|name| std::env::var(name).ok())
-            .map_err(|error| format!("invalid S3 destination: {error}"))?;
+            .map_err(OpenError::InvalidDestination)?;
         Ok(Self {
             name: settings.location("").trim_end_matches('/').to_owned(),
             client: Client::new(settings)?,

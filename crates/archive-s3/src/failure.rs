@@ -101,44 +101,74 @@ impl Failure {
 
     /// `operation` completes the sentence "cannot ...". No failed request is evidence of a lost copy.
     pub fn into_error(self, operation: &str) -> Error {
-        let plain = format!("cannot {operation}: {self}");
-        let explain = |cause: &str| format!("cannot {operation}: {cause} ({self})");
         let (status, code) = match &self {
             Self::Local(error) => return error.clone(),
             Self::Response { status, code, .. } if !self.is_transient() => (status.as_u16(), code.as_str()),
-            _ => return Error::Unavailable(plain),
+            _ => return Error::Unavailable(format!("cannot {operation}: {self}")),
         };
-        match (status, code) {
-            (_, "InvalidAccessKeyId") => Error::Unavailable(explain("the access key id is wrong")),
-            (_, "SignatureDoesNotMatch") => Error::Unavailable(explain("the secret access key is wrong")),
-            (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") => {
-                Error::Unavailable(explain("the session token is wrong or has expired"))
-            }
-            (_, "RequestTimeTooSkewed") => {
-                Error::Unavailable(explain("the clocks of this host and the server differ"))
-            }
-            (_, "NoSuchBucket") => Error::Unavailable(explain("the bucket does not exist")),
-            (300..=399, _) | (_, "AuthorizationHeaderMalformed") => {
-                Error::Unavailable(explain("the region or the endpoint is wrong for this bucket"))
-            }
-            (_, "InvalidObjectState") => Error::Other {
-                errno: libc::ENOMEDIUM,
-                message: explain("the object is in cold storage; run `aws s3api restore-object` and retry"),
-            },
-            _ if status == 507 || code.ends_with("QuotaExceeded") => {
-                Error::Full(explain("the bucket is full"))
-            }
-            // An object or an upload that vanishes during an operation does not prove that a copy is lost.
-            _ if self.is_not_found() || code == "InvalidPart" => Error::Unavailable(plain),
-            (407, _) => Error::Unavailable(explain("the proxy demands a password")),
-            (401 | 403 | 404, "") => Error::Unavailable(explain("the response is not from an S3 server")),
-            (401 | 403, _) => Error::Other {
-                errno: libc::EACCES,
-                message: explain("access is denied; check the credentials and the bucket policy"),
-            },
-            _ => Error::Other { errno: libc::EIO, message: plain },
+
+        let (class, explanation) = self.diagnose(status, code);
+        let message = match explanation {
+            Some(explanation) => format!("cannot {operation}: {explanation} ({self})"),
+            None => format!("cannot {operation}: {self}"),
+        };
+
+        match class {
+            ErrorClass::Unavailable => Error::Unavailable(message),
+            ErrorClass::Full => Error::Full(message),
+            ErrorClass::Refused { errno } => Error::Other { errno, message },
         }
     }
+
+    /// Classifies a response that a retry would not change, and explains it if the cause is known.
+    fn diagnose(&self, status: u16, code: &str) -> (ErrorClass, Option<&'static str>) {
+        if let Some(explanation) = configuration_fault(status, code) {
+            return (ErrorClass::Unavailable, Some(explanation));
+        }
+
+        match (status, code) {
+            (_, "InvalidObjectState") => (
+                ErrorClass::Refused { errno: libc::ENOMEDIUM },
+                Some("the object is in cold storage; run `aws s3api restore-object` and retry"),
+            ),
+            _ if status == 507 || code.ends_with("QuotaExceeded") => {
+                (ErrorClass::Full, Some("the bucket is full"))
+            }
+            // An object or an upload that vanishes during an operation does not prove that a copy is lost.
+            _ if self.is_not_found() || code == "InvalidPart" => (ErrorClass::Unavailable, None),
+            (407, _) => (ErrorClass::Unavailable, Some("the proxy demands a password")),
+            (401 | 403 | 404, "") => (ErrorClass::Unavailable, Some("the response is not from an S3 server")),
+            (401 | 403, _) => (
+                ErrorClass::Refused { errno: libc::EACCES },
+                Some("access is denied; check the credentials and the bucket policy"),
+            ),
+            _ => (ErrorClass::Refused { errno: libc::EIO }, None),
+        }
+    }
+}
+
+/// Selects the variant of [`Error`].
+enum ErrorClass {
+    Unavailable,
+    Full,
+    Refused { errno: i32 },
+}
+
+/// Explains a response that every request to this destination would get, until an administrator corrects a setting.
+fn configuration_fault(status: u16, code: &str) -> Option<&'static str> {
+    Some(match (status, code) {
+        (_, "InvalidAccessKeyId") => "the access key id is wrong",
+        (_, "SignatureDoesNotMatch") => "the secret access key is wrong",
+        (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") => {
+            "the session token is wrong or has expired"
+        }
+        (_, "RequestTimeTooSkewed") => "the clocks of this host and the server differ",
+        (_, "NoSuchBucket") => "the bucket does not exist",
+        (300..=399, _) | (_, "AuthorizationHeaderMalformed") => {
+            "the region or the endpoint is wrong for this bucket"
+        }
+        _ => return None,
+    })
 }
 
 /// Turns "not found" into `None`.

@@ -33,4 +33,6 @@ mod versions;
 pub mod xml;
 
 pub use bucket_test::{BucketTest, DamagedUpload};
+pub use client::OpenError;
 pub use destination::S3;
+pub use tls::TlsError;

@@ -66,6 +66,7 @@ pub fn encode(
             side_objects.push((name, bytes.to_vec()));
         }
     }
+
     let headers = fields
         .into_iter()
         .map(|(name, value)| (Attribute::Metadata(name.into()), value))
@@ -86,12 +87,15 @@ pub fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyI
         atime: number(headers, "atime").unwrap_or(0),
         mtime: number(headers, "mtime").unwrap_or(0),
     };
+
+    // The size in the header is the length at the upload. It differs from `size` if the object is damaged.
     let version = Version {
         generation: key.generation,
         size: number(headers, "size").unwrap_or(size),
         checksum: key.checksum,
         mtime: attributes.mtime,
     };
+
     CopyInfo {
         fid: key.fid,
         location,

@@ -1,6 +1,6 @@
 //! Divides a file into parts, and processes them in parallel within the memory budget.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -39,38 +39,74 @@ pub fn in_parallel<T: Send + Sync>(
     control: &Control,
     work: impl Fn(usize, Range<u64>) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {
+    // The calling thread is the first stream. Its memory is reserved throughout, so the file always makes progress.
     let _memory = control.reserve(STREAM_MEMORY_BYTES + parts.len() * PART_MEMORY_BYTES)?;
-    let results: Vec<OnceLock<T>> = parts.iter().map(|_| OnceLock::new()).collect();
-    let first_error = OnceLock::new();
-    let next = AtomicUsize::new(0);
-    let process_next = || {
-        let index = next.fetch_add(1, Ordering::Relaxed);
-        let part = parts.get(index).filter(|_| first_error.get().is_none())?;
-        match work(index, part.clone()) {
-            Ok(value) => results[index].set(value).ok(),
-            Err(error) => first_error.set(error).ok(),
-        }
+    let queue = PartQueue {
+        parts,
+        work,
+        next_index: AtomicUsize::new(0),
+        results: parts.iter().map(|_| OnceLock::new()).collect(),
+        first_error: OnceLock::new(),
     };
-    // An additional stream ends when other requests need its memory, and is started again after the next part.
-    let additional_stream =
-        || while control.try_reserve(STREAM_MEMORY_BYTES).and_then(|_memory| process_next()).is_some() {};
+
     thread::scope(|scope| {
-        let mut streams: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
+        let mut extra_streams: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
         loop {
-            streams.extract_if(.., |stream| stream.is_finished()).for_each(join);
-            let remaining = parts.len().saturating_sub(next.load(Ordering::Relaxed));
-            for _ in streams.len() + 1..MAX_STREAMS.min(remaining) {
-                streams.extend(thread::Builder::new().spawn_scoped(scope, additional_stream));
+            // An extra stream ends when other requests need its memory, so replace the ended ones before each part.
+            extra_streams.extract_if(.., |stream| stream.is_finished()).for_each(join);
+            for _ in extra_streams.len() + 1..MAX_STREAMS.min(queue.remaining()) {
+                let stream = thread::Builder::new().spawn_scoped(scope, || queue.run_extra_stream(control));
+                extra_streams.extend(stream);
             }
-            if process_next().is_none() {
+
+            if queue.process_next().is_break() {
                 break;
             }
         }
-        streams.into_iter().for_each(join);
+        extra_streams.into_iter().for_each(join);
     });
-    match first_error.into_inner() {
+
+    match queue.first_error.into_inner() {
         Some(error) => Err(error),
-        None => Ok(results.into_iter().filter_map(OnceLock::into_inner).collect()),
+        None => Ok(queue.results.into_iter().filter_map(OnceLock::into_inner).collect()),
+    }
+}
+
+/// The parts of one file, which its streams take in order.
+struct PartQueue<'a, T, Work> {
+    parts: &'a [Range<u64>],
+    work: Work,
+    next_index: AtomicUsize,
+    results: Vec<OnceLock<T>>,
+    first_error: OnceLock<Error>,
+}
+
+impl<T, Work: Fn(usize, Range<u64>) -> Result<T>> PartQueue<'_, T, Work> {
+    fn remaining(&self) -> usize {
+        self.parts.len().saturating_sub(self.next_index.load(Ordering::Relaxed))
+    }
+
+    /// Breaks if no part is left, or if another part has failed.
+    fn process_next(&self) -> ControlFlow<()> {
+        let index = self.next_index.fetch_add(1, Ordering::Relaxed);
+        if index >= self.parts.len() || self.first_error.get().is_some() {
+            return ControlFlow::Break(());
+        }
+
+        let is_stored = match (self.work)(index, self.parts[index].clone()) {
+            Ok(value) => self.results[index].set(value).is_ok(),
+            Err(error) => self.first_error.set(error).is_ok(),
+        };
+        if is_stored { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    /// Reserves its memory for each part anew, and ends if none is free.
+    fn run_extra_stream(&self, control: &Control) {
+        while let Some(_memory) = control.try_reserve(STREAM_MEMORY_BYTES) {
+            if self.process_next().is_break() {
+                return;
+            }
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::credentials::{self, Source};
+use crate::credentials::{self, Source, VariableError};
 
 const OPTIONS: [&str; 14] = [
     "addressing",
@@ -87,10 +87,56 @@ pub struct Settings {
     pub(crate) timeout: Duration,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SettingsError {
+    #[error("expected s3://BUCKET/PREFIX")]
+    Scheme,
+    #[error("the server is unknown: add ?endpoint=https://HOST, or ?region=REGION for AWS")]
+    NoServer,
+    #[error("each option must have the form NAME=VALUE")]
+    OptionSyntax,
+    #[error("unknown option {0:?}; the options are {options}", options = OPTIONS.join(", "))]
+    UnknownOption(String),
+    #[error("the value of {option} is empty or not UTF-8")]
+    InvalidValue { option: String },
+    #[error("the option {0} is given twice")]
+    RepeatedOption(String),
+    #[error("{part} must be a name of 1 to 255 letters, digits, `.`, `_` and `-`")]
+    InvalidName { part: &'static str },
+    #[error("the prefix is longer than {MAX_PREFIX_BYTES} bytes")]
+    PrefixTooLong,
+    #[error("{option} must be https://HOST[:PORT] or http://HOST[:PORT]")]
+    InvalidOrigin { option: &'static str },
+    #[error("addressing must be path or virtual")]
+    InvalidAddressing,
+    #[error("addressing=virtual needs a host name as the endpoint, and a bucket name in lower case")]
+    InvalidVirtualHost,
+    #[error("proxy must be http://HOST[:PORT]")]
+    InvalidProxy,
+    #[error("kms_key contains a space or an invalid character")]
+    InvalidKmsKey,
+    #[error("kms_key needs encryption=aws:kms")]
+    KmsKeyWithoutKms,
+    #[error("encryption must be AES256 or aws:kms")]
+    InvalidEncryption,
+    #[error("old_versions must be keep or delete")]
+    InvalidOldVersions,
+    #[error("the mover cannot restore from this storage_class; use GLACIER_IR")]
+    ColdStorageClass,
+    #[error("timeout must be a duration from 1s to 1h")]
+    InvalidTimeout,
+    #[error("instance_metadata cannot be combined with credentials or profile")]
+    ConflictingCredentials,
+    #[error("no credentials: add credentials=FILE, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")]
+    NoCredentials,
+    #[error(transparent)]
+    Variable(#[from] VariableError),
+}
+
 impl Settings {
-    pub fn parse(url: &str, fsname: &str, environment: Environment<'_>) -> Result<Self, String> {
+    pub fn parse(url: &str, fsname: &str, environment: Environment<'_>) -> Result<Self, SettingsError> {
         let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
-        let url = url.strip_prefix("s3://").ok_or("expected s3://BUCKET/PREFIX")?;
+        let url = url.strip_prefix("s3://").ok_or(SettingsError::Scheme)?;
         let (path, query) = url.split_once('?').unwrap_or((url, ""));
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         let options = parse_options(query)?;
@@ -103,7 +149,7 @@ impl Settings {
         let region = region.map(|text| parse_name("the region", &text)).transpose()?;
         let endpoint = get("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
             .or_else(|| Some(format!("https://s3.{}.amazonaws.com", region.as_ref()?)))
-            .ok_or("the server is unknown: add ?endpoint=https://HOST, or ?region=REGION for AWS")?;
+            .ok_or(SettingsError::NoServer)?;
 
         let bucket = parse_name("the bucket", bucket)?;
         let addressing = parse_addressing(&options)?;
@@ -158,123 +204,130 @@ impl Settings {
     }
 }
 
-fn parse_options(query: &str) -> Result<Options<'_>, String> {
+fn parse_options(query: &str) -> Result<Options<'_>, SettingsError> {
     let mut options = Options::new();
     for option in query.split_terminator('&') {
-        let (name, value) = option.split_once('=').ok_or("each option must have the form NAME=VALUE")?;
+        let (name, value) = option.split_once('=').ok_or(SettingsError::OptionSyntax)?;
         if !OPTIONS.contains(&name) {
-            return Err(format!("unknown option {name:?}; the options are {}", OPTIONS.join(", ")));
+            return Err(SettingsError::UnknownOption(name.to_owned()));
         }
         let value = percent_decode_str(value).decode_utf8().ok().filter(|value| !value.is_empty());
-        let value = value.ok_or_else(|| format!("the value of {name} is empty or not UTF-8"))?;
+        let value = value.ok_or_else(|| SettingsError::InvalidValue { option: name.to_owned() })?;
         if options.insert(name, value.into_owned()).is_some() {
-            return Err(format!("the option {name} is given twice"));
+            return Err(SettingsError::RepeatedOption(name.to_owned()));
         }
     }
     Ok(options)
 }
 
-fn parse_name(description: &str, text: &str) -> Result<String, String> {
+fn parse_name(part: &'static str, text: &str) -> Result<String, SettingsError> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     if !text.chars().all(is_allowed) || matches!(text, "" | "." | "..") || text.len() > 255 {
-        return Err(format!("{description} must be a name of 1 to 255 letters, digits, `.`, `_` and `-`"));
+        return Err(SettingsError::InvalidName { part });
     }
     Ok(text.to_owned())
 }
 
-fn parse_prefix(text: &str) -> Result<String, String> {
+fn parse_prefix(text: &str) -> Result<String, SettingsError> {
     if text.len() > MAX_PREFIX_BYTES {
-        return Err(format!("the prefix is longer than {MAX_PREFIX_BYTES} bytes"));
+        return Err(SettingsError::PrefixTooLong);
     }
     text.split_terminator('/').map(|part| Ok(parse_name("each part of the prefix", part)? + "/")).collect()
 }
 
-fn parse_origin(option: &str, text: &str) -> Result<String, String> {
-    let origin =
-        Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https")).and_then(|url| {
-            let origin = url.origin().ascii_serialization();
-            (url.as_str() == format!("{origin}/") && origin.parse::<hyper::Uri>().is_ok()).then_some(origin)
-        });
-    origin.ok_or_else(|| format!("{option} must be https://HOST[:PORT] or http://HOST[:PORT]"))
+/// Accepts a URL that has only a scheme, a host and a port.
+fn parse_origin(option: &'static str, text: &str) -> Result<String, SettingsError> {
+    let invalid = SettingsError::InvalidOrigin { option };
+    let Ok(url) = Url::parse(text) else { return Err(invalid) };
+
+    let origin = url.origin().ascii_serialization();
+    let is_valid = matches!(url.scheme(), "http" | "https")
+        && url.as_str() == format!("{origin}/")
+        && origin.parse::<hyper::Uri>().is_ok();
+    if is_valid { Ok(origin) } else { Err(invalid) }
 }
 
-fn parse_addressing(options: &Options<'_>) -> Result<Addressing, String> {
+fn parse_addressing(options: &Options<'_>) -> Result<Addressing, SettingsError> {
     match options.get("addressing").map(String::as_str) {
         None | Some("path") => Ok(Addressing::Path),
         Some("virtual") => Ok(Addressing::VirtualHost),
-        Some(_) => Err("addressing must be path or virtual".to_owned()),
+        Some(_) => Err(SettingsError::InvalidAddressing),
     }
 }
 
-fn virtual_host(endpoint: &str, bucket: &str) -> Result<String, String> {
+fn virtual_host(endpoint: &str, bucket: &str) -> Result<String, SettingsError> {
     // Parsing changes upper case to lower case, which would select another bucket.
     let origin = endpoint.replacen("://", &format!("://{bucket}."), 1);
     if parse_origin("endpoint", &origin).is_ok_and(|parsed| parsed == origin) {
         return Ok(origin);
     }
-    Err("addressing=virtual needs a host name as the endpoint, and a bucket name in lower case".to_owned())
+    Err(SettingsError::InvalidVirtualHost)
 }
 
-fn parse_proxy(text: &str) -> Result<String, String> {
+fn parse_proxy(text: &str) -> Result<String, SettingsError> {
     match parse_origin("proxy", text) {
         Ok(origin) if origin.starts_with("http://") => Ok(origin),
-        _ => Err("proxy must be http://HOST[:PORT]".to_owned()),
+        _ => Err(SettingsError::InvalidProxy),
     }
 }
 
-fn parse_encryption(options: &Options<'_>) -> Result<Encryption, String> {
+fn parse_encryption(options: &Options<'_>) -> Result<Encryption, SettingsError> {
     let key = options.get("kms_key").cloned();
     if key.as_ref().is_some_and(|key| !key.bytes().all(|byte| byte.is_ascii_graphic())) {
-        return Err("kms_key contains a space or an invalid character".to_owned());
+        return Err(SettingsError::InvalidKmsKey);
     }
 
     match (options.get("encryption").map(String::as_str), key) {
         (Some("aws:kms"), key) => Ok(Encryption::Kms { key }),
-        (_, Some(_)) => Err("kms_key needs encryption=aws:kms".to_owned()),
+        (_, Some(_)) => Err(SettingsError::KmsKeyWithoutKms),
         (Some("AES256"), None) => Ok(Encryption::ServerKey),
-        (Some(_), None) => Err("encryption must be AES256 or aws:kms".to_owned()),
+        (Some(_), None) => Err(SettingsError::InvalidEncryption),
         (None, None) => Ok(Encryption::BucketDefault),
     }
 }
 
-fn parse_old_versions(options: &Options<'_>) -> Result<OldVersions, String> {
+fn parse_old_versions(options: &Options<'_>) -> Result<OldVersions, SettingsError> {
     match options.get("old_versions").map(String::as_str) {
         None | Some("keep") => Ok(OldVersions::Keep),
         Some("delete") => Ok(OldVersions::Delete),
-        Some(_) => Err("old_versions must be keep or delete".to_owned()),
+        Some(_) => Err(SettingsError::InvalidOldVersions),
     }
 }
 
-fn parse_storage_class(text: &str) -> Result<String, String> {
+fn parse_storage_class(text: &str) -> Result<String, SettingsError> {
     if COLD_STORAGE_CLASSES.contains(&text) {
-        return Err("the mover cannot restore from this storage_class; use GLACIER_IR".to_owned());
+        return Err(SettingsError::ColdStorageClass);
     }
     parse_name("storage_class", text)
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+fn parse_timeout(text: &str) -> Result<Duration, SettingsError> {
     coordinatool_base::duration::parse(text)
         .filter(|timeout| (1..=3600).contains(&timeout.as_secs()))
-        .ok_or_else(|| "timeout must be a duration from 1s to 1h".to_owned())
+        .ok_or(SettingsError::InvalidTimeout)
 }
 
-fn credential_source(options: &Options<'_>, variable: Environment<'_>) -> Result<Source, String> {
+fn credential_source(options: &Options<'_>, variable: Environment<'_>) -> Result<Source, SettingsError> {
     let path = options.get("credentials").cloned();
     let profile = options.get("profile").cloned();
     let selects_file = path.is_some() || profile.is_some();
+
     if let Some(url) = options.get("instance_metadata") {
         if selects_file {
-            return Err("instance_metadata cannot be combined with credentials or profile".to_owned());
+            return Err(SettingsError::ConflictingCredentials);
         }
         return parse_origin("instance_metadata", url).map(Source::InstanceMetadata);
     }
+
+    // The options of the URL override keys in the environment.
     if !selects_file && credentials::VARIABLES.into_iter().any(|name| variable(name).is_some()) {
-        return credentials::from_variables(variable).map(Source::Keys);
+        return Ok(Source::Keys(credentials::from_variables(variable)?));
     }
+
     let path = path
         .or_else(|| variable("AWS_SHARED_CREDENTIALS_FILE"))
         .or_else(|| Some(variable("HOME")? + "/.aws/credentials"))
-        .ok_or("no credentials: add credentials=FILE, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")?;
+        .ok_or(SettingsError::NoCredentials)?;
     let profile = profile.or_else(|| variable("AWS_PROFILE")).unwrap_or_else(|| "default".to_owned());
     Ok(Source::File { path: path.into(), profile })
 }
@@ -283,7 +336,7 @@ fn credential_source(options: &Options<'_>, variable: Environment<'_>) -> Result
 mod tests {
     use super::*;
 
-    fn parse(url: &str, variables: &[(&str, &str)]) -> Result<Settings, String> {
+    fn parse(url: &str, variables: &[(&str, &str)]) -> Result<Settings, SettingsError> {
         Settings::parse(url, "fs", &|name| Some(variables.iter().find(|(key, _)| *key == name)?.1.to_owned()))
     }
 
@@ -309,9 +362,10 @@ mod tests {
     #[test]
     fn missing_credentials_do_not_select_instance_metadata() {
         let url = "s3://b?endpoint=http://127.0.0.1";
-        assert!(parse(url, &[]).unwrap_err().starts_with("no credentials"));
+        assert_eq!(parse(url, &[]).unwrap_err(), SettingsError::NoCredentials);
         assert!(matches!(parse(url, &[("HOME", "/h")]).unwrap().credentials, Source::File { .. }));
-        assert!(parse(url, &[("AWS_ACCESS_KEY_ID", "id")]).unwrap_err().contains("AWS_SECRET_ACCESS_KEY"));
+        let error = parse(url, &[("AWS_ACCESS_KEY_ID", "id")]).unwrap_err();
+        assert_eq!(error, VariableError::Missing("AWS_SECRET_ACCESS_KEY").into());
     }
 
     #[test]
@@ -336,7 +390,7 @@ mod tests {
             ("s3://b?endpoint=http://127.0.0.1&addressing=virtual", "needs a host name"),
             ("s3://B?region=r&addressing=virtual", "lower case"),
         ] {
-            let error = parse(url, &[("HOME", "/h")]).unwrap_err();
+            let error = parse(url, &[("HOME", "/h")]).unwrap_err().to_string();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{url}: {error}");
         }
     }

@@ -1,34 +1,43 @@
 //! Decides which certificates of a server are trusted.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    #[error("cannot read the certificates in {}: {source}", path.display())]
+    Unreadable { path: PathBuf, source: pem::Error },
+    #[error("{} contains no certificate in PEM format", path.display())]
+    NoCertificate { path: PathBuf },
+    #[error(transparent)]
+    Protocol(#[from] Error),
+}
+
 /// Trusts the certificates in the file `ca`, or else those of the system.
-pub fn client_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
+pub fn client_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
     let trusted = match ca {
         Some(path) => CertificateDer::pem_file_iter(path)
             .and_then(Iterator::collect)
-            .map_err(|error| format!("cannot read the certificates in {}: {error}", path.display()))?,
+            .map_err(|source| TlsError::Unreadable { path: path.to_owned(), source })?,
         None => rustls_native_certs::load_native_certs().certs,
     };
     let verifier = Verifier::new(trusted);
     if let Some(path) = ca
         && verifier.roots.is_empty()
     {
-        return Err(format!("{} contains no certificate in PEM format", path.display()));
+        return Err(TlsError::NoCertificate { path: path.to_owned() });
     }
 
     let builder = ClientConfig::builder_with_provider(coordinatool_tls::mover::provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
+        .with_safe_default_protocol_versions()?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     Ok(Arc::new(builder.with_no_client_auth()))
 }

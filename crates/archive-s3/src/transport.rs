@@ -123,10 +123,13 @@ impl Transport {
             let body = read_body(response.into_body(), MAX_ERROR_BYTES).await;
             return Err(Failure::response(status, &body.map_err(|error| failed(error.into()))?));
         }
-        let closes = response.headers().get("connection").is_some_and(|value| value == "close");
-        if let Some(idle) = self.idle.as_ref().filter(|_| !closes) {
+
+        // Keep the connection for the next request.
+        let server_closes = response.headers().get("connection").is_some_and(|value| value == "close");
+        if !server_closes && let Some(idle) = &self.idle {
             *idle.lock() = Some((connection, Instant::now()));
         }
+
         let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, Failure::transport(error));
         Ok(response
             .map(|body| HttpResponseBody::new(self.activity.clone().observe(body).map_err(interrupted))))

@@ -52,19 +52,28 @@ impl fmt::Display for Checksum {
     }
 }
 
-impl FromStr for Checksum {
-    type Err = String;
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid checksum {text:?}: expected {PREFIX} and 16 hexadecimal digits")]
+pub struct InvalidChecksum {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        text.strip_prefix(PREFIX)
-            .and_then(parse_hex)
-            .map(Self)
-            .ok_or_else(|| format!("invalid checksum {text:?}: expected {PREFIX} and 16 hexadecimal digits"))
+impl FromStr for Checksum {
+    type Err = InvalidChecksum;
+
+    fn from_str(text: &str) -> Result<Self, InvalidChecksum> {
+        let value = text.strip_prefix(PREFIX).and_then(parse_hex);
+        value.map(Self).ok_or_else(|| InvalidChecksum { text: text.to_owned() })
     }
 }
 
+/// Parses exactly 16 hexadecimal digits.
 pub(crate) fn parse_hex(digits: &str) -> Option<u64> {
-    u64::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 16 && !digits.starts_with('+'))
+    // `from_str_radix` would accept a sign.
+    if digits.len() != 16 || digits.starts_with('+') {
+        return None;
+    }
+    u64::from_str_radix(digits, 16).ok()
 }
 
 /// Collects the ranges of a file from any number of threads. Ranges that are never added count as zeros.

@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::SystemTime;
 
-use crate::checksum::parse_hex;
+use lustreapi_sys::ParseFidError;
+
+use crate::checksum::{InvalidChecksum, parse_hex};
 use crate::{Checksum, Fid, RangeHasher};
 
 /// Orders the copies of one file: nanoseconds since 1970 at the start of the archive, raised above every
@@ -65,13 +67,17 @@ impl fmt::Display for Generation {
     }
 }
 
-impl FromStr for Generation {
-    type Err = String;
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid generation {text:?}: expected 16 hexadecimal digits")]
+pub struct InvalidGeneration {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        parse_hex(text)
-            .map(Self)
-            .ok_or_else(|| format!("invalid generation {text:?}: expected 16 hexadecimal digits"))
+impl FromStr for Generation {
+    type Err = InvalidGeneration;
+
+    fn from_str(text: &str) -> Result<Self, InvalidGeneration> {
+        parse_hex(text).map(Self).ok_or_else(|| InvalidGeneration { text: text.to_owned() })
     }
 }
 
@@ -184,6 +190,18 @@ pub struct Stamp {
     pub checksum: Checksum,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidStamp {
+    #[error("{} of {fid} has an unknown format", Stamp::XATTR)]
+    UnknownFormat { fid: Fid },
+    #[error(transparent)]
+    Fid(#[from] ParseFidError),
+    #[error(transparent)]
+    Generation(#[from] InvalidGeneration),
+    #[error(transparent)]
+    Checksum(#[from] InvalidChecksum),
+}
+
 impl Stamp {
     pub const XATTR: &str = "trusted.coordinatool.stamp";
 
@@ -192,13 +210,14 @@ impl Stamp {
     }
 
     /// Returns `None` for the stamp of another file, which `cp -a` has copied along.
-    pub fn decode(fid: Fid, value: &[u8]) -> Result<Option<Self>, String> {
+    pub fn decode(fid: Fid, value: &[u8]) -> Result<Option<Self>, InvalidStamp> {
         let text = String::from_utf8_lossy(value);
         let ["1", owner, generation, checksum] = text.split(' ').collect::<Vec<_>>()[..] else {
-            return Err(format!("{} of {fid} has an unknown format", Self::XATTR));
+            return Err(InvalidStamp::UnknownFormat { fid });
         };
-        let owner = owner.parse::<Fid>().map_err(|error| error.to_string())?;
+
+        let owner: Fid = owner.parse()?;
         let stamp = Self { generation: generation.parse()?, checksum: checksum.parse()? };
-        Ok((owner == fid).then_some(stamp))
+        if owner == fid { Ok(Some(stamp)) } else { Ok(None) }
     }
 }

@@ -26,9 +26,11 @@ pub mod transfer;
 mod trash;
 
 pub use archive::{Archive, Depth, Finding};
-pub use checksum::{Checksum, RangeHasher};
+pub use checksum::{Checksum, InvalidChecksum, RangeHasher};
 pub use control::{Control, Limits, Reservation};
-pub use copy::{Attributes, CopyInfo, Expected, Generation, Metadata, Stamp, Version};
+pub use copy::{
+    Attributes, CopyInfo, Expected, Generation, InvalidGeneration, InvalidStamp, Metadata, Stamp, Version,
+};
 pub use destination::{Adopt, Destination, NewCopy, Purpose, Trashed};
 pub use error::{Error, Result};
 pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile, Residence};

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use coordinatool_tls::mover;
 use coordinatool_tls::mover::Session;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -39,16 +38,16 @@ pub struct Decrypted {
     /// Decrypted protocol bytes.
     pub plain: Vec<u8>,
     /// A fatal error. The connection must be closed.
-    pub failure: Option<String>,
+    pub failure: Option<rustls::Error>,
 }
 
 impl Channel {
     /// Creates the channel for an established TCP connection. Without TLS it is ready immediately.
-    pub fn new(tls_settings: Option<TlsSettings>) -> Result<Self, String> {
+    pub fn new(tls_settings: Option<TlsSettings>) -> Result<Self, rustls::Error> {
         let Some(TlsSettings { config, name }) = tls_settings else {
             return Ok(Self { tls: None, out: Vec::new() });
         };
-        let session = Session::new(config, name).map_err(|error| mover::explain(&error))?;
+        let session = Session::new(config, name)?;
         let mut channel = Self { tls: Some(Tls { session, pid: std::process::id() }), out: Vec::new() };
         channel.collect_tls_output();
         Ok(channel)
@@ -75,10 +74,7 @@ impl Channel {
         let mut decrypted = Decrypted::default();
         let Some(tls) = &mut self.tls else { return decrypted };
         let handshaking = tls.session.is_handshaking();
-        decrypted.failure = match tls.session.received(bytes, &mut decrypted.plain) {
-            Ok(()) => None,
-            Err(error) => Some(mover::explain(&error)),
-        };
+        decrypted.failure = tls.session.received(bytes, &mut decrypted.plain).err();
         decrypted.established = handshaking && !tls.session.is_handshaking();
         self.collect_tls_output();
         decrypted

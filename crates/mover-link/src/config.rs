@@ -7,6 +7,7 @@ use coordinatool_base::config::{
     CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, decode,
     keys, lines, parse_int, parse_limit, parse_port, parse_size, unknown_key,
 };
+use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::shim::{Level, ShimConfig};
 use coordinatool_tls::mover::{Asking, ClientSettings, Credentials, server_name};
 use lustreapi_sys::hal::ItemLength;
@@ -71,45 +72,55 @@ impl Config {
     /// Loads the configuration. `env` looks up environment variables, including the one that names the file.
     pub fn load(env: impl Fn(&str) -> Option<String>, log: Log) -> Result<Self, Problem> {
         let mut config = Self::default();
+
+        // Only the default file may be missing.
         let custom_path = env(CONF_ENV);
         let path = custom_path.as_deref().unwrap_or(DEFAULT_PATH);
         match std::fs::read(path) {
-            Ok(text) => config.read(path, &text, log)?,
+            Ok(text) => config.apply_file(path, &text, log)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound && custom_path.is_none() => {}
             Err(error) => {
                 return Err(Problem::at(path, format!("cannot read the configuration file: {error}")));
             }
         }
+
+        // Environment variables override the file.
         for key in KEYS.iter().filter(|key| key.owner != Owner::Server) {
-            if let Some((name, text)) = key.env.and_then(|name| Some((name, env(name)?))) {
-                config.set(key.name, &text).map_err(|message| Problem::at(name, message))?;
+            if let Some(variable) = key.env
+                && let Some(text) = env(variable)
+            {
+                config.set(key.name, &text).map_err(|error| Problem::at(variable, error.to_string()))?;
             }
         }
-        if config.servers().is_empty() {
-            return Err(Problem::at(
-                "host",
-                "no coordinator is configured; set `host` to a host name or a comma-separated list \
-                     of them",
-            ));
-        }
-        if config.credentials().map_err(|message| Problem::at("tls", message))?.is_some() {
-            for server in config.servers() {
-                let invalid = |message| {
-                    Problem::at(
-                        "host",
-                        format!("{message}; TLS requires a name that a certificate can contain"),
-                    )
-                };
-                let configured_name = config.security.server_name.as_deref();
-                server_name(configured_name.unwrap_or(&server.host)).map_err(invalid)?;
-            }
-        }
+
+        config.check_servers()?;
         Ok(config)
     }
 
+    fn check_servers(&self) -> Result<(), Problem> {
+        let servers = self.servers();
+        if servers.is_empty() {
+            let message =
+                "no coordinator is configured; set `host` to a host name or a comma-separated list of them";
+            return Err(Problem::at("host", message));
+        }
+
+        let uses_tls = self.credentials().map_err(|error| Problem::at("tls", error.to_string()))?.is_some();
+        if !uses_tls {
+            return Ok(());
+        }
+        for server in &servers {
+            if let Err(error) = server_name(self.security.server_name.as_deref().unwrap_or(&server.host)) {
+                let message = format!("{error}; TLS requires a name that a certificate can contain");
+                return Err(Problem::at("host", message));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the TLS credentials, or `None` if TLS is off.
-    pub fn credentials(&self) -> Result<Option<Credentials>, String> {
-        self.security.credentials(Asking::Mover)
+    pub(crate) fn credentials(&self) -> Result<Option<Credentials>> {
+        Ok(self.security.credentials(Asking::Mover)?)
     }
 
     /// Returns the name expected in the server's certificate, if it differs from the host name.
@@ -117,36 +128,41 @@ impl Config {
         self.security.server_name.clone()
     }
 
-    fn read(&mut self, path: &str, text: &[u8], log: Log) -> Result<(), Problem> {
+    /// Logs and skips a line that it does not understand. Fails only for an invalid value of a mover's key.
+    fn apply_file(&mut self, path: &str, text: &[u8], log: Log) -> Result<(), Problem> {
         for line in lines(&decode(text)) {
-            let warn = |message: String| {
-                log(Level::Warn, &Problem::at_line(path, line.number, message).to_string());
-            };
-            let setting =
-                |value: &str| Setting { place: format!("{path}:{}", line.number), value: value.to_owned() };
-            match line.kind {
-                LineKind::NotText => warn("skipping a line that is not UTF-8".to_owned()),
-                LineKind::Bare { key } => match keys::find(key) {
-                    Some(known) if known.owner == Owner::Server => {}
-                    _ => warn(format!("skipping `{key}`: it needs a value")),
-                },
+            let warning = match line.kind {
+                LineKind::NotText => "skipping a line that is not UTF-8".to_owned(),
+                // The daemon reads the same file, and checks its own keys.
+                LineKind::Bare { key } | LineKind::Pair { key, .. } if is_server_key(key) => continue,
+                LineKind::Bare { key } => format!("skipping `{key}`: it needs a value"),
                 LineKind::Pair { key, value } => match keys::find(key) {
-                    None => warn(unknown_key(key, Owner::Client)),
-                    Some(known) if known.owner == Owner::Server => {}
-                    Some(known) if known.name == "destination" => self.destinations.push(setting(value)),
-                    Some(known) if known.name == "archive_format" => {
-                        self.archive_format = Some(setting(value))
+                    None => unknown_key(key, Owner::Client),
+                    Some(known) => {
+                        self.set_from_file(known.name, value, format!("{path}:{}", line.number)).map_err(
+                            |error| Problem::at_line(path, line.number, format!("{key}: {error}")),
+                        )?;
+                        continue;
                     }
-                    Some(known) => self.set(known.name, value).map_err(|message| {
-                        Problem::at_line(path, line.number, format!("{key}: {message}"))
-                    })?,
                 },
-            }
+            };
+
+            log(Level::Warn, &Problem::at_line(path, line.number, warning).to_string());
         }
         Ok(())
     }
 
-    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+    /// Two keys are stored with their `place`, because `coordinatool-mover` validates them later.
+    fn set_from_file(&mut self, key: &str, text: &str, place: String) -> Result {
+        match key {
+            "destination" => self.destinations.push(Setting { place, value: text.to_owned() }),
+            "archive_format" => self.archive_format = Some(Setting { place, value: text.to_owned() }),
+            _ => self.set(key, text)?,
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, key: &str, text: &str) -> Result {
         match key {
             "host" => self.host = text.to_owned(),
             "port" => self.port = parse_port(text)?,
@@ -154,35 +170,17 @@ impl Config {
             "max_archive" => self.max_archive = parse_limit(text)?,
             "max_restore" => self.max_restore = parse_limit(text)?,
             "max_remove" => self.max_remove = parse_limit(text)?,
-            "hal_size" => {
-                let size = parse_size(text)?;
-                if size < MIN_HAL_SIZE {
-                    return Err(format!(
-                        "`{text}` is too small for one request; the minimum is {MIN_HAL_SIZE} bytes"
-                    ));
-                }
-                self.hal_size = size;
-            }
-            "hai_len" => {
-                self.item_length = match text.to_ascii_lowercase().as_str() {
-                    "exact" => Some(ItemLength::Exact),
-                    "padded" => Some(ItemLength::Padded),
-                    "auto" => None,
-                    _ => return Err(format!("invalid value `{text}`; expected `exact`, `padded` or `auto`")),
-                }
-            }
+            "hal_size" => self.hal_size = parse_hal_size(text)?,
+            "hai_len" => self.item_length = parse_item_length(text)?,
             "begin_timeout_ms" => {
-                self.begin_timeout = Duration::from_millis(parse_int(text, 0, u64::from(u32::MAX))?);
+                self.begin_timeout = Duration::from_millis(parse_int(text, 0, u32::MAX.into())?)
             }
             "archive_trash_sec" => {
-                self.trash_period = Duration::from_secs(parse_int(text, 0, u64::from(u32::MAX))?);
+                self.trash_period = Duration::from_secs(parse_int(text, 0, u32::MAX.into())?)
             }
             "verbose" => self.verbosity = text.parse()?,
-            _ => {
-                if let Some(result) = self.security.set(key, text) {
-                    return result;
-                }
-            }
+            // The remaining keys configure TLS, or are not for movers.
+            _ => self.security.set(key, text).unwrap_or(Ok(()))?,
         }
         Ok(())
     }
@@ -213,6 +211,36 @@ impl Config {
             begin_timeout: self.begin_timeout,
             ..ShimConfig::default()
         }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum InvalidValue {
+    #[error("`{0}` is too small for one request; the minimum is {MIN_HAL_SIZE} bytes")]
+    HalSize(String),
+    #[error("invalid value `{0}`; expected `exact`, `padded` or `auto`")]
+    ItemLength(String),
+}
+
+fn is_server_key(key: &str) -> bool {
+    keys::find(key).is_some_and(|known| known.owner == Owner::Server)
+}
+
+fn parse_hal_size(text: &str) -> Result<u32> {
+    let size = parse_size(text)?;
+    if size < MIN_HAL_SIZE {
+        return Err(InvalidValue::HalSize(text.to_owned()).into());
+    }
+    Ok(size)
+}
+
+/// Returns `None` for `auto`.
+fn parse_item_length(text: &str) -> Result<Option<ItemLength>, InvalidValue> {
+    match text.to_ascii_lowercase().as_str() {
+        "exact" => Ok(Some(ItemLength::Exact)),
+        "padded" => Ok(Some(ItemLength::Padded)),
+        "auto" => Ok(None),
+        _ => Err(InvalidValue::ItemLength(text.to_owned())),
     }
 }
 

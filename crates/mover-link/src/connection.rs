@@ -1,4 +1,4 @@
-//! One non-blocking connection to a coordinator. Errors are the reasons for [`Event::Disconnected`].
+//! One non-blocking connection to a coordinator.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -6,13 +6,11 @@ use std::os::fd::RawFd;
 
 use coordinatool_hsm_protocol::shim::Event;
 
+use crate::ConnectionError;
 use crate::channel::{Channel, Decrypted, TlsSettings};
 use crate::net::{self, Address};
 
-const CLOSED_BY_PEER: &str = "the coordinator closed the connection";
-const CLOSED_DURING_TLS_HANDSHAKE: &str = "the coordinator closed the connection during the TLS handshake; either it is a standby, or this is not its TLS port";
-
-/// Limits one call of [`Connection::read`], so that a busy peer cannot hold the caller forever.
+/// Limits one call of [`Connection::receive`], so that a busy peer cannot hold the caller forever.
 const MAX_READS: usize = 16;
 
 /// The caller closes the descriptor, because the preload library must first check that it still owns it.
@@ -46,32 +44,27 @@ impl Connection {
     }
 
     /// Completes the connection attempt, or reads until `feed` breaks. Returns whether it made progress.
-    pub fn read(
+    pub fn receive(
         &mut self,
         buffer: &mut [u8],
         mut feed: impl FnMut(Event<'_>) -> ControlFlow<()>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, ConnectionError> {
         let conn = self.conn;
-        let Some(channel) = &mut self.channel else {
-            let Some(result) = net::connected(self.fd) else { return Ok(false) };
-            result.map_err(|error| error.to_string())?;
-            self.fallback_port.map_or(Ok(()), net::check_listener)?;
-            if self.channel.insert(Channel::new(self.tls_settings.take())?).established() {
-                let _ = feed(Event::Connected { conn });
-            }
-            return Ok(true);
-        };
-        let mut progressed = false;
+        let Some(channel) = &mut self.channel else { return self.finish_connecting(feed) };
+
+        let mut has_progressed = false;
         for _ in 0..MAX_READS {
             let bytes = match net::receive(self.fd, buffer) {
-                Ok(0) if channel.established() => return Err(CLOSED_BY_PEER.to_owned()),
-                Ok(0) => return Err(CLOSED_DURING_TLS_HANDSHAKE.to_owned()),
+                Ok(0) if channel.established() => return Err(ConnectionError::Closed),
+                Ok(0) => return Err(ConnectionError::ClosedDuringHandshake),
                 Ok(length) => &buffer[..length],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(error.into()),
             };
-            progressed = true;
+            has_progressed = true;
+
+            // One read can end the handshake, carry data and fail. Report these in that order, so that no data is lost.
             let Decrypted { established, plain, failure } = channel.received(bytes);
             if established {
                 let _ = feed(Event::Connected { conn });
@@ -81,13 +74,32 @@ impl Connection {
                 break;
             }
             if let Some(failure) = failure {
-                return Err(failure);
+                return Err(failure.into());
             }
         }
-        Ok(progressed)
+        Ok(has_progressed)
     }
 
-    /// Queues protocol bytes for [`Self::flush`].
+    /// Returns `false` while the TCP connection is not established.
+    fn finish_connecting(
+        &mut self,
+        mut feed: impl FnMut(Event<'_>) -> ControlFlow<()>,
+    ) -> Result<bool, ConnectionError> {
+        let Some(result) = net::connected(self.fd) else { return Ok(false) };
+        result?;
+        if let Some(port) = self.fallback_port {
+            net::check_listener(port)?;
+        }
+
+        // With TLS, the mover protocol starts only after the handshake.
+        let channel = self.channel.insert(Channel::new(self.tls_settings.take())?);
+        if channel.established() {
+            let _ = feed(Event::Connected { conn: self.conn });
+        }
+        Ok(true)
+    }
+
+    /// Queues protocol bytes for [`Self::send_queued`].
     pub fn send(&mut self, bytes: &[u8]) {
         if let Some(channel) = &mut self.channel {
             channel.send(bytes);
@@ -95,14 +107,14 @@ impl Connection {
     }
 
     /// Writes as much pending output as the socket accepts.
-    pub fn flush(&mut self) -> Result<(), String> {
+    pub fn send_queued(&mut self) -> Result<(), ConnectionError> {
         let Some(channel) = &mut self.channel else { return Ok(()) };
         while !channel.out.is_empty() {
             match net::send(self.fd, &channel.out) {
                 Ok(length) => drop(channel.out.drain(..length)),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(())

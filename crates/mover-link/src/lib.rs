@@ -9,13 +9,16 @@ mod channel;
 pub mod completion;
 mod config;
 mod connection;
+mod error;
 #[allow(unsafe_code, reason = "a copytool can close our sockets, so they cannot be owned descriptors")]
 pub mod net;
 mod servers;
+mod text_errors;
 
 pub use config::{Config, Setting};
 pub use connection::Connection;
 use coordinatool_hsm_protocol::shim::Level;
+pub use error::{ConnectionError, ListenerError, TlsConfigError};
 pub use servers::Servers;
 
 /// Writes one line to the program's log.

@@ -1,6 +1,6 @@
 //! Name resolution and non-blocking sockets. Only name resolution can block.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 use std::{fmt, io, ptr};
@@ -8,7 +8,7 @@ use std::{fmt, io, ptr};
 use coordinatool_base::config;
 use coordinatool_base::config::host::listener;
 
-use crate::Connection;
+use crate::{Connection, ListenerError};
 
 /// A server as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +64,34 @@ pub struct ResolveError {
     pub fallback_host: Option<&'static str>,
 }
 
+impl ResolveError {
+    fn permanent(server: &Server, reason: String) -> Self {
+        Self {
+            host: server.host.clone(),
+            port: server.port.clone(),
+            reason,
+            transient: false,
+            fallback_host: None,
+        }
+    }
+
+    /// Describes the result `code` of `getaddrinfo`. It reads errno, so no other call may come in between.
+    fn from_code(server: &Server, code: libc::c_int) -> Self {
+        let reason = if code == libc::EAI_SYSTEM {
+            io::Error::last_os_error().to_string()
+        } else {
+            // SAFETY: gai_strerror returns a static string for every code.
+            unsafe { CStr::from_ptr(libc::gai_strerror(code)) }.to_string_lossy().into_owned()
+        };
+
+        Self {
+            transient: !matches!(code, libc::EAI_NONAME | libc::EAI_SERVICE | libc::EAI_FAIL),
+            fallback_host: config::instead_of(&server.host, code),
+            ..Self::permanent(server, reason)
+        }
+    }
+}
+
 impl fmt::Display for ResolveError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, port, reason, .. } = self;
@@ -73,54 +101,50 @@ impl fmt::Display for ResolveError {
 
 /// Returns all addresses of a server, in the resolver's order.
 pub fn resolve(server: &Server) -> Result<Vec<Address>, ResolveError> {
-    let error = |reason: String, transient| ResolveError {
-        host: server.host.clone(),
-        port: server.port.clone(),
-        reason,
-        transient,
-        fallback_host: None,
-    };
     let (Ok(host), Ok(port)) = (CString::new(server.host.as_str()), CString::new(server.port.as_str()))
     else {
-        return Err(error("the name contains a NUL byte".to_owned(), false));
+        return Err(ResolveError::permanent(server, "the name contains a NUL byte".to_owned()));
     };
+
     // SAFETY: all zero is a valid addrinfo: unspecified family, no flags, null pointers.
     let mut hints: libc::addrinfo = unsafe { std::mem::zeroed() };
     hints.ai_socktype = libc::SOCK_STREAM;
-    let mut found = ptr::null_mut();
-    // SAFETY: both strings are NUL-terminated, `hints` is initialized, and `found` receives a list or stays
-    // null.
-    let code = unsafe { libc::getaddrinfo(host.as_ptr(), port.as_ptr(), &hints, &mut found) };
+    let mut list = ptr::null_mut();
+    // SAFETY: both strings are NUL-terminated, `hints` is initialized, and `list` receives a list or stays null.
+    let code = unsafe { libc::getaddrinfo(host.as_ptr(), port.as_ptr(), &hints, &mut list) };
     if code != 0 {
-        let system = io::Error::last_os_error();
-        // SAFETY: gai_strerror returns a static string for every code.
-        let text = unsafe { std::ffi::CStr::from_ptr(libc::gai_strerror(code)) };
-        let text =
-            if code == libc::EAI_SYSTEM { system.to_string() } else { text.to_string_lossy().into_owned() };
-        let transient = !matches!(code, libc::EAI_NONAME | libc::EAI_SERVICE | libc::EAI_FAIL);
-        let fallback_host = config::instead_of(&server.host, code);
-        return Err(ResolveError { fallback_host, ..error(text, transient) });
+        return Err(ResolveError::from_code(server, code));
     }
-    let mut addresses = Vec::new();
-    let mut next = found;
-    // SAFETY: the list from `getaddrinfo` is linked by `ai_next`, ends with null, and is valid until
-    // `freeaddrinfo` below.
-    while let Some(info) = unsafe { next.as_ref() } {
-        let len = info.ai_addrlen as usize;
-        if !info.ai_addr.is_null() && len <= size_of::<libc::sockaddr_storage>() {
-            // SAFETY: all zero is a valid sockaddr_storage (family unspecified).
-            let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
-            // SAFETY: `ai_addr` points to `ai_addrlen` bytes, which fit in `storage` as checked above.
-            unsafe {
-                ptr::copy_nonoverlapping(info.ai_addr.cast::<u8>(), ptr::from_mut(&mut storage).cast(), len)
-            };
-            addresses.push(Address { storage, len: info.ai_addrlen, fallback_port: None });
-        }
-        next = info.ai_next;
-    }
-    // SAFETY: `found` comes from `getaddrinfo` and is freed once.
-    unsafe { libc::freeaddrinfo(found) };
+
+    // SAFETY: `list` comes from `getaddrinfo` and has not been freed.
+    let addresses = unsafe { copy_addresses(list) };
+    // SAFETY: `list` comes from `getaddrinfo` and is freed once.
+    unsafe { libc::freeaddrinfo(list) };
     Ok(addresses)
+}
+
+/// # Safety
+/// `list` must be a result of `getaddrinfo` that has not been freed.
+unsafe fn copy_addresses(list: *const libc::addrinfo) -> Vec<Address> {
+    let mut addresses = Vec::new();
+    let mut next = list;
+    // SAFETY: the list is linked by `ai_next` and ends with null.
+    while let Some(info) = unsafe { next.as_ref() } {
+        next = info.ai_next;
+        let len = info.ai_addrlen as usize;
+        if info.ai_addr.is_null() || len > size_of::<libc::sockaddr_storage>() {
+            continue;
+        }
+
+        // SAFETY: all zero is a valid sockaddr_storage (family unspecified).
+        let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
+        // SAFETY: `ai_addr` points to `ai_addrlen` bytes, which fit in `storage` as checked above.
+        unsafe {
+            ptr::copy_nonoverlapping(info.ai_addr.cast::<u8>(), ptr::from_mut(&mut storage).cast(), len)
+        };
+        addresses.push(Address { storage, len: info.ai_addrlen, fallback_port: None });
+    }
+    addresses
 }
 
 /// Resolves the local fallback address `host`, which replaces a default server name that does not exist.
@@ -137,22 +161,14 @@ pub fn resolve_fallback(server: &Server, host: &str) -> Result<Vec<Address>, Res
 
 /// Checks that the listener on a local port belongs to root or to this process's user. With the local
 /// fallback address, any user could otherwise impersonate a stopped daemon and control the copytool.
-///
-/// # Errors
-/// The message names the listening user and the setting that would trust the listener.
-pub fn check_listener(port: u16) -> Result<(), String> {
-    let tcp = std::fs::read_to_string("/proc/net/tcp")
-        .map_err(|error| format!("cannot read /proc/net/tcp: {error}"))?;
+pub fn check_listener(port: u16) -> Result<(), ListenerError> {
+    let sockets = std::fs::read_to_string("/proc/net/tcp").map_err(ListenerError::Unknown)?;
     // SAFETY: geteuid has no preconditions and cannot fail.
-    let own = unsafe { libc::geteuid() };
-    match listener(&tcp, port) {
-        Some(user) if user == 0 || user == own => Ok(()),
-        Some(user) => Err(format!(
-            "port {port} on this host belongs to the untrusted uid {user}; if that process is the \
-                 coordinator, set `host {}`",
-            config::THIS_HOST
-        )),
-        None => Err(format!("no process is listening on local port {port} anymore")),
+    let own_uid = unsafe { libc::geteuid() };
+    match listener(&sockets, port) {
+        Some(uid) if uid == 0 || uid == own_uid => Ok(()),
+        Some(uid) => Err(ListenerError::Untrusted { port, uid }),
+        None => Err(ListenerError::Gone { port }),
     }
 }
 
@@ -288,7 +304,7 @@ mod tests {
         let address = resolve_fallback(&server, config::THIS_HOST).unwrap()[0];
         assert_eq!((address.fallback_port, check_listener(port)), (Some(port), Ok(())));
         drop(listener);
-        assert!(check_listener(port).unwrap_err().contains("no process is listening"));
+        assert!(matches!(check_listener(port), Err(ListenerError::Gone { .. })));
     }
 
     #[test]

@@ -5,8 +5,8 @@ use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_tls::mover::{FileError, Keys, server_name};
 
 use crate::channel::TlsSettings;
-use crate::net::{self, Address, Server};
-use crate::{Config, Connection, Log};
+use crate::net::{self, Address, ResolveError, Server};
+use crate::{Config, Connection, ConnectionError, Log, TlsConfigError};
 
 /// The mover's TLS configuration.
 #[derive(Debug)]
@@ -29,12 +29,12 @@ pub struct Servers {
 
 impl Servers {
     /// Loads the TLS credentials. Unusable files are a configuration error.
-    pub fn new(config: &Config, log: Log) -> Result<Self, String> {
-        let invalid = |message: String| format!("invalid TLS configuration: {message}");
-        let mut keys = config.credentials().map_err(invalid)?.map(Keys::new);
+    pub fn from_config(config: &Config, log: Log) -> Result<Self, TlsConfigError> {
+        let mut keys = config.credentials().map_err(TlsConfigError::Settings)?.map(Keys::new);
         if let Some(keys) = &mut keys {
-            keys.fresh(|_| ()).map_err(|error| invalid(error.to_string()))?;
+            keys.fresh(|_| ())?;
         }
+
         let security = keys.map(|keys| Security { keys, server_name: config.server_name() });
         Ok(Self { servers: config.servers(), addresses: Vec::new(), security, unresolvable: false, log })
     }
@@ -46,67 +46,77 @@ impl Servers {
 
     /// Looks up all names, which can block. Returns the number of addresses found.
     pub fn resolve(&mut self) -> usize {
+        let configured_name = self.security.as_ref().and_then(|security| security.server_name.as_ref());
         let mut found = Vec::new();
-        let mut transient = false;
+        let mut may_succeed_later = false;
         for server in &self.servers {
-            let resolved = net::resolve(server).or_else(|error| match error.fallback_host {
-                // Fall back to the local host only if no configured name has ever been resolved.
-                Some(host) if self.addresses.iter().all(|(address, _)| address.fallback_port.is_some()) => {
-                    if self.addresses.is_empty() {
-                        let text = format!(
-                            "cannot resolve `{}`, the default value of `host`; trying the \
-                                 coordinator on this host ({host}) instead. If it runs elsewhere, set \
-                                 `host` in {DEFAULT_PATH}",
-                            server.host
-                        );
-                        (self.log)(Level::Warn, &text);
-                    }
-                    net::resolve_fallback(server, host)
-                }
-                _ => Err(error),
-            });
-            match resolved {
+            match self.resolve_server(server) {
                 Ok(addresses) => {
-                    let configured_name =
-                        self.security.as_ref().and_then(|security| security.server_name.as_ref());
-                    let name = configured_name.unwrap_or(&server.host);
-                    found.extend(addresses.into_iter().map(|address| (address, name.clone())));
+                    let certificate_name = configured_name.unwrap_or(&server.host);
+                    found.extend(addresses.into_iter().map(|address| (address, certificate_name.clone())));
                 }
                 Err(error) => {
-                    transient |= error.transient;
+                    may_succeed_later |= error.transient;
                     (self.log)(Level::Warn, &error.to_string());
                 }
             }
         }
-        self.unresolvable = found.is_empty() && !transient;
-        let servers = found.len();
-        if servers > 0 {
+        self.unresolvable = found.is_empty() && !may_succeed_later;
+
+        // The previous addresses stay if the name service is down.
+        let address_count = found.len();
+        if address_count > 0 {
             self.addresses = found;
         }
-        servers
+        address_count
+    }
+
+    /// Uses the local host in place of a default name that does not exist.
+    fn resolve_server(&self, server: &Server) -> Result<Vec<Address>, ResolveError> {
+        let error = match net::resolve(server) {
+            Ok(addresses) => return Ok(addresses),
+            Err(error) => error,
+        };
+
+        // Fall back to the local host only if no configured name has ever been resolved.
+        let Some(host) = error.fallback_host else { return Err(error) };
+        if self.addresses.iter().any(|(address, _)| address.fallback_port.is_none()) {
+            return Err(error);
+        }
+
+        let is_first_lookup = self.addresses.is_empty();
+        if is_first_lookup {
+            let text = format!(
+                "cannot resolve `{}`, the default value of `host`; trying the coordinator on this host \
+                 ({host}) instead. If it runs elsewhere, set `host` in {DEFAULT_PATH}",
+                server.host
+            );
+            (self.log)(Level::Warn, &text);
+        }
+        net::resolve_fallback(server, host)
     }
 
     /// Returns the TLS parameters for a server, or `None` if TLS is off. Reloads the key files if they have
     /// changed.
-    fn tls_settings(&mut self, server: usize) -> Result<Option<TlsSettings>, String> {
+    fn tls_settings(&mut self, server: usize) -> Result<Option<TlsSettings>, ConnectionError> {
         let Some(security) = &mut self.security else { return Ok(None) };
         let Some((_, name)) = self.addresses.get(server) else { return Ok(None) };
-        let name = server_name(name)?;
+        let name = server_name(name).map_err(|error| ConnectionError::InvalidServerName(error.into()))?;
+
         let warn = |error: &FileError| {
             (self.log)(
                 Level::Warn,
                 &format!("cannot reload the TLS credentials: {error}; keeping the previous ones"),
             );
         };
-        let config =
-            security.keys.fresh(warn).map_err(|error| format!("cannot load the TLS credentials: {error}"))?;
+        let config = security.keys.fresh(warn).map_err(ConnectionError::Credentials)?;
         Ok(Some(TlsSettings { config, name }))
     }
 
     /// Starts to connect to the resolved address with index `server`.
-    pub fn connect(&mut self, conn: u64, server: usize) -> Result<Connection, String> {
+    pub fn start_connection(&mut self, conn: u64, server: usize) -> Result<Connection, ConnectionError> {
         let tls_settings = self.tls_settings(server)?;
-        let (address, _) = self.addresses.get(server).ok_or("the address is no longer known")?;
-        Connection::open(conn, address, tls_settings).map_err(|error| error.to_string())
+        let (address, _) = self.addresses.get(server).ok_or(ConnectionError::UnknownAddress)?;
+        Ok(Connection::open(conn, address, tls_settings)?)
     }
 }

@@ -25,7 +25,7 @@ fn test(url: &str, fsname: &str) -> BucketReport {
 
     let test = match BucketTest::new(url, fsname) {
         Ok(test) => test,
-        Err(reason) => return BucketReport::NotStarted(reason),
+        Err(error) => return BucketReport::NotStarted(error.to_string()),
     };
     let damaged_upload = match test.damaged_upload() {
         Ok(Reaction::Rejected) => DamagedUpload::Rejected,

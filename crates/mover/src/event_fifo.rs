@@ -32,14 +32,14 @@ impl EventFifo {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno.into()),
         }
-        let open =
-            |write: bool| File::options().read(!write).write(write).custom_flags(libc::O_NONBLOCK).open(path);
+
         // A FIFO can be opened for writing only while it has a reader.
-        let reader = open(false)?;
+        let reader = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
         if !reader.metadata()?.file_type().is_fifo() {
             return Err(io::Error::other("the path exists and is not a FIFO"));
         }
-        Ok(Self(Some(open(true)?)))
+        let writer = File::options().write(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+        Ok(Self(Some(writer)))
     }
 
     pub fn registration(&self, event_type: &str, mount: &Mount, archive_count: usize) {
@@ -54,30 +54,7 @@ impl EventFifo {
     }
 
     pub fn request(&self, attempt: &Attempt, step: Step) {
-        self.write(|| {
-            let item = &attempt.item;
-            let mut event = json!({ "source_fid": item.fid.file_name(), "data_fid": item.dfid.file_name() });
-            if let Some(file) = attempt.transfer.get() {
-                event["lustre_path"] =
-                    file.path.as_deref().map(Path::to_string_lossy).unwrap_or_default().into();
-                event["total_bytes"] = file.size.into();
-                event["current_bytes"] = attempt.done_bytes().into();
-            }
-            let name = match step {
-                Step::Start => "START",
-                Step::Running => "RUNNING",
-                Step::End(0) => "FINISH",
-                Step::End(libc::ECANCELED) => "CANCEL",
-                Step::End(errno) => {
-                    event["errno"] = errno.into();
-                    event["error"] =
-                        coordinatool_lustre::file::text(&io::Error::from_raw_os_error(errno)).into();
-                    "ERROR"
-                }
-            };
-            event["event_type"] = format!("{}_{name}", item.action).into();
-            event
-        });
+        self.write(|| request_event(attempt, step));
     }
 
     fn write(&self, event: impl FnOnce() -> Value) {
@@ -86,4 +63,30 @@ impl EventFifo {
         event["event_time"] = jiff::ZonedDateTime::now().strftime("%Y-%m-%d %T %z").to_string().into();
         let _ = fifo.write_all(format!("{event}\n").as_bytes());
     }
+}
+
+fn request_event(attempt: &Attempt, step: Step) -> Value {
+    let item = &attempt.item;
+    let mut event = json!({ "source_fid": item.fid.file_name(), "data_fid": item.dfid.file_name() });
+
+    // A remove has no transfer, and neither has a request that has failed before it began to copy.
+    if let Some(file) = attempt.transfer.get() {
+        event["lustre_path"] = file.path.as_deref().map(Path::to_string_lossy).unwrap_or_default().into();
+        event["total_bytes"] = file.size.into();
+        event["current_bytes"] = attempt.done_bytes().into();
+    }
+
+    let step_name = match step {
+        Step::Start => "START",
+        Step::Running => "RUNNING",
+        Step::End(0) => "FINISH",
+        Step::End(libc::ECANCELED) => "CANCEL",
+        Step::End(errno) => {
+            event["errno"] = errno.into();
+            event["error"] = coordinatool_lustre::file::text(&io::Error::from_raw_os_error(errno)).into();
+            "ERROR"
+        }
+    };
+    event["event_type"] = format!("{}_{step_name}", item.action).into();
+    event
 }

@@ -13,23 +13,22 @@ mod availability;
 mod bucket_test;
 pub mod destinations;
 mod event_fifo;
-mod file_properties;
 mod lease;
-mod lustre_files;
 pub mod maintenance;
 pub mod options;
 mod service;
 mod worker;
 
+use std::fmt::Display;
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
+use coordinatool_base::config::Problem;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_mover_link::Config;
 use coordinatool_system::logging::{self, Logging};
 use coordinatool_system::service::{EXIT_USAGE, Failure};
-pub use file_properties::expected_copy;
 use options::{Mode, Options};
 
 const PROGRAM: &str = "coordinatool-mover";
@@ -38,6 +37,7 @@ pub fn main() -> ExitCode {
     if let Some(code) = audit::run_if_requested().or_else(bucket_test::run_if_requested) {
         return code;
     }
+
     let options = match Options::try_parse() {
         Ok(options) => options,
         Err(error) => {
@@ -45,6 +45,7 @@ pub fn main() -> ExitCode {
             return if error.use_stderr() { EXIT_USAGE.into() } else { ExitCode::SUCCESS };
         }
     };
+
     let (code, message) = match run(&options) {
         Ok(()) => return ExitCode::SUCCESS,
         Err(Failure::User(problems)) => (EXIT_USAGE.into(), problems.join("; ")),
@@ -54,19 +55,34 @@ pub fn main() -> ExitCode {
     code
 }
 
-fn load_config() -> Result<Config, String> {
-    let env = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
-    Config::load(env, |_, warning| eprintln!("{PROGRAM}: {warning}")).map_err(|problem| problem.to_string())
+fn load_config() -> Result<Config, Problem> {
+    Config::load(
+        |name| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned()),
+        |_, warning| eprintln!("{PROGRAM}: {warning}"),
+    )
+}
+
+/// An error in the options or the configuration, which a restart would only repeat.
+fn user_failure(error: impl Display) -> Failure {
+    Failure::User(vec![error.to_string()])
+}
+
+/// An error that a restart may fix.
+fn system_failure(error: impl Display) -> Failure {
+    Failure::System(error.to_string())
 }
 
 fn run(options: &Options) -> Result<(), Failure> {
-    let mode = options.mode()?;
-    let config = load_config()?;
+    let mode = options.mode().map_err(user_failure)?;
+    let config = load_config().map_err(user_failure)?;
+
     let _flush = logging::Flush;
     Logging::start(config.verbosity.moved(i32::from(options.verbose) - i32::from(options.quiet)));
     logging::exit_on_panic();
-    let mut locations = options.destinations.resolve(&config)?;
-    options.apply_to(&mut locations.posix)?;
+
+    let mut locations = options.destinations.resolve(&config).map_err(user_failure)?;
+    options.apply_to(&mut locations.posix).map_err(user_failure)?;
+
     match mode {
         Mode::Serve { mount } => service::run(options, &config, &locations, mount),
         Mode::Adopt { mount } => maintenance::adopt(options, &locations, mount),
@@ -81,7 +97,7 @@ fn run(options: &Options) -> Result<(), Failure> {
 
 /// Opens the root of a Lustre file system.
 fn open_mount(path: &Path) -> Result<Mount, Failure> {
-    let mount = Mount::open(path, None).map_err(|error| Failure::System(error.to_string()))?;
+    let mount = Mount::open(path, None).map_err(system_failure)?;
     // Without this directory every file would appear deleted, and the REMOVE of a released file would pass.
     match path.join(".lustre/fid").metadata() {
         Ok(_) => Ok(mount),

@@ -102,36 +102,48 @@ pub(crate) enum Mode<'a> {
     Upgrade,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum OptionsError {
+    #[error("--import needs SOURCE TARGET MOUNT")]
+    ImportOperands,
+    #[error("--rebind needs OLD_FID NEW_FID MOUNT, or LIST_FILE MOUNT")]
+    RebindOperands,
+    #[error("expected one Lustre mount point; see --help")]
+    MountOperand,
+    #[error("--memory must be at least {}M", MIN_MEMORY_BYTES >> 20)]
+    MemoryTooSmall,
+    #[error("--chunk-size must be between {}K and half of --memory", MIN_CHUNK_BYTES >> 10)]
+    ChunkSizeOutOfRange,
+}
+
 impl Options {
-    pub(crate) fn mode(&self) -> Result<Mode<'_>, String> {
+    pub(crate) fn mode(&self) -> Result<Mode<'_>, OptionsError> {
         match &self.operands[..] {
             [source, target, mount] if self.import => Ok(Mode::Import { source, target, mount }),
-            _ if self.import => Err("--import needs SOURCE TARGET MOUNT".to_owned()),
+            _ if self.import => Err(OptionsError::ImportOperands),
             [operands @ .., mount] if self.rebind && matches!(operands.len(), 1 | 2) => {
                 Ok(Mode::Rebind { operands, mount })
             }
-            _ if self.rebind => Err("--rebind needs OLD_FID NEW_FID MOUNT, or LIST_FILE MOUNT".to_owned()),
+            _ if self.rebind => Err(OptionsError::RebindOperands),
             [] | [_] if self.archive_upgrade.is_some() => Ok(Mode::Upgrade),
             [mount] if self.adopt => Ok(Mode::Adopt { mount }),
             [mount] if self.max_sequence => Ok(Mode::MaxSequence { mount }),
             [mount] => Ok(Mode::Serve { mount }),
-            _ => Err("expected one Lustre mount point; see --help".to_owned()),
+            _ => Err(OptionsError::MountOperand),
         }
     }
 
-    pub(crate) fn apply_to(&self, posix: &mut posix::Options) -> Result<(), String> {
+    pub(crate) fn apply_to(&self, posix: &mut posix::Options) -> Result<(), OptionsError> {
         if self.memory < MIN_MEMORY_BYTES {
-            return Err(format!("--memory must be at least {}M", MIN_MEMORY_BYTES >> 20));
+            return Err(OptionsError::MemoryTooSmall);
         }
         if let Some(bytes) = self.chunk_size {
             if !(MIN_CHUNK_BYTES..=self.memory / 2).contains(&bytes) {
-                return Err(format!(
-                    "--chunk-size must be between {}K and half of --memory",
-                    MIN_CHUNK_BYTES >> 10
-                ));
+                return Err(OptionsError::ChunkSizeOutOfRange);
             }
             posix.chunk_bytes = bytes as usize;
         }
+
         posix.streams = self.streams.map_or(posix.streams, usize::from);
         posix.format = self.archive_upgrade.or(posix.format);
         posix.attributes = !self.no_attr;

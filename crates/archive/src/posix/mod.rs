@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use self::attempt::{Attempt, abort_attempts};
 use self::inspect::{DamagedRecord, inspect, read_part};
 use self::trash::Bin;
-pub use self::tree::Format;
+pub use self::tree::{Format, InvalidFormat};
 use self::tree::{LAYOUT, PARTS, RECORD, if_exists, with_suffix};
 use crate::sys::FileSystemKind;
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS, Source};
@@ -92,6 +92,13 @@ struct Shared {
     recorded_format: Mutex<Option<Format>>,
     name_is_verified: AtomicBool,
     failures_by_operation: Mutex<HashMap<&'static str, u64>>,
+}
+
+/// The name of the file system that an archive's marker holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RecordedName {
+    Ours,
+    Missing,
 }
 
 impl Posix {
@@ -220,35 +227,53 @@ impl Posix {
         Ok(moved)
     }
 
-    /// Fails if the root belongs to a file system of another name. With `claim`, an unowned root becomes ours.
-    fn check_name(&self, claim: bool) -> Result<()> {
-        let is_verified = self.shared.name_is_verified.load(Ordering::Relaxed);
-        let Some(fsname) = self.fsname.as_ref().filter(|_| claim || !is_verified) else { return Ok(()) };
-        let path = self.root.join(MARKER).join(NAME_FILE);
-        let failed = |error| Error::destination(format_args!("read {}", path.display()), error);
-        let text = if_exists(fs::read_to_string(&path)).map_err(failed)?.unwrap_or_default();
+    /// Fails if the root belongs to a file system of another name.
+    fn check_name(&self) -> Result<()> {
+        let Some(fsname) = &self.fsname else { return Ok(()) };
+        if self.shared.name_is_verified.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.verify_name(fsname).map(drop)
+    }
+
+    /// Like [`Self::check_name`], but reads the name again, and records ours if the root has none.
+    fn claim_name(&self) -> Result<()> {
+        let Some(fsname) = &self.fsname else { return Ok(()) };
+        if self.verify_name(fsname)? == RecordedName::Ours {
+            return Ok(());
+        }
+
+        let file = File::options().create(true).append(true).open(self.name_path());
+        let written = file.and_then(|mut file| file.write_all(format!("{fsname}\n").as_bytes()));
+        // A full or read-only archive can still serve restores.
+        self.warn_on_error("record the name", fsname, written);
+
+        // If two movers append at once, the first line wins.
+        self.check_name()
+    }
+
+    fn verify_name(&self, fsname: &str) -> Result<RecordedName> {
+        let path = self.name_path();
+        let text = if_exists(fs::read_to_string(&path))
+            .map_err(|error| Error::destination(format_args!("read {}", path.display()), error))?
+            .unwrap_or_default();
         let owner = text.split_whitespace().next();
         self.shared.name_is_verified.store(owner == Some(fsname), Ordering::Relaxed);
+
         match owner {
-            Some(owner) if owner != fsname => Err(Error::Unavailable(format!(
+            None => Ok(RecordedName::Missing),
+            Some(owner) if owner == fsname => Ok(RecordedName::Ours),
+            Some(owner) => Err(Error::Unavailable(format!(
                 "the archive {} belongs to the file system {owner}; give {fsname} its own directory, or \
                  delete {} if {fsname} replaces {owner}",
                 self.name,
                 path.display()
             ))),
-            None if claim => {
-                // If two movers append at once, the first line wins.
-                let written = File::options()
-                    .create(true)
-                    .append(true)
-                    .open(&path)
-                    .and_then(|mut file| file.write_all(format!("{fsname}\n").as_bytes()));
-                // A full or read-only archive can still serve restores.
-                self.warn_on_error("record the name", fsname, written);
-                self.check_name(false)
-            }
-            _ => Ok(()),
         }
+    }
+
+    fn name_path(&self) -> PathBuf {
+        self.root.join(MARKER).join(NAME_FILE)
     }
 
     /// The path of a new copy comes first.
@@ -258,7 +283,7 @@ impl Posix {
     }
 
     fn current_copy(&self, fid: Fid, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
-        self.check_name(false)?;
+        self.check_name()?;
         let [configured, other] = self.paths(fid).map(|path| inspect(fid, &path, damaged_record));
         match (configured?, other?) {
             (None, None) => self.probe(Adopt::Never).map(|()| None),
@@ -399,7 +424,7 @@ impl Destination for Posix {
             if adopt != Adopt::Never || self.shared.recorded_format.lock().is_none() {
                 self.load_properties().map_err(unavailable)?;
             }
-            return self.check_name(adopt != Adopt::Never);
+            return if adopt == Adopt::Never { self.check_name() } else { self.claim_name() };
         }
 
         self.root.read_dir().map_err(unavailable)?;
@@ -416,7 +441,7 @@ impl Destination for Posix {
         }
 
         match self.create_marker(is_empty) {
-            Ok(()) => self.check_name(true),
+            Ok(()) => self.claim_name(),
             // A full or read-only archive can still serve restores.
             error @ Err(_) if self.probe(Adopt::Never).is_ok() => {
                 self.warn_on_error("create the marker", "the archive", error);

@@ -43,14 +43,20 @@ impl Format {
     }
 }
 
-impl FromStr for Format {
-    type Err = String;
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid archive format {text:?}: expected v1 or v2")]
+pub struct InvalidFormat {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Format {
+    type Err = InvalidFormat;
+
+    fn from_str(text: &str) -> Result<Self, InvalidFormat> {
         match text {
             "v1" => Ok(Self::V1),
             "v2" => Ok(Self::V2),
-            _ => Err(format!("invalid archive format {text:?}: expected v1 or v2")),
+            _ => Err(InvalidFormat { text: text.to_owned() }),
         }
     }
 }

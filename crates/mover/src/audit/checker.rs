@@ -8,8 +8,11 @@ use std::sync::Arc;
 
 use coordinatool_archive::reference::References;
 use coordinatool_archive::{Adopt, Archive, Control, Depth, Error, Expected, Fid, Finding, Version};
+use coordinatool_base::error::Result;
 use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::copy::CommonOptions;
+use coordinatool_destinations::Locations;
+use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::file::{HsmFile, look};
 use coordinatool_lustre::mount::Mount;
@@ -18,8 +21,7 @@ use parking_lot::Mutex;
 
 use super::report::{CopyReport, FileFacts, FileReport, FileState};
 use super::walk::is_deleted;
-use crate::destinations::{DestinationOptions, Locations};
-use crate::file_properties::{self, LustreResult};
+use crate::destinations::DestinationOptions;
 
 /// How often a file is checked if its state changes during each check.
 const MAX_ATTEMPTS: usize = 3;
@@ -43,7 +45,7 @@ struct Snapshot {
 }
 
 impl Checker {
-    pub fn new(options: &CommonOptions, ids: &[u32], depth: Depth, control: Control) -> Result<Self, String> {
+    pub fn new(options: &CommonOptions, ids: &[u32], depth: Depth, control: Control) -> Result<Self> {
         let destinations = DestinationOptions {
             hsm_root: options.hsm_root.clone(),
             archive: ids.to_vec(),
@@ -57,7 +59,7 @@ impl Checker {
     }
 
     /// Fails if a destination is invalid.
-    pub fn destination_names(&self, mount: &Mount) -> Result<Vec<String>, String> {
+    pub fn destination_names(&self, mount: &Mount) -> Result<Vec<String>> {
         let mut names = Vec::new();
         for location in &self.locations.archives {
             let archive = self.locations.open(location, mount)?;
@@ -71,24 +73,24 @@ impl Checker {
         match self.check(path) {
             Ok(report) => report,
             Err(_) if is_deleted(path) => FileReport::new(path, FileState::NotArchived),
-            Err(error) => FileReport::unchecked(path, error),
+            Err(error) => FileReport::unchecked(path, error.to_string()),
         }
     }
 
     /// Also reports the earlier copies of a dirty file.
     pub fn list(&self, path: &Path) -> FileReport {
         let result = self.check(path).and_then(|mut report| {
-            let file = look(path).map_err(|error| error.to_string())?;
+            let file = look(path)?;
             if report.state == FileState::NotArchived && file.flags & HS_EXISTS != 0 {
                 report.copies =
                     self.archive(path, &file)?.stat(file.fid).into_iter().map(Into::into).collect();
             }
             Ok(report)
         });
-        result.unwrap_or_else(|error| FileReport::unchecked(path, error))
+        result.unwrap_or_else(|error| FileReport::unchecked(path, error.to_string()))
     }
 
-    fn check(&self, path: &Path) -> Result<FileReport, String> {
+    fn check(&self, path: &Path) -> Result<FileReport> {
         for _ in 0..MAX_ATTEMPTS {
             let before = self.snapshot(path)?;
             let report = self.compare(path, &before)?;
@@ -97,19 +99,19 @@ impl Checker {
                 return Ok(report);
             }
         }
-        Err("the file keeps changing".to_owned())
+        Err("the file keeps changing".into())
     }
 
-    fn snapshot(&self, path: &Path) -> Result<Snapshot, String> {
-        let file = look(path).map_err(|error| error.to_string())?;
+    fn snapshot(&self, path: &Path) -> Result<Snapshot> {
+        let file = look(path)?;
         let needs_copy =
             file.flags & HS_RELEASED != 0 || file.flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED;
         let is_selected = self.selected_ids.is_empty() || self.selected_ids.contains(&file.archive_id);
-        let expected = (needs_copy && is_selected).then(|| expected(path, &file)).transpose();
-        Ok(Snapshot { file, expected: expected.map_err(|error| error.to_string())? })
+        let expected = if needs_copy && is_selected { Some(expected(path, &file)?) } else { None };
+        Ok(Snapshot { file, expected })
     }
 
-    fn compare(&self, path: &Path, Snapshot { file, expected }: &Snapshot) -> Result<FileReport, String> {
+    fn compare(&self, path: &Path, Snapshot { file, expected }: &Snapshot) -> Result<FileReport> {
         let released = file.flags & HS_RELEASED != 0;
         let mut report = FileReport::new(path, FileState::NotArchived);
         report.file = Some(FileFacts {
@@ -134,15 +136,16 @@ impl Checker {
         Ok(report)
     }
 
-    fn archive(&self, path: &Path, file: &HsmFile) -> Result<Arc<Archive>, String> {
+    fn archive(&self, path: &Path, file: &HsmFile) -> Result<Arc<Archive>> {
         let id = file.archive_id;
         let mut archives = self.archives.lock();
         if let Some(archive) = archives.get(&(file.device, id)) {
             return Ok(Arc::clone(archive));
         }
+
         let location =
             self.locations.of(id).ok_or_else(|| format!("archive {id} has no destination on this host"))?;
-        let mount = mount_of(&path.canonicalize().map_err(|error| error.to_string())?)?;
+        let mount = mount_of(&path.canonicalize()?)?;
         let archive = Arc::new(self.locations.open(location, &mount)?);
         archives.insert((file.device, id), Arc::clone(&archive));
         Ok(archive)
@@ -196,7 +199,7 @@ fn expected(path: &Path, state: &HsmFile) -> coordinatool_archive::Result<Expect
     file_properties::expected_copy(&open(path)?, state.fid, state.size)
 }
 
-pub fn mount_of(path: &Path) -> Result<Mount, String> {
+pub fn mount_of(path: &Path) -> Result<Mount> {
     let directory = path.ancestors().find(|path| path.is_dir()).unwrap_or(path);
-    Mount::open(directory, None).map_err(|error| error.to_string())
+    Ok(Mount::open(directory, None)?)
 }

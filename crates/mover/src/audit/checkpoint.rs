@@ -1,10 +1,10 @@
 //! The progress of `ctool copy verify`, which `--resume` keeps in a file.
 
 use std::ffi::OsStr;
-use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_system::files::read_whole;
 use coordinatool_system::records_file::RecordsFile;
 use serde::{Deserialize, Serialize};
@@ -34,54 +34,65 @@ pub struct Checkpoint {
     pub first_problems: Vec<FileReport>,
 }
 
+/// Why a file cannot be resumed.
+#[derive(Debug, thiserror::Error)]
+enum InvalidCheckpoint {
+    #[error("it is not a file of `ctool copy verify`: {0}")]
+    Syntax(#[from] serde_json::Error),
+    #[error("its format {0} needs a newer coordinatool")]
+    Format(u32),
+    #[error("it belongs to a run with other options; repeat them or delete it: {}", json_line(.0).trim_end())]
+    OtherScope(Scope),
+}
+
 impl Checkpoint {
     /// Starts from the beginning if there is no file, or an empty one from `mktemp`.
-    pub fn load(path: Option<&Path>, scope: Scope) -> Result<Self, String> {
-        let Some(path) = path.filter(|path| !super::walk::is_deleted(path)) else {
-            return Self::parse(b"", scope);
-        };
-        // Saving replaces the file, which must not happen to /dev/null.
-        let bytes = if path.is_file() {
-            read_whole(path, MAX_FILE_BYTES)
-        } else {
-            Err(io::Error::other("not a regular file"))
-        };
-        bytes
-            .map_err(|error| error.to_string())
-            .and_then(|bytes| Self::parse(&bytes, scope))
-            .map_err(|error| format!("cannot resume from {}: {error}", path.display()))
+    pub fn load(path: Option<&Path>, scope: Scope) -> Result<Self> {
+        match path {
+            Some(path) if !super::walk::is_deleted(path) => {
+                Self::read(path, scope).with_context(|| format!("cannot resume from {}", path.display()))
+            }
+            _ => Ok(Self::new(scope)),
+        }
     }
 
-    fn parse(bytes: &[u8], scope: Scope) -> Result<Self, String> {
-        if bytes.is_empty() {
-            let totals = Totals::default();
-            return Ok(Self {
-                format: FORMAT,
-                scope,
-                position: Vec::new(),
-                totals,
-                first_problems: Vec::new(),
-            });
+    fn new(scope: Scope) -> Self {
+        Self {
+            format: FORMAT,
+            scope,
+            position: Vec::new(),
+            totals: Totals::default(),
+            first_problems: Vec::new(),
         }
-        let saved: Self = serde_json::from_slice(bytes)
-            .map_err(|error| format!("it is not a file of `ctool copy verify`: {error}"))?;
+    }
+
+    fn read(path: &Path, scope: Scope) -> Result<Self> {
+        // Saving replaces the file, which must not happen to /dev/null.
+        if !path.is_file() {
+            return Err("not a regular file".into());
+        }
+        Ok(Self::parse(&read_whole(path, MAX_FILE_BYTES)?, scope)?)
+    }
+
+    fn parse(bytes: &[u8], scope: Scope) -> Result<Self, InvalidCheckpoint> {
+        if bytes.is_empty() {
+            return Ok(Self::new(scope));
+        }
+
+        let saved: Self = serde_json::from_slice(bytes)?;
         if saved.format != FORMAT {
-            return Err(format!("its format {} needs a newer coordinatool", saved.format));
+            return Err(InvalidCheckpoint::Format(saved.format));
         }
         if saved.scope != scope {
-            let scope = json_line(&saved.scope);
-            return Err(format!(
-                "it belongs to a run with other options; repeat them or delete it: {}",
-                scope.trim_end()
-            ));
+            return Err(InvalidCheckpoint::OtherScope(saved.scope));
         }
         Ok(saved)
     }
 
-    pub fn save(&self, path: &Path) -> Result<(), String> {
+    pub fn save(&self, path: &Path) -> Result {
         RecordsFile::create(path, json_line(self).as_bytes())
             .map(drop)
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 
     pub fn position(&self) -> PathBuf {
@@ -116,8 +127,8 @@ mod tests {
         let saved = parse(sample, false).unwrap();
         assert_eq!((saved.position(), saved.totals.files()), ("/l/b".into(), 2));
         assert!(saved.first_problems[0].problem_line().starts_with("LOST: /l/b: /a has no copy"));
-        assert!(parse(sample, true).unwrap_err().contains("other options"));
+        assert!(matches!(parse(sample, true), Err(InvalidCheckpoint::OtherScope(_))));
         assert!(parse(&sample.replace("\"format\":1", "\"format\":2"), false).unwrap_err().contains("newer"));
-        assert!(parse("notes", false).unwrap_err().contains("not a file of"));
+        assert!(matches!(parse("notes", false), Err(InvalidCheckpoint::Syntax(_))));
     }
 }

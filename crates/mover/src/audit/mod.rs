@@ -12,6 +12,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use coordinatool_archive::{Control, Depth};
+use coordinatool_base::error::Result;
 use coordinatool_cli_common::console::{PROGRAM, print, print_error, usage};
 use coordinatool_cli_common::copy::{CopyCommand, ListOptions};
 use coordinatool_system::file_limit::raise_file_limit;
@@ -27,7 +28,10 @@ struct Arguments {
 
 /// Runs the audit if the program's first argument is `copy`.
 pub fn run_if_requested() -> Option<ExitCode> {
-    std::env::args_os().nth(1).filter(|word| word == "copy")?;
+    if std::env::args_os().nth(1)? != "copy" {
+        return None;
+    }
+
     PROGRAM.get_or_init(|| "ctool");
     raise_file_limit();
     let result = match Arguments::try_parse_from(std::env::args_os().skip(1)) {
@@ -35,13 +39,13 @@ pub fn run_if_requested() -> Option<ExitCode> {
         Ok(Arguments { command: CopyCommand::List(options) }) => list(&options),
         Err(error) => Ok(usage(&error)),
     };
-    Some(result.unwrap_or_else(|message| {
-        print_error(&message);
+    Some(result.unwrap_or_else(|error| {
+        print_error(&error.to_string());
         ExitCode::FAILURE
     }))
 }
 
-fn list(options: &ListOptions) -> Result<ExitCode, String> {
+fn list(options: &ListOptions) -> Result<ExitCode> {
     let checker = Checker::new(&options.common, &[], Depth::Length, Control::default())?;
     let mut code = ExitCode::SUCCESS;
     for path in &options.files {

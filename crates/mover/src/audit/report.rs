@@ -174,7 +174,9 @@ impl Totals {
             FileState::Good => {
                 self.good += 1;
                 self.bytes = self.bytes.saturating_add(report.file.as_ref().map_or(0, |file| file.size));
-                self.without_checksum += u64::from(report.copies.iter().any(|copy| copy.checksum.is_none()));
+                if report.copies.iter().any(|copy| copy.checksum.is_none()) {
+                    self.without_checksum += 1;
+                }
             }
             FileState::Degraded => self.degraded += 1,
             FileState::Unprotected => self.unprotected += 1,
@@ -192,6 +194,7 @@ impl Totals {
         self.good + self.skipped + self.problems()
     }
 
+    /// Returns a line for the good files, and one with advice for each other state that occurs.
     pub fn summary(&self, by_checksum: bool) -> String {
         let method = if by_checksum { "checksum" } else { "length" };
         let mut text =
@@ -199,7 +202,8 @@ impl Totals {
         if by_checksum && self.without_checksum > 0 {
             text += &format!("  {} of them only by length: a copy has no checksum\n", self.without_checksum);
         }
-        for (number, meaning) in [
+
+        let other_states = [
             (self.skipped, "skipped: not archived, dirty or not selected"),
             (self.unchecked, "unchecked: see the errors above"),
             (
@@ -211,7 +215,8 @@ impl Totals {
                 "unprotected: no good copy; run `ctool file archive --force` before any release",
             ),
             (self.lost, "LOST: released without a good copy; recover the copy from a backup of the archive"),
-        ] {
+        ];
+        for (number, meaning) in other_states {
             if number > 0 {
                 text += &format!("{} {meaning}\n", count(number, "file"));
             }

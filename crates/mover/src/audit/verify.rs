@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use coordinatool_archive::{Control, Depth, Limits};
+use coordinatool_base::error::{Context, Result};
 use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::copy::VerifyOptions;
 use coordinatool_cli_common::progress::Bar;
@@ -32,7 +33,7 @@ const MAX_PENDING_FILES: usize = 4096;
 /// A file that a worker has taken, and the channel for its result.
 type PendingFile = (PathBuf, Receiver<FileReport>);
 
-pub fn run(options: &VerifyOptions) -> Result<ExitCode, String> {
+pub fn run(options: &VerifyOptions) -> Result<ExitCode> {
     let bandwidth = match options.bandwidth.as_deref().map(parse_size).transpose() {
         Ok(bytes) => bytes.and_then(NonZeroU64::new),
         Err(error) => {
@@ -43,40 +44,40 @@ pub fn run(options: &VerifyOptions) -> Result<ExitCode, String> {
     let control = Control::new(&Limits::new(Limits::DEFAULT_MEMORY_BYTES, bandwidth));
     let depth = if options.checksum { Depth::Checksum } else { Depth::Length };
     let checker = Arc::new(Checker::new(&options.common, &options.archive, depth, control)?);
-    let roots = walk::roots(&options.paths)?;
+
     // While a mount is open it cannot be unmounted, after which the remaining files would appear deleted.
-    let mut mounts: Vec<Mount> = Vec::new();
-    let mut destinations = Vec::new();
-    for root in &roots {
-        let mount = mount_of(root)?;
-        if !mounts.iter().any(|known| known.fsname() == mount.fsname()) {
-            destinations.extend(checker.destination_names(&mount)?);
-            mounts.push(mount);
-        }
-    }
+    let roots = walk::roots(&options.paths)?;
+    let (mounts, destinations) = open_file_systems(&roots, &checker)?;
     let scope = Scope {
         paths: roots.iter().map(|root| root.display().to_string()).collect(),
         destinations,
         archive_ids: options.archive.clone(),
         checksum: options.checksum,
     };
-    let mut run = Run {
-        checkpoint: Checkpoint::load(options.resume.as_deref(), scope)?,
-        options,
-        checker,
-        bar: Bar::start(),
-        total_files: Arc::default(),
-        updated_at: Instant::now(),
-    };
-    run.update()?;
-    run.print_earlier_problems();
+
+    let mut run = Run::start(options, checker, scope)?;
     let pending = run.start_threads(&roots);
     run.collect(pending)?;
-    // A lazy unmount succeeds despite the open mounts.
+
+    // A lazy unmount succeeds despite the open mounts, so check that they are still there.
     for mount in &mounts {
         mount_of(mount.path())?;
     }
     run.finish()
+}
+
+/// Opens the file system of each root once. Also returns the names of their destinations.
+fn open_file_systems(roots: &[PathBuf], checker: &Checker) -> Result<(Vec<Mount>, Vec<String>)> {
+    let mut mounts: Vec<Mount> = Vec::new();
+    let mut destinations = Vec::new();
+    for root in roots {
+        let mount = mount_of(root)?;
+        if !mounts.iter().any(|known| known.fsname() == mount.fsname()) {
+            destinations.extend(checker.destination_names(&mount)?);
+            mounts.push(mount);
+        }
+    }
+    Ok((mounts, destinations))
 }
 
 struct Run<'a> {
@@ -88,7 +89,24 @@ struct Run<'a> {
     updated_at: Instant,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    /// Continues from the file of `--resume`, if there is one.
+    fn start(options: &'a VerifyOptions, checker: Arc<Checker>, scope: Scope) -> Result<Self> {
+        let mut run = Self {
+            checkpoint: Checkpoint::load(options.resume.as_deref(), scope)?,
+            options,
+            checker,
+            bar: Bar::start(),
+            total_files: Arc::default(),
+            updated_at: Instant::now(),
+        };
+
+        // A checkpoint that cannot be written then fails the command before any work is done.
+        run.save_progress()?;
+        run.print_earlier_problems();
+        Ok(run)
+    }
+
     fn print_earlier_problems(&self) {
         let Checkpoint { totals, first_problems, .. } = &self.checkpoint;
         if totals.files() > 0 {
@@ -104,17 +122,18 @@ impl Run<'_> {
 
     /// The threads are never joined, so that a hung archive cannot delay the exit after an error.
     fn start_threads(&self, roots: &[PathBuf]) -> Receiver<PendingFile> {
-        let walk = || Walk::new(roots, self.checkpoint.position());
+        // A second walk counts the files for the progress bar.
         if self.bar.is_some() {
-            let remaining = walk();
+            let remaining = Walk::new(roots, self.checkpoint.position());
             let done = self.checkpoint.totals.files();
             let total = Arc::clone(&self.total_files);
             thread::spawn(move || total.set(done + remaining.count() as u64));
         }
+
         let (pending, receiver) = sync_channel(MAX_PENDING_FILES);
         let interval = self.options.rate.map_or(Duration::ZERO, |rate| Duration::from_secs(1) / rate);
-        let queue =
-            Arc::new(Mutex::new(Queue { walk: walk(), interval, next_start: Instant::now(), pending }));
+        let walk = Walk::new(roots, self.checkpoint.position());
+        let queue = Arc::new(Mutex::new(Queue { walk, interval, next_start: Instant::now(), pending }));
         for _ in 0..self.options.jobs {
             let queue = Arc::clone(&queue);
             let checker = Arc::clone(&self.checker);
@@ -123,14 +142,16 @@ impl Run<'_> {
         receiver
     }
 
-    fn collect(&mut self, pending: Receiver<PendingFile>) -> Result<(), String> {
+    fn collect(&mut self, pending: Receiver<PendingFile>) -> Result {
         for (path, result) in pending {
             let report = self.wait_for(&result)?;
             // Continuing would only repeat the error for every file, and leave nothing to resume.
             if let Some(copy) = report.copies.iter().find(|copy| copy.state == CopyState::Unavailable) {
-                self.update()?;
+                self.save_progress()?;
                 let files = count(self.checkpoint.totals.files(), "file");
-                return Err(format!("stopped after {files}: {}", copy.error.as_deref().unwrap_or_default()));
+                return Err(
+                    format!("stopped after {files}: {}", copy.error.as_deref().unwrap_or_default()).into()
+                );
             }
             if report.state.is_problem() {
                 self.print_problem(&report);
@@ -140,20 +161,21 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn wait_for(&mut self, result: &Receiver<FileReport>) -> Result<FileReport, String> {
+    fn wait_for(&mut self, result: &Receiver<FileReport>) -> Result<FileReport> {
         loop {
             if self.updated_at.elapsed() >= UPDATE_INTERVAL {
-                self.update()?;
+                self.save_progress()?;
             }
             match result.recv_timeout(UPDATE_INTERVAL) {
                 Ok(report) => return Ok(report),
                 Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return Err("a worker thread has crashed".to_owned()),
+                Err(RecvTimeoutError::Disconnected) => return Err("a worker thread has crashed".into()),
             }
         }
     }
 
-    fn update(&mut self) -> Result<(), String> {
+    /// Updates the progress bar and the checkpoint.
+    fn save_progress(&mut self) -> Result {
         let totals = &self.checkpoint.totals;
         if let Some(bar) = &self.bar {
             if let Some(&total) = self.total_files.get() {
@@ -170,7 +192,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn finish(self) -> Result<ExitCode, String> {
+    fn finish(self) -> Result<ExitCode> {
         drop(self.bar);
         let totals = &self.checkpoint.totals;
         if self.options.common.json {
@@ -179,8 +201,7 @@ impl Run<'_> {
             print(&totals.summary(self.options.checksum));
         }
         if let Some(path) = &self.options.resume {
-            std::fs::remove_file(path)
-                .map_err(|error| format!("cannot delete {}: {error}", path.display()))?;
+            std::fs::remove_file(path).with_context(|| format!("cannot delete {}", path.display()))?;
         }
         Ok(match (totals.problems(), totals.good) {
             (0, 0) => EXIT_NOTHING_MATCHED.into(),

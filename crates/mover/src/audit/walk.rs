@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use coordinatool_base::error::{Context, Result};
+
 /// A regular file, or a directory that cannot be read.
 pub struct Found {
     pub path: PathBuf,
@@ -65,10 +67,12 @@ pub fn is_deleted(path: &Path) -> bool {
 }
 
 /// Resolves and sorts paths, and drops those that lie inside another one.
-pub fn roots(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
-    let resolve =
-        |path: &PathBuf| path.canonicalize().map_err(|error| format!("{}: {error}", path.display()));
-    let mut roots = paths.iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
+pub fn roots(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
+    let mut roots = Vec::new();
+    for path in paths {
+        roots.push(path.canonicalize().context(path.display())?);
+    }
+
     roots.sort();
     roots.dedup_by(|later, earlier| later.starts_with(earlier));
     Ok(roots)

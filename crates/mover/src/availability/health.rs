@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use coordinatool_archive::Adopt;
+use coordinatool_archive::{Adopt, Error};
 use coordinatool_base::time::Mono;
 
 /// A destination hangs if one call of a probe takes this long.
@@ -27,8 +27,7 @@ const PERMISSION_LIFETIME: Duration = Duration::from_secs(2);
 pub enum Problem {
     NotProbed,
     Hung,
-    /// Holds the error message of the probe.
-    Failed(String),
+    Failed(Error),
 }
 
 impl Problem {
@@ -40,7 +39,7 @@ impl Problem {
                  server and the network",
                 HANG_TIMEOUT.as_secs()
             ),
-            Self::Failed(message) => message.clone(),
+            Self::Failed(error) => error.to_string(),
         }
     }
 }
@@ -163,7 +162,7 @@ impl<Thread: Copy + Eq> Health<Thread> {
     }
 
     /// Ignores the result if a later probe has already returned.
-    pub fn end_probe(&mut self, now: Mono, thread: Thread, result: Result<(), String>) {
+    pub fn end_probe(&mut self, now: Mono, thread: Thread, result: Result<(), Error>) {
         let Some(index) = self.probes.iter().position(|probe| probe.thread == thread) else { return };
 
         if self.writing_probes.contains(&thread) {
@@ -232,7 +231,7 @@ mod tests {
     fn run(
         health: &mut Health<u64>,
         seconds: std::ops::Range<u64>,
-        result: Option<Result<(), String>>,
+        result: Option<Result<(), Error>>,
     ) -> Vec<u64> {
         let mut started = Vec::new();
         for second in seconds {
@@ -300,7 +299,7 @@ mod tests {
         assert!(hung.len() < 100, "{} threads after a day", hung.len());
 
         run(&mut health, 86_400..90_000, Some(Ok(())));
-        health.end_probe(at(90_000), hung[0], Err("a late error".to_owned()));
+        health.end_probe(at(90_000), hung[0], Err(Error::Unavailable("a late error".to_owned())));
         assert_eq!(health.problem(at(90_000)), None);
     }
 
@@ -327,7 +326,7 @@ mod tests {
         assert_eq!(health.due_probe(at(5)), Some(Adopt::IfItHoldsCopies));
 
         let mut health = available();
-        run(&mut health, 1..40, Some(Err("not mounted".to_owned())));
+        run(&mut health, 1..40, Some(Err(Error::Unavailable("not mounted".to_owned()))));
         health.permit_adoption(at(42));
         assert_eq!(health.due_probe(at(42)), Some(Adopt::IfItHoldsCopies));
     }

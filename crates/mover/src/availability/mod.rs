@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use coordinatool_archive::{Adopt, Archive, Destination};
 use coordinatool_base::time::Mono;
+use coordinatool_destinations::ArchiveLocation;
 use coordinatool_hsm_protocol::report::UnavailableDestination;
 use coordinatool_system::clock::Clock;
 use parking_lot::Mutex;
@@ -21,7 +22,6 @@ use self::delays::Delays;
 use self::health::Health;
 pub use self::health::{HANG_TIMEOUT, SLOW_CALL};
 use self::watched::Watched;
-use crate::destinations::ArchiveLocation;
 
 const CLEAN_INTERVAL: Duration = Duration::from_secs(3600);
 const AVAILABILITY_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -88,7 +88,7 @@ impl ServedArchive {
 
     /// Runs a probe that [`Health::begin_probe`] has recorded for this thread.
     pub fn probe(&self, index: usize, adopt: Adopt) {
-        let result = self.archive.probe_destination(index, adopt).map_err(|error| error.to_string());
+        let result = self.archive.probe_destination(index, adopt);
 
         // Only a hang counts. An archive that is full or read-only still serves restores.
         let thread = thread::current().id();

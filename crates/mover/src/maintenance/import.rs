@@ -5,14 +5,16 @@ use std::path::{Component, Path, PathBuf};
 
 use coordinatool_archive::posix::Posix;
 use coordinatool_archive::{Adopt, Destination, Fid};
+use coordinatool_base::error::{Context, Result};
+use coordinatool_destinations::{ArchiveLocation, Locations};
 use coordinatool_lustre::mount::{Mount, by_fid};
 use coordinatool_system::files::entries;
 use coordinatool_system::service::Failure;
 
 use super::target::create_directories;
-use super::{Tally, failure, only_archive};
-use crate::destinations::Locations;
+use super::{Tally, only_archive};
 use crate::options::Options;
+use crate::{system_failure, user_failure};
 
 struct Importer<'a> {
     directory: Posix,
@@ -20,6 +22,7 @@ struct Importer<'a> {
     tally: Tally<'a>,
 }
 
+/// Creates released files in `target` for the data at `source` in the archive. No data is copied.
 pub fn import(
     options: &Options,
     locations: &Locations,
@@ -30,29 +33,45 @@ pub fn import(
     let mount = crate::open_mount(mount)?;
     let archive = only_archive(locations)?;
     let Some(directory) = locations.open_directory(&archive.first) else {
-        return Err("--import needs an archive whose first destination is a directory".to_owned().into());
+        return Err(user_failure("--import needs an archive whose first destination is a directory"));
     };
     let directory = directory.for_file_system(mount.fsname());
-    check_target(target, &mount)?;
-    let path = match source.to_string_lossy().parse() {
-        Ok(fid) => copy_of_deleted_file(&directory, fid, &mount)?,
-        Err(_) if is_below_root(source) => Path::new(&archive.first).join(source),
-        Err(_) => {
-            return Err("--import: SOURCE must be a FID, or a relative path below the archive's root"
-                .to_owned()
-                .into());
-        }
-    };
-    let metadata = path.metadata().map_err(|error| format!("cannot import {}: {error}", path.display()))?;
+
+    check_target(target, &mount).map_err(user_failure)?;
+    let path = source_path(source, archive, &directory, &mount).map_err(user_failure)?;
+    let metadata =
+        path.metadata().with_context(|| format!("cannot import {}", path.display())).map_err(user_failure)?;
+
+    // An archive that seems empty is normally not adopted, because it may be unmounted. Here the source exists in it.
     if !options.dry_run {
-        // The source proves that the archive is mounted.
-        locations.open(archive, &mount)?.adopt_destination(0, Adopt::EvenIfEmpty).map_err(failure)?;
+        let opened = locations.open(archive, &mount).map_err(user_failure)?;
+        opened.adopt_destination(0, Adopt::EvenIfEmpty).map_err(system_failure)?;
     }
+
     // With id 0, the MDT restores from its default archive.
     let archive_id = options.destinations.archive.first().or(archive.ids.first()).copied().unwrap_or(0);
+    // As with `lhsmtool_posix`, a directory keeps its path below the target.
+    let target = if metadata.is_dir() { target.join(source) } else { target.to_owned() };
+
     let mut importer = Importer { directory, archive_id, tally: Tally::new(options) };
-    importer.import_tree(&path, &if metadata.is_dir() { target.join(source) } else { target.to_owned() })?;
+    importer.import_tree(&path, &target)?;
     importer.tally.finish("imported")
+}
+
+/// Resolves the operand SOURCE, which is a FID or a path relative to the archive's root.
+fn source_path(
+    source: &Path,
+    archive: &ArchiveLocation,
+    directory: &Posix,
+    mount: &Mount,
+) -> Result<PathBuf> {
+    if let Ok(fid) = source.to_string_lossy().parse::<Fid>() {
+        return copy_of_deleted_file(directory, fid, mount).with_context(|| format!("cannot import {fid}"));
+    }
+    if !is_below_root(source) {
+        return Err("--import: SOURCE must be a FID, or a relative path below the archive's root".into());
+    }
+    Ok(Path::new(&archive.first).join(source))
 }
 
 /// The root itself is excluded, because the import would find its own links there.
@@ -62,35 +81,48 @@ fn is_below_root(source: &Path) -> bool {
 }
 
 /// Rejects a target in another file system, whose FIDs would collide with those in this archive.
-fn check_target(target: &Path, mount: &Mount) -> Result<(), String> {
-    let directory = target.ancestors().find(|ancestor| ancestor.is_dir()).filter(|_| target.is_absolute());
-    let directory = directory.ok_or("--import: TARGET must be an absolute path")?;
-    Mount::open(directory, Some(mount.fsname()))
-        .map(drop)
-        .map_err(|_| format!("--import: {} is not in the file system {}", target.display(), mount.fsname()))
+fn check_target(target: &Path, mount: &Mount) -> Result {
+    let directory = match target.ancestors().find(|ancestor| ancestor.is_dir()) {
+        Some(directory) if target.is_absolute() => directory,
+        _ => return Err("--import: TARGET must be an absolute path".into()),
+    };
+
+    let fsname = mount.fsname();
+    if Mount::open(directory, Some(fsname)).is_err() {
+        return Err(format!("--import: {} is not in the file system {fsname}", target.display()).into());
+    }
+    Ok(())
 }
 
-fn copy_of_deleted_file(directory: &Posix, fid: Fid, mount: &Mount) -> Result<PathBuf, String> {
-    let failed = |cause: &dyn std::fmt::Display| format!("cannot import {fid}: {cause}");
-    if mount.path().join(by_fid(fid)).try_exists().map_err(|error| failed(&error))? {
-        return Err(failed(&"the file still exists"));
+fn copy_of_deleted_file(directory: &Posix, fid: Fid, mount: &Mount) -> Result<PathBuf> {
+    if mount.path().join(by_fid(fid)).try_exists()? {
+        return Err("the file still exists".into());
     }
-    let copy = directory.stat(fid).map_err(|error| failed(&error))?;
-    Ok(copy.ok_or_else(|| failed(&"the archive has no copy of it"))?.location.into())
+
+    let copy = directory.stat(fid)?.ok_or("the archive has no copy of it")?;
+    Ok(copy.location.into())
 }
 
 impl Importer<'_> {
     fn import_tree(&mut self, source: &Path, target: &Path) -> Result<(), Failure> {
-        let failed = |error| format!("cannot import {} as {}: {error}", source.display(), target.display());
-        if source.is_symlink() || !source.is_dir() {
-            return self.tally.add(self.import_file(source, target).map_err(failed));
+        let result = if source.is_symlink() || !source.is_dir() {
+            self.import_file(source, target)
+        } else {
+            match entries(source) {
+                Ok(children) => return self.import_children(&children, target),
+                Err(error) => Err(error),
+            }
+        };
+        self.tally.add(
+            result.with_context(|| format!("cannot import {} as {}", source.display(), target.display())),
+        )
+    }
+
+    fn import_children(&mut self, children: &[PathBuf], target: &Path) -> Result<(), Failure> {
+        for child in children {
+            self.import_tree(child, &target.join(child.file_name().unwrap_or_default()))?;
         }
-        match entries(source) {
-            Ok(children) => children.iter().try_for_each(|child| {
-                self.import_tree(child, &target.join(child.file_name().unwrap_or_default()))
-            }),
-            Err(error) => self.tally.add(Err(failed(error))),
-        }
+        Ok(())
     }
 
     fn import_file(&self, source: &Path, target: &Path) -> io::Result<()> {

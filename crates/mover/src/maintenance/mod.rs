@@ -6,25 +6,28 @@ mod target;
 
 use std::path::Path;
 
-use coordinatool_archive::{Adopt, Destination, Error};
+use coordinatool_archive::{Adopt, Destination};
+use coordinatool_base::error::Result;
+use coordinatool_destinations::{ArchiveLocation, Locations};
 use coordinatool_system::service::Failure;
 pub(crate) use import::import;
-pub use rebind::parse_rebind_list;
 pub(crate) use rebind::rebind;
+pub use rebind::{InvalidFid, RebindListError, parse_rebind_list};
 
-use crate::destinations::{ArchiveLocation, Locations};
 use crate::options::Options;
+use crate::{system_failure, user_failure};
 
 const LIST_PAGE_SIZE: usize = 10_000;
 
 pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
     // One archive only: another one may be empty because it is not mounted.
-    let archive = locations.open(only_archive(locations)?, &crate::open_mount(mount)?)?;
+    let archive =
+        locations.open(only_archive(locations)?, &crate::open_mount(mount)?).map_err(user_failure)?;
     for (index, destination) in archive.destinations().iter().enumerate() {
         if options.dry_run {
             println!("would mark {} as an archive", destination.name());
         } else {
-            archive.adopt_destination(index, Adopt::EvenIfEmpty).map_err(failure)?;
+            archive.adopt_destination(index, Adopt::EvenIfEmpty).map_err(system_failure)?;
             println!("{} is marked as an archive", destination.name());
         }
     }
@@ -35,9 +38,11 @@ pub(crate) fn max_sequence(locations: &Locations, mount: &Path) -> Result<(), Fa
     let mount = crate::open_mount(mount)?;
     let mut sequence = 0;
     for archive in &locations.archives {
-        for destination in locations.open(archive, &mount)?.destinations() {
+        for destination in locations.open(archive, &mount).map_err(user_failure)?.destinations() {
             let mut after = None;
-            while let page @ [.., last] = &destination.list(after, LIST_PAGE_SIZE).map_err(failure)?[..] {
+            while let page @ [.., last] =
+                &destination.list(after, LIST_PAGE_SIZE).map_err(system_failure)?[..]
+            {
                 sequence = page.iter().map(|fid| fid.seq).fold(sequence, u64::max);
                 after = Some(*last);
             }
@@ -51,27 +56,27 @@ pub(crate) fn upgrade(options: &Options, locations: &Locations) -> Result<(), Fa
     let directories: Vec<_> =
         only_archive(locations)?.all().filter_map(|one| locations.open_directory(one)).collect();
     if directories.is_empty() {
-        return Err("--archive-upgrade needs an archive directory".to_owned().into());
+        return Err(user_failure("--archive-upgrade needs an archive directory"));
     }
     for directory in directories {
         if options.dry_run {
             println!("would convert {}", directory.name());
         } else {
-            println!("copies moved in {}: {}", directory.name(), directory.upgrade().map_err(failure)?);
+            println!(
+                "copies moved in {}: {}",
+                directory.name(),
+                directory.upgrade().map_err(system_failure)?
+            );
         }
     }
     Ok(())
 }
 
-fn only_archive(locations: &Locations) -> Result<&ArchiveLocation, String> {
+fn only_archive(locations: &Locations) -> Result<&ArchiveLocation, Failure> {
     match &locations.archives[..] {
         [archive] => Ok(archive),
-        _ => Err("several archives are configured; select one with --archive".to_owned()),
+        _ => Err(user_failure("several archives are configured; select one with --archive")),
     }
-}
-
-fn failure(error: Error) -> Failure {
-    Failure::System(error.to_string())
 }
 
 /// Counts the results of a mode that continues after errors.
@@ -87,10 +92,10 @@ impl<'a> Tally<'a> {
     }
 
     /// Fails only with `--abort-on-error`.
-    fn add(&mut self, result: Result<(), String>) -> Result<(), Failure> {
+    fn add(&mut self, result: Result) -> Result<(), Failure> {
         match result {
             Ok(()) => self.succeeded += 1,
-            Err(error) if self.options.abort_on_error => return Err(Failure::System(error)),
+            Err(error) if self.options.abort_on_error => return Err(system_failure(error)),
             Err(error) => {
                 eprintln!("{}: {error}", crate::PROGRAM);
                 self.failed += 1;

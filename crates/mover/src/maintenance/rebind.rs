@@ -5,16 +5,45 @@ use std::path::{Path, PathBuf};
 
 use coordinatool_archive::{Adopt, Archive, Control, Error, Fid, FileSystem, Rebind, RebindMode};
 use coordinatool_base::config::{LineKind, decode, lines};
+use coordinatool_base::error::{Context, Result};
+use coordinatool_destinations::{Locations, LustreFiles};
 use coordinatool_system::files::read_whole;
 use coordinatool_system::service::Failure;
+use lustreapi_sys::ParseFidError;
 
-use super::{Tally, failure, only_archive};
-use crate::destinations::Locations;
-use crate::lustre_files::LustreFiles;
+use super::{Tally, only_archive};
 use crate::options::Options;
+use crate::{system_failure, user_failure};
 
 /// About 20 million lines.
 const MAX_LIST_BYTES: u64 = 1 << 30;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidFid {
+    #[error(transparent)]
+    Syntax(#[from] ParseFidError),
+    #[error("{0} is not the FID of a file")]
+    NotAFile(Fid),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RebindListError {
+    #[error("{line}: expected two FIDs")]
+    NotAPair { line: usize },
+    #[error("{line}: {source}")]
+    InvalidFid { line: usize, source: InvalidFid },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum OrderError {
+    #[error(
+        "{old} is a new FID, and in a later line an old one; move the line `{old} {new}` before the other, \
+         or rebind through a spare placeholder if the FIDs form a cycle"
+    )]
+    ReusedAsOld { old: Fid, new: Fid },
+    #[error("{new} is the new FID of two lines; delete one of them")]
+    RepeatedNew { new: Fid },
+}
 
 pub fn rebind(
     options: &Options,
@@ -22,25 +51,19 @@ pub fn rebind(
     operands: &[PathBuf],
     mount: &Path,
 ) -> Result<(), Failure> {
-    let pairs = if let [old, new] = operands {
-        vec![(parse_fid(&old.to_string_lossy())?, parse_fid(&new.to_string_lossy())?)]
-    } else {
-        let name = operands[0].display();
-        let text = read_whole(&operands[0], MAX_LIST_BYTES)
-            .map_err(|error| format!("cannot read {name}: {error}"))?;
-        parse_rebind_list(&text).map_err(|error| format!("{name}:{error}"))?
-    };
-    check_order(&pairs)?;
+    let pairs = read_pairs(operands).map_err(user_failure)?;
+    check_order(&pairs).map_err(user_failure)?;
 
-    let archive = locations.open(only_archive(locations)?, &crate::open_mount(mount)?)?;
+    let archive =
+        locations.open(only_archive(locations)?, &crate::open_mount(mount)?).map_err(user_failure)?;
     if !options.dry_run {
         // The files of these copies are gone, so only the administrator can know whose archive this is.
         for index in 0..archive.destinations().len() {
-            archive.adopt_destination(index, Adopt::IfItHoldsCopies).map_err(failure)?;
+            archive.adopt_destination(index, Adopt::IfItHoldsCopies).map_err(system_failure)?;
         }
     }
 
-    let files = LustreFiles::open(mount).map_err(|error| error.to_string())?;
+    let files = LustreFiles::open(mount).map_err(user_failure)?;
     let control = Control::new(&options.limits());
     let mut tally = Tally::new(options);
     for (old, new) in pairs {
@@ -51,9 +74,20 @@ pub fn rebind(
             }
             rebind.run(&control)
         });
-        tally.add(result.map_err(|error| format!("cannot rebind {old} to {new}: {error}")))?;
+        tally.add(result.with_context(|| format!("cannot rebind {old} to {new}")))?;
     }
     tally.finish("rebound")
+}
+
+/// The operands are one old and one new FID, or the name of a list.
+fn read_pairs(operands: &[PathBuf]) -> Result<Vec<(Fid, Fid)>> {
+    if let [old, new] = operands {
+        return Ok(vec![(parse_fid(&old.to_string_lossy())?, parse_fid(&new.to_string_lossy())?)]);
+    }
+
+    let name = operands[0].display();
+    let text = read_whole(&operands[0], MAX_LIST_BYTES).with_context(|| format!("cannot read {name}"))?;
+    Ok(parse_rebind_list(&text).map_err(|error| format!("{name}:{error}"))?)
 }
 
 /// Plans a rebind to a file that stays released and unchanged until the plan is complete.
@@ -79,38 +113,38 @@ fn plan<'a>(
 
 /// Rejects a list in which a line would use the copy that an earlier line has bound to a FID. Old and new FIDs
 /// overlap after a reformat.
-fn check_order(pairs: &[(Fid, Fid)]) -> Result<(), String> {
+fn check_order(pairs: &[(Fid, Fid)]) -> Result<(), OrderError> {
     let mut new_fids = HashSet::new();
-    for (old, new) in pairs {
-        if new_fids.contains(old) {
-            return Err(format!(
-                "{old} is a new FID, and in a later line an old one; move the line `{old} {new}` before the other, \
-                 or rebind through a spare placeholder if the FIDs form a cycle"
-            ));
+    for &(old, new) in pairs {
+        if new_fids.contains(&old) {
+            return Err(OrderError::ReusedAsOld { old, new });
         }
         if !new_fids.insert(new) {
-            return Err(format!("{new} is the new FID of two lines; delete one of them"));
+            return Err(OrderError::RepeatedNew { new });
         }
     }
     Ok(())
 }
 
-/// Parses lines of `OLD_FID NEW_FID`. An error starts with the line number.
-pub fn parse_rebind_list(text: &[u8]) -> Result<Vec<(Fid, Fid)>, String> {
-    let parse = |kind| match kind {
-        LineKind::Pair { key, value } => Ok((parse_fid(key)?, parse_fid(value)?)),
-        _ => Err("expected two FIDs".to_owned()),
-    };
-    let text = decode(text);
-    lines(&text).map(|line| parse(line.kind).map_err(|error| format!("{}: {error}", line.number))).collect()
+/// Parses lines of `OLD_FID NEW_FID`.
+pub fn parse_rebind_list(text: &[u8]) -> Result<Vec<(Fid, Fid)>, RebindListError> {
+    let mut pairs = Vec::new();
+    for line in lines(&decode(text)) {
+        let LineKind::Pair { key, value } = line.kind else {
+            return Err(RebindListError::NotAPair { line: line.number });
+        };
+        let pair = parse_fid(key).and_then(|old| Ok((old, parse_fid(value)?)));
+        pairs.push(pair.map_err(|source| RebindListError::InvalidFid { line: line.number, source })?);
+    }
+    Ok(pairs)
 }
 
-fn parse_fid(text: &str) -> Result<Fid, String> {
-    let fid = text.parse::<Fid>().map_err(|error| error.to_string())?;
+fn parse_fid(text: &str) -> Result<Fid, InvalidFid> {
+    let fid: Fid = text.parse()?;
     // `fid_is_igif` and `fid_is_norm` (lustre_fid.h).
     match fid.seq {
         12..=0xffff_ffff | 0x2_0000_0400.. => Ok(fid),
-        _ => Err(format!("{fid} is not the FID of a file")),
+        _ => Err(InvalidFid::NotAFile(fid)),
     }
 }
 

@@ -7,7 +7,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::report::MoverReport;
 use coordinatool_hsm_protocol::shim::{Effect, Event, Level, Shim};
-use coordinatool_mover_link::{Connection, Servers, net};
+use coordinatool_mover_link::{Connection, ConnectionError, Servers, net};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::logging::NOTICE;
 
@@ -54,7 +54,8 @@ impl Link {
     pub fn report(&mut self, report: MoverReport) {
         let wants_reply = !report.unavailable.is_empty();
         let effect = self.shim.report(&report);
-        let reported = self.shim.conn().filter(|_| self.shim.is_ready()).map(|conn| (conn, report));
+        let ready_conn = if self.shim.is_ready() { self.shim.conn() } else { None };
+        let reported = ready_conn.map(|conn| (conn, report));
         if wants_reply || reported != self.reported {
             self.effects.extend(effect);
             self.reported = reported;
@@ -65,12 +66,14 @@ impl Link {
     /// taken away.
     pub fn exchange(&mut self) -> Vec<RequestKey> {
         if let Some(connection) = &mut self.connection {
-            let result = connection.read(&mut self.buffer, |event| {
+            let result = connection.receive(&mut self.buffer, |event| {
                 self.shim.handle(self.clock.now().mono, event, &mut self.effects);
                 ControlFlow::Continue(())
             });
-            self.check(result.map(drop));
+            self.disconnect_on_error(result.map(drop));
         }
+
+        // An effect can feed further events, which add effects.
         self.feed(Event::Tick);
         let mut revoked = Vec::new();
         while !self.effects.is_empty() {
@@ -78,8 +81,9 @@ impl Link {
                 self.apply(effect, &mut revoked);
             }
         }
-        let result = self.connection.as_mut().map_or(Ok(()), Connection::flush);
-        self.check(result);
+
+        let result = self.connection.as_mut().map_or(Ok(()), Connection::send_queued);
+        self.disconnect_on_error(result);
         revoked
     }
 
@@ -99,9 +103,9 @@ impl Link {
                 let servers = self.servers.resolve();
                 self.feed(Event::Resolved { servers });
             }
-            Effect::Connect { conn, server } => match self.servers.connect(conn, server) {
+            Effect::Connect { conn, server } => match self.servers.start_connection(conn, server) {
                 Ok(connection) => self.connection = Some(connection),
-                Err(reason) => self.feed(Event::Disconnected { conn, reason: &reason }),
+                Err(error) => self.feed(Event::Disconnected { conn, reason: &error.to_string() }),
             },
             Effect::Send { conn, bytes } => {
                 if let Some(connection) = self.connection.as_mut().filter(|current| current.conn == conn) {
@@ -117,10 +121,10 @@ impl Link {
         }
     }
 
-    fn check(&mut self, result: Result<(), String>) {
-        if let (Err(reason), Some(&Connection { conn, .. })) = (result, self.connection.as_ref()) {
+    fn disconnect_on_error(&mut self, result: Result<(), ConnectionError>) {
+        if let (Err(error), Some(&Connection { conn, .. })) = (result, self.connection.as_ref()) {
             self.close(conn);
-            self.feed(Event::Disconnected { conn, reason: &reason });
+            self.feed(Event::Disconnected { conn, reason: &error.to_string() });
         }
     }
 

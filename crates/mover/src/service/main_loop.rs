@@ -160,12 +160,16 @@ impl<'a> MainLoop<'a> {
 
     fn exchange(&mut self, now: Mono) {
         self.offer.refresh(now);
-        self.link.shim.serve(now, self.offer.archive_ids.clone().filter(|_| self.shutdown.is_none()));
+        // A mover that is stopping requests no further work.
+        let archive_ids = if self.shutdown.is_none() { self.offer.archive_ids.clone() } else { None };
+        self.link.shim.serve(now, archive_ids);
+
         for key in self.link.exchange() {
             self.requests.stop(Stop::Revoked, |item| item.key() == key);
         }
         // Only now, so that no worker sees the new lease without the revocations that came with it.
         self.shared.lease.publish(self.link.shim.lease_until());
+
         if let Some(used) = self.link.shim.take_used_archives() {
             self.offer.adopt_unused(now, &used);
         }

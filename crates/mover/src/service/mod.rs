@@ -16,6 +16,7 @@ use std::thread::ThreadId;
 use std::time::Duration;
 
 use coordinatool_archive::Adopt;
+use coordinatool_destinations::Locations;
 use coordinatool_hsm_protocol::shim::{Shim, ShimConfig};
 use coordinatool_lustre::mount::Mount;
 use coordinatool_mover_link::{Config, Servers};
@@ -27,11 +28,11 @@ use link::Link;
 use main_loop::MainLoop;
 
 use crate::availability::ServedArchive;
-use crate::destinations::Locations;
 use crate::event_fifo::EventFifo;
 use crate::lease::Lease;
 use crate::options::Options;
 use crate::worker::Shared;
+use crate::{system_failure, user_failure};
 
 /// The default of `max_archive` and `max_restore`. Concurrent small files share their syncs.
 const DEFAULT_MAX_TRANSFERS: u32 = 64;
@@ -39,7 +40,7 @@ const DEFAULT_MAX_REMOVES: u32 = 16;
 
 pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Path) -> Result<(), Failure> {
     let mount = crate::open_mount(mount)?;
-    let servers = Servers::new(config, link::log)?;
+    let servers = Servers::from_config(config, link::log).map_err(user_failure)?;
     if options.dry_run {
         return check_destinations(locations, &mount);
     }
@@ -47,12 +48,16 @@ pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Pa
     let lease = Lease::default();
     let mut archives = Vec::new();
     for location in &locations.archives {
-        archives.push(ServedArchive::new(location.clone(), locations.open(location, &mount)?, lease.clock));
+        let archive = locations.open(location, &mount).map_err(user_failure)?;
+        archives.push(ServedArchive::new(location.clone(), archive, lease.clock));
     }
+
+    // This comes after the checks above, so that their errors still set the exit code of the foreground process.
     if options.daemon && !process::is_background_process() {
         return process::start_in_background();
     }
-    let _pid_file = options.pid_file.as_deref().map(process::lock_pid_file).transpose()?;
+    let _pid_file =
+        options.pid_file.as_deref().map(process::lock_pid_file).transpose().map_err(user_failure)?;
     raise_file_limit();
 
     let archive_ids: Vec<u32> = locations.archives.iter().flat_map(|archive| archive.ids.clone()).collect();
@@ -72,10 +77,12 @@ pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Pa
         checksum_failures: 0.into(),
         repaired_copies: 0.into(),
     });
+
     let link = Link::new(Shim::new(shim), servers, shared.lease.clock);
     let main_loop = trash::start_threads(&shared)
         .and_then(|()| MainLoop::new(options, &shared, link))
         .map_err(|error| Failure::System(format!("cannot start the mover's threads: {error}")))?;
+
     tracing::info!(target: NOTICE, "{summary}");
     shared.events.registration("REGISTER", &shared.mount, archive_count);
     process::announce_ready(&summary);
@@ -99,11 +106,9 @@ fn shim_config(config: &Config, fsname: &str, archive_ids: Vec<u32>) -> ShimConf
 /// Implements `--dry-run`. `lhsmtool_posix` instead reports requests as done without copying, which loses data.
 fn check_destinations(locations: &Locations, mount: &Mount) -> Result<(), Failure> {
     for location in &locations.archives {
-        let archive = locations.open(location, mount)?;
+        let archive = locations.open(location, mount).map_err(user_failure)?;
         for (index, destination) in archive.destinations().iter().enumerate() {
-            archive
-                .probe_destination(index, Adopt::Never)
-                .map_err(|error| Failure::System(error.to_string()))?;
+            archive.probe_destination(index, Adopt::Never).map_err(system_failure)?;
             println!("{} is available", destination.name());
         }
     }

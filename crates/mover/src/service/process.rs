@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_system::service::Failure;
 use coordinatool_system::supervisor;
 use rustix::fs::{FlockOperation, fcntl_lock};
@@ -20,17 +21,18 @@ pub fn is_background_process() -> bool {
 
 /// Runs this program again, and waits until it calls [`announce_ready`]. It keeps our standard error.
 pub fn start_in_background() -> Result<(), Failure> {
-    let start = || {
-        let (mut reader, writer) = io::pipe()?;
-        Command::new(std::env::current_exe()?)
-            .args(std::env::args_os().skip(1))
-            .env(BACKGROUND_VARIABLE, "1")
-            .stdin(Stdio::null())
-            .stdout(writer)
-            .spawn()?;
-        reader.read_exact(&mut [0]).map_err(|_| io::Error::other("the process has exited"))
-    };
-    start().map_err(|error| Failure::System(format!("cannot start in the background: {error}")))
+    spawn_and_wait().context("cannot start in the background").map_err(crate::system_failure)
+}
+
+fn spawn_and_wait() -> io::Result<()> {
+    let (mut reader, writer) = io::pipe()?;
+    Command::new(std::env::current_exe()?)
+        .args(std::env::args_os().skip(1))
+        .env(BACKGROUND_VARIABLE, "1")
+        .stdin(Stdio::null())
+        .stdout(writer)
+        .spawn()?;
+    reader.read_exact(&mut [0]).map_err(|_| io::Error::other("the process has exited"))
 }
 
 pub fn announce_ready(status: &str) {
@@ -43,23 +45,20 @@ pub fn announce_ready(status: &str) {
 }
 
 /// Takes the same lock as `lhsmtool_posix` (pid_file.c). It lasts until the file is closed.
-pub fn lock_pid_file(path: &Path) -> Result<File, String> {
-    let lock = || {
-        let mut file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .custom_flags(libc::O_NOFOLLOW)
-            .open(path)?;
-        match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Err(Errno::AGAIN | Errno::ACCESS) => {
-                return Err(io::Error::other("another process has locked it"));
-            }
-            result => result?,
-        }
-        file.set_len(0)?;
-        writeln!(file, "{}", std::process::id())?;
-        Ok(file)
-    };
-    lock().map_err(|error| format!("cannot write the pid file {}: {error}", path.display()))
+pub fn lock_pid_file(path: &Path) -> Result<File> {
+    write_locked_pid(path).with_context(|| format!("cannot write the pid file {}", path.display()))
+}
+
+fn write_locked_pid(path: &Path) -> io::Result<File> {
+    // The file is truncated only after the lock, because it may hold the pid of a running mover.
+    let mut file =
+        File::options().write(true).create(true).truncate(false).custom_flags(libc::O_NOFOLLOW).open(path)?;
+    match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Err(Errno::AGAIN | Errno::ACCESS) => return Err(io::Error::other("another process has locked it")),
+        result => result?,
+    }
+
+    file.set_len(0)?;
+    writeln!(file, "{}", std::process::id())?;
+    Ok(file)
 }

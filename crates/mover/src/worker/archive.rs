@@ -4,11 +4,11 @@ use std::fs::File;
 
 use coordinatool_archive::reference::store_and_refer;
 use coordinatool_archive::{Archive, Error, Metadata, Result};
+use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::{attributes, transfer};
 use lustreapi_sys::abi::HS_ARCHIVED;
 
 use super::{MdtReply, Worker};
-use crate::file_properties::{self, LustreResult};
 
 impl Worker<'_> {
     pub(super) fn archive(&self) -> Result<MdtReply> {

@@ -7,7 +7,7 @@ use libc::{EALREADY, EBADMSG, EBUSY, ECANCELED, ENODEV, ENOENT, ENOSPC, ENOSYS};
 use crate::attempt::Stop;
 
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Circumstances {
+pub struct FailureContext {
     pub stop: Option<Stop>,
     pub lease_expired: bool,
     /// The errno of an empty progress report: 0 if the request is active, ECANCELED after a user's cancel.
@@ -20,7 +20,7 @@ pub struct Circumstances {
 
 /// `status` is the errno for the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum FailureReport {
     /// Report nothing to the MDT, because that would abort the attempt of the next mover.
     Return,
     /// Report only to the coordinator. It tries other movers, and then raises the lost-data alert.
@@ -36,15 +36,37 @@ pub enum Verdict {
     },
 }
 
-pub fn judge(action: Action, error: &Error, circumstances: Circumstances) -> Verdict {
-    let Circumstances { stop, lease_expired, mdt_reply, has_current_copy, coordinator_completes } =
-        circumstances;
+pub fn decide(action: Action, error: &Error, context: FailureContext) -> FailureReport {
+    let FailureContext { stop, lease_expired, mdt_reply, coordinator_completes, .. } = context;
+
+    // Another mover may have the request by now.
     if lease_expired || stop >= Some(Stop::Returned) {
-        return Verdict::Return;
+        return FailureReport::Return;
     }
-    let status = match *error {
-        _ if mdt_reply == ECANCELED => ECANCELED,
-        Error::Cancelled if stop == Some(Stop::Forgotten) => ENOENT,
+
+    // A failure that reaches the MDT fails the user's read, so a restore avoids that where the coordinator allows it.
+    let status = coordinator_status(error, context);
+    if action == Action::Restore && coordinator_completes {
+        let is_forgotten = status != ECANCELED && (stop == Some(Stop::Forgotten) || mdt_reply == ENOENT);
+        if is_forgotten {
+            return FailureReport::Forgotten;
+        }
+        if error.is_loss() && mdt_reply == 0 {
+            return FailureReport::Withhold { status };
+        }
+    }
+
+    FailureReport::ToMdt { mdt_errno: mdt_errno(action, status, context), status }
+}
+
+/// Returns the errno from which the coordinator decides what follows the failure.
+fn coordinator_status(error: &Error, context: FailureContext) -> i32 {
+    if context.mdt_reply == ECANCELED {
+        return ECANCELED;
+    }
+
+    match *error {
+        Error::Cancelled if context.stop == Some(Stop::Forgotten) => ENOENT,
         Error::Cancelled => ECANCELED,
         Error::Missing(_) => ENOENT,
         Error::Damaged(_) => EBADMSG,
@@ -53,26 +75,21 @@ pub fn judge(action: Action, error: &Error, circumstances: Circumstances) -> Ver
         Error::Full(_) => ENOSPC,
         Error::Changed => EBUSY,
         Error::Lustre { errno, .. } | Error::Other { errno, .. } => errno,
-    };
-    let is_forgotten = status != ECANCELED && (stop == Some(Stop::Forgotten) || mdt_reply == ENOENT);
-    if action == Action::Restore && is_forgotten && coordinator_completes {
-        return Verdict::Forgotten;
     }
-    if action == Action::Restore && error.is_loss() && mdt_reply == 0 && coordinator_completes {
-        return Verdict::Withhold { status };
-    }
-    // See `hsm_cdt_request_completed` in mdt_coordinator.c.
-    let mdt_errno = if action == Action::Archive && has_current_copy {
+}
+
+/// Returns the errno for the MDT. See `hsm_cdt_request_completed` in mdt_coordinator.c.
+fn mdt_errno(action: Action, status: i32, context: FailureContext) -> i32 {
+    if action == Action::Archive && context.has_current_copy {
         // Any other error marks the file dirty, although its copy is intact. A released file could then not be
         // restored.
         EALREADY
-    } else if status == ECANCELED && mdt_reply != ECANCELED {
+    } else if status == ECANCELED && context.mdt_reply != ECANCELED {
         // An operator's cancel has no record on the MDT, so ECANCELED would show the request as succeeded.
         ENOSYS
     } else {
         status
-    };
-    Verdict::Report { mdt_errno, status }
+    }
 }
 
 #[cfg(test)]
@@ -83,40 +100,40 @@ mod tests {
 
     #[test]
     fn each_failure_reaches_the_right_party() {
-        let normal = Circumstances { coordinator_completes: true, ..Circumstances::default() };
-        let stopped = |stop| Circumstances { stop: Some(stop), ..normal };
-        let report = |mdt_errno, status| Verdict::Report { mdt_errno, status };
+        let normal = FailureContext { coordinator_completes: true, ..FailureContext::default() };
+        let stopped = |stop| FailureContext { stop: Some(stop), ..normal };
+        let report = |mdt_errno, status| FailureReport::ToMdt { mdt_errno, status };
         let damaged = &Error::Damaged(String::new());
         let full = &Error::Full(String::new());
         let cancelled = &Error::Cancelled;
         let not_found = &Error::Other { errno: ENOENT, message: String::new() };
-        for (action, error, circumstances, verdict) in [
-            (Restore, damaged, normal, Verdict::Withhold { status: EBADMSG }),
-            (Restore, damaged, Circumstances::default(), report(EBADMSG, EBADMSG)),
-            (Restore, damaged, Circumstances { mdt_reply: ENOENT, ..normal }, Verdict::Forgotten),
-            (Restore, damaged, Circumstances { lease_expired: true, ..normal }, Verdict::Return),
+        for (action, error, context, verdict) in [
+            (Restore, damaged, normal, FailureReport::Withhold { status: EBADMSG }),
+            (Restore, damaged, FailureContext::default(), report(EBADMSG, EBADMSG)),
+            (Restore, damaged, FailureContext { mdt_reply: ENOENT, ..normal }, FailureReport::Forgotten),
+            (Restore, damaged, FailureContext { lease_expired: true, ..normal }, FailureReport::Return),
             (Restore, &Error::Unavailable(String::new()), normal, report(ENODEV, ENODEV)),
             (Remove, &Error::Missing(String::new()), normal, report(ENOENT, ENOENT)),
             (Archive, full, normal, report(ENOSPC, ENOSPC)),
-            (Archive, full, Circumstances { has_current_copy: true, ..normal }, report(EALREADY, ENOSPC)),
-            (Archive, full, stopped(Stop::Revoked), Verdict::Return),
-            (Archive, cancelled, stopped(Stop::Returned), Verdict::Return),
+            (Archive, full, FailureContext { has_current_copy: true, ..normal }, report(EALREADY, ENOSPC)),
+            (Archive, full, stopped(Stop::Revoked), FailureReport::Return),
+            (Archive, cancelled, stopped(Stop::Returned), FailureReport::Return),
             (Archive, cancelled, stopped(Stop::Forgotten), report(ENOENT, ENOENT)),
-            (Restore, cancelled, stopped(Stop::Forgotten), Verdict::Forgotten),
+            (Restore, cancelled, stopped(Stop::Forgotten), FailureReport::Forgotten),
             // The MDT has delivered the restore again since it denied knowing it.
-            (Restore, not_found, stopped(Stop::Forgotten), Verdict::Forgotten),
-            (Restore, not_found, Circumstances { mdt_reply: ENOENT, ..normal }, Verdict::Forgotten),
+            (Restore, not_found, stopped(Stop::Forgotten), FailureReport::Forgotten),
+            (Restore, not_found, FailureContext { mdt_reply: ENOENT, ..normal }, FailureReport::Forgotten),
             // The file was deleted, and the MDT is waiting for the completion.
             (Restore, not_found, normal, report(ENOENT, ENOENT)),
             (Restore, cancelled, stopped(Stop::Cancelled), report(ENOSYS, ECANCELED)),
             (
                 Restore,
                 cancelled,
-                Circumstances { mdt_reply: ECANCELED, ..normal },
+                FailureContext { mdt_reply: ECANCELED, ..normal },
                 report(ECANCELED, ECANCELED),
             ),
         ] {
-            assert_eq!(judge(action, error, circumstances), verdict, "{action} {error:?} {circumstances:?}");
+            assert_eq!(decide(action, error, context), verdict, "{action} {error:?} {context:?}");
         }
     }
 }

@@ -11,6 +11,7 @@ use std::io;
 use std::sync::atomic::AtomicU64;
 
 use coordinatool_archive::{Archive, Error, Metadata, Result};
+use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::shim::{End, Event};
 use coordinatool_lustre::attributes;
@@ -19,14 +20,13 @@ use coordinatool_lustre::transfer::{self, errno_of};
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
 };
-use failure::{Circumstances, Verdict};
+use failure::{FailureContext, FailureReport};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 use retry::{Available, NextStep};
 
 use crate::attempt::{Attempt, Stop, Transfer};
 use crate::availability::ServedArchive;
 use crate::event_fifo::{EventFifo, Step};
-use crate::file_properties::LustreResult;
 use crate::lease::Lease;
 
 /// The state that all threads of the mover share.
@@ -63,11 +63,11 @@ impl<'a> Worker<'a> {
         match self.run_with_retries() {
             Ok(Ok(())) => {
                 tracing::info!("{action} of {fid} succeeded");
-                Event::Ended(self.end(0))
+                Event::Ended(self.complete(0))
             }
             Ok(Err(error)) => {
                 tracing::warn!("the MDT rejected the completed {action} of {fid}: {error}");
-                Event::Ended(End { unheard: true, ..self.end(errno_of(Err(error))) })
+                Event::Ended(End { unheard: true, ..self.complete(errno_of(Err(error))) })
             }
             Err(error) => self.fail(&error),
         }
@@ -216,52 +216,63 @@ impl<'a> Worker<'a> {
         if self.is_revoked() { Err(Error::Cancelled) } else { Ok(()) }
     }
 
+    /// Reports a failure to the MDT if that is safe, and returns the event for the coordinator.
     fn fail(&self, error: &Error) -> Event<'static> {
         let ActionItem { action, fid, .. } = *self.item;
+
+        // No progress report may follow the completion.
         *self.attempt.reported_bytes.lock() = None;
-        match failure::judge(action, error, self.circumstances()) {
-            Verdict::Return => {
+
+        match failure::decide(action, error, self.failure_context()) {
+            FailureReport::Return => {
                 tracing::info!("returning the {action} of {fid} to the coordinator");
                 Event::Abandoned { key: self.item.key() }
             }
-            Verdict::Withhold { status } => {
+            FailureReport::Withhold { status } => {
                 tracing::error!("{action} of {fid} failed: {error}");
-                Event::Withheld(self.end(status))
+                Event::Withheld(self.complete(status))
             }
-            Verdict::Forgotten => {
+            FailureReport::Forgotten => {
                 tracing::warn!("{action} of {fid} stopped, and the MDT no longer has the request: {error}");
-                Event::Ended(End { unheard: true, ..self.end(libc::ENOENT) })
+                Event::Ended(End { unheard: true, ..self.complete(libc::ENOENT) })
             }
-            Verdict::Report { mdt_errno, status } => {
-                match (status, error) {
-                    (libc::ECANCELED, _) => tracing::info!("{action} of {fid} was cancelled"),
-                    (_, Error::Cancelled) => {
-                        tracing::warn!("{action} of {fid} stopped: the MDT no longer has the request")
-                    }
-                    _ => tracing::error!("{action} of {fid} failed: {error}"),
-                }
-                let rejection = errno_of(transfer::end(self.mount, self.item, mdt_errno));
-                let unheard = is_unheard(action.hsma(), status, -rejection);
-                Event::Ended(End { unheard, ..self.end(status_of(action.hsma(), status, -rejection)) })
-            }
+            FailureReport::ToMdt { mdt_errno, status } => self.fail_on_mdt(error, mdt_errno, status),
         }
     }
 
-    fn circumstances(&self) -> Circumstances {
-        let mut circumstances = Circumstances::default();
+    fn fail_on_mdt(&self, error: &Error, mdt_errno: i32, status: i32) -> Event<'static> {
+        let ActionItem { action, fid, .. } = *self.item;
+        if status == libc::ECANCELED {
+            tracing::info!("{action} of {fid} was cancelled");
+        } else if matches!(error, Error::Cancelled) {
+            tracing::warn!("{action} of {fid} stopped: the MDT no longer has the request");
+        } else {
+            tracing::error!("{action} of {fid} failed: {error}");
+        }
+
+        // The coordinator must also learn if the MDT rejects this report.
+        let mdt_result = -errno_of(transfer::end(self.mount, self.item, mdt_errno));
+        let unheard = is_unheard(action.hsma(), status, mdt_result);
+        Event::Ended(End { unheard, ..self.complete(status_of(action.hsma(), status, mdt_result)) })
+    }
+
+    /// Queries the MDT and the lease for [`failure::decide`].
+    fn failure_context(&self) -> FailureContext {
+        let mut context = FailureContext::default();
         // A request that is returned anyway must not wait for the MDT.
         if self.attempt.stop_reason() < Some(Stop::Returned) {
             let state = transfer::open(self.mount, self.item.fid).and_then(attributes::state);
-            circumstances.has_current_copy =
+            context.has_current_copy =
                 state.is_ok_and(|state| state.states & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED);
-            circumstances.mdt_reply = errno_of(self.query_mdt());
-            circumstances.lease_expired = !self.shared.lease.wait(LEASE_WAIT_TIMEOUT);
-            circumstances.coordinator_completes = self.shared.lease.is_granted();
+            context.mdt_reply = errno_of(self.query_mdt());
+            context.lease_expired = !self.shared.lease.wait(LEASE_WAIT_TIMEOUT);
+            context.coordinator_completes = self.shared.lease.is_granted();
         }
-        Circumstances { stop: self.attempt.stop_reason(), ..circumstances }
+        FailureContext { stop: self.attempt.stop_reason(), ..context }
     }
 
-    fn end(&self, status: i32) -> End {
+    /// Writes the last event to the FIFO, and returns the completion for the coordinator.
+    fn complete(&self, status: i32) -> End {
         self.shared.events.request(self.attempt, Step::End(status));
         End { key: self.item.key(), dfid: self.item.dfid, status, unheard: false, cancel: false }
     }

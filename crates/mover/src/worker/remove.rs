@@ -3,12 +3,12 @@
 use std::fs::File;
 
 use coordinatool_archive::{Archive, Error, Result};
+use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_lustre::{attributes, transfer};
 use lustreapi_sys::abi::HS_ARCHIVED;
 
 use super::{MdtReply, Worker};
 use crate::event_fifo::Step;
-use crate::file_properties::LustreResult;
 
 impl Worker<'_> {
     pub(super) fn remove(&self) -> Result<MdtReply> {
@@ -17,10 +17,12 @@ impl Worker<'_> {
             Err(Error::Lustre { errno: libc::ENOENT, .. }) => None,
             file => Some(file?),
         };
+
         self.check_active()?;
         if let Some(file) = &file {
             self.forbid_release(file)?;
         }
+
         // From here on a cancel is too late, and the MDT gets the real result.
         self.shared.events.request(self.attempt, Step::Start);
         let mut found = false;
@@ -31,6 +33,7 @@ impl Worker<'_> {
             // The coordinator then tries the movers with other destinations.
             return Err(Error::Missing("the archive has no copy of the file".to_owned()));
         }
+
         self.prepare_success()?;
         let reply = transfer::end(self.mount, self.item, 0);
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use coordinatool_archive::reference::References;
 use coordinatool_archive::{Error, Expected, Metadata, Restored, Result};
+use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::transfer::{self, Volatile};
 
 use super::{MdtReply, Worker};
-use crate::file_properties::{self, LustreResult};
 
 /// No MDT restarts faster than this, so a quicker restore needs no second confirmation.
 const MIN_MDT_RESTART_TIME: Duration = Duration::from_secs(2);

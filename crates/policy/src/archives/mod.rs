@@ -5,8 +5,11 @@ mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use coordinatool_archive::{self as archive, Archive, Control, CopyInfo, Depth, Expected, RangeHasher};
+use coordinatool_archive::{
+    self as archive, Archive, Control, CopyInfo, Depth, Expected, Generation, RangeHasher,
+};
 use coordinatool_cli_common::parallel::parallel_map;
+use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::transfer;
 use coordinatool_policy_core::Fid;
@@ -29,9 +32,9 @@ pub struct Destinations {
 
 impl Destinations {
     /// Reads coordinatool.conf. The destinations need not be available.
-    pub fn open(mount: &Path) -> std::result::Result<Self, String> {
+    pub fn open(mount: &Path) -> coordinatool_base::error::Result<Self> {
         let Settings { locations, unknown_line } = Settings::load()?;
-        let mount = Mount::open(mount, None).map_err(|error| error.to_string())?;
+        let mount = Mount::open(mount, None)?;
         let mut archives = BTreeMap::new();
         for location in &locations.archives {
             for id in &location.ids {
@@ -81,9 +84,11 @@ impl Destinations {
         id: ArchiveId,
         expected: &Expected,
     ) -> Result<Option<(ArchiveId, CopyInfo)>> {
+        // An archive without a destination is an error here. It must not look like an archive without a copy.
         if id != ArchiveId::UNSPECIFIED {
             self.archive(id)?;
         }
+
         let mut copies = Vec::new();
         let mut damage = None;
         for (id, archive) in self.matching(id) {
@@ -92,18 +97,22 @@ impl Destinations {
                     Ok(copy) => copies.push((id, copy)),
                     Err(archive::Error::Missing(_)) => {}
                     Err(error @ archive::Error::Damaged(_)) => damage = Some(error),
+                    // A destination that cannot be read may have the newest copy.
                     Err(error) => return Err(failure(error)),
                 }
             }
         }
-        let age = |copy: &CopyInfo| (copy.version.map(|version| version.generation), copy.attributes.mtime);
-        match (copies.into_iter().max_by_key(|(_, copy)| age(copy)), damage) {
+
+        let newest = copies.into_iter().max_by_key(|(_, copy)| recency(copy));
+        match (newest, damage) {
             (None, Some(error)) => Err(failure(error)),
             (newest, _) => Ok(newest),
         }
     }
 
+    /// Checks that every destination of the file's archive has a good copy, before the file is released.
     fn check_file(&self, file: &Details) -> Result<CopyCheck> {
+        // Without a destination, another copytool serves the archive, unless its `destination` line is mistyped.
         let id = file.attributes.hsm.archive;
         if self.matching(id).next().is_none() {
             let Some(place) = &self.unknown_line else { return Ok(CopyCheck::NotSupported) };
@@ -112,12 +121,12 @@ impl Destinations {
                 id.0
             )));
         }
-        let expected = transfer::open(&self.mount, file.fid)
-            .map_err(|error| archive::Error::lustre("open the file", error))
-            .and_then(|opened| coordinatool_mover::expected_copy(&opened, file.fid, file.attributes.size))
-            .map_err(|error| Error::Lustre(error.to_string()))?;
+
+        let expected = self.expected_copy(file).map_err(|error| Error::Lustre(error.to_string()))?;
+        // A restore since the last change has already verified the checksum.
         let is_first_release = file.attributes.restored < Some(file.attributes.mtime);
         let depth = if self.verifies_checksums && is_first_release { Depth::Checksum } else { Depth::Length };
+
         let mut problems = Vec::new();
         for (_, archive) in self.matching(id) {
             let findings = archive.verify(file.fid, &expected, depth, &self.control);
@@ -126,12 +135,19 @@ impl Destinations {
             }
             problems.extend(findings.into_iter().filter_map(|finding| finding.result.err()));
         }
+
+        // A bad copy makes the engine archive the file again. An unavailable destination is no reason for that.
         let text = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
         if problems.iter().all(archive::Error::is_loss) {
             Ok(CopyCheck::Bad(text))
         } else {
             Err(Error::Archive(text))
         }
+    }
+
+    fn expected_copy(&self, file: &Details) -> archive::Result<Expected> {
+        let opened = transfer::open(&self.mount, file.fid).or_cannot("open the file")?;
+        file_properties::expected_copy(&opened, file.fid, file.attributes.size)
     }
 }
 
@@ -169,6 +185,11 @@ impl Archives for Destinations {
             result => result.map_err(failure),
         }
     }
+}
+
+/// Orders copies by their generation. The copies of other tools have none, and are ordered by their mtime.
+fn recency(copy: &CopyInfo) -> (Option<Generation>, i64) {
+    (copy.version.map(|version| version.generation), copy.attributes.mtime)
 }
 
 /// Returns what a restore would have expected before the file was deleted, if the file had a reference.

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use coordinatool_archive::posix;
 use coordinatool_base::config::{CONF_ENV, DEFAULT_PATH, LineKind, decode, keys, lines};
-use coordinatool_mover::destinations::{Locations, Setting, configured_archives};
+use coordinatool_base::error::{Context, Result};
+use coordinatool_destinations::{Locations, Setting, configured_archives};
 use coordinatool_system::files::read_whole;
 
 const MAX_CONFIG_BYTES: u64 = 16 << 20;
@@ -18,21 +19,24 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub fn load() -> Result<Self, String> {
+    pub fn load() -> Result<Self> {
         let custom_path = std::env::var_os(CONF_ENV).map(PathBuf::from);
         let path = custom_path.as_deref().unwrap_or(Path::new(DEFAULT_PATH));
         let is_optional = custom_path.is_none() && !path.is_symlink();
         match read_whole(path, MAX_CONFIG_BYTES) {
             Ok(text) => Self::parse(path, &text),
             Err(error) if error.kind() == ErrorKind::NotFound && is_optional => Self::parse(path, b""),
-            Err(error) => Err(format!("cannot read the destinations in {}: {error}", path.display())),
+            Err(error) => {
+                Err(error).with_context(|| format!("cannot read the destinations in {}", path.display()))
+            }
         }
     }
 
-    fn parse(path: &Path, text: &[u8]) -> Result<Self, String> {
+    fn parse(path: &Path, text: &[u8]) -> Result<Self> {
         let mut destinations = Vec::new();
         let mut posix = posix::Options::default();
         let mut unknown_line = None;
+
         for line in lines(&decode(text)) {
             let place = format!("{}:{}", path.display(), line.number);
             let (key, value) = match line.kind {
@@ -40,15 +44,19 @@ impl Settings {
                 LineKind::Bare { key } => (keys::find(key), ""),
                 LineKind::NotText => (None, ""),
             };
+
             match key.map(|key| key.name) {
                 Some("destination") => destinations.push(Setting { place, value: value.to_owned() }),
                 Some("archive_format") => {
-                    posix.format = Some(value.parse().map_err(|error| format!("{place}: {error}"))?);
+                    posix.format = Some(value.parse().context(place)?);
                 }
+                // The daemon and the movers validate the other keys.
                 Some(_) => {}
                 None => unknown_line = unknown_line.or(Some(place)),
             }
         }
+
+        // Unlike a mover, the engine can run without destinations, beside another copytool.
         let archives = if destinations.is_empty() {
             Vec::new()
         } else {

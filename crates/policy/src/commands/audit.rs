@@ -9,7 +9,7 @@ use coordinatool_cli_common::policy::AuditOptions;
 use coordinatool_cli_common::progress::Bar;
 use coordinatool_cli_common::text::{count, one_line, size};
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{Amount, ArchiveId, Entry, Hsm, HsmState, Row};
+use coordinatool_policy_core::file::{Amount, ArchiveId, Details, Entry, Hsm, HsmState, Row};
 use coordinatool_policy_core::ports::{self, Archives, CopyCheck, FileSystem, Index, Lookup, PAGE_ROWS};
 use coordinatool_policy_core::undelete::is_hidden_name;
 use lustreapi_sys::abi::HS_RELEASED;
@@ -31,6 +31,7 @@ pub fn run(options: &AuditOptions) -> Result<Exit> {
             "the line at {place} is invalid; if it is a mistyped `destination`, the audit omits that one"
         ));
     }
+
     let summary = Summary { complete: freshness::check(&site)?, ..Summary::default() };
     let mut report = Report { json: options.common.json, bar: Bar::start(), summary };
     site.each_page(|page| {
@@ -114,35 +115,48 @@ impl Auditor<'_> {
         report.add(parallel_map(&files, |entry| (entry.fid, self.missing_copy(entry))));
     }
 
+    /// Checks a file that is archived according to the index.
     fn missing_copy(&self, entry: &Entry) -> ports::Result<Option<Finding>> {
-        let fid = entry.fid;
-        let expected = Expected { size: Some(entry.attributes.size), ..Expected::default() };
-        let has_copies = self.archives.matching(entry.attributes.hsm.archive).any(|(_, archive)| {
-            archive
-                .verify(fid, &expected, Depth::Length, &Control::default())
-                .iter()
-                .all(|copy| copy.result.is_ok())
-        });
-        if has_copies {
+        // Nearly all files pass this check, which needs no call to Lustre.
+        if self.has_copies_of_indexed_size(entry) {
             return Ok(None);
         }
-        let file = match self.site.inspect(fid, &[])? {
-            Lookup::Found(file) if needs_copy(file.attributes.hsm) => file,
-            _ => return Ok(None),
-        };
+
+        // The row may be outdated, so check again with the file's present state.
+        let fid = entry.fid;
+        let Some(file) = self.inspect_if_archived(fid)? else { return Ok(None) };
         let Some(CopyCheck::Bad(reason)) = self.archives.check(&[&file]).pop().transpose()? else {
             return Ok(None);
         };
+
         // A concurrent remove request deletes the copy, which is not damage.
-        if !matches!(self.site.inspect(fid, &[])?, Lookup::Found(now) if needs_copy(now.attributes.hsm)) {
+        if self.inspect_if_archived(fid)?.is_none() {
             return Ok(None);
         }
+
+        let first_path = file.paths.iter().flatten().next();
         Ok(Some(Finding::Missing {
             fid: fid.to_string(),
-            path: self.site.path_or_fid(file.paths.iter().flatten().next().map(Vec::as_slice), fid),
+            path: self.site.path_or_fid(first_path.map(Vec::as_slice), fid),
             released: file.attributes.hsm.has(HS_RELEASED),
             reason,
         }))
+    }
+
+    fn has_copies_of_indexed_size(&self, entry: &Entry) -> bool {
+        let expected = Expected { size: Some(entry.attributes.size), ..Expected::default() };
+        self.archives.matching(entry.attributes.hsm.archive).any(|(_, archive)| {
+            let findings = archive.verify(entry.fid, &expected, Depth::Length, &Control::default());
+            findings.iter().all(|finding| finding.result.is_ok())
+        })
+    }
+
+    /// Returns `None` if the file is deleted or needs no copy.
+    fn inspect_if_archived(&self, fid: Fid) -> ports::Result<Option<Details>> {
+        match self.site.inspect(fid, &[])? {
+            Lookup::Found(file) if needs_copy(file.attributes.hsm) => Ok(Some(file)),
+            _ => Ok(None),
+        }
     }
 
     fn audit_copies(&self, destination: &dyn Destination, report: &mut Report) -> Result<()> {
@@ -151,11 +165,14 @@ impl Auditor<'_> {
             .matching(ArchiveId::UNSPECIFIED)
             .filter(|(_, archive)| archive.destinations().iter().any(|own| is_same(&**own, destination)));
         let ids: Vec<_> = users.map(|(id, _)| id).chain([ArchiveId::UNSPECIFIED]).collect();
+
         let mut after = None;
         loop {
             let fids = destination.list(after, PAGE_ROWS).map_err(|error| error.to_string())?;
             let Some(last) = fids.last() else { return Ok(()) };
             after = Some(*last);
+
+            // Only a copy that the index cannot explain is checked against Lustre.
             let is_owner = |row: &Row| why_not_owner(row.entry.attributes.hsm, &ids).is_none();
             let with_rows = fids.iter().zip(self.site.index.rows(&fids)?);
             let suspects: Vec<Fid> = with_rows
@@ -167,28 +184,15 @@ impl Auditor<'_> {
         }
     }
 
-    /// `ids` are the archives that use the destination.
+    /// Reports the copy of `fid` if no living or deleted file needs it. `ids` are the archives that use the destination.
     fn orphan(
         &self,
         fid: Fid,
         destination: &dyn Destination,
         ids: &[ArchiveId],
     ) -> ports::Result<Option<Finding>> {
-        let reason = match self.site.lustre.look_up(&[fid]).pop().transpose()? {
-            // An undelete binds the copy before it sets the HSM state.
-            Some(Lookup::Found(entry)) if !is_hidden_name(&entry.name) => {
-                why_not_owner(entry.attributes.hsm, ids)
-            }
-            // The indexer replaces a row by a record in one transaction, so this order cannot miss both.
-            Some(Lookup::Gone) if self.site.index.row(fid)?.is_none() => {
-                match self.site.index.deleted_file(fid)? {
-                    Some(file) => other_archive(file.attributes.hsm, ids),
-                    None => Some("the file does not exist, and its deletion is not recorded".to_owned()),
-                }
-            }
-            _ => None,
-        };
-        let Some(reason) = reason else { return Ok(None) };
+        let Some(reason) = self.why_orphaned(fid, ids)? else { return Ok(None) };
+
         // The copy may have been removed or undeleted since it was listed.
         let copy = destination.stat(fid).map_err(|error| ports::Error::Archive(error.to_string()))?;
         Ok(copy.map(|copy| Finding::Orphan {
@@ -198,10 +202,29 @@ impl Auditor<'_> {
             reason,
         }))
     }
+
+    fn why_orphaned(&self, fid: Fid, ids: &[ArchiveId]) -> ports::Result<Option<String>> {
+        match self.site.lustre.look_up(&[fid]).pop().transpose()? {
+            // An undelete binds the copy to a hidden file before it sets the HSM state.
+            Some(Lookup::Found(entry)) if is_hidden_name(&entry.name) => return Ok(None),
+            Some(Lookup::Found(entry)) => return Ok(why_not_owner(entry.attributes.hsm, ids)),
+            Some(Lookup::Gone) => {}
+            Some(Lookup::Unlinked | Lookup::Internal) | None => return Ok(None),
+        }
+
+        // The indexer replaces a row by a record in one transaction, so this order cannot miss both.
+        if self.site.index.row(fid)?.is_some() {
+            return Ok(None);
+        }
+        Ok(match self.site.index.deleted_file(fid)? {
+            Some(file) => other_archive(file.attributes.hsm, ids),
+            None => Some("the file does not exist, and its deletion is not recorded".to_owned()),
+        })
+    }
 }
 
 fn is_same(one: &dyn Destination, other: &dyn Destination) -> bool {
-    coordinatool_mover::destinations::is_same_location(one.name(), other.name())
+    coordinatool_destinations::is_same_location(one.name(), other.name())
 }
 
 fn needs_copy(hsm: Hsm) -> bool {
@@ -213,7 +236,10 @@ fn why_not_owner(hsm: Hsm, ids: &[ArchiveId]) -> Option<String> {
 }
 
 fn other_archive(hsm: Hsm, ids: &[ArchiveId]) -> Option<String> {
-    (!ids.contains(&hsm.archive)).then(|| format!("the file belongs to archive {}", hsm.archive.0))
+    if ids.contains(&hsm.archive) {
+        return None;
+    }
+    Some(format!("the file belongs to archive {}", hsm.archive.0))
 }
 
 #[derive(Default, Serialize)]

@@ -1,0 +1,114 @@
+//! Interprets the `destination` lines of coordinatool.conf.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinatool_base::config::parse_int;
+use coordinatool_mover_link::Setting;
+
+use crate::locations::{ArchiveLocation, InvalidLocations, is_url};
+
+/// The protocol and liblustreapi store an archive id in an `int`.
+pub const MAX_ARCHIVE_ID: u32 = i32::MAX as u32;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// `place` is the file and the line.
+    #[error("{place}: destination: {source}")]
+    Line { place: String, source: InvalidLine },
+    #[error(
+        "archive {id} has no destination; add `destination {id} DIRECTORY` to coordinatool.conf, or use \
+         --hsm-root"
+    )]
+    NoDestination { id: u32 },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidLine {
+    #[error("expected an archive id, and an absolute path or an s3:// URL without quotes")]
+    Syntax,
+    #[error(transparent)]
+    ArchiveId(coordinatool_base::error::Error),
+    #[error(transparent)]
+    Locations(#[from] InvalidLocations),
+}
+
+/// Returns the archives with the `wanted` ids, or all if `wanted` is empty.
+pub fn configured_archives(
+    lines: &[Setting],
+    wanted: &BTreeSet<u32>,
+) -> Result<Vec<ArchiveLocation>, ConfigError> {
+    let mut archives = BTreeMap::new();
+    for Setting { place, value } in lines {
+        add_line(&mut archives, value)
+            .map_err(|source| ConfigError::Line { place: place.clone(), source })?;
+    }
+
+    if let Some(&id) = wanted.iter().find(|id| !archives.contains_key(id)) {
+        return Err(ConfigError::NoDestination { id });
+    }
+    if archives.is_empty() {
+        // The message uses Lustre's default archive id as an example.
+        return Err(ConfigError::NoDestination { id: 1 });
+    }
+
+    archives.retain(|id, _| wanted.is_empty() || wanted.contains(id));
+    Ok(archives.into_values().collect())
+}
+
+/// Parses `ID LOCATION`. A second line with the same id gives that archive its second destination.
+fn add_line(archives: &mut BTreeMap<u32, ArchiveLocation>, value: &str) -> Result<(), InvalidLine> {
+    let (id, location) = value.split_once([' ', '\t']).unwrap_or((value, ""));
+    let location = location.trim();
+    if !location.starts_with('/') && !is_url(location) {
+        return Err(InvalidLine::Syntax);
+    }
+    let id =
+        parse_int(id, 1, MAX_ARCHIVE_ID.into()).map_err(|error| InvalidLine::ArchiveId(error.into()))? as u32;
+
+    let earlier = archives.get(&id).into_iter().flat_map(ArchiveLocation::all);
+    let locations: Vec<String> = earlier.chain([location]).map(str::to_owned).collect();
+    archives.insert(id, ArchiveLocation::new(vec![id], &locations)?);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn configured(text: &str, wanted: &[u32]) -> Result<Vec<ArchiveLocation>, ConfigError> {
+        let setting =
+            |(value, line): (&str, u32)| Setting { place: format!("conf:{line}"), value: value.into() };
+        let lines: Vec<_> = text.lines().zip(1..).map(setting).collect();
+        configured_archives(&lines, &wanted.iter().copied().collect())
+    }
+
+    #[test]
+    fn lines_of_one_id_form_one_archive() {
+        let second = Some("s3://b/c".into());
+        let expected = ArchiveLocation { ids: vec![1], first: "/a b".into(), second };
+        assert_eq!(configured("1 /a b\n2 /c\n1\ts3://b/c", &[1]).unwrap(), [expected]);
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        for (text, expected) in [
+            ("/a", "conf:1"),
+            ("0 /a", "conf:1"),
+            ("1 relative", "conf:1"),
+            ("1 /a\n1 /a/", "conf:2"),
+            ("1 /\n1 /..", "conf:2"),
+            ("1 /a\n1 /b\n1 /c", "conf:3"),
+        ] {
+            let error = configured(text, &[1]).unwrap_err();
+            assert!(
+                matches!(&error, ConfigError::Line { place, .. } if place == expected),
+                "{text}: {error}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_wanted_archive_needs_a_destination() {
+        assert!(matches!(configured("2 /a", &[1]), Err(ConfigError::NoDestination { id: 1 })));
+    }
+}

@@ -1,0 +1,18 @@
+//! Connects the archive libraries to Lustre, for `coordinatool-mover` and `coordinatool-policy`.
+//!
+//! [`configured_archives`] reads the destinations of each archive id from the configuration, and [`Locations::open`]
+//! opens them. [`file_properties`] and [`LustreFiles`] read what an archive needs from a Lustre file.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version.
+
+#![forbid(unsafe_code)]
+
+mod config;
+pub mod file_properties;
+mod locations;
+mod lustre_files;
+
+pub use config::{ConfigError, InvalidLine, MAX_ARCHIVE_ID, configured_archives};
+pub use coordinatool_mover_link::Setting;
+pub use locations::{ArchiveLocation, InvalidLocations, Locations, OpenError, is_same_location};
+pub use lustre_files::LustreFiles;
